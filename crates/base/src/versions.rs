@@ -34,6 +34,9 @@ pub const SEARCH_INDEXES: u32 = 2;
 /// From this version on, nodes keep the states of their shards for snapshot reads.
 pub const SNAPSHOT_READS: u32 = 2;
 
+/// From this version on, shards ask each other for the keys of unique indexes that lack the shard key.
+pub const GLOBAL_UNIQUE_INDEXES: u32 = 2;
+
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(array)]

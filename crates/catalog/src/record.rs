@@ -270,6 +270,12 @@ impl CollectionRecord {
         !self.key_pattern.is_empty() || self.shard_map.shards.len() > 1
     }
 
+    /// The unique indexes for whose keys the shards ask each other.
+    pub fn global_indexes(&self) -> impl Iterator<Item = &IndexSpec> {
+        let all = self.indexes.iter().map(|(spec, _)| spec);
+        all.filter(|spec| self.shard_map.shards.len() > 1 && !spec.is_unique_by_shard(&self.shard_key))
+    }
+
     /// The version of the shard map by which requests to a shard are routed: the one in which it came into use, or that of
     /// a later change of the collection's name or options.
     pub fn served_since(&self, placement: &ShardPlacement) -> Epoch {

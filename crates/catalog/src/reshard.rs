@@ -136,7 +136,7 @@ impl Catalog {
             let message = "the collection was resharded since the proposer read the catalog";
             return Err(Error::new(Code::WRITE_CONFLICT, message));
         }
-        check_plan(&record, plan)?;
+        check_plan(self, &record, plan)?;
         if changes_nothing(&record, plan) {
             record.key_pattern = plan.key_pattern.clone();
             record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
@@ -346,7 +346,7 @@ fn changes_nothing(record: &CollectionRecord, plan: &ReshardPlan) -> bool {
         && plan.options.as_ref().is_none_or(|options| *options == record.options)
 }
 
-fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
+fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
     let refuse = |message: &str| Err(Error::new(Code::CANNOT_SPLIT, message));
     let shards = &record.shard_map.shards;
     let sources = sources(record, &plan.sources);
@@ -375,7 +375,8 @@ fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
             );
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
-        check_unique(record, &plan.shard_key)?;
+        let mut live = record.indexes.iter().filter(|(_, state)| state.is_live());
+        live.try_for_each(|(spec, _)| catalog.check_enforceable(spec, &plan.shard_key))?;
     }
     Ok(())
 }
@@ -383,23 +384,6 @@ fn check_plan(record: &CollectionRecord, plan: &ReshardPlan) -> Result<()> {
 /// The shards with these ids, in the order of the shard map.
 fn sources<'a>(record: &'a CollectionRecord, ids: &[ShardId]) -> Vec<&'a ShardPlacement> {
     record.shard_map.shards.iter().filter(|shard| ids.contains(&shard.shard)).collect()
-}
-
-/// Fails when the shards could not enforce the uniqueness of an index.
-fn check_unique(record: &CollectionRecord, shard_key: &[String]) -> Result<()> {
-    for (spec, state) in &record.indexes {
-        if state.is_live() && !spec.is_unique_by_shard(shard_key) {
-            let message = format!(
-                "can't shard collection '{}' with unique index on {}: it must include the shard key ({}), because \
-                 shards cannot check each other's documents",
-                record.namespace,
-                spec.key_document(),
-                shard_key.join(", ")
-            );
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        }
-    }
-    Ok(())
 }
 
 /// The version of the shard map in which the first shard of a collection serves.

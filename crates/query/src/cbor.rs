@@ -73,6 +73,18 @@ pub fn decode_document_key<C>(
     Ok(key)
 }
 
+/// Decodes keys of index entries, or their beginnings.
+pub(crate) fn decode_index_keys<C>(
+    decoder: &mut Decoder<'_>,
+    context: &mut C,
+) -> Result<Vec<Bytes>, minicbor::decode::Error> {
+    let keys: Vec<Bytes> = base::cbor::bytes::decode(decoder, context)?;
+    match keys.iter().all(|key| key.first() == Some(&TAG_INDEX) && key.len() <= KEY_BYTES_MAX) {
+        true => Ok(keys),
+        false => Err(minicbor::decode::Error::message("a key does not belong to an index")),
+    }
+}
+
 /// Decodes an optional pair of a document's sort key and its key.
 pub fn decode_ranked_key<C>(
     decoder: &mut Decoder<'_>,

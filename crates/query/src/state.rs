@@ -217,6 +217,11 @@ impl ShardState {
         self.hash_range == HashRange::WHOLE && self.shard_key.is_id()
     }
 
+    /// Whether the index is unique, and other shards may have the same keys as this one.
+    pub(crate) fn is_global(&self, index: &IndexSpec) -> bool {
+        self.hash_range != HashRange::WHOLE && !index.is_unique_by_shard(&Vec::from(self.shard_key.clone()))
+    }
+
     /// A source of this shard, to record its progress.
     pub(crate) fn source_mut(&mut self, shard: ShardId) -> Option<&mut Source> {
         self.receiving.iter_mut().find(|source| source.shard == shard)

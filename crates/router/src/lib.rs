@@ -32,8 +32,8 @@ mod shard_machine;
 mod shard_service;
 pub mod transaction;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 
 use base::{BootId, Entropy, MemoryBudget, NodeId, SpillArea};
 use cluster::Cluster;
@@ -106,8 +106,10 @@ impl Router {
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),
         });
-        let shards = Arc::new(ShardService::new(cluster.clone()));
-        let client = Arc::new(ShardClient::new(cluster.clone(), shards.clone()));
+        let client = Arc::new_cyclic(|client: &Weak<ShardClient>| {
+            ShardClient::new(cluster.clone(), Arc::new(ShardService::new(cluster.clone(), client.clone())))
+        });
+        let shards = Arc::clone(client.service());
         let controller = Controller::new(cluster.clone(), shards.clone(), client.clone(), describe);
         let coordinator = Coordinator::new(cluster.clone(), shards.clone(), client, controller.clone());
         Arc::new(Router { cluster, shards, controller, coordinator })

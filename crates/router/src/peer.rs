@@ -209,6 +209,9 @@ pub enum Operation {
     /// A step at the end of a transaction. Since the cluster's version 2.
     #[n(15)]
     Transaction(#[n(0)] TransactionStep),
+    /// Which keys of global unique indexes the shard has. Since the cluster's version 2.
+    #[n(16)]
+    CheckKeys(#[n(0)] query::evaluate::KeyCheck),
 }
 
 impl Operation {
@@ -315,6 +318,9 @@ pub enum OperationReply {
     /// To the steps `Commit` and `Decide` of a transaction.
     #[n(11)]
     Decided(#[n(0)] Decision),
+    /// To `CheckKeys`.
+    #[n(12)]
+    Taken(#[cbor(n(0), with = "base::cbor::bytes")] Vec<bytes::Bytes>),
 }
 
 /// Why a request has no reply.

@@ -11,10 +11,11 @@ use std::time::Duration;
 use base::limits::ENTRY_BYTES_MAX;
 use base::{Code, CollectionId, Error, HybridClock, MonoTime, Reservation, Result, ShardId};
 use bytes::Bytes;
+use catalog::CollectionRecord;
 use document::DocBuf;
 use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
-use query::encoding::TAG_DOCUMENT;
+use query::encoding::{TAG_DOCUMENT, index_prefix};
 use query::evaluate::conflict;
 use query::layered::Changes;
 use query::transaction::{Retried, ShardAddress};
@@ -51,6 +52,45 @@ pub struct Written {
     /// For a command that is executed as a transaction of its own: how to recognise a retry of it.
     #[n(4)]
     pub retried: Option<Retried>,
+    /// What it has written to global unique indexes in the other shards of the collection.
+    #[cbor(n(5), default)]
+    pub unique: Vec<UniqueEntries>,
+}
+
+/// What a transaction has written to global unique indexes in one shard.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(map)]
+pub struct UniqueEntries {
+    /// The shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// The keys of new index entries, sorted.
+    #[cbor(n(1), with = "base::cbor::bytes")]
+    pub added: Vec<Bytes>,
+    /// The keys of removed index entries, sorted.
+    #[cbor(n(2), with = "base::cbor::bytes")]
+    pub removed: Vec<Bytes>,
+}
+
+impl UniqueEntries {
+    fn new(record: &CollectionRecord, writes: &ShardWrites) -> UniqueEntries {
+        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        for index in record.global_indexes() {
+            let prefix = Bytes::from(index_prefix(index.id));
+            let entries =
+                writes.changes.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+            for (key, value) in entries {
+                if value.is_some() { &mut added } else { &mut removed }.push(key.clone());
+            }
+        }
+        UniqueEntries { shard: writes.address.shard, added, removed }
+    }
+
+    /// Whether a new entry has this index and these fields.
+    pub(crate) fn adds(&self, key: &Bytes) -> bool {
+        let next = self.added.get(self.added.partition_point(|entry| entry < key));
+        next.is_some_and(|entry| entry.starts_with(key))
+    }
 }
 
 /// How long a transaction without statements keeps others from writing its documents. Then the first one that commits wins.
@@ -133,6 +173,8 @@ struct Buffered {
     latest: Option<Written>,
     moved: Vec<DocBuf>,
     retried: Option<Retried>,
+    /// What another node has sent about the shards that are not in `shards`.
+    unique: Vec<UniqueEntries>,
     memory: Reservation,
 }
 
@@ -160,6 +202,7 @@ impl WriteBuffer {
             latest: None,
             moved: Vec::new(),
             retried: None,
+            unique: Vec::new(),
             memory,
         };
         WriteBuffer { state: Mutex::new(empty), claimed: None }
@@ -188,6 +231,7 @@ impl WriteBuffer {
             state.latest = Some(Written::default());
             state.is_new_here = written.is_new;
             state.retried = written.retried;
+            state.unique = written.unique;
         }
         Ok(buffer)
     }
@@ -204,6 +248,7 @@ impl WriteBuffer {
             latest: None,
             moved: Vec::new(),
             retried: None,
+            unique: Vec::new(),
             // The cursor shares the memory of the transaction's changes.
             memory: Reservation::default(),
         };
@@ -237,17 +282,27 @@ impl WriteBuffer {
         state.is_new_here || state.new.contains(&collection)
     }
 
-    /// What was written to a shard, for an operation on another node.
-    pub(crate) fn message_for(&self, collection: CollectionId, shard: ShardId) -> Written {
+    /// What was written to global unique indexes in the shards of a collection, except in one.
+    pub(crate) fn unique_entries(&self, record: &CollectionRecord, except: ShardId) -> Vec<UniqueEntries> {
         let state = self.state.lock();
-        let is_new = state.new.contains(&collection);
+        let is_other = |address: ShardAddress| address.collection == record.id && address.shard != except;
+        let others = state.shards.values().filter(|writes| is_other(writes.address));
+        let all = others.map(|writes| UniqueEntries::new(record, writes)).chain(state.unique.iter().cloned());
+        all.filter(|entries| !entries.added.is_empty() || !entries.removed.is_empty()).collect()
+    }
+
+    /// What was written to a shard, for an operation on another node.
+    pub(crate) fn message_for(&self, record: &CollectionRecord, shard: ShardId) -> Written {
+        let unique = self.unique_entries(record, shard);
+        let state = self.state.lock();
+        let is_new = state.new.contains(&record.id);
         match state.shards.get(&shard) {
             Some(writes) => {
                 let pairs = writes.changes.iter().map(|(key, value)| (key.clone(), value.clone()));
                 let (pairs, retried) = (pairs.collect(), state.retried.clone());
-                Written { shard: Some(writes.address), pairs, is_new, moved: Vec::new(), retried }
+                Written { shard: Some(writes.address), pairs, is_new, moved: Vec::new(), retried, unique }
             }
-            None => Written { is_new, ..Written::default() },
+            None => Written { is_new, unique, ..Written::default() },
         }
     }
 

@@ -22,5 +22,7 @@ mod searches;
 mod shards;
 #[path = "router/support.rs"]
 mod support;
+#[path = "router/unique.rs"]
+mod unique;
 #[path = "router/views.rs"]
 mod views;

@@ -8,9 +8,3 @@ export async function shard(client, database, collection) {
     await client.db('admin').command({ shardCollection, key: { _id: 'hashed' }, numInitialChunks: shards });
   }
 }
-
-export function skip(collection) {
-  if (shards > 0) {
-    console.log(`${collection}: not sharded, because its unique index lacks the shard key`);
-  }
-}

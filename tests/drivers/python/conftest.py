@@ -8,10 +8,6 @@ import pymongo
 import pytest
 
 
-def pytest_configure(config):
-    config.addinivalue_line("markers", "unsharded: do not shard the collection, because its unique index lacks the shard key")
-
-
 @pytest.fixture(scope="session")
 def uri():
     return os.environ["PSDB_URI"]
@@ -41,9 +37,5 @@ def shard(collection):
 
 
 @pytest.fixture
-def coll(db, request):
-    if request.node.get_closest_marker("unsharded"):
-        if "PSDB_TEST_SHARDS" in os.environ:
-            print(f"{request.node.name}: not sharded, because its unique index lacks the shard key")
-        return db["things"]
+def coll(db):
     return shard(db["things"])

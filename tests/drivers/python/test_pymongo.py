@@ -134,7 +134,6 @@ def test_queries_match_nested_arrays_and_documents(coll):
     assert coll.find_one({"_id": 1}, {"tags": {"$slice": 1}, "_id": 0, "items": 0, "size": 0}) == {"tags": ["a"]}
 
 
-@pytest.mark.unsharded
 def test_indexes_are_used_and_unique_ones_enforced(coll):
     coll.insert_many([{"_id": i, "mail": f"u{i}@example.org", "age": i % 50, "name": f"n{i}"} for i in range(1000)])
     assert coll.create_index("mail", unique=True) == "mail_1"

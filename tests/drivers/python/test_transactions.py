@@ -132,7 +132,6 @@ def test_an_error_of_a_statement_aborts_the_transaction(coll, session):
     assert coll.count_documents({}) == 1
 
 
-@pytest.mark.unsharded
 def test_documents_can_swap_their_unique_values(coll, session):
     coll.create_index("place", unique=True)
     coll.insert_many([{"_id": 1, "place": "a"}, {"_id": 2, "place": "b"}])

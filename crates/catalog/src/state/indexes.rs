@@ -4,7 +4,7 @@
 //! ([`IndexSpec::has_same_signature`]). A repeated command has no effect.
 
 use base::limits::INDEXES_MAX;
-use base::versions::INDEX_OPTIONS;
+use base::versions::{GLOBAL_UNIQUE_INDEXES, INDEX_OPTIONS};
 use base::{Code, CollectionId, Error, IndexId, Result, ShardId};
 use document::display::show_document;
 use document::{Collation, DocRef};
@@ -88,7 +88,7 @@ impl Catalog {
         }
         let changed = IndexSpec { options: options.clone(), ..spec.clone() };
         self.check_supports_index(&changed)?;
-        check_unique_by_shard(&record, &changed)?;
+        self.check_unique(&record, &changed)?;
         let same = |spec: &IndexSpec| spec.id != index && spec.has_same_signature(&changed);
         if let Some(other) = record.indexes.iter().find(|(spec, state)| state.is_live() && same(spec)) {
             let message = format!("the index would be equivalent to another one: {}", other.0.name);
@@ -189,7 +189,7 @@ impl Catalog {
             let message = format!("{} is being resharded; create the index after that", record.namespace);
             return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
         }
-        check_unique_by_shard(record, &index.clone().with_id(record.next_index))
+        self.check_unique(record, &index.clone().with_id(record.next_index))
     }
 
     /// Fails when a node does not know this kind of index.
@@ -200,20 +200,22 @@ impl Catalog {
         let message = "this kind of index needs all nodes to run this release: upgrade the others first";
         Err(Error::new(Code::ILLEGAL_OPERATION, message))
     }
-}
 
-/// Fails when the shards could not enforce the index's uniqueness.
-fn check_unique_by_shard(record: &CollectionRecord, spec: &IndexSpec) -> Result<()> {
-    if !record.is_sharded() || spec.is_unique_by_shard(&record.shard_key) {
-        return Ok(());
+    fn check_unique(&self, record: &CollectionRecord, spec: &IndexSpec) -> Result<()> {
+        if record.is_sharded() { self.check_enforceable(spec, &record.shard_key) } else { Ok(()) }
     }
-    let message = format!(
-        "cannot create unique index over {} with shard key pattern {}: shards cannot check each other's documents, so a \
-         unique index must include every field of the shard key",
-        spec.key_document(),
-        record.shown_key()
-    );
-    Err(Error::new(Code::CANNOT_CREATE_INDEX, message))
+
+    /// Fails when a node could not keep the index unique over several shards with this shard key.
+    pub(crate) fn check_enforceable(&self, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
+        if self.cluster.version >= GLOBAL_UNIQUE_INDEXES || spec.is_unique_by_shard(shard_key) {
+            return Ok(());
+        }
+        let message = format!(
+            "the unique index {} lacks the shard key, which needs all nodes to run this release: upgrade the others first",
+            spec.name
+        );
+        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    }
 }
 
 /// Whether this index exists. Fails when its name belongs to another one, or when it exists with another name or other

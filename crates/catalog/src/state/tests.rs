@@ -432,8 +432,9 @@ fn a_resumed_reshard_seals_no_source_before_it_has_caught_up_again() {
 }
 
 #[test]
-fn a_sharded_collection_cannot_have_a_unique_index_without_the_shard_key() {
+fn a_unique_index_needs_the_shard_key_until_all_nodes_are_upgraded() {
     let mut catalog = three_nodes();
+    Arc::make_mut(&mut catalog.cluster).version = Versions::FIRST.max;
     let add =
         |index| Command::AddIndexes { collection: CollectionId(1), drops_seen: 0, indexes: vec![index] };
     run(&mut catalog, &add(index("a_1", "a", true))).expect("a single shard can enforce it");
@@ -443,7 +444,7 @@ fn a_sharded_collection_cannot_have_a_unique_index_without_the_shard_key() {
     );
     let ready = Command::IndexReady { collection: CollectionId(1), index: IndexId(1), shard: ShardId(100) };
     run(&mut catalog, &ready).expect("ready");
-    assert_eq!(begin(&mut catalog, &[100], 2).expect_err("unique").code, Code::INVALID_OPTIONS);
+    assert_eq!(begin(&mut catalog, &[100], 2).expect_err("unique").code, Code::ILLEGAL_OPERATION);
     assert_eq!(
         begin(&mut catalog, &[100], 1),
         Ok(Reply::Done),
@@ -456,10 +457,12 @@ fn a_sharded_collection_cannot_have_a_unique_index_without_the_shard_key() {
     let add =
         |index| Command::AddIndexes { collection: CollectionId(1), drops_seen: 1, indexes: vec![index] };
     let refused = run(&mut catalog, &add(index("b_1", "b", true))).expect_err("refused");
-    assert_eq!(refused.code, Code::CANNOT_CREATE_INDEX);
+    assert_eq!(refused.code, Code::ILLEGAL_OPERATION);
     let key = ["b", "_id"].map(|path| (path.to_owned(), KeyKind::Ascending));
     let with_key = IndexSpec::new(key, true);
     run(&mut catalog, &add(with_key)).expect("it has the shard key's field");
+    Arc::make_mut(&mut catalog.cluster).version = SUPPORTED.max;
+    run(&mut catalog, &add(index("b_1", "b", true))).expect("the shards ask each other");
 }
 
 #[test]

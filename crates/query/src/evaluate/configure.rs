@@ -7,10 +7,10 @@ use bytes::Bytes;
 use catalog::IndexState;
 use storage::{Direction, Fault, KvBatch};
 
-use super::locks::{Locks, busy};
+use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
-use super::{ConfigChange, Evaluation, Reader, ShardReply, Stop, split};
+use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding;
 use crate::state::{ShardIndex, ShardState};
 
@@ -78,7 +78,7 @@ fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
 
 pub(super) fn backfill(
     state: &ShardState,
-    locks: &Locks,
+    derived: &Derived<'_>,
     reader: &dyn Reader,
     namespace: &Namespace,
     index: IndexId,
@@ -88,8 +88,13 @@ pub(super) fn backfill(
         return Ok(Evaluation::refused(no_index(index)));
     };
     // The commit timestamp is only used for documents, and a backfill writes none.
-    let maintainer =
-        Maintainer { state, namespace, commit: Timestamp::default(), checks_unique: true, locks };
+    let maintainer = Maintainer {
+        state,
+        namespace,
+        commit: Timestamp::default(),
+        unique: Some(derived.new_keys),
+        locks: derived.locks,
+    };
     let mut scratch = Scratch::new(reader, true);
     match split(fill_all(&maintainer, &mut scratch, index, document_keys))? {
         Err(error) => Ok(Evaluation::refused(error)),
@@ -104,7 +109,12 @@ fn fill_all(
     document_keys: &[Bytes],
 ) -> Result<u64, Stop> {
     let mut entries = 0;
+    let is_global = maintainer.state.is_global(&index.spec);
     for key in document_keys {
+        if is_global {
+            // A transaction may have given the document's keys to one in another shard.
+            maintainer.locks.check_document(key)?;
+        }
         let Some(value) = scratch.get(key)? else { continue };
         let document = encoding::decode_document(key, &value)?.document;
         entries += maintainer.fill(scratch, index, key, &document)?;

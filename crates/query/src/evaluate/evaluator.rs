@@ -17,6 +17,7 @@ use super::notes::Changed;
 use super::probe::Fences;
 use super::retry::Remembered;
 use super::retry_record::{RetryPage, RetryRecord};
+use super::unique::{KeyReservation, NewKeys, Reservations, ReservedCommand};
 use super::{Derived, DocumentCheck, Evaluation, Reader, ShardCommand, ShardReply, WriteContext, evaluate};
 use crate::encoding::{self, Count, RetryKey};
 use crate::state::ShardState;
@@ -38,11 +39,12 @@ pub struct Evaluator {
     locks: Locks,
 }
 
-/// The state of sessions: decoded retry records of those that wrote recently, and ballots.
+/// The state of sessions: decoded retry records of those that wrote recently, ballots, and reserved keys.
 #[derive(Default)]
 pub(super) struct Records {
     sessions: HashMap<SessionId, Kept>,
     pub(super) fences: Fences,
+    pub(super) reservations: Reservations,
 }
 
 /// The latest retry records of a session: the shard's own, and those that were copied from other shards.
@@ -112,6 +114,11 @@ impl Evaluator {
         &self.state
     }
 
+    /// Accepts the reservation of another evaluator of the same view, which nobody can change.
+    pub(super) fn adopt(&mut self, reservation: &Arc<KeyReservation>) {
+        self.records.reservations.add(reservation);
+    }
+
     /// Evaluates a command. If the reply is an error, there are no changes. Fails only if the store has a fault.
     pub fn evaluate(
         &mut self,
@@ -119,11 +126,35 @@ impl Evaluator {
         reader: &dyn Reader,
         command: &ShardCommand,
     ) -> Result<(KvBatch, base::Result<ShardReply>)> {
-        let derived = Derived { count: self.count, check: &self.check, locks: &self.locks };
+        match command {
+            ShardCommand::Reserved(reserved) => self.evaluate_with(
+                &reserved.reservation.context(cx),
+                reader,
+                &reserved.command,
+                Some(reserved),
+            ),
+            _ => self.evaluate_with(cx, reader, command, None),
+        }
+    }
+
+    fn evaluate_with(
+        &mut self,
+        cx: &WriteContext,
+        reader: &dyn Reader,
+        command: &ShardCommand,
+        reserved: Option<&ReservedCommand>,
+    ) -> Result<(KvBatch, base::Result<ShardReply>)> {
+        let new_keys = NewKeys::new(reserved);
+        let derived =
+            Derived { count: self.count, check: &self.check, locks: &self.locks, new_keys: &new_keys };
         let Evaluation { batch, reply, new_state, counted, record } =
             evaluate(&self.state, &mut self.records, &derived, cx, reader, command)?;
         if reply.is_err() {
             return Ok((KvBatch::default(), reply));
+        }
+        if !new_keys.is_empty() && !self.records.reservations.redeem(&new_keys) {
+            let reply = self.records.reservations.reserve(&self.state, cx, command, new_keys);
+            return Ok((KvBatch::default(), Ok(reply)));
         }
         if self.state.noting.is_some() {
             self.changed.add(&batch, cx.commit_timestamp);

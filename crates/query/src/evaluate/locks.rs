@@ -8,6 +8,7 @@ use base::{Code, Error};
 use bytes::Bytes;
 use storage::Result;
 
+use super::maintain::unique_key;
 use crate::encoding;
 use crate::index;
 use crate::state::ShardState;
@@ -49,11 +50,7 @@ impl Locks {
         for index in unique.filter(|index| index.spec.options.refuses_duplicates()) {
             // The keys are valid, because the shard has tried to write them when it prepared the transaction.
             let keys = index::keys(&index.spec, document.as_doc()).unwrap_or_default();
-            for fields in &keys.keys {
-                let mut entry = encoding::index_prefix(index.spec.id);
-                entry.extend_from_slice(fields);
-                self.unique.insert(entry);
-            }
+            self.unique.extend(keys.keys.iter().map(|fields| unique_key(&index.spec, fields)));
         }
     }
 

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use super::Stop;
 use super::locks::Locks;
 use super::scratch::{Scratch, Staged};
+use super::unique::NewKeys;
 use crate::encoding;
 use crate::index::{self, IndexKeys};
 use crate::state::{ShardIndex, ShardState};
@@ -24,9 +25,9 @@ pub(super) struct Maintainer<'a> {
     pub(super) state: &'a ShardState,
     pub(super) namespace: &'a Namespace,
     pub(super) commit: Timestamp,
-    /// Whether unique indexes are checked. Documents that are copied from another shard are not checked: that shard
-    /// has checked them, and they may arrive in another order.
-    pub(super) checks_unique: bool,
+    /// Collects the new keys of global unique indexes. `None` if no unique index is checked, as for documents that are copied
+    /// from another shard: that shard has checked them, and they may arrive in another order.
+    pub(super) unique: Option<&'a NewKeys<'a>>,
     /// What prepared transactions keep others from writing.
     pub(super) locks: &'a Locks,
 }
@@ -162,11 +163,16 @@ impl Maintainer<'_> {
             staged.delete(encoding::index_entry_key(id, fields, document_key));
         }
         for fields in new.keys.iter().filter(|fields| old_keys.binary_search(fields).is_err()) {
-            if index.spec.options.refuses_duplicates() && self.checks_unique {
-                self.check_unique(scratch, &index.spec, fields, document_key, document)?;
-            }
             let entry_key = encoding::index_entry_key(id, fields, document_key);
             check_key_length(&entry_key)?;
+            if index.spec.options.refuses_duplicates()
+                && let Some(new_keys) = self.unique
+            {
+                self.check_unique(scratch, &index.spec, fields, document_key, document)?;
+                if self.state.is_global(&index.spec) && !new_keys.add(unique_key(&index.spec, fields)) {
+                    return Err(self.duplicate_in(&index.spec, fields, document).into());
+                }
+            }
             let value = encoding::index_entry_value(&entry_key, fields.len());
             staged.put(entry_key, value);
         }
@@ -187,8 +193,7 @@ impl Maintainer<'_> {
         document_key: &[u8],
         document: &DocBuf,
     ) -> Result<(), Stop> {
-        let mut prefix = encoding::index_prefix(spec.id);
-        prefix.extend_from_slice(fields);
+        let prefix = unique_key(spec, fields);
         self.locks.check_unique(&prefix)?;
         let mut owner = Vec::new();
         let taken = scratch.find_entry(prefix, &mut |key, value| {
@@ -201,10 +206,13 @@ impl Maintainer<'_> {
         }
         // The owner may be about to lose the value.
         self.locks.check_document(&owner)?;
+        Err(Stop::Duplicate { error: self.duplicate_in(spec, fields, document), document_key: owner })
+    }
+
+    fn duplicate_in(&self, spec: &IndexSpec, fields: &[u8], document: &DocBuf) -> Error {
         let values = index::values_of_key(spec, document.as_doc(), fields).unwrap_or_default();
         let values = spec.key.iter().map(|(path, _)| path.clone()).zip(values).collect();
-        let error = self.duplicate_key(&spec.name, spec.key_document(), values);
-        Err(Stop::Duplicate { error, document_key: owner })
+        self.duplicate_key(&spec.name, spec.key_document(), values)
     }
 
     fn duplicate_id(&self, document_key: &[u8], document: &DocBuf) -> Stop {
@@ -223,6 +231,13 @@ impl Maintainer<'_> {
         let details = DocBuf::encode(&details).map(|details| details.bytes().to_vec()).unwrap_or_default();
         Error::new(Code::DUPLICATE_KEY, message).with_details(details)
     }
+}
+
+/// What all entries of an index with these fields begin with.
+pub(super) fn unique_key(spec: &IndexSpec, fields: &[u8]) -> Vec<u8> {
+    let mut key = encoding::index_prefix(spec.id);
+    key.extend_from_slice(fields);
+    key
 }
 
 /// The length of a key in the store must fit in 16 bits.

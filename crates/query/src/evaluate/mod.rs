@@ -19,6 +19,7 @@ mod retry;
 mod retry_record;
 mod scratch;
 mod transaction;
+mod unique;
 mod validation;
 mod write;
 
@@ -36,6 +37,7 @@ use storage::{Direction, Fault, KeyRange, KvBatch, View};
 use self::evaluator::Records;
 use self::locks::Locks;
 use self::retry_record::RetryRecord;
+use self::unique::NewKeys;
 use crate::encoding::{Count, CountChange};
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
@@ -45,6 +47,7 @@ pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::Batch;
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart};
+pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
 
 /// A view of the shard's keyspace that includes all changes that were proposed before.
@@ -81,6 +84,10 @@ pub enum ShardCommand {
     Write(WriteRequest),
     /// A step at the end of a transaction.
     Transaction(Box<TransactionCommand>),
+    /// A command that was answered with [`ShardReply::Reserved`], after the other shards were asked.
+    Reserved(Box<ReservedCommand>),
+    /// Another shard's question for keys of global unique indexes.
+    CheckKeys(Arc<KeyCheck>),
     /// Changes the shard's state, as the catalog has decided.
     Configure(ConfigChange),
     /// Adds the missing entries of an index that is being built.
@@ -292,6 +299,10 @@ pub enum ShardReply {
     Decided(Decision),
     /// To `Transaction`, for the other steps.
     Done,
+    /// To any command that adds keys to a global unique index. Nothing was written yet.
+    Reserved(Box<ReservedCommand>),
+    /// To `CheckKeys`: the keys that the shard has.
+    Taken(Vec<Bytes>),
     /// To `Configure`.
     Configured,
     /// To `Backfill`.
@@ -381,6 +392,8 @@ struct Derived<'a> {
     check: &'a DocumentCheck,
     /// What prepared transactions keep others from writing.
     locks: &'a Locks,
+    /// Collects the keys that other shards must not have.
+    new_keys: &'a NewKeys<'a>,
 }
 
 fn evaluate(
@@ -394,11 +407,15 @@ fn evaluate(
     match command {
         ShardCommand::Write(request) => write::evaluate(state, records, derived, cx, reader, request),
         ShardCommand::Transaction(command) => {
-            transaction::evaluate(state, records, derived.locks, cx, reader, command)
+            transaction::evaluate(state, records, derived, cx, reader, command)
+        }
+        ShardCommand::Reserved(_) => unreachable!("the evaluator unwraps it"),
+        ShardCommand::CheckKeys(check) => {
+            unique::check(state, &mut records.reservations, derived.locks, reader, check)
         }
         ShardCommand::Configure(change) => Ok(configure::change(state, change)),
         ShardCommand::Backfill { namespace, index, document_keys } => {
-            configure::backfill(state, derived.locks, reader, namespace, *index, document_keys)
+            configure::backfill(state, derived, reader, namespace, *index, document_keys)
         }
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),

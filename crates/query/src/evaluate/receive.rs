@@ -164,7 +164,7 @@ fn put(
 
 /// Writes copied documents. Their unique keys are those of the source.
 fn copying<'a>(state: &'a ShardState, namespace: &'a Namespace, commit: Timestamp) -> Maintainer<'a> {
-    Maintainer { state, namespace, commit, checks_unique: false, locks: &NO_LOCKS }
+    Maintainer { state, namespace, commit, unique: None, locks: &NO_LOCKS }
 }
 
 /// A name for messages about duplicate keys, of which copied documents have none.

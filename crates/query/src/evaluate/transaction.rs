@@ -19,9 +19,11 @@ use super::locks::{Locks, NO_LOCKS};
 use super::maintain::Maintainer;
 use super::retry_record::RetryRecord;
 use super::scratch::Scratch;
+use super::unique::NewKeys;
 use super::write::check_route;
 use super::{
-    Evaluation, Evaluator, Outcome, Reader, ShardCommand, ShardReply, Stop, TakenRecords, WriteContext, split,
+    Derived, Evaluation, Evaluator, Outcome, Reader, ShardCommand, ShardReply, Stop, TakenRecords,
+    WriteContext, split,
 };
 use crate::encoding;
 use crate::state::ShardState;
@@ -83,6 +85,9 @@ pub fn evaluate_apart(
     let mut evaluator = Evaluator::load(view)?;
     let (mut changes, mut replies) = (KvBatch::default(), Vec::with_capacity(commands.len()));
     for command in commands {
+        if let ShardCommand::Reserved(reserved) = command {
+            evaluator.adopt(&reserved.reservation);
+        }
         let (batch, reply) = evaluator.evaluate(cx, view, command)?;
         changes.ops.extend(batch.ops);
         replies.push(reply);
@@ -94,12 +99,12 @@ pub fn evaluate_apart(
 pub(super) fn evaluate(
     state: &ShardState,
     records: &Records,
-    locks: &Locks,
+    derived: &Derived<'_>,
     cx: &WriteContext,
     reader: &dyn Reader,
     command: &TransactionCommand,
 ) -> std::result::Result<Evaluation, Fault> {
-    let shard = Shard { state, records, locks, cx, reader };
+    let shard = Shard { state, records, locks: derived.locks, new_keys: derived.new_keys, cx, reader };
     match &command.step {
         TransactionStep::Commit(others) => shard.decide(command, Some(others)),
         TransactionStep::Decide => shard.decide(command, None),
@@ -118,6 +123,7 @@ struct Shard<'a> {
     state: &'a ShardState,
     records: &'a Records,
     locks: &'a Locks,
+    new_keys: &'a NewKeys<'a>,
     cx: &'a WriteContext,
     reader: &'a dyn Reader,
 }
@@ -201,7 +207,7 @@ impl Shard<'_> {
             state: self.state,
             namespace: &command.namespace,
             commit: self.cx.commit_timestamp,
-            checks_unique: true,
+            unique: Some(self.new_keys),
             locks: self.locks,
         };
         for change in changes {
@@ -216,7 +222,9 @@ impl Shard<'_> {
         put(&maintainer, scratch, changes).map_err(|stop| match stop {
             // The value was free in the transaction's view, so another write has taken it since.
             Stop::Duplicate { .. } => conflict().into(),
-            Stop::Error(error) if error.code == Code::LOCK_BUSY => conflict().into(),
+            Stop::Error(error) if matches!(error.code, Code::LOCK_BUSY | Code::DUPLICATE_KEY) => {
+                conflict().into()
+            }
             other => other,
         })
     }
@@ -279,7 +287,7 @@ impl Shard<'_> {
                 state: self.state,
                 namespace: &namespace,
                 commit,
-                checks_unique: false,
+                unique: None,
                 locks: &NO_LOCKS,
             };
             if let Err(error) = split(put(&maintainer, &mut scratch, &changes))? {

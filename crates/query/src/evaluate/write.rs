@@ -70,7 +70,7 @@ pub(super) fn evaluate(
             state,
             namespace: &request.namespace,
             commit: cx.commit_timestamp,
-            checks_unique: true,
+            unique: Some(derived.new_keys),
             locks: derived.locks,
         },
         eval,
@@ -99,12 +99,18 @@ pub(super) fn evaluate(
     Ok(Evaluation { record: written, ..scratch.finish(state, ShardReply::Write(results)) })
 }
 
+/// Fails as stale if the shard does not serve clients.
+pub(super) fn check_serves(state: &ShardState) -> base::Result<()> {
+    if state.serves() {
+        return Ok(());
+    }
+    let message = "The shard does not serve clients: it is the source or the target of a reshard";
+    Err(Error::new(Code::STALE_CONFIG, message))
+}
+
 /// Fails as stale if the shard does not serve clients, or if the request was routed by another version of the shard map.
 pub(super) fn check_route(state: &ShardState, namespace: &Namespace, epoch: Epoch) -> base::Result<()> {
-    if !state.serves() {
-        let message = "The shard does not serve clients: it is the source or the target of a reshard";
-        return Err(Error::new(Code::STALE_CONFIG, message));
-    }
+    check_serves(state)?;
     if state.epoch != epoch {
         let message = format!(
             "The request was routed by version {} of the shard map of {}, but the shard has version {}",

@@ -66,14 +66,19 @@ impl Controller {
         }
     }
 
-    /// Fails with `CannotConvertIndexToUnique` (359) if documents share a key of the index. Each shard has all documents
-    /// with the same key, because a unique index includes the shard key.
+    /// Fails with `CannotConvertIndexToUnique` (359) if documents share a key of the index, and with `InvalidOptions` (72)
+    /// if such documents may be in different shards.
     async fn check_duplicates(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         index: IndexId,
     ) -> Result<()> {
+        if record.global_indexes().any(|spec| spec.id == index) {
+            let message = "collMod cannot make an index unique that lacks the shard key. Create a unique index on the same \
+                           fields with another name, and then drop this one.";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
         let mut violations = Vec::new();
         for reply in self.client.ask_all(cx, all_places(record), &Operation::FindDuplicates(index)).await? {
             match reply {

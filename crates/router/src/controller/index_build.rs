@@ -18,9 +18,10 @@ use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use storage::Direction;
 
 use super::Controller;
-use crate::ShardHandle;
 use crate::cluster::retry::ends_command;
 use crate::controller::reconcile::PENDING_INTERVAL;
+use crate::shard_service::ShardService;
+use crate::{OperationContext, ShardHandle};
 
 /// Number of documents in one backfill entry. Client writes are executed in between.
 const BACKFILL_BATCH: usize = 500;
@@ -37,8 +38,7 @@ impl Controller {
     /// Builds an index in the background, unless this is already in progress.
     pub(crate) fn build_index(&self, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
         let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
-        let builder =
-            Builder { shard: shard.clone(), namespace: record.namespace.clone(), spec: spec.clone() };
+        let builder = self.builder(record, spec, shard);
         let (controller, collection) = (self.shared(), record.id);
         self.cluster.spawner.spawn(Box::pin(async move {
             if !controller.still_building(collection, builder.spec.id).await {
@@ -79,8 +79,7 @@ impl Controller {
         shard: &ShardHandle,
     ) {
         let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
-        let builder =
-            Builder { shard: shard.clone(), namespace: record.namespace.clone(), spec: spec.clone() };
+        let builder = self.builder(record, spec, shard);
         self.cluster.spawner.spawn(Box::pin(async move {
             let _running = running;
             let rebuild = async {
@@ -92,6 +91,11 @@ impl Controller {
                 tracing::warn!(code = %error.code, index = %builder.spec.name, "an index could not be built again");
             }
         }));
+    }
+
+    fn builder(&self, record: &CollectionRecord, spec: &IndexSpec, shard: &ShardHandle) -> Builder {
+        let (shards, namespace) = (Arc::clone(&self.shards), record.namespace.clone());
+        Builder { shards, shard: shard.clone(), namespace, spec: spec.clone() }
     }
 
     /// Whether the index must still be built, according to the current catalog. This node's copy may be behind.
@@ -130,6 +134,7 @@ impl Controller {
 
 /// What a build needs.
 struct Builder {
+    shards: Arc<ShardService>,
     shard: ShardHandle,
     namespace: Namespace,
     spec: IndexSpec,
@@ -138,7 +143,7 @@ struct Builder {
 impl Builder {
     async fn run(&self) -> Result<()> {
         let shard = &self.shard;
-        write_unlocked(shard, ShardCommand::Configure(ConfigChange::AddIndex(self.spec.clone()))).await?;
+        self.write_unlocked(ShardCommand::Configure(ConfigChange::AddIndex(self.spec.clone()))).await?;
         self.backfill(shard).await?;
         shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
         Ok(())
@@ -155,20 +160,20 @@ impl Builder {
             }
             let namespace = self.namespace.clone();
             let backfill = ShardCommand::Backfill { namespace, index: self.spec.id, document_keys };
-            write_unlocked(shard, backfill).await?;
+            self.write_unlocked(backfill).await?;
             if !more {
                 return Ok(());
             }
         }
     }
-}
 
-/// Sends a command until no transaction that is being committed keeps the shard from executing it.
-async fn write_unlocked(shard: &ShardHandle, command: ShardCommand) -> Result<ShardReply> {
-    loop {
-        match shard.write(command.clone()).await {
-            Err(error) if error.code == Code::LOCK_BUSY => tokio::time::sleep(LOCKED_PAUSE).await,
-            done => return done,
+    /// Sends a command until no transaction that is being committed keeps the shard from executing it.
+    async fn write_unlocked(&self, command: ShardCommand) -> Result<ShardReply> {
+        loop {
+            match self.shards.write_unique(&OperationContext::default(), &self.shard, command.clone()).await {
+                Err(error) if error.code == Code::LOCK_BUSY => tokio::time::sleep(LOCKED_PAUSE).await,
+                done => return done,
+            }
         }
     }
 }

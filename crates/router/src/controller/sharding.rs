@@ -53,7 +53,7 @@ pub struct ShardRequest {
 impl Controller {
     /// `shardCollection`. Creates the collection if it does not exist. The default is one shard for each node that
     /// holds data. Fails with `AlreadyInitialized` (23) if the collection is sharded by another key, and with
-    /// `InvalidOptions` (72) if it has an index that shards cannot keep unique.
+    /// `InvalidOptions` (72) if it is capped.
     pub(crate) async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;

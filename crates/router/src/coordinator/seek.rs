@@ -83,6 +83,7 @@ impl Coordinator {
             Operation::Seek(SeekCommand { namespace, target, statement_id, ballot })
         };
         let mut ballot = self.next_ballot(None);
+        let mut may_lose_upsert = cx.at.writes().is_none();
         loop {
             cx.check(self.cluster.clock.monotonic())?;
             let replies = self.client.ask_all(cx, places.clone(), &seek(ballot)).await?;
@@ -134,11 +135,14 @@ impl Coordinator {
                     (place, Found { fence, key: None, upsert_id })
                 }
             };
+            let inserts = found.key.is_none();
             let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
             match self.client.attempt(&here, &place, operation.clone()).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
                     ballot = self.next_ballot(Some(ballot))
                 }
+                // Another upsert may have inserted a matching document into another shard since the search.
+                done if inserts && may_lose_upsert && is_duplicate(&done) => may_lose_upsert = false,
                 done => return done,
             }
         }
@@ -200,4 +204,13 @@ impl Coordinator {
         };
         Ballot { round, boot: self.cluster.boot }
     }
+}
+
+/// Whether the only statement of an operation has failed because of a unique index.
+fn is_duplicate(done: &Result<OperationReply>) -> bool {
+    let error = match done {
+        Ok(OperationReply::Write(reply)) => reply.write_errors.first().map(|(_, error)| error),
+        other => other.as_ref().err(),
+    };
+    error.is_some_and(|error| error.code == Code::DUPLICATE_KEY)
 }

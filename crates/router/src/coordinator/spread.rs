@@ -66,6 +66,7 @@ impl Coordinator {
             | Operation::Reconcile
             | Operation::FindDuplicates(_)
             | Operation::Transaction(_)
+            | Operation::CheckKeys(_)
             | Operation::Receive(_) => unreachable!("{operation:?} is about one shard"),
         }
     }
@@ -240,12 +241,28 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Sends statements to their shards concurrently.
+    /// Sends statements to their shards concurrently. In a transaction with a global unique index, the shards take turns, so that
+    /// each knows the keys that the others have added.
     async fn send_runs(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
         runs: Vec<(Place, Vec<usize>)>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let is_global = |(place, _): &(Place, _)| place.record.global_indexes().next().is_some();
+        let in_turns = cx.at.writes().is_some() && runs.first().is_some_and(is_global);
+        for runs in runs.chunks(if in_turns { 1 } else { usize::MAX }) {
+            self.send_concurrently(cx, command, runs, reply).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_concurrently(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        runs: &[(Place, Vec<usize>)],
         reply: &mut WriteReply,
     ) -> Result<()> {
         let ask = |(place, run): &(Place, Vec<usize>)| Asked {

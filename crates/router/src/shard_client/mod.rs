@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use base::{Code, Error, InterruptReason, NodeId, Result, ShardId};
 use catalog::ShardPlacement;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
 use crate::ShardHandle;
 use crate::cluster::Cluster;
@@ -27,6 +27,7 @@ use crate::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
 use crate::shard_service::ShardService;
+use crate::shard_service::unique::OtherShards;
 use crate::transaction::Written;
 use base::{LogIndex, MonoTime};
 use parking_lot::Mutex;
@@ -60,6 +61,11 @@ impl ShardClient {
             silent: Mutex::default(),
             seen: Mutex::default(),
         }
+    }
+
+    /// The service of this node's own replicas.
+    pub(crate) fn service(&self) -> &Arc<ShardService> {
+        &self.shards
     }
 
     /// The last known node of a shard's primary. Only for shards without a replica on this node.
@@ -203,7 +209,7 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = place.revision();
-        let written = cx.at.writes().map(|writes| writes.message_for(place.record.id, place.shard));
+        let written = cx.at.writes().map(|writes| writes.message_for(&place.record, place.shard));
         RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
     }
 
@@ -425,7 +431,11 @@ impl ShardClient {
         operation: &Operation,
     ) -> Result<Vec<OperationReply>> {
         let ask = |place| Asked { place, node: None, operation: operation.clone() };
-        let answers = self.attempt_all(cx, places.into_iter().map(ask).collect(), &mut 0).await;
+        self.ask_each(cx, places.into_iter().map(ask).collect()).await
+    }
+
+    async fn ask_each(&self, cx: &OperationContext, asked: Vec<Asked>) -> Result<Vec<OperationReply>> {
+        let answers = self.attempt_all(cx, asked, &mut 0).await;
         let (mut replies, mut failed) = (Vec::with_capacity(answers.len()), None);
         for answer in answers {
             match answer {
@@ -434,6 +444,17 @@ impl ShardClient {
             }
         }
         failed.map_or(Ok(replies), Err)
+    }
+}
+
+impl OtherShards for ShardClient {
+    fn execute<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        operations: Vec<(Place, Operation)>,
+    ) -> BoxFuture<'a, Result<Vec<OperationReply>>> {
+        let asked = operations.into_iter().map(|(place, operation)| Asked { place, node: None, operation });
+        Box::pin(self.ask_each(cx, asked.collect()))
     }
 }
 

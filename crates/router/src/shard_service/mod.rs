@@ -6,7 +6,8 @@
 //!
 //! - A write (`write`, `find_and_modify`) names its documents by `_id` (`target`) or finds them on a read view
 //!   (`search`). It then goes to the owner loop of the shard with these candidates. If a candidate no longer matches,
-//!   the search is repeated. An expensive statement is evaluated outside of the owner loop (`prepare`).
+//!   the search is repeated. An expensive statement is evaluated outside of the owner loop (`prepare`). New keys of
+//!   global unique indexes are looked up in the other shards (`unique`).
 //! - A read (`scan`, `read`) runs on a read view. What does not fit into a batch waits in a cursor.
 
 mod copies;
@@ -28,10 +29,10 @@ mod tail;
 mod target;
 mod time_series;
 mod transaction;
+pub(crate) mod unique;
 pub(crate) mod write;
 
-use std::sync::Arc;
-
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use base::{Code, Error, Interrupt, LogIndex, Namespace, NodeId, Result};
@@ -58,6 +59,7 @@ const CONNECTION_BITS: u32 = 40;
 /// See the module's comment.
 pub(crate) struct ShardService {
     cluster: Arc<Cluster>,
+    others: Weak<dyn unique::OtherShards>,
     /// The cursors of routers.
     cursors: Registry<ScanCursor>,
     /// Why the node refuses writes. `None` if the disk has enough space.
@@ -67,11 +69,11 @@ pub(crate) struct ShardService {
 
 impl ShardService {
     /// A service without cursors.
-    pub(crate) fn new(cluster: Arc<Cluster>) -> ShardService {
+    pub(crate) fn new(cluster: Arc<Cluster>, others: Weak<dyn unique::OtherShards>) -> ShardService {
         // The coordinator limits the cursors of its clients. Each of them has at most one here for each shard.
         let cursors = Registry::new(usize::MAX, usize::MAX);
         let index_uses = index_uses::IndexUses::new(Arc::clone(&cluster.clock));
-        ShardService { cluster, cursors, low_disk_space: ArcSwapOption::empty(), index_uses }
+        ShardService { cluster, others, cursors, low_disk_space: ArcSwapOption::empty(), index_uses }
     }
 
     /// Closes the cursors of a dropped collection. Their read views would keep its files on the disk.
@@ -93,6 +95,7 @@ impl ShardService {
         place: Option<&Place>,
         operation: Operation,
     ) -> Result<OperationReply> {
+        let existing = || place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
         Ok(match operation {
             Operation::Write(command) => OperationReply::Write(self.write_here(cx, place, &command).await?),
             Operation::FindAndModify(command) => {
@@ -103,8 +106,7 @@ impl ShardService {
                 OperationReply::Scan(self.continue_scan_here(cx, &namespace, cursor, size).await?)
             }
             Operation::Seek(command) => {
-                let place = place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"))?;
-                OperationReply::Seek(self.seek_here(cx, place, &command).await?)
+                OperationReply::Seek(self.seek_here(cx, existing()?, &command).await?)
             }
             Operation::KillCursors { cursors, .. } => {
                 let killed = cursors.into_iter().filter(|cursor| self.cursors.kill(*cursor));
@@ -128,8 +130,7 @@ impl ShardService {
                 OperationReply::Reconciled
             }
             Operation::FindDuplicates(index) => {
-                let place = place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"))?;
-                OperationReply::Values(self.duplicates_here(cx, place, index).await?)
+                OperationReply::Values(self.duplicates_here(cx, existing()?, index).await?)
             }
             Operation::AwaitCopies(copies) => {
                 if let Some(place) = place {
@@ -137,19 +138,17 @@ impl ShardService {
                 }
                 OperationReply::Reconciled
             }
-            Operation::Transaction(step) => {
-                let place = place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"))?;
-                match self.end_transaction_here(cx, place, step).await? {
-                    Some(decision) => OperationReply::Decided(decision),
-                    None => OperationReply::Reconciled,
-                }
-            }
+            Operation::Transaction(step) => match self.end_transaction_here(cx, existing()?, step).await? {
+                Some(decision) => OperationReply::Decided(decision),
+                None => OperationReply::Reconciled,
+            },
+            Operation::CheckKeys(check) => self.check_keys_here(cx, existing()?, check).await?,
             Operation::Validate(namespace) => {
                 OperationReply::Document(self.validate_here(cx, place, &namespace).await?)
             }
             Operation::Receive(batch) => {
-                let place = place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"))?;
-                match self.cluster.shard_of(place)?.write_internal(ShardCommand::Receive(batch)).await? {
+                match self.cluster.shard_of(existing()?)?.write_internal(ShardCommand::Receive(batch)).await?
+                {
                     ShardReply::Received(source) => OperationReply::Received(source),
                     other => unreachable!("a shard replied to Receive with {other:?}"),
                 }

@@ -24,13 +24,13 @@ use super::ShardService;
 use super::prepare::exceeded_step_limit;
 use super::search::gone;
 use crate::cluster::resolve::Place;
-use crate::read_time::ReadTime;
+use crate::read_time::{ReadAt, ReadTime};
 use crate::transaction::WriteBuffer;
 use crate::{OperationContext, ShardHandle};
 
 /// How long an operation waits for the decision of a transaction that is being committed. Usually it takes milliseconds, and if
 /// its node is lost, some seconds.
-const DECISION_WAIT: Duration = Duration::from_secs(30);
+pub(super) const DECISION_WAIT: Duration = Duration::from_secs(30);
 /// How often the operation's deadline is checked meanwhile.
 const DECISION_CHECK: Duration = Duration::from_millis(50);
 
@@ -47,12 +47,12 @@ impl ShardService {
         check_collection(place)?;
         let (view, state) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
         let request = WriteRequest { epoch: state.epoch, session: None, fence: None, ..request };
-        let commands = [ShardCommand::Write(request)];
-        let (mut batch, mut results) = self.evaluate_writes(&view, &commands, None)?;
+        let (mut batch, mut results) = self.evaluate_writes(cx, place, &view, request.clone(), None).await?;
         if results.iter().any(exceeded_step_limit) {
             // Nothing is kept of the first attempt.
             self.cluster.offload(cx).await;
-            (batch, results) = self.evaluate_writes(&view, &commands, Some(cx.interrupt.clone()))?;
+            (batch, results) =
+                self.evaluate_writes(cx, place, &view, request, Some(cx.interrupt.clone())).await?;
             cx.check(self.cluster.clock.monotonic())?;
         }
         self.check_unchanged(place, view.as_ref(), writes, &batch).await?;
@@ -61,22 +61,32 @@ impl ShardService {
         Ok(results)
     }
 
-    fn evaluate_writes(
+    async fn evaluate_writes(
         &self,
+        cx: &OperationContext,
+        place: &Place,
         view: &Arc<dyn View>,
-        commands: &[ShardCommand],
+        request: WriteRequest,
         interrupt: Option<Interrupt>,
     ) -> Result<(KvBatch, Vec<StatementResult>)> {
-        let context = self.context_apart(interrupt);
-        let (batch, mut replies) =
-            self.cluster.step(evaluate_apart(&context, view, commands).map_err(Failure::from))?;
-        match replies.pop().expect("one command has one reply")? {
-            ShardReply::Write(results) => Ok((batch, results)),
-            other => unreachable!("a shard replied to a write with {other:?}"),
+        let (context, mut command) = (self.context_apart(interrupt), ShardCommand::Write(request));
+        loop {
+            let (batch, mut replies) =
+                self.cluster.step(evaluate_apart(&context, view, &[command]).map_err(Failure::from))?;
+            let mut reserved = match replies.pop().expect("one command has one reply")? {
+                ShardReply::Write(results) => return Ok((batch, results)),
+                ShardReply::Reserved(reserved) => reserved,
+                other => unreachable!("a shard replied to a write with {other:?}"),
+            };
+            cx.check(self.cluster.clock.monotonic())?;
+            let snapshot = cx.at.chosen().expect("a transaction has a snapshot").with_writes(None);
+            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.shard_of(place)?);
+            Box::pin(self.find_taken(cx, at, &shard, &mut reserved)).await?;
+            command = ShardCommand::Reserved(reserved);
         }
     }
 
-    fn context_apart(&self, interrupt: Option<Interrupt>) -> query::evaluate::WriteContext {
+    pub(super) fn context_apart(&self, interrupt: Option<Interrupt>) -> query::evaluate::WriteContext {
         let time = self.cluster.clock.tick();
         query::evaluate::WriteContext {
             now: bson::DateTime::from_millis(self.cluster.clock.wall_ms()),
@@ -135,7 +145,8 @@ impl ShardService {
             step,
             changes,
         };
-        match self.cluster.shard_of(place)?.write(ShardCommand::Transaction(Box::new(command))).await? {
+        let shard = self.cluster.shard_of(place)?;
+        match self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await? {
             ShardReply::Decided(decision) => Ok(Some(decision)),
             ShardReply::Done => Ok(None),
             other => unreachable!("a shard replied to a step of a transaction with {other:?}"),

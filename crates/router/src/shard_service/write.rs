@@ -430,7 +430,12 @@ impl ShardService {
         }
         let written = match self.cluster.shard_of(place) {
             Ok(shard) => match self.check_disk_space_for(&shard) {
-                Ok(()) => shard.write(ShardCommand::Write(request)).await,
+                Ok(()) => match shard.write(ShardCommand::Write(request)).await {
+                    Ok(ShardReply::Reserved(reserved)) => {
+                        Box::pin(self.write_reserved(context.cx, &shard, reserved)).await
+                    }
+                    written => written,
+                },
                 Err(error) => Err(error),
             },
             Err(error) => Err(error),

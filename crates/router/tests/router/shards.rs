@@ -2,24 +2,23 @@
 
 use base::{Code, NodeId, SessionId};
 use bson::{Bson, Document, doc};
-use catalog::{Command, IndexSpec, NodeState, ReshardPlan};
-use document::sort::SortDirection;
+use catalog::{Command, NodeState, ReshardPlan};
 use document::{DocBuf, HashRange, ShardKey};
 use router::command::{
-    CountCommand, CreateIndexesCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand,
-    GetMoreCommand, ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
+    CountCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand, GetMoreCommand,
+    ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
 };
 use router::{Backend, OperationContext, ShardRequest, ShardSelector};
 
 use crate::support::{Node, encode, insertion, matching, one, set, set_all, things};
 
 impl Node {
-    async fn shard_by(&self, key: Document, shards: u32) {
+    pub(crate) async fn shard_by(&self, key: Document, shards: u32) {
         let request = ShardRequest { namespace: things(), key, shards: Some(shards) };
         self.router.shard_collection(&self.cx, request).await.expect("is sharded");
     }
 
-    async fn reshard_by(&self, key: Document, shards: u32) -> base::Result<()> {
+    pub(crate) async fn reshard_by(&self, key: Document, shards: u32) -> base::Result<()> {
         let request = ShardRequest { namespace: things(), key, shards: Some(shards) };
         self.router.reshard_collection(&self.cx, request).await
     }
@@ -346,21 +345,13 @@ async fn a_reshard_can_begin_immediately_after_an_aborted_one() {
 }
 
 #[tokio::test]
-async fn a_unique_index_that_shards_cannot_enforce_is_refused() {
+async fn a_unique_index_on_the_shard_key_is_enforced() {
     let node = Node::new().await;
-    node.create_index("email", true).await.expect("one shard can enforce it");
-    let request = ShardRequest { namespace: things(), key: doc! { "_id": "hashed" }, shards: Some(2) };
-    let refused = node.router.shard_collection(&node.cx, request).await.expect_err("refused");
-    assert_eq!(refused.code, Code::INVALID_OPTIONS);
-    let request = ShardRequest { namespace: things(), key: doc! { "email": 1 }, shards: Some(2) };
-    node.router.shard_collection(&node.cx, request).await.expect("its key is the shard key");
+    node.create_index("email", true).await.expect("is built");
+    node.shard_by(doc! { "email": 1 }, 2).await;
     node.insert([doc! { "_id": 1, "email": "a" }]).await;
     let twice = node.insert([doc! { "_id": 2, "email": "a" }]).await;
     assert_eq!(twice.write_errors[0].1.code, Code::DUPLICATE_KEY);
-    let index = IndexSpec::new(vec![("name".to_owned(), SortDirection::Ascending)], true);
-    let command = CreateIndexesCommand { namespace: things(), indexes: vec![index] };
-    let refused = node.router.create_indexes(&node.cx, command).await.expect_err("refused");
-    assert_eq!(refused.code, Code::CANNOT_CREATE_INDEX);
     node.create_index("name", false).await.expect("every shard builds it");
     let found = node.all(doc! { "name": Bson::Null }).await;
     assert_eq!(found.len(), 1);

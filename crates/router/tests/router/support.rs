@@ -16,6 +16,7 @@ use router::command::{
     AggregateCommand, CreateIndexesCommand, CursorReply, FindCommand, ReadSpec, UpdateSpec, UpdateStatement,
     WriteCommand, WriteStatement,
 };
+use router::read_time::{ReadAt, TransactionStatement};
 use router::{Backend, OperationContext, Router, RouterOptions, found_cluster, peer};
 use storage::memory::{MemoryDisk, MemoryLogWriter};
 
@@ -137,6 +138,21 @@ impl Node {
         self.write(vec![WriteStatement::Update(Box::new(statement))]).await
     }
 
+    /// Executes statements in the first transaction of a session. Returns the context for its commit.
+    pub(crate) async fn begin(
+        &self,
+        session: u8,
+        statements: Vec<WriteStatement>,
+    ) -> (OperationContext, router::command::WriteReply) {
+        let cx = |starts| OperationContext {
+            session: Some(base::SessionId([session; 16])),
+            at: ReadAt::Transaction(TransactionStatement { number: 1, starts }),
+            ..OperationContext::default()
+        };
+        let command = WriteCommand { ordered: false, ..WriteCommand::new(things(), statements) };
+        (cx(false), self.router.write(&cx(true), command).await.expect("writes"))
+    }
+
     pub(crate) async fn find(&self, command: FindCommand) -> CursorReply {
         self.router.find(&self.cx, command).await.expect("finds")
     }
@@ -213,6 +229,10 @@ pub(crate) fn one(filter: Document) -> ReadSpec {
 
 pub(crate) fn insertion(document: &Document) -> WriteStatement {
     WriteStatement::Insert(encode(document))
+}
+
+pub(crate) fn updating(statement: UpdateStatement) -> WriteStatement {
+    WriteStatement::Update(Box::new(statement))
 }
 
 /// An update of one document.

@@ -27,7 +27,7 @@ use router::peer::{
     Behind, Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
 use router::read_time::ReadTime;
-use router::transaction::Written;
+use router::transaction::{UniqueEntries, Written};
 use router::{ClientRequest, SessionSelection};
 use storage::Direction;
 
@@ -286,6 +286,12 @@ fn operations() -> Vec<Operation> {
     operations.extend(seeks().map(Operation::Seek));
     operations.extend(batches().map(Operation::Receive));
     operations.extend(explained());
+    let age = query::evaluate::ReservationAge { time: Timestamp { seconds: 5, counter: 6 }, hash: u64::MAX };
+    operations.push(Operation::CheckKeys(query::evaluate::KeyCheck {
+        age,
+        keys: index_keys(),
+        removed: index_keys(),
+    }));
     operations
 }
 
@@ -307,6 +313,10 @@ fn shard_address() -> ShardAddress {
     ShardAddress { collection: CollectionId(3), hashes: HashRange::WHOLE, shard: ShardId(COUNTER_MAX) }
 }
 
+fn index_keys() -> Vec<Bytes> {
+    vec![query::encoding::index_prefix(base::IndexId(3)).into()]
+}
+
 /// What a transaction has written: a document, and the deletion of another one.
 fn written() -> Written {
     let time = Timestamp { seconds: 5, counter: 6 };
@@ -326,6 +336,7 @@ fn written() -> Written {
         is_new: true,
         moved: vec![document],
         retried: Some(retried),
+        unique: vec![UniqueEntries { shard: ShardId(9), added: index_keys(), removed: index_keys() }],
     }
 }
 
@@ -548,6 +559,7 @@ fn operation_replies() -> Vec<OperationReply> {
         OperationReply::Decided(Decision::Committed(Timestamp { seconds: 5, counter: 6 })),
         OperationReply::Decided(Decision::Settled),
         OperationReply::Decided(Decision::Aborted),
+        OperationReply::Taken(index_keys()),
     ]
 }
 

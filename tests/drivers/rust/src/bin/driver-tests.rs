@@ -15,11 +15,8 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 async fn main() -> Outcome {
     let client = Client::with_uri_str(std::env::var("PSDB_URI")?).await?;
     let database = client.database(&format!("rust_{}", ObjectId::new().to_hex()));
-    for name in ["crud", "many", "counters"] {
+    for name in ["crud", "many", "orders", "counters"] {
         shard(&client, &database, name).await?;
-    }
-    if shards().is_some() {
-        println!("orders: not sharded, because its unique index lacks the shard key");
     }
     crud(&database.collection("crud")).await?;
     cursor_over_many(&database.collection("many")).await?;
