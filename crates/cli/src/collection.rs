@@ -5,7 +5,7 @@
 
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use document::DocBuf;
-use wire::client::{Client, ClientError};
+use wire::client::{Client, ClientError, ClientTransaction};
 
 use crate::shell::execute;
 use crate::shell::request::{self, Request};
@@ -27,6 +27,28 @@ impl Collection {
     /// The collection of the same database whose name has `ending` in addition.
     pub fn sibling(&self, ending: &str) -> Collection {
         Collection { name: format!("{}{ending}", self.name), ..self.clone() }
+    }
+
+    /// Its client.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// `DATABASE.COLLECTION`.
+    pub fn namespace(&self) -> String {
+        format!("{}.{}", self.database, self.name)
+    }
+
+    /// Runs the command `name` on the collection in a transaction.
+    pub async fn run_in(
+        &self,
+        transaction: &mut ClientTransaction,
+        name: &str,
+        fields: Document,
+    ) -> Result<Document, ClientError> {
+        let mut command = bson::doc! { name: &self.name };
+        command.extend(fields);
+        transaction.run_command(&self.database, command).await
     }
 
     /// Creates the collection. Succeeds if it exists without options.

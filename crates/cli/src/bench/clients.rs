@@ -14,6 +14,7 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinHandle;
 use wire::client::ClientError;
 
+use super::transfer::Bank;
 use super::values::{Values, key};
 use super::workload::Operation;
 use super::{Options, Workload};
@@ -46,6 +47,8 @@ pub(super) struct Run {
     pub(super) messages: Vec<String>,
     /// Documents that a read did not find.
     pub(super) missing: u64,
+    /// Write conflicts after which a transaction was repeated.
+    pub(super) conflicts: u64,
     /// The measured time.
     pub(super) elapsed: Duration,
     /// Documents that the load inserted.
@@ -59,6 +62,7 @@ impl Run {
             errors: 0,
             messages: Vec::new(),
             missing: 0,
+            conflicts: 0,
             elapsed: Duration::ZERO,
             loaded: 0,
         }
@@ -98,6 +102,7 @@ impl Run {
         }
         self.errors += other.errors;
         self.missing += other.missing;
+        self.conflicts += other.conflicts;
         self.loaded += other.loaded;
         for message in other.messages {
             if self.messages.len() < MESSAGES_MAX && !self.messages.contains(&message) {
@@ -138,6 +143,8 @@ pub(super) fn start(options: &Options, collection: &Collection, documents: u64) 
                 _ => collection.clone(),
             };
             let mut client = Client {
+                bank: Bank::new(&collection, options.documents),
+                conflicts: 0,
                 collection,
                 values: values.clone(),
                 numbers: numbers.clone(),
@@ -233,6 +240,9 @@ impl Numbers {
 }
 
 struct Client {
+    bank: Bank,
+    /// The write conflicts of the last operation.
+    conflicts: u64,
     collection: Collection,
     values: Arc<Values>,
     numbers: Arc<Numbers>,
@@ -262,7 +272,7 @@ impl Client {
                 _ => self.documents,
             };
             let number = distribution.next(documents.max(1), &mut self.random);
-            let outcome = self.send(operation, number).await;
+            let outcome = self.send(operation, number, until).await;
             let ended = Instant::now();
             // An operation counts if it ended in the measured time. So each one counts once.
             if ended < measure_from || ended > until {
@@ -272,6 +282,7 @@ impl Client {
                 Ok(found) => {
                     run.record(operation, ended - started);
                     run.missing += u64::from(!found);
+                    run.conflicts += self.conflicts;
                 }
                 Err(error) => {
                     run.record_error(Failure::from(error).message);
@@ -283,13 +294,17 @@ impl Client {
     }
 
     /// Sends one operation. Returns false if it did not find a document that must exist.
-    async fn send(&mut self, operation: Operation, number: u64) -> Result<bool, ClientError> {
+    async fn send(&mut self, operation: Operation, number: u64, until: Instant) -> Result<bool, ClientError> {
         match operation {
             Operation::Read => self.read(number).await,
             Operation::Update => self.update(number).await,
             Operation::ReadModifyWrite => {
                 self.read(number).await?;
                 self.update(number).await
+            }
+            Operation::Transfer => {
+                self.conflicts = self.bank.transfer(&mut self.random, until).await?;
+                Ok(true)
             }
             Operation::Create => self.collection.create().await.map(|()| true),
             Operation::Drop => self.collection.drop().await.map(|()| true),

@@ -11,6 +11,7 @@ mod distribution;
 mod endless;
 mod process;
 mod report;
+mod transfer;
 mod values;
 mod workload;
 
@@ -31,6 +32,7 @@ use clients::Run;
 use endless::EndlessQueries;
 use process::{Process, Usage};
 use report::{FsyncReport, ProcessReport, Report};
+use transfer::Bank;
 
 /// The settings of a benchmark.
 #[derive(Clone, Debug)]
@@ -57,7 +59,7 @@ pub(crate) struct Options {
     pub(crate) batch: usize,
     /// Seed for keys and values.
     pub(crate) seed: u64,
-    /// Whether `load` may delete the existing documents of the collection.
+    /// Whether `load` and `transfer` may delete the existing documents of the collection.
     pub(crate) drop: bool,
     /// The server's process id, if the process cannot be found by its port.
     pub(crate) pid: Option<u32>,
@@ -73,7 +75,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let client = Client::new(servers);
     let collection = Collection::new(&client, database, collection_name);
     let mut present = collection.count(Document::new()).await?;
-    if options.workload == Workload::Load {
+    let bank = (options.workload == Workload::Transfer).then(|| Bank::new(&collection, options.documents));
+    if let Some(bank) = &bank {
+        bank.load(&options).await?;
+    } else if options.workload == Workload::Load {
         make_room(&options, &collection, present).await?;
     } else if present == 0 && options.workload.needs_documents() {
         output::warn(format!("loading {} documents first", output::grouped(options.documents)));
@@ -99,7 +104,14 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     tokio::time::sleep(options.warm_up).await;
     let before = Snapshot::take(&client, &processes).await;
     let run = clients.finish().await?;
-    finish(&options, &client, &processes, before, run, endless).await
+    finish(&options, &client, &processes, before, run, endless).await?;
+    if let Some(bank) = bank {
+        bank.check_sum().await?;
+        if !options.json {
+            output::say("the sum of all accounts is unchanged")?;
+        }
+    }
+    Ok(())
 }
 
 async fn make_room(options: &Options, collection: &Collection, present: u64) -> Result<(), Failure> {
@@ -108,7 +120,7 @@ async fn make_room(options: &Options, collection: &Collection, present: u64) -> 
         (_, true) => Ok(collection.drop().await?),
         (present, false) => Err(Failure::refused(format!(
             "{} already holds {present} documents; --drop deletes them first",
-            options.namespace
+            collection.namespace()
         ))),
     }
 }

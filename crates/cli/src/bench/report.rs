@@ -84,6 +84,13 @@ impl Report<'_> {
             parts.push(format!("{} fsyncs of the Raft log{mean}{carried}", output::grouped(fsyncs.count)));
         }
         parts.extend(self.cancelled.as_ref().map(endless::sentence));
+        if self.options.workload == Workload::Transfer {
+            let each = self.run.conflicts as f64 / self.run.operations().max(1) as f64;
+            parts.push(format!(
+                "{} write conflicts, {each:.2} per transfer",
+                output::grouped(self.run.conflicts)
+            ));
+        }
         if self.run.missing > 0 {
             parts.push(format!("{} documents were not found", output::grouped(self.run.missing)));
         }
@@ -126,6 +133,7 @@ impl Report<'_> {
             "documents_scanned_per_second": self.scanned().map(|scanned| self.rate(scanned)),
             "errors": self.run.errors,
             "error_messages": self.run.messages,
+            "conflicts": self.run.conflicts,
             "not_found": self.run.missing,
             "operations": operations,
             "processes": processes,
@@ -145,12 +153,15 @@ impl Report<'_> {
             }
             (loaded, _) => format!("{} documents/s", output::grouped(self.rate(loaded) as u64)),
         };
+        let documents = match self.options.workload {
+            Workload::Transfer => "accounts".to_owned(),
+            _ => format!("documents of {} bytes", self.options.value_bytes),
+        };
         format!(
-            "workload {}: {total}, {} clients, {} documents of {} bytes, {:.1} s",
+            "workload {}: {total}, {} clients, {} {documents}, {:.1} s",
             self.workload(),
             self.options.clients,
             output::grouped(self.options.documents),
-            self.options.value_bytes,
             self.run.elapsed.as_secs_f64(),
         )
     }

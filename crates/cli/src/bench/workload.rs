@@ -36,6 +36,9 @@ pub(crate) enum Workload {
     /// Create and drop collections, as test suites do. Each client has its own.
     #[value(name = "collections")]
     Collections,
+    /// Transactions that move money between two accounts in different shards. Fewer --documents cause more conflicts.
+    #[value(name = "transfer")]
+    Transfer,
 }
 
 /// An operation, with its own row in the report.
@@ -61,6 +64,8 @@ pub(super) enum Operation {
     FirstInsert,
     /// Drops a collection.
     Drop,
+    /// Updates two accounts in a transaction, which is repeated after conflicts.
+    Transfer,
 }
 
 /// What each client of [`Workload::Collections`] repeats.
@@ -81,6 +86,7 @@ impl Operation {
             Operation::Create => "create collection",
             Operation::FirstInsert => "first insert",
             Operation::Drop => "drop collection",
+            Operation::Transfer => "transfer",
         }
     }
 
@@ -93,7 +99,7 @@ impl Operation {
 impl Workload {
     /// Whether the collection must have its documents before the workload.
     pub(super) fn needs_documents(self) -> bool {
-        !matches!(self, Workload::Load | Workload::Insert | Workload::Collections)
+        !matches!(self, Workload::Load | Workload::Insert | Workload::Collections | Workload::Transfer)
     }
 
     /// The next operation of a client that has sent `sent` others. `percent` is drawn uniformly from 0 to 99.
@@ -109,6 +115,7 @@ impl Workload {
             Workload::Update => (Operation::Update, 100, Operation::Update),
             Workload::Insert => (Operation::Insert, 100, Operation::Insert),
             Workload::Scan => (Operation::FilterScan, 100, Operation::FilterScan),
+            Workload::Transfer => (Operation::Transfer, 100, Operation::Transfer),
             Workload::Collections => {
                 let next = COLLECTION_CYCLE.get(sent % COLLECTION_CYCLE.len());
                 return next.copied().unwrap_or(Operation::Drop);

@@ -6,12 +6,13 @@ use crate::bench::{self, Options, Workload};
 use crate::connection::Target;
 use crate::failure::Failure;
 
-/// Measure a server with the YCSB workloads, or with only reads, updates, inserts, scans or new collections.
+/// Measure a server with the YCSB workloads, or with only reads, updates, inserts, scans, transactions or new collections.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     psdb bench --workload load --documents 1000000 --drop\n  \
     psdb bench --workload A --documents 1000000 --clients 64 --seconds 60\n  \
     psdb bench --workload read --documents 1000000 --json\n  \
+    psdb bench --workload transfer --documents 100 --clients 16 --drop\n  \
     psdb bench --workload read --clients 8 --endless-queries 8\n\n\
     An empty collection is loaded first. For servers on this machine, the report includes the CPU time and peak memory \
     of their processes, which are found by their port.")]
@@ -21,7 +22,7 @@ pub(super) struct Arguments {
     /// The workload.
     #[arg(long, value_enum)]
     workload: Workload,
-    /// Number of documents in the collection.
+    /// Number of documents in the collection, or of accounts.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     documents: u64,
     /// Number of concurrent clients, each with its own connection.
@@ -48,7 +49,7 @@ pub(super) struct Arguments {
     /// Seed for keys and values.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// With --workload load: first delete the existing documents.
+    /// With --workload load or transfer: first delete the existing documents.
     #[arg(long)]
     drop: bool,
     /// The server's process id, if the process cannot be found by its port.

@@ -36,6 +36,12 @@ impl ClientError {
             _ => None,
         }
     }
+
+    /// Whether the error has aborted a transaction that may succeed if it is run again.
+    pub fn is_transient_in_transaction(&self) -> bool {
+        let ClientError::Refused(error) = self else { return false };
+        error.labels.iter().any(|label| label == "TransientTransactionError")
+    }
 }
 
 /// An error that a server returned.

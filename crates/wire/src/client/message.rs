@@ -101,7 +101,9 @@ impl<'c> Command<'c> {
             message.end();
         }
         let Some(concern) = &options.write_concern else { return };
-        if self.is_write() && self.body.get("writeConcern").is_none() {
+        // The statements of a transaction have no write concern.
+        if self.is_write() && self.body.get("autocommit").is_none() && self.body.get("writeConcern").is_none()
+        {
             message.begin_document("writeConcern");
             message.value("w", concern);
             message.end();

@@ -31,6 +31,7 @@ mod servers;
 mod sign_in;
 mod socket;
 mod tls_options;
+mod transaction;
 
 use std::sync::Arc;
 
@@ -46,6 +47,7 @@ pub use error::{ClientError, ServerError};
 use message::{Command, WriteSession};
 use retryability::Retryability;
 use servers::Servers;
+pub use transaction::ClientTransaction;
 
 /// The most attempts to run a command. More than two, because a second node may fail shortly after the first one.
 const ATTEMPTS_MAX: u32 = 3;

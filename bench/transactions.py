@@ -1,0 +1,224 @@
+"""Measures transactions on PSDB and on a MongoDB replica set, each with one node and with three, and prints one table.
+
+Every write is acknowledged after an fsync on a majority of the nodes. CPU is the sum of all server processes. Operations that
+are compared with each other take turns, so that other load on the machine affects them equally. Needs Linux.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+import bson
+from bson.raw_bson import RawBSONDocument
+from pymongo import MongoClient, UpdateOne
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "tests", "faults"))
+
+from cluster import Cluster, await_complete, connect
+
+CLIENTS = 16
+# The number of accounts, for low and for high contention.
+ACCOUNTS = (10_000, 20)
+TURNS = 11
+COMMITS_PER_TURN = 50
+SHARDS = 12
+INSERT_TURNS = 5
+INSERTS_PER_TURN = 20_000
+# Time for the work that follows a reply, such as applying entries on secondaries.
+SETTLE_S = 0.02
+INSERT_SETTLE_S = 0.3
+
+
+@dataclasses.dataclass
+class Servers:
+    version: str
+    uri: str
+    pids: list
+    # Connected to the first node.
+    client: MongoClient
+    has_shards: bool
+
+    def cpu_us(self):
+        # The id that clock_getcpuclockid(3) returns. This clock is far more precise than /proc.
+        return sum(time.clock_gettime_ns((~pid << 3) | 2) for pid in self.pids) / 1000
+
+    def await_replicas(self):
+        if self.has_shards:
+            await_complete(self.client, len(self.pids))
+
+
+@contextlib.contextmanager
+def psdb(options, directory, nodes):
+    version = subprocess.check_output([options.psdb, "--version"], text=True).split()[1]
+    cluster = Cluster(options.psdb, directory, nodes, first_port=options.port)
+    try:
+        cluster.start_all()
+        with connect(cluster.uri([1]), w="majority", journal=True) as client:
+            await_complete(client, nodes)
+            yield Servers(f"PSDB {version}", cluster.uri(), list(map(cluster.pid, cluster.numbers())), client, True)
+    finally:
+        cluster.stop_all()
+
+
+@contextlib.contextmanager
+def mongodb(options, directory, nodes):
+    ports, processes = range(options.port, options.port + nodes), []
+    try:
+        for port in ports:
+            words = [options.mongod, "--replSet", "bench", "--port", str(port), "--nounixsocket"]
+            words += ["--dbpath", tempfile.mkdtemp(dir=directory)]
+            processes.append(subprocess.Popen(words, stdout=subprocess.DEVNULL))
+        hosts = [f"127.0.0.1:{port}" for port in ports]
+        for host in hosts:
+            with connect(host, directConnection=True) as client:
+                client.admin.command("ping")
+        with connect(hosts[0], directConnection=True) as client:
+            initiate(client, hosts)
+        # Connections from before the election support no sessions.
+        with connect(hosts[0], directConnection=True, w="majority", journal=True) as client:
+            version = client.server_info()["version"]
+            yield Servers(f"MongoDB {version}", f"mongodb://{hosts[0]}/", [each.pid for each in processes], client, False)
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+def initiate(client, hosts):
+    """Forms a replica set whose primary is the first host."""
+    members = [{"_id": number, "host": host, "priority": int(number == 0)} for number, host in enumerate(hosts)]
+    client.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": {"electionTimeoutMillis": 3000}})
+    deadline = time.monotonic() + 60
+    while not client.admin.command("hello")["isWritablePrimary"]:
+        if time.monotonic() > deadline:
+            raise RuntimeError("the replica set has elected no primary")
+        time.sleep(0.1)
+    client.bench.command("create", "ready", writeConcern={"w": len(hosts), "wtimeout": 60_000})
+
+
+def transfers(options, servers):
+    for accounts in ACCOUNTS:
+        words = [options.psdb, "bench", "--workload", "transfer", "--uri", servers.uri, "--json"]
+        words += ["--namespace", f"bench.accounts{accounts}", "--documents", str(accounts), "--clients", str(CLIENTS)]
+        words += ["--seconds", str(options.seconds), "--warm-up", "1"]
+        report = json.loads(subprocess.check_output(words))
+        if report["errors"]:
+            raise RuntimeError(f"transfers have failed: {report['error_messages']}")
+        (row,) = report["operations"]
+        yield f"{accounts:,} accounts: transfers per second", f"{row['per_second']:,.0f}"
+        yield f"{accounts:,} accounts: conflicts per transfer", f"{report['conflicts'] / row['count']:.2f}"
+        yield f"{accounts:,} accounts: p50 / p99", f"{row['p50_us'] / 1000:.1f} / {row['p99_us'] / 1000:.1f} ms"
+
+
+def measure(servers, actions, settle_s=SETTLE_S):
+    """Runs the actions in sequence. Returns their median latency and their mean CPU time, in microseconds."""
+    time.sleep(SETTLE_S)
+    latencies, before = [], servers.cpu_us()
+    for action in actions:
+        began = time.perf_counter()
+        action()
+        latencies.append((time.perf_counter() - began) * 1e6)
+    time.sleep(settle_s)
+    return statistics.median(latencies), (servers.cpu_us() - before) / len(latencies)
+
+
+def increment(key):
+    return UpdateOne({"_id": key}, {"$inc": {"n": 1}})
+
+
+def plain_writes(collection):
+    """Retryable writes of two documents each."""
+    batches = [[increment(2 * pair), increment(2 * pair + 1)] for pair in range(COMMITS_PER_TURN)]
+    return [lambda batch=batch: collection.bulk_write(batch) for batch in batches]
+
+
+def open_transactions(sessions, first, second):
+    """Writes the same documents in transactions, and returns their commits."""
+    for pair, session in enumerate(sessions):
+        session.start_transaction()
+        first.bulk_write([increment(2 * pair)], session=session)
+        second.bulk_write([increment(2 * pair + 1)], session=session)
+    return [session.commit_transaction for session in sessions]
+
+
+def commits(_options, servers):
+    first, second = servers.client.bench.first, servers.client.bench.second
+    for collection in (first, second):
+        collection.insert_many({"_id": key, "n": 0, "text": os.urandom(500).hex()} for key in range(2 * COMMITS_PER_TURN))
+    servers.await_replicas()
+    sessions = [servers.client.start_session() for _ in range(COMMITS_PER_TURN)]
+    kinds = {"plain write": lambda: plain_writes(first), "commit, one shard": lambda: open_transactions(sessions, first, first)}
+    if servers.has_shards:
+        kinds["commit, two shards"] = lambda: open_transactions(sessions, first, second)
+    turns = [{kind: measure(servers, prepare()) for kind, prepare in kinds.items()} for _ in range(TURNS)]
+    for position, quantity in enumerate(("latency", "CPU")):
+        medians = {kind: statistics.median(turn[kind][position] for turn in turns) for kind in kinds}
+        for kind, median in medians.items():
+            change = "" if kind == "plain write" else f" ({median / medians['plain write'] - 1:+.0%})"
+            yield f"{kind}: {quantity}", f"{median:,.0f} µs{change}"
+
+
+def measure_insert(servers, collection, turn):
+    # The documents are encoded beforehand, to keep the client's share of the time small.
+    keys = range(turn * INSERTS_PER_TURN, (turn + 1) * INSERTS_PER_TURN)
+    documents = [RawBSONDocument(bson.encode({"_id": key, "text": os.urandom(40).hex()})) for key in keys]
+    latency_us, cpu_us = measure(servers, [lambda: collection.insert_many(documents, ordered=True)], INSERT_SETTLE_S)
+    return INSERTS_PER_TURN / latency_us * 1e6, cpu_us / INSERTS_PER_TURN
+
+
+def inserts(_options, servers):
+    collections = [servers.client.bench.create_collection("unsharded")]
+    if servers.has_shards:
+        servers.client.admin.command("shardCollection", "bench.sharded", key={"_id": "hashed"}, numInitialChunks=SHARDS)
+        collections.append(servers.client.bench.sharded)
+    servers.await_replicas()
+    turns = [[measure_insert(servers, collection, turn) for collection in collections] for turn in range(INSERT_TURNS)]
+    (rate, cpu_us), *sharded = [map(statistics.median, zip(*column)) for column in zip(*turns)]
+    yield "ordered insert, one shard: documents per second", f"{rate:,.0f}"
+    yield "ordered insert, one shard: CPU per document", f"{cpu_us:.1f} µs"
+    for sharded_rate, cpu_us in sharded:
+        yield f"ordered insert, {SHARDS} shards: documents per second", f"{sharded_rate:,.0f} ({sharded_rate / rate:.0%})"
+        yield f"ordered insert, {SHARDS} shards: CPU per document", f"{cpu_us:.1f} µs"
+
+
+PARTS = {"commits": commits, "inserts": inserts, "transfers": transfers}
+
+
+def show(columns):
+    """Prints a table in Markdown. The first column has all rows."""
+    rows = [[name, *(column.get(name, "") for column in columns)] for name in columns[0]]
+    widths = [max(map(len, cells)) for cells in zip(*rows)]
+    rows.insert(1, ["-" * width for width in widths])
+    for row in rows:
+        print("| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths)) + " |")
+
+
+def main():
+    arguments = argparse.ArgumentParser(prog="compare_transactions", description=__doc__)
+    arguments.add_argument("psdb")
+    arguments.add_argument("mongod", nargs="?", help="without it, only PSDB is measured")
+    arguments.add_argument("--only", choices=PARTS, action="append")
+    arguments.add_argument("--seconds", type=int, default=6, help="duration of each run of transfers")
+    arguments.add_argument("--port", type=int, default=29500, help="the first of 103 free ports")
+    options = arguments.parse_args()
+    columns = []
+    for nodes in (1, 3):
+        for start in (psdb, mongodb) if options.mongod else (psdb,):
+            with tempfile.TemporaryDirectory() as directory, start(options, directory, nodes) as servers:
+                print(f"measuring {servers.version}, nodes: {nodes}", file=sys.stderr)
+                column = {"server": servers.version, "nodes": str(nodes), "durability": f"fsync on {nodes // 2 + 1} of {nodes}"}
+                for part in options.only or PARTS:
+                    column.update(PARTS[part](options, servers))
+                columns.append(column)
+    show(columns)
+
+
+if __name__ == "__main__":
+    main()
