@@ -185,6 +185,9 @@ codes! {
     CONVERSION_FAILURE = 241, "ConversionFailure";
     SNAPSHOT_UNAVAILABLE = 246, "SnapshotUnavailable";
     NO_SUCH_TRANSACTION = 251, "NoSuchTransaction";
+    TRANSACTION_COMMITTED = 256, "TransactionCommitted";
+    TRANSACTION_TOO_LARGE = 257, "TransactionTooLarge";
+    PREPARED_TRANSACTION_IN_PROGRESS = 267, "PreparedTransactionInProgress";
     OPERATION_NOT_SUPPORTED_IN_TRANSACTION = 263, "OperationNotSupportedInTransaction";
     INDEX_BUILD_ABORTED = 276, "IndexBuildAborted";
     WOULD_CHANGE_OWNING_SHARD = 283, "WouldChangeOwningShard";

@@ -204,6 +204,10 @@ impl Shard<'_> {
             checks_unique: true,
             locks: self.locks,
         };
+        if self.was_executed(command)? {
+            // The coordinator then sends the statements without a transaction, and gets their recorded outcomes.
+            return Err(conflict().into());
+        }
         for change in changes {
             // Another transaction may write the document, or it was written since the snapshot.
             self.locks.check_document(&change.key).map_err(|_| conflict())?;
@@ -298,6 +302,17 @@ impl Shard<'_> {
         Ok(Evaluation { record, ..scratch.finish_with(self.state, new, ShardReply::Done) })
     }
 
+    /// Whether the transaction executes a command that an earlier attempt has executed, or that is no longer its session's latest.
+    fn was_executed(&self, command: &TransactionCommand) -> Result<bool> {
+        let Some(retried) = command.changes.as_ref().and_then(|changes| changes.retried.as_ref()) else {
+            return Ok(false);
+        };
+        Ok(match self.records.load(self.state, self.reader, retried.session, retried.number)? {
+            Ok(remembered) => retried.statements.iter().any(|id| remembered.outcome_of_one(*id).is_some()),
+            Err(_) => true,
+        })
+    }
+
     /// Records the outcome of a command that is executed as a transaction.
     fn remember(
         &self,
@@ -353,6 +368,10 @@ fn put(
 }
 
 fn stored(scratch: &Scratch<'_>, change: &DocumentChange) -> Result<Option<document::DocBuf>> {
+    // The versions were compared before, so this document does not exist.
+    if change.version.is_none() {
+        return Ok(None);
+    }
     let stored = scratch.get(&change.key)?;
     let stored = stored.map(|value| encoding::decode_document(&change.key, &value)).transpose()?;
     Ok(stored.map(|stored| stored.document))

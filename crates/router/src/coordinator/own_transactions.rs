@@ -26,8 +26,12 @@ use crate::shard_client::unexpected;
 use crate::transaction::WriteBuffer;
 
 /// Most documents of an ordered insert that are written together, and their bytes.
-const TOGETHER_MAX: usize = 2_000;
+const TOGETHER_MAX: usize = 20_000;
 const TOGETHER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Most of these documents for each shard of the collection. Other writes of a shard wait while it writes its part.
+const TOGETHER_PER_SHARD_MAX: usize = 2_000;
+/// Most documents that are inserted one by one after they have failed together. A longer run is divided first.
+const ONE_BY_ONE_MAX: usize = 32;
 
 /// Whether a statement has failed because it moves a document to another shard.
 pub(super) fn moves_document(error: &Error) -> bool {
@@ -107,13 +111,20 @@ impl Coordinator {
         if !self.may_insert_together(cx, record, command) {
             return Ok(false);
         }
-        let mut start = 0;
+        let length_max = TOGETHER_MAX.min(TOGETHER_PER_SHARD_MAX * record.shard_map.shards.len());
+        let (mut start, mut length) = (0, length_max);
         while start < command.statements.len() && reply.write_errors.is_empty() {
-            let run: Vec<usize> = (start..end_of_run(command, start)).collect();
-            start += run.len();
+            let run: Vec<usize> = (start..end_of_run(command, start, length)).collect();
             let part = command.part(&run);
             let done = match self.insert_together(cx, &part).await? {
-                Some(done) => done,
+                Some(done) => {
+                    length = length_max.min(2 * length);
+                    done
+                }
+                None if run.len() > ONE_BY_ONE_MAX => {
+                    length = ONE_BY_ONE_MAX.max(run.len() / 4);
+                    continue;
+                }
                 // One of them has failed, or was inserted before. Alone, each has its own result.
                 None => {
                     let mut done = WriteReply::default();
@@ -121,6 +132,7 @@ impl Coordinator {
                     done
                 }
             };
+            start += run.len();
             merge(reply, done, &run);
         }
         Ok(true)
@@ -153,7 +165,8 @@ impl Coordinator {
             && self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS
     }
 
-    /// Inserts documents in a transaction. `None` if one of them cannot be inserted. Then none of them is.
+    /// Inserts documents in a transaction. `None` if one of them cannot be inserted, or if they are too large together. Then
+    /// none of them is.
     async fn insert_together(
         &self,
         cx: &OperationContext,
@@ -162,10 +175,12 @@ impl Coordinator {
         let ids = (0..part.statements.len()).map(|at| part.statement_id(at)).collect();
         let retried = retried(cx, ids, RetriedOutcome::Inserted);
         let operation = Operation::Write(WriteCommand { ordered: false, ..part.clone() });
-        match self.execute_as_transaction(cx, &part.namespace, operation, &retried).await? {
-            Some(OperationReply::Write(done)) if done.write_errors.is_empty() => Ok(Some(done)),
-            Some(OperationReply::Write(_)) | None => Ok(None),
-            Some(other) => Err(unexpected(&other)),
+        match self.execute_as_transaction(cx, &part.namespace, operation, &retried).await {
+            Ok(Some(OperationReply::Write(done))) if done.write_errors.is_empty() => Ok(Some(done)),
+            Ok(Some(OperationReply::Write(_)) | None) => Ok(None),
+            Ok(Some(other)) => Err(unexpected(&other)),
+            Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -181,6 +196,12 @@ impl Coordinator {
         let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()));
         let at = Arc::new(self.choose_time(cx).await?.with_writes(Some(Arc::clone(&writes))));
+        if retried.outcome == RetriedOutcome::Inserted
+            && let Some(record) = self.cluster.catalog_copy().find(namespace)
+        {
+            // Inserts need no snapshot of the shards, because the commit checks their keys against the current documents.
+            writes.add_new(record.id);
+        }
         let own = OperationContext {
             at: ReadAt::Time(Arc::clone(&at)),
             txn_number: None,
@@ -222,9 +243,9 @@ impl Coordinator {
 }
 
 /// The end of the run of statements from `start` on that are written together.
-fn end_of_run(command: &WriteCommand, start: usize) -> usize {
+fn end_of_run(command: &WriteCommand, start: usize, length: usize) -> usize {
     let mut bytes = 0;
-    let sizes = command.statements.iter().skip(start).take(TOGETHER_MAX).map(|statement| match statement {
+    let sizes = command.statements.iter().skip(start).take(length).map(|statement| match statement {
         WriteStatement::Insert(document) => document.bytes().len(),
         WriteStatement::Update(_) | WriteStatement::Delete(_) => 0,
     });
