@@ -10,3 +10,4 @@ mod process;
 mod refusals;
 mod scripts;
 mod sign_in;
+mod transactions;

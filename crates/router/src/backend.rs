@@ -204,6 +204,8 @@ pub trait Backend: Send + Sync + 'static {
     async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
     /// Aborts the transaction of the context. Fails with `NoSuchTransaction` (251) if there is none.
     async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
+    /// Aborts the transaction of the context because a statement has failed, unless its commit was sent.
+    fn fail_transaction(&self, cx: &OperationContext);
     /// What the client needs to commit the transaction of the context through another node.
     fn recovery_token(&self, cx: &OperationContext) -> Document;
     /// Waits until this many replicas of each of the collection's shards have everything that was written before. Fails with
@@ -583,6 +585,10 @@ impl Backend for Router {
 
     async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
         self.coordinator.abort_transaction(cx, token).await
+    }
+
+    fn fail_transaction(&self, cx: &OperationContext) {
+        self.coordinator.fail_transaction(cx);
     }
 
     fn recovery_token(&self, cx: &OperationContext) -> Document {

@@ -29,6 +29,11 @@ const OPERATIONS: &str = "operations";
 pub trait ClientOperations: Send + Sync + 'static {
     /// Executes a request on `node`, which is this node. Returns a document for each listed operation.
     fn execute(&self, node: NodeId, request: &ClientRequest) -> Vec<Document>;
+
+    /// The fields about its clients in the node's status.
+    fn status(&self) -> Document {
+        Document::new()
+    }
 }
 
 /// A request about the operations of clients.
@@ -159,6 +164,11 @@ impl Cluster {
     fn client_operations_here(&self, request: &ClientRequest) -> Vec<Document> {
         let clients = self.clients.get().and_then(Weak::upgrade);
         clients.map(|clients| clients.execute(self.node, request)).unwrap_or_default()
+    }
+
+    /// See [`ClientOperations::status`].
+    pub(crate) fn clients_status(&self) -> Document {
+        self.clients.get().and_then(Weak::upgrade).map(|clients| clients.status()).unwrap_or_default()
     }
 
     /// Executes a request of another node.

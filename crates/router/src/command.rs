@@ -74,6 +74,8 @@ pub struct OperationContext {
     pub deadline: Option<MonoTime>,
     /// The logical session of the command (`lsid`).
     pub session: Option<SessionId>,
+    /// In a transaction: the session as the client calls it. With users, `session` is derived from it.
+    pub client_session: Option<SessionId>,
     /// The user, whose cursors it can use and close. `None` if it can use and close those of every user.
     pub user: Option<UserId>,
     /// The retryable write's number within the session (`txnNumber`).

@@ -24,9 +24,8 @@ use storage::KvBatch;
 const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// Most documents and index entries that a transaction can write. The shard's other writes wait while it is committed.
 const TRANSACTION_KEYS_MAX: usize = 50_000;
-
-/// The code of a transaction that writes too much.
-const TRANSACTION_TOO_LARGE: Code = Code(257);
+/// The memory of a key in the map of changes, without the bytes of the key and its value.
+const KEY_OVERHEAD_BYTES: usize = 128;
 
 /// What a transaction has written to a shard, in messages between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -129,6 +128,8 @@ struct Buffered {
     is_new_here: bool,
     keys: usize,
     bytes: usize,
+    /// Whether `memory` includes a copy of the current changes.
+    is_copy_reserved: bool,
     /// What was written since the buffer was received from another node, which gets it with the reply.
     latest: Option<Written>,
     moved: Vec<DocBuf>,
@@ -157,6 +158,7 @@ impl WriteBuffer {
             is_new_here: false,
             keys: 0,
             bytes: 0,
+            is_copy_reserved: false,
             latest: None,
             moved: Vec::new(),
             retried: None,
@@ -201,6 +203,7 @@ impl WriteBuffer {
             is_new_here: state.is_new_here,
             keys: state.keys,
             bytes: state.bytes,
+            is_copy_reserved: false,
             latest: None,
             moved: Vec::new(),
             retried: None,
@@ -208,6 +211,20 @@ impl WriteBuffer {
             memory: Reservation::default(),
         };
         WriteBuffer { state: Mutex::new(frozen), claimed: None }
+    }
+
+    /// Reserves the memory of a cursor that stays open: the next write copies the map of changes that it shares.
+    pub(crate) fn reserve_for_cursor(&self) -> Result<()> {
+        let mut state = self.state.lock();
+        match std::mem::replace(&mut state.is_copy_reserved, true) {
+            true => Ok(()),
+            false => state.memory.grow(state.keys * KEY_OVERHEAD_BYTES),
+        }
+    }
+
+    /// The number of documents that a client's transaction has written.
+    pub(crate) fn claimed_documents(&self) -> u64 {
+        self.claimed.as_ref().map_or(0, |claimed| claimed.own.lock().len() as u64)
     }
 
     /// Bytes of everything that was written.
@@ -295,12 +312,13 @@ impl WriteBuffer {
             let mut documents = pairs.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
             documents.try_for_each(|(key, _)| claimed.add(shard.shard, key))?;
         }
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         let added: usize =
             pairs.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
         state.bytes += added;
         state.keys += pairs.len();
-        state.memory.grow(added)?;
+        state.is_copy_reserved = false;
+        state.memory.grow(added + pairs.len() * KEY_OVERHEAD_BYTES)?;
         if let Some(latest) = &mut state.latest {
             latest.shard = Some(shard);
             latest.pairs.extend(pairs.iter().cloned());
@@ -309,13 +327,21 @@ impl WriteBuffer {
             .shards
             .entry(shard.shard)
             .or_insert_with(|| ShardWrites { address: shard, changes: Arc::default() });
-        Arc::make_mut(&mut writes.changes).extend(pairs);
+        let changes = Arc::make_mut(&mut writes.changes);
+        for (key, value) in pairs {
+            let key_bytes = key.len();
+            // The memory of a replaced value stays reserved, because a cursor may still have it.
+            if let Some(replaced) = changes.insert(key, value) {
+                state.keys -= 1;
+                state.bytes -= key_bytes + replaced.as_ref().map_or(0, Bytes::len);
+            }
+        }
         if state.keys > TRANSACTION_KEYS_MAX || state.bytes > TRANSACTION_BYTES_MAX {
             let message = format!(
                 "A transaction can write at most {} MiB and {TRANSACTION_KEYS_MAX} documents and index entries. Divide it.",
                 TRANSACTION_BYTES_MAX >> 20
             );
-            return Err(Error::new(TRANSACTION_TOO_LARGE, message));
+            return Err(Error::new(Code::TRANSACTION_TOO_LARGE, message));
         }
         Ok(())
     }

@@ -341,6 +341,9 @@ impl<'a> Call<'a> {
         self.context.session =
             self.common("lsid").map(|given| self.session("lsid", given.as_raw())).transpose()?;
         if self.is_in_transaction() {
+            if let Some(given) = self.common("lsid") {
+                self.context.client_session = Some(read_session_id("lsid", given.as_raw())?.0);
+            }
             return Ok(());
         }
         let Some(number) = self.generic.integer("txnNumber")? else { return Ok(()) };

@@ -137,6 +137,13 @@ async fn execute(
         return error_reply(state, spec, error, retryable, labels.as_deref());
     }
     let result = check_and_run(&call).await;
+    if call.is_in_transaction()
+        && spec.transactional
+        && !result.as_ref().is_ok_and(|reply| !reply.effects.has_write_errors)
+    {
+        // The router has not seen the statements that were refused here.
+        state.backend.fail_transaction(&call.context);
+    }
     let mut reply = match result {
         Ok(reply) => with_write_concern_error(&call, in_transaction(&call, reply), fault.as_deref()).await,
         Err(error) => {

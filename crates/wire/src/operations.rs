@@ -6,15 +6,17 @@
 use std::sync::Arc;
 
 use base::{MonoTime, NodeId, Reservation, Result};
-use bson::{Bson, Document, doc};
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, Document, doc};
 use bytes::Bytes;
 use catalog::UserRecord;
 use document::display::show_document;
 use document::{DocRef, RawDoc, Value};
 use router::{ClientOperations, ClientRequest, OpenTransaction, OperationId};
 
+use crate::authorization::user_digest;
 use crate::call::Call;
-use crate::command::bulk_write;
+use crate::command::{bulk_write, server_status};
 use crate::state::{Client, Running, WireState};
 
 /// Bits of the counter in an operation's number. The connection's id is above them.
@@ -64,7 +66,9 @@ impl ClientOperations for WireState {
                 let clients = self.clients.all();
                 let running = clients.iter().filter_map(|client| describe(self, node, client, *idle));
                 let open = self.backend.open_transactions();
-                return running.chain(open.iter().map(|open| describe_transaction(self, open))).collect();
+                return running
+                    .chain(open.iter().map(|open| describe_transaction(self, node, open)))
+                    .collect();
             }
             ClientRequest::Kill(number) => self.kill(*number),
             ClientRequest::ListProfile(database) => return self.profiler.entries(database),
@@ -77,6 +81,10 @@ impl ClientOperations for WireState {
             }
         }
         Vec::new()
+    }
+
+    fn status(&self) -> Document {
+        doc! { "transactions": server_status::transactions(self) }
     }
 }
 
@@ -125,34 +133,59 @@ fn describe(state: &WireState, node: NodeId, client: &Client, idle: bool) -> Opt
         "ns": namespace(body),
         "command": shown(command.name, body),
     });
-    if let Some(session) = body.get("lsid") {
-        entry.insert("lsid", session.to_bson());
+    if let Some(Bson::Document(session)) = body.get("lsid").map(|session| session.to_bson()) {
+        entry.insert("lsid", with_owner(session, client.identity.current().users.first()));
     }
     Some(entry)
 }
 
 /// An entry of `currentOp` for an open transaction. `killSessions` with its `lsid` aborts it.
-fn describe_transaction(state: &WireState, open: &OpenTransaction) -> Document {
-    let id = bson::Binary { subtype: bson::spec::BinarySubtype::Uuid, bytes: open.session.0.to_vec() };
-    doc! {
+fn describe_transaction(state: &WireState, node: NodeId, open: &OpenTransaction) -> Document {
+    let access = state.backend.access();
+    let user = access.users.values().find(|user| Some(user.user_id()) == open.user);
+    let id = Binary { subtype: BinarySubtype::Uuid, bytes: open.session.0.to_vec() };
+    let mut entry = doc! {
         "type": "idleSession",
         "host": state.facts.host_name(),
-        "desc": "open transaction",
-        "active": false,
-        "lsid": { "id": id },
+        "node": node.to_string(),
+        "desc": if open.is_committing { "committing transaction" } else { "open transaction" },
+        "connectionId": long(open.connection),
+        "active": open.is_running || open.is_committing,
+        "effectiveUsers": Vec::from_iter(user.map(shown_user)),
+        "lsid": with_owner(doc! { "id": id }, user),
         "transaction": {
             "parameters": { "txnNumber": open.number, "autocommit": false },
             "timeOpenMicros": i64::try_from(open.age.as_micros()).unwrap_or(i64::MAX),
+            "documentsWritten": long(open.documents),
             "bytesWritten": long(open.bytes),
+            "shardsWritten": open.shards.iter().map(ToString::to_string).collect::<Vec<_>>(),
         },
+    };
+    if let Some(client) = state.clients.get(open.connection) {
+        entry.insert("client", client.peer.to_string());
+        entry.insert("appName", client.application.lock().clone().unwrap_or_default());
     }
+    entry
+}
+
+/// Adds the digest of its user to a session id. Another user needs it to name the session.
+fn with_owner(mut session: Document, user: Option<&Arc<UserRecord>>) -> Document {
+    if let Some(user) = user.filter(|_| !session.contains_key("uid")) {
+        session.insert(
+            "uid",
+            Binary { subtype: BinarySubtype::Generic, bytes: user_digest(&user.name).to_vec() },
+        );
+    }
+    session
 }
 
 /// The users who have signed in on a connection.
 pub(crate) fn effective_users(client: &Client) -> Vec<Bson> {
-    let signed_in = client.identity.current();
-    let shown = |user: &Arc<UserRecord>| doc! { "user": &user.name.name, "db": &user.name.database }.into();
-    signed_in.users.iter().map(shown).collect()
+    client.identity.current().users.iter().map(shown_user).collect()
+}
+
+fn shown_user(user: &Arc<UserRecord>) -> Bson {
+    doc! { "user": &user.name.name, "db": &user.name.database }.into()
 }
 
 fn long(number: u64) -> i64 {

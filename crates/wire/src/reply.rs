@@ -33,6 +33,8 @@ pub(crate) struct Reply {
 /// What a command did, as far as its reply says it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Effects {
+    /// Whether a statement of a write has failed.
+    pub(crate) has_write_errors: bool,
     /// The documents in the batch of a cursor.
     pub(crate) returned: Option<u64>,
     /// The documents that were inserted, matched by updates, or deleted.

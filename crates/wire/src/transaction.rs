@@ -108,7 +108,10 @@ pub(crate) fn error_label(command: &str, error: &Error) -> Option<&'static str> 
     let is_end = ENDS.contains(&command);
     let is_lost = is_retryable_write_error(error.code)
         || matches!(error.code, Code::STALE_CONFIG | Code::SOCKET_EXCEPTION);
-    match (is_end, router::aborts_transaction(error), is_lost) {
+    // Only fail points produce the second code.
+    let is_aborted =
+        router::aborts_transaction(error) || error.code == Code::PREPARED_TRANSACTION_IN_PROGRESS;
+    match (is_end, is_aborted, is_lost) {
         (_, true, _) | (false, _, true) => Some("TransientTransactionError"),
         // Whether it was committed is unknown.
         (true, _, true) => Some("RetryableWriteError"),

@@ -18,7 +18,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Moves the cursor home and clears the screen (ECMA-48, CUP and ED).
 const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
 
-/// Show a cluster's nodes, shards and databases.
+/// Show a cluster's nodes, shards, transactions and databases.
 #[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  psdb status\n  psdb status --watch\n  psdb status --uri 127.0.0.1:27018 --json"
@@ -69,6 +69,7 @@ fn page(seen: &Document, rates: &mut Rates) -> String {
     let part = |name| seen.get_document(name).cloned().unwrap_or_default();
     let (cluster, server) = (part("cluster"), part("server"));
     let mut parts = vec![summary(&server, &cluster), nodes_table(&cluster), shards_table(&cluster)];
+    parts.extend(transactions_table(&cluster));
     parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
     parts.extend(upgrade(&cluster));
     parts.extend(problems(&cluster));
@@ -113,6 +114,29 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
         header.push("admin");
     }
     table::rows(&header, &rows, output::table_width())
+}
+
+/// The transactions of each node's clients. `None` if there have been none.
+fn transactions_table(cluster: &Document) -> Option<String> {
+    let row = |node: &Document| {
+        let counters = node.get_document("transactions").ok()?;
+        let number = |name| execute::number(counters, name);
+        let count = |name| output::grouped(u64::try_from(number(name)).unwrap_or(0));
+        let oldest = match number("currentOpen") {
+            0 => String::new(),
+            _ => format!("{:.1} s", number("oldestOpenMillis") as f64 / 1e3),
+        };
+        let mut row = vec![text(node, "name"), count("currentOpen"), oldest];
+        row.extend(
+            ["openDocuments", "openBytes", "totalCommitted", "totalAborted", "totalWriteConflicts"]
+                .map(count),
+        );
+        (number("totalStarted") > 0).then_some(row)
+    };
+    let rows: Vec<Vec<String>> = documents(cluster, "nodes").filter_map(row).collect();
+    let header =
+        ["node", "open transactions", "oldest", "documents", "bytes", "committed", "aborted", "conflicts"];
+    (!rows.is_empty()).then(|| table::rows(&header, &rows, output::table_width()))
 }
 
 fn shards_table(cluster: &Document) -> String {

@@ -155,20 +155,24 @@ impl Cluster {
     }
 
     /// Notes whether a collection that a transaction writes to was created after its snapshot. Fails with `SnapshotUnavailable`
-    /// (246) if there was another one with its name.
+    /// (246) if there was another one with its name, or if it had another name.
     pub(crate) async fn note_new_collection(
         &self,
         cx: &OperationContext,
         record: &CollectionRecord,
     ) -> Result<()> {
         let Some(at) = cx.at.chosen() else { return Ok(()) };
-        let (Some(writes), then) = (&at.writes, self.catalog_at(cx, at).await?.find(&record.namespace))
-        else {
-            return Ok(());
-        };
-        match then {
+        let Some(writes) = &at.writes else { return Ok(()) };
+        let catalog = self.catalog_at(cx, at).await?;
+        match catalog.find(&record.namespace) {
             Some(then) if then.id == record.id => Ok(()),
             Some(_) => Err(self.not_kept(at.time, &format!("{} was dropped since", record.namespace))),
+            None if catalog.collection(record.id).is_some_and(|then| then.namespace != record.namespace) => {
+                Err(self.not_kept(
+                    at.time,
+                    &format!("another collection was renamed to {} since", record.namespace),
+                ))
+            }
             None => {
                 writes.add_new(record.id);
                 Ok(())

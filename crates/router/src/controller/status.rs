@@ -77,12 +77,14 @@ impl Controller {
             let collection =
                 catalog.placement(replica.shard()).map(|(record, _)| record.namespace.to_string());
             let mut status = replica_status(&replica, collection).await;
+            status.insert("preparedTransactions", number(replica.state().prepared.len() as u64));
             if let Some(held) = held(&replica).await {
                 status.extend(held);
             }
             replicas.push(Bson::Document(status));
         }
         let mut status = (self.describe)();
+        status.extend(self.cluster.clients_status());
         status.insert("replicas", replicas);
         status.insert("receiving", self.receiving());
         status

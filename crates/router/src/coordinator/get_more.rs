@@ -72,13 +72,12 @@ impl Coordinator {
             let open = OpenCursor { namespace, connection, session, user, inputs, cursor };
             self.cursors.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())
         });
-        Ok(CursorReply {
-            cursor: cursor.transpose()?,
-            namespace,
-            batch,
-            memory,
-            read_time: cx.at.shown_time(),
-        })
+        let cursor = cursor.transpose()?;
+        if let (Some(cursor), Some(session), Some(writes)) = (cursor, cx.session, cx.at.writes()) {
+            self.transactions.add_cursor(session, cursor);
+            writes.reserve_for_cursor()?;
+        }
+        Ok(CursorReply { cursor, namespace, batch, memory, read_time: cx.at.shown_time() })
     }
 
     /// See [`crate::Backend::cursor_over`].

@@ -96,7 +96,7 @@ pub(crate) struct Coordinator {
     client: Arc<ShardClient>,
     controller: Arc<Controller>,
     /// The cursors of this node's clients.
-    cursors: Registry<Cursor>,
+    cursors: Arc<Registry<Cursor>>,
     /// The highest ballot round that this node has used.
     ballots: AtomicU64,
     read_times: ReadTimes,
@@ -112,9 +112,10 @@ impl Coordinator {
         client: Arc<ShardClient>,
         controller: Arc<Controller>,
     ) -> Coordinator {
-        let cursors = Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX);
+        let cursors = Arc::new(Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX));
         let (ballots, read_times) = (AtomicU64::new(0), ReadTimes::default());
-        let (transactions, claims) = (Arc::default(), Arc::new(Claims::new(Arc::clone(&cluster.clock))));
+        let transactions = Arc::new(Transactions::new(Arc::clone(&cursors), cluster.memory.reservation()));
+        let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
         Coordinator {
             cluster,
             shards,

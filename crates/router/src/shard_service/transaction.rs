@@ -56,6 +56,8 @@ impl ShardService {
             cx.check(self.cluster.clock.monotonic())?;
         }
         self.check_unchanged(place, view.as_ref(), writes, &batch).await?;
+        // While the view shares the earlier changes, adding to them would copy them all.
+        drop(view);
         writes.add_batch(address_of(place), batch)?;
         writes.add_moved(results.iter_mut().flat_map(|result| std::mem::take(&mut result.moved)).collect());
         Ok(results)

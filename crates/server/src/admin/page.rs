@@ -136,7 +136,11 @@ fn clients(out: &mut Exposition, running: &Running) {
         "Rounds in which expired documents are deleted.",
         expired.passes as f64,
     );
-    let transactions = state.transaction_metrics();
+    out.gauge("psdb_cursors_open", "Open cursors.", size(state.open_cursors()));
+    transactions(out, &state.transaction_metrics());
+}
+
+fn transactions(out: &mut Exposition, transactions: &router::TransactionMetrics) {
     out.gauge("psdb_transactions_open", "Open multi-document transactions.", transactions.open as f64);
     out.gauge(
         "psdb_transactions_oldest_seconds",
@@ -148,6 +152,11 @@ fn clients(out: &mut Exposition, running: &Running) {
         "Bytes that the open transactions have written.",
         transactions.open_bytes as f64,
     );
+    out.gauge(
+        "psdb_transactions_open_documents",
+        "Documents that the open transactions have written.",
+        transactions.open_documents as f64,
+    );
     out.counter("psdb_transactions_started_total", "Started transactions.", transactions.started as f64);
     out.counter(
         "psdb_transactions_committed_total",
@@ -155,7 +164,16 @@ fn clients(out: &mut Exposition, running: &Running) {
         transactions.committed as f64,
     );
     out.counter("psdb_transactions_aborted_total", "Aborted transactions.", transactions.aborted as f64);
-    out.gauge("psdb_cursors_open", "Open cursors.", size(state.open_cursors()));
+    out.counter(
+        "psdb_transactions_conflicts_total",
+        "Transactions that a write conflict has aborted.",
+        transactions.conflicts as f64,
+    );
+    out.counter(
+        "psdb_transactions_timed_out_total",
+        "Transactions that were aborted at their time limit.",
+        transactions.timed_out as f64,
+    );
 }
 
 fn commands(out: &mut Exposition, running: &Running) {

@@ -144,7 +144,7 @@ impl SessionOwner {
 }
 
 /// The digest of a user's name that is part of MongoDB's session ids.
-fn user_digest(name: &AccessName) -> [u8; 32] {
+pub(crate) fn user_digest(name: &AccessName) -> [u8; 32] {
     digest(&SHA256, name.to_string().as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 

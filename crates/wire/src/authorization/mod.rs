@@ -22,7 +22,7 @@ use bson::doc;
 use document::Value;
 
 pub(crate) use self::action::{Action, ActionSet, action, actions};
-pub(crate) use self::authority::{Authority, AuthorityCache};
+pub(crate) use self::authority::{Authority, AuthorityCache, user_digest};
 pub(crate) use self::builtin::{is_builtin, names as builtin_roles};
 pub(crate) use self::privileges::{Privileges, Target};
 pub(crate) use self::rules::*;

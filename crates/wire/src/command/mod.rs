@@ -96,7 +96,7 @@ mod reshard_collection;
 mod sasl_continue;
 mod sasl_start;
 mod search_indexes;
-mod server_status;
+pub(crate) mod server_status;
 mod set_default_rw_concern;
 mod set_feature_compatibility_version;
 mod set_parameter;

@@ -142,13 +142,16 @@ fn connections(state: &WireState) -> Document {
 }
 
 /// The multi-document transactions of this node's clients.
-fn transactions(state: &WireState) -> Document {
+pub(crate) fn transactions(state: &WireState) -> Document {
     let metrics = state.transaction_metrics();
     doc! {
         "currentOpen": long(metrics.open),
         "totalStarted": long(metrics.started),
         "totalCommitted": long(metrics.committed),
         "totalAborted": long(metrics.aborted),
+        "totalWriteConflicts": long(metrics.conflicts),
+        "totalTimedOut": long(metrics.timed_out),
+        "openDocuments": long(metrics.open_documents),
         "openBytes": long(metrics.open_bytes),
         "oldestOpenMillis": i64::try_from(metrics.oldest.as_millis()).unwrap_or(i64::MAX),
     }

@@ -60,6 +60,7 @@ pub(crate) fn write_reply(outcome: &WriteReply, with_modified: bool) -> Reply {
 }
 
 fn write_errors(reply: &mut Reply, errors: &[(usize, Error)]) {
+    reply.effects.has_write_errors = true;
     reply.begin_array("writeErrors");
     let mut position = ArrayIndex::default();
     for (index, error) in errors {

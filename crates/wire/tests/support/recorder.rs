@@ -687,6 +687,8 @@ impl Backend for Recorder {
         }
     }
 
+    fn fail_transaction(&self, _: &OperationContext) {}
+
     fn transaction_metrics(&self) -> TransactionMetrics {
         TransactionMetrics::default()
     }

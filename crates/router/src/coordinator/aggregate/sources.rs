@@ -68,8 +68,7 @@ impl Coordinator {
     /// privilege.
     async fn operation_rows(&self, cx: &OperationContext, options: &Document) -> Result<Vec<Document>> {
         let is_set = |name: &str| options.get(name).is_some_and(|value| *value == Bson::Boolean(true));
-        if let Some(name) = ["backtrace", "idleCursors", "idleSessions"].into_iter().find(|name| is_set(name))
-        {
+        if let Some(name) = ["backtrace", "idleCursors"].into_iter().find(|name| is_set(name)) {
             let message =
                 format!("$currentOp does not support '{name}': it lists connections and their operations");
             return Err(Error::new(Code::NOT_IMPLEMENTED, message));
@@ -77,6 +76,9 @@ impl Coordinator {
         let node = is_set("localOps").then_some(self.cluster.node);
         let request = ClientRequest::List { idle: is_set("idleConnections") };
         let mut operations = self.cluster.client_operations(node, request).await?;
+        if matches!(options.get_bool("idleSessions"), Ok(false)) {
+            operations.retain(|operation| !operation.contains_key("transaction"));
+        }
         if !is_set("allUsers")
             && let Some(own) = self.own_user(cx)
         {
@@ -85,8 +87,8 @@ impl Coordinator {
         Ok(operations)
     }
 
-    /// `$listSessions` and `$listLocalSessions`: the sessions that run an operation now. Others have no state that a node
-    /// could list.
+    /// `$listSessions` and `$listLocalSessions`: the sessions that run an operation or have an open transaction. Others have
+    /// no state that a node could list.
     async fn session_rows(
         &self,
         cx: &OperationContext,

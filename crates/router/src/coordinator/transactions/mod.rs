@@ -13,16 +13,18 @@ use std::sync::Arc;
 
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::{Document, doc};
+use catalog::CollectionRecord;
 use document::HashRange;
 use futures::future::join_all;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 
 use super::Coordinator;
 use crate::OperationContext;
+use crate::cluster::resolve::live_indexes;
 use crate::cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
 use crate::command::{
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, FindAndModifyCommand, FindAndModifyReply,
-    GetMoreCommand, ReadPreference, WriteCommand, WriteReply, WriteStatement,
+    FindCommand, GetMoreCommand, ReadPreference, ReadSpec, WriteCommand, WriteReply, WriteStatement,
 };
 use crate::coordinator::read_times::Repeats;
 use crate::peer::{Operation, OperationReply};
@@ -33,9 +35,6 @@ use crate::transaction::WriteBuffer;
 pub(super) use registry::Transactions;
 pub use registry::{OpenTransaction, TransactionMetrics};
 use registry::{Phase, Running};
-
-/// The code for a statement after the commit.
-const TRANSACTION_COMMITTED: Code = Code(256);
 
 /// Why a transaction is not known to be committed.
 pub(super) enum NotCommitted {
@@ -95,27 +94,57 @@ impl Coordinator {
         cx: &OperationContext,
         TransactionStatement { number, starts }: TransactionStatement,
     ) -> Result<Chosen> {
-        let session = session_of(cx)?;
-        let now = self.cluster.clock.monotonic();
-        if starts {
-            let chosen = self.choose_time(cx).await?;
-            let writes = WriteBuffer::new(self.cluster.memory.reservation()).claiming(&self.claims);
-            let writes = Arc::new(writes);
-            let at = chosen.with_writes(Some(writes));
-            self.transactions.begin(session, cx.user, number, at, now)?;
-        }
-        let (_, turn) = self.transactions.find(session, cx.user, number, now)?;
-        let turn = turn.lock_owned().await;
-        let at = match self.transactions.find(session, cx.user, number, now)?.0 {
-            Phase::Open(at) => at,
-            Phase::Committing(_) | Phase::Committed => return Err(committed(number)),
-            Phase::Aborted => return Err(aborted(number)),
+        let id = TransactionId { session: session_of(cx)?, number };
+        let (running, at) = match starts {
+            true => self.start_transaction(cx, id).await?,
+            false => self.continue_transaction(cx, id).await?,
         };
-        at.writes.iter().for_each(|writes| writes.note_statement());
-        let running = self.transactions.run(TransactionId { session, number }, turn);
         let reads = ReadPreference::default();
         let cx = OperationContext { at: ReadAt::Time(at), txn_number: None, reads, ..cx.clone() };
         Ok(Chosen { cx, running: Some(running) })
+    }
+
+    /// The transaction is registered before its snapshot is chosen, so that statements that arrive meanwhile find it and wait.
+    async fn start_transaction(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+    ) -> Result<(Running, Arc<ReadTime>)> {
+        let running = self.transactions.begin(cx, id, self.cluster.clock.monotonic())?;
+        let chosen = self.choose_time(cx).await?;
+        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).claiming(&self.claims));
+        let at = Arc::new(chosen.with_writes(Some(writes)));
+        self.transactions.open(id, Arc::clone(&at))?;
+        Ok((running, at))
+    }
+
+    async fn continue_transaction(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+    ) -> Result<(Running, Arc<ReadTime>)> {
+        let find = || self.transactions.find(id.session, cx.user, id.number, self.cluster.clock.monotonic());
+        loop {
+            let awaited = find()?.1;
+            let turn = Arc::clone(&awaited).lock_owned().await;
+            match find()? {
+                // The first statement is being repeated.
+                (_, current) if !Arc::ptr_eq(&current, &awaited) => {}
+                (Phase::Open(at), _) => {
+                    at.writes.iter().for_each(|writes| writes.note_statement());
+                    return Ok((self.transactions.run(id, turn), at));
+                }
+                (Phase::Committing(_) | Phase::Committed, _) => return Err(committed(id.number)),
+                (Phase::Starting | Phase::Aborted, _) => return Err(aborted(id.number)),
+            }
+        }
+    }
+
+    /// See [`crate::Backend::fail_transaction`].
+    pub(crate) fn fail_transaction(&self, cx: &OperationContext) {
+        if let (Ok(session), Ok(number)) = (session_of(cx), number_of(cx)) {
+            self.transactions.abort(session, number);
+        }
     }
 
     /// `insert`, `update` or `delete` in a transaction.
@@ -165,9 +194,14 @@ impl Coordinator {
         let mut repeats = Repeats::default();
         loop {
             let chosen = self.at_read_time(cx).await?;
-            match self.route(&chosen, namespace, create, None, operation.clone()).await {
+            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
+            match self
+                .route(&chosen, namespace, create, None, operation.clone())
+                .await
+                .inspect_err(count_conflict)
+            {
                 Ok(reply) => {
-                    self.insert_moved(&chosen, namespace).await?;
+                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
                     return Ok((chosen, reply));
                 }
                 Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,
@@ -185,13 +219,25 @@ impl Coordinator {
         let chosen = self.at_read_time(cx).await?;
         let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
         let namespace = command.namespace.clone();
+        if self.has_documents_in_snapshot(&chosen, &namespace).await? {
+            return Err(Error::new(
+                Code::NAMESPACE_EXISTS,
+                format!("Collection {namespace} already exists."),
+            ));
+        }
         self.controller.create(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
+        if let (Some(writes), Some(record)) =
+            (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
+        {
+            // Also if an earlier attempt has left it.
+            writes.add_new(record.id);
+        }
         chosen.complete();
         Ok(())
     }
 
-    /// `createIndexes` in a transaction, for a collection that did not exist before.
+    /// `createIndexes` in a transaction, for a collection that it has created. For others, the indexes must exist.
     pub(crate) async fn create_indexes_in_transaction(
         &self,
         cx: &OperationContext,
@@ -202,7 +248,10 @@ impl Coordinator {
         let namespace = command.namespace.clone();
         let existing = self.cluster.collection_for(&chosen, &namespace).await?;
         let is_old = |id| chosen.at.writes().is_some_and(|writes| !writes.is_new(id));
-        if existing.is_some_and(|record| is_old(record.id)) {
+        let has_all = |record: &CollectionRecord| {
+            command.indexes.iter().all(|wanted| live_indexes(record).any(|index| index.name == wanted.name))
+        };
+        if existing.is_some_and(|record| is_old(record.id) && !has_all(&record)) {
             let message = format!(
                 "Cannot create new indexes on existing collection {namespace} in a multi-document transaction."
             );
@@ -212,6 +261,16 @@ impl Coordinator {
         self.note_created(&chosen, &namespace).await?;
         chosen.complete();
         Ok(reply)
+    }
+
+    /// Whether a collection is too old to be created in a transaction. An empty one is not: an aborted attempt of the same
+    /// transaction may have left it, and the next attempt must be able to succeed.
+    async fn has_documents_in_snapshot(&self, cx: &OperationContext, namespace: &Namespace) -> Result<bool> {
+        let Some(at) = cx.at.chosen() else { return Ok(false) };
+        let cx = OperationContext { at: ReadAt::Time(Arc::new(at.with_writes(None))), ..cx.clone() };
+        let read = ReadSpec { limit: Some(1), ..ReadSpec::default() };
+        let command = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
+        Ok(!self.find(&cx, command).await?.batch.is_empty())
     }
 
     async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
@@ -241,19 +300,24 @@ impl Coordinator {
     ) -> Result<()> {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let now = self.cluster.clock.monotonic();
+        // Held to the end: a repeated commit that did not wait for this one would ask the anchor, and so abort the transaction.
+        let _turn;
         let known = match self.transactions.find(session, cx.user, number, now) {
             Ok((_, turn)) => {
-                let _turn = turn.lock_owned().await;
+                _turn = turn.lock_owned().await;
                 self.transactions.find(session, cx.user, number, now).map(|(phase, _)| phase)
             }
             Err(error) => Err(error),
         };
         let unknown = match known {
             Ok(Phase::Committed) => return Ok(()),
-            Ok(Phase::Aborted) => return Err(aborted(number)),
+            Ok(Phase::Starting | Phase::Aborted) => return Err(aborted(number)),
             Ok(Phase::Open(at)) => {
                 let id = TransactionId { session, number };
-                self.transactions.enter(id, Phase::Committing(Arc::clone(&at)));
+                self.transactions.begin_commit(id, Arc::clone(&at))?;
+                // The commit goes on if its client disconnects. Otherwise a short timeout of a driver would abort the transaction,
+                // and others would wait for what it has prepared. The deadline and the limit of attempts still apply.
+                let cx = &OperationContext { interrupt: base::Interrupt::new(), ..cx.clone() };
                 return match self.commit_shards(cx, id, &at).await {
                     Ok(()) => {
                         self.transactions.enter(id, Phase::Committed);
@@ -261,6 +325,7 @@ impl Coordinator {
                     }
                     Err(NotCommitted::Aborted(error)) => {
                         self.transactions.enter(id, Phase::Aborted);
+                        self.transactions.count_conflict(&error);
                         Err(refused(number, error))
                     }
                     Err(NotCommitted::Unknown(error)) => Err(error),
@@ -288,7 +353,7 @@ impl Coordinator {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let known = self.transactions.find(session, cx.user, number, self.cluster.clock.monotonic());
         let anchor = match known {
-            Ok((Phase::Open(_), _)) => {
+            Ok((Phase::Starting | Phase::Open(_), _)) => {
                 self.transactions.abort(session, number);
                 return Ok(());
             }
@@ -454,7 +519,7 @@ impl Coordinator {
                 Phase::Open(at) | Phase::Committing(at) => {
                     at.writes.as_ref().and_then(|writes| writes.shards().pop())
                 }
-                Phase::Committed | Phase::Aborted => None,
+                Phase::Starting | Phase::Committed | Phase::Aborted => None,
             })
         });
         match anchor {
@@ -508,7 +573,7 @@ fn number_of(cx: &OperationContext) -> Result<i64> {
 
 fn committed(number: i64) -> Error {
     let message = format!("Transaction with {{ txnNumber: {number} }} has been committed.");
-    Error::new(TRANSACTION_COMMITTED, message)
+    Error::new(Code::TRANSACTION_COMMITTED, message)
 }
 
 fn aborted(number: i64) -> Error {

@@ -5,23 +5,38 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{Code, Error, MonoTime, Result, SessionId, UserId};
+use base::{Code, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
 use parking_lot::Mutex;
 use query::transaction::TransactionId;
 use tokio::sync::OwnedMutexGuard;
 
-use super::committed;
+use super::{aborted, committed};
+use crate::OperationContext;
+use crate::command::CursorId;
+use crate::coordinator::Cursor;
+use crate::cursor::Registry;
 use crate::read_time::ReadTime;
 
 /// How long a transaction may take.
 const LIFETIME: Duration = Duration::from_secs(60);
+/// The memory that is counted for each session, also after its transaction has ended.
+const SESSION_BYTES: usize = 256;
+/// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
+/// One connection can open any number of transactions.
+const OPEN_BYTES: usize = base::memory::FREE_BYTES;
+
 /// The latest transaction of each session.
-#[derive(Default)]
 pub(in crate::coordinator) struct Transactions {
     sessions: Mutex<BTreeMap<SessionId, Transaction>>,
     started: AtomicU64,
     committed: AtomicU64,
     aborted: AtomicU64,
+    conflicts: AtomicU64,
+    timed_out: AtomicU64,
+    /// The cursors of this node's clients. Those of a transaction end with it.
+    cursors: Arc<Registry<Cursor>>,
+    /// The memory of `sessions`. It is changed under their lock.
+    memory: Reservation,
 }
 
 /// What the transactions of this node's clients have done since it started (`serverStatus.transactions`).
@@ -33,19 +48,27 @@ pub struct TransactionMetrics {
     pub oldest: Duration,
     /// Bytes of their writes.
     pub open_bytes: u64,
+    /// Documents that they have written.
+    pub open_documents: u64,
     /// Transactions that were started.
     pub started: u64,
     /// Transactions that were committed.
     pub committed: u64,
     /// Transactions that were aborted: by their client, by an error or a conflict, or because they took too long.
     pub aborted: u64,
+    /// The aborted transactions that had a write conflict.
+    pub conflicts: u64,
+    /// The aborted transactions that took too long.
+    pub timed_out: u64,
 }
 
 /// An open transaction, for `currentOp`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct OpenTransaction {
-    /// Its session.
+    /// Its session, as the client calls it.
     pub session: SessionId,
+    /// The connection of its first statement.
+    pub connection: u64,
     /// The session's user.
     pub user: Option<UserId>,
     /// Its number.
@@ -54,19 +77,83 @@ pub struct OpenTransaction {
     pub age: Duration,
     /// Bytes of its writes.
     pub bytes: u64,
+    /// Documents that it has written.
+    pub documents: u64,
+    /// The shards of these documents.
+    pub shards: Vec<ShardId>,
+    /// Whether one of its statements is running.
+    pub is_running: bool,
+    /// Whether its commit was sent.
+    pub is_committing: bool,
 }
 
 struct Transaction {
     number: i64,
     user: Option<UserId>,
+    client_session: SessionId,
+    connection: u64,
+    cursors: Vec<CursorId>,
     begun: MonoTime,
     phase: Phase,
+    /// Whether its first statement has failed, and the client does not know that yet.
+    may_restart: bool,
     /// Held by the statement that runs.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
+impl Transaction {
+    /// Fails unless the session may start the transaction `id` after this one. A transaction starts again only to repeat its
+    /// failed first statement with a newer snapshot. Otherwise it would lose writes that were acknowledged.
+    fn check_replaceable(&self, TransactionId { session, number }: TransactionId) -> Result<()> {
+        if self.number > number {
+            let message = format!(
+                "Cannot start transaction with {{ txnNumber: {number} }} on session {session:?} because a newer transaction \
+                 with txnNumber {} has already started on this session.",
+                self.number
+            );
+            return Err(Error::new(Code::TRANSACTION_TOO_OLD, message));
+        }
+        match self.phase {
+            _ if self.number < number => Ok(()),
+            Phase::Aborted if self.may_restart => Ok(()),
+            Phase::Aborted => Err(aborted(number)),
+            Phase::Committing(_) | Phase::Committed => Err(committed(number)),
+            Phase::Starting | Phase::Open(_) => {
+                let message = format!(
+                    "Transaction with {{ txnNumber: {number} }} has already started. Send its statements one after the other."
+                );
+                Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message))
+            }
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.phase, Phase::Committed | Phase::Aborted)
+    }
+
+    /// `None` unless it is open.
+    fn describe(&self, now: MonoTime) -> Option<OpenTransaction> {
+        let (Phase::Open(at) | Phase::Committing(at)) = &self.phase else { return None };
+        let writes = at.writes.as_ref()?;
+        Some(OpenTransaction {
+            session: self.client_session,
+            connection: self.connection,
+            user: self.user,
+            number: self.number,
+            age: now.since(self.begun),
+            bytes: writes.size_bytes(),
+            documents: writes.claimed_documents(),
+            shards: writes.shards().iter().map(|address| address.shard).collect(),
+            is_running: self.turn.try_lock().is_err(),
+            is_committing: matches!(self.phase, Phase::Committing(_)),
+        })
+    }
+}
+
 #[derive(Clone)]
 pub(super) enum Phase {
+    /// The first statement is choosing the snapshot.
+    Starting,
     /// Statements may follow.
     Open(Arc<ReadTime>),
     /// The commit was sent, and its outcome is unknown.
@@ -80,6 +167,7 @@ pub(in crate::coordinator) struct Running {
     transactions: Arc<Transactions>,
     session: SessionId,
     number: i64,
+    is_first: bool,
     is_complete: bool,
     _turn: OwnedMutexGuard<()>,
 }
@@ -93,59 +181,89 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if !self.is_complete {
-            self.transactions.abort(self.session, self.number);
+        if self.is_complete {
+            return;
+        }
+        let mut sessions = self.transactions.sessions.lock();
+        if let Some(known) = sessions.get_mut(&self.session).filter(|known| known.number == self.number) {
+            let was_open = self.transactions.abort_if_open(known);
+            known.may_restart = was_open && self.is_first;
         }
     }
 }
 
 impl Transactions {
+    pub(in crate::coordinator) fn new(cursors: Arc<Registry<Cursor>>, memory: Reservation) -> Transactions {
+        let [started, committed, aborted, conflicts, timed_out] = Default::default();
+        let sessions = Mutex::default();
+        Transactions { sessions, started, committed, aborted, conflicts, timed_out, cursors, memory }
+    }
+
     /// Marks a statement as running. Its transaction is aborted if the statement does not succeed.
     pub(super) fn run(self: &Arc<Self>, id: TransactionId, turn: OwnedMutexGuard<()>) -> Running {
         let transactions = Arc::clone(self);
-        Running { transactions, session: id.session, number: id.number, is_complete: false, _turn: turn }
+        Running {
+            transactions,
+            session: id.session,
+            number: id.number,
+            is_first: false,
+            is_complete: false,
+            _turn: turn,
+        }
     }
 
-    /// Starts a transaction. It replaces an earlier one of the session, which is aborted. Fails with `TransactionTooOld` (225).
+    /// Starts a transaction, and marks its first statement as running. An earlier transaction of the session is aborted. Fails
+    /// with `TransactionTooOld` (225), with `ConflictingOperationInProgress` (117) if it is open already, and with
+    /// `ExceededMemoryLimit` (146).
     pub(super) fn begin(
-        &self,
-        session: SessionId,
-        user: Option<UserId>,
-        number: i64,
-        at: ReadTime,
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        id: TransactionId,
         now: MonoTime,
-    ) -> Result<()> {
+    ) -> Result<Running> {
         let mut sessions = self.sessions.lock();
-        if let Some(known) = sessions.get(&session) {
-            if known.number > number {
-                let message = format!(
-                    "Cannot start transaction with {{ txnNumber: {number} }} on session {session:?} because a newer transaction \
-                     with txnNumber {} has already started on this session.",
-                    known.number
-                );
-                return Err(Error::new(Code::TRANSACTION_TOO_OLD, message));
+        match sessions.get_mut(&id.session) {
+            Some(known) => {
+                known.check_replaceable(id)?;
+                self.abort_if_open(known);
             }
-            if known.number == number && matches!(known.phase, Phase::Committing(_) | Phase::Committed) {
-                return Err(committed(number));
-            }
+            None => self.memory.grow(SESSION_BYTES)?,
         }
-        let turn = Arc::default();
-        let phase = Phase::Open(Arc::new(at));
-        let replaced = sessions.insert(session, Transaction { number, user, begun: now, phase, turn });
-        match replaced {
-            // The first statement is repeated with a newer snapshot.
-            Some(replaced) if replaced.number == number => {
-                if matches!(replaced.phase, Phase::Aborted) {
-                    self.aborted.fetch_sub(1, Ordering::Relaxed);
-                }
-            }
-            replaced => {
-                self.started.fetch_add(1, Ordering::Relaxed);
-                if replaced.is_some_and(|replaced| matches!(replaced.phase, Phase::Open(_))) {
-                    self.aborted.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-        }
+        self.memory.grow(OPEN_BYTES)?;
+        self.started.fetch_add(1, Ordering::Relaxed);
+        let transaction = Transaction {
+            number: id.number,
+            user: cx.user,
+            client_session: cx.client_session.unwrap_or(id.session),
+            connection: cx.connection,
+            cursors: Vec::new(),
+            begun: now,
+            phase: Phase::Starting,
+            may_restart: false,
+            turn: Arc::default(),
+        };
+        let turn = Arc::clone(&transaction.turn).try_lock_owned().expect("the lock is new");
+        sessions.insert(id.session, transaction);
+        let mut running = self.run(id, turn);
+        running.is_first = true;
+        Ok(running)
+    }
+
+    /// Gives a starting transaction its snapshot. Fails with `NoSuchTransaction` (251) if it was aborted meanwhile.
+    pub(super) fn open(&self, id: TransactionId, at: Arc<ReadTime>) -> Result<()> {
+        self.advance(id, |phase| matches!(phase, Phase::Starting), Phase::Open(at))
+    }
+
+    /// From now on, only the shards can abort the transaction. Fails with `NoSuchTransaction` (251) if it was aborted before.
+    pub(super) fn begin_commit(&self, id: TransactionId, at: Arc<ReadTime>) -> Result<()> {
+        self.advance(id, |phase| !matches!(phase, Phase::Aborted), Phase::Committing(at))
+    }
+
+    fn advance(&self, id: TransactionId, allows: fn(&Phase) -> bool, next: Phase) -> Result<()> {
+        let mut sessions = self.sessions.lock();
+        let known =
+            sessions.get_mut(&id.session).filter(|known| known.number == id.number && allows(&known.phase));
+        self.set_phase(known.ok_or_else(|| aborted(id.number))?, next);
         Ok(())
     }
 
@@ -172,43 +290,76 @@ impl Transactions {
     }
 
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
-        if matches!(known.phase, Phase::Open(_)) && now.since(known.begun) > LIFETIME {
-            known.phase = Phase::Aborted;
-            self.aborted.fetch_add(1, Ordering::Relaxed);
+        if now.since(known.begun) > LIFETIME && self.abort_if_open(known) {
+            self.timed_out.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the transaction was open.
+    fn abort_if_open(&self, known: &mut Transaction) -> bool {
+        let is_open = matches!(known.phase, Phase::Starting | Phase::Open(_));
+        if is_open {
+            self.set_phase(known, Phase::Aborted);
+        }
+        is_open
+    }
+
+    /// Makes every change of a phase, so that a transaction ends only once.
+    fn set_phase(&self, known: &mut Transaction, phase: Phase) {
+        if known.has_ended() {
+            return;
+        }
+        let counter = match phase {
+            Phase::Committed => Some(&self.committed),
+            Phase::Aborted => Some(&self.aborted),
+            Phase::Starting | Phase::Open(_) | Phase::Committing(_) => None,
+        };
+        if let Some(counter) = counter {
+            counter.fetch_add(1, Ordering::Relaxed);
+            self.memory.set_allocated(self.memory.used() - OPEN_BYTES);
+        }
+        known.phase = phase;
+        for cursor in std::mem::take(&mut known.cursors) {
+            self.cursors.kill(cursor);
         }
     }
 
     pub(super) fn enter(&self, id: TransactionId, phase: Phase) {
-        let counter = match phase {
-            Phase::Committed => Some(&self.committed),
-            Phase::Aborted => Some(&self.aborted),
-            Phase::Open(_) | Phase::Committing(_) => None,
-        };
-        counter.map(|counter| counter.fetch_add(1, Ordering::Relaxed));
         let mut sessions = self.sessions.lock();
         if let Some(known) = sessions.get_mut(&id.session).filter(|known| known.number == id.number) {
-            known.phase = phase;
+            self.set_phase(known, phase);
+        }
+    }
+
+    /// Closes a cursor when the session's transaction ends.
+    pub(in crate::coordinator) fn add_cursor(&self, session: SessionId, cursor: CursorId) {
+        match self.sessions.lock().get_mut(&session) {
+            Some(known) if matches!(known.phase, Phase::Open(_)) => known.cursors.push(cursor),
+            _ => _ = self.cursors.kill(cursor),
+        }
+    }
+
+    /// Counts an error that aborts a transaction, if it is a write conflict.
+    pub(super) fn count_conflict(&self, error: &Error) {
+        if error.code == Code::WRITE_CONFLICT {
+            self.conflicts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Aborts a transaction whose commit was not sent.
     pub(super) fn abort(&self, session: SessionId, number: i64) {
-        let mut sessions = self.sessions.lock();
-        if let Some(known) = sessions.get_mut(&session).filter(|known| known.number == number)
-            && matches!(known.phase, Phase::Open(_))
-        {
-            known.phase = Phase::Aborted;
-            self.aborted.fetch_add(1, Ordering::Relaxed);
+        if let Some(known) = self.sessions.lock().get_mut(&session).filter(|known| known.number == number) {
+            known.may_restart = false;
+            self.abort_if_open(known);
         }
     }
 
     /// Aborts the transactions of ended sessions.
     pub(super) fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
-        let mut sessions = self.sessions.lock();
-        sessions.retain(|session, known| {
+        self.sessions.lock().retain(|session, known| {
             let is_ended = !matches!(known.phase, Phase::Committing(_)) && ended(*session, known.user);
-            if is_ended && matches!(known.phase, Phase::Open(_)) {
-                self.aborted.fetch_add(1, Ordering::Relaxed);
+            if is_ended {
+                self.abort_if_open(known);
             }
             !is_ended
         });
@@ -217,26 +368,18 @@ impl Transactions {
     /// Aborts transactions that have taken too long, and forgets old ones. The outcomes of those that have written are in the
     /// shards.
     pub(super) fn expire(&self, now: MonoTime) {
-        self.sessions.lock().retain(|_, known| {
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|_, known| {
             self.abort_if_old(known, now);
             now.since(known.begun) <= 2 * LIFETIME
         });
+        let open = sessions.values().filter(|known| !known.has_ended()).count();
+        self.memory.set_allocated(sessions.len() * SESSION_BYTES + open * OPEN_BYTES);
     }
 
     /// The open transactions.
     pub(super) fn list(&self, now: MonoTime) -> Vec<OpenTransaction> {
-        let sessions = self.sessions.lock();
-        let open = sessions.iter().filter_map(|(session, known)| match &known.phase {
-            Phase::Open(at) | Phase::Committing(at) => Some(OpenTransaction {
-                session: *session,
-                user: known.user,
-                number: known.number,
-                age: now.since(known.begun),
-                bytes: at.writes.as_ref().map_or(0, |writes| writes.size_bytes()),
-            }),
-            Phase::Committed | Phase::Aborted => None,
-        });
-        open.collect()
+        self.sessions.lock().values().filter_map(|known| known.describe(now)).collect()
     }
 
     pub(super) fn metrics(&self, now: MonoTime) -> TransactionMetrics {
@@ -245,6 +388,9 @@ impl Transactions {
             open: open.len() as u64,
             oldest: open.iter().map(|open| open.age).max().unwrap_or_default(),
             open_bytes: open.iter().map(|open| open.bytes).sum(),
+            open_documents: open.iter().map(|open| open.documents).sum(),
+            conflicts: self.conflicts.load(Ordering::Relaxed),
+            timed_out: self.timed_out.load(Ordering::Relaxed),
             started: self.started.load(Ordering::Relaxed),
             committed: self.committed.load(Ordering::Relaxed),
             aborted: self.aborted.load(Ordering::Relaxed),

@@ -222,6 +222,7 @@ impl Totals {
         reply.effects.returned = None;
         reply.effects.written = Some(self.inserted + self.matched + self.upserted + self.deleted);
         reply.effects.modified = Some(self.modified);
+        reply.effects.has_write_errors = self.errors > 0;
         let counts = [
             ("nErrors", self.errors),
             ("nInserted", self.inserted),
