@@ -3,8 +3,9 @@
     applications.py --program PROGRAM --directory D [--only plain|secure] [APPLICATION...]
 
 Each subdirectory is an application: a lock file with everything that it needs, and tests that use it as its users do on their
-first day. Those with a `package.json` are tests of Node.js, the others of pytest. They find the cluster by PSDB_URI, a connection
-string with a database of their own. In the secure cluster, it has a user, a password and the certificate of the authority.
+first day. Those with a `package.json` are tests of Node.js, those with a `pom.xml` of Maven, the others of pytest.
+They find the cluster by PSDB_URI, a connection string with a database of their own. In the secure cluster, it has a user,
+a password and the certificate of the authority.
 """
 
 import argparse
@@ -16,6 +17,7 @@ import socket
 import subprocess
 import sys
 import time
+from xml.etree import ElementTree
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "faults"))
@@ -24,6 +26,7 @@ from cluster import Cluster, await_complete, connect
 
 NODES = 3
 TIMEOUT_S = 600
+LOCK_FILES = ("package-lock.json", "pom.xml", "requirements.txt")
 MODES = {"plain": "without users", "secure": "users and TLS"}
 
 
@@ -32,9 +35,14 @@ class Application:
         self.name, self.directory = name, os.path.join(HERE, name)
         self.manifest = os.path.join(self.directory, "package.json")
         self.is_node = os.path.exists(self.manifest)
+        self.pom = os.path.join(self.directory, "pom.xml")
+        self.is_java = os.path.exists(self.pom)
 
     def version(self):
         """The names and versions of the packages that it is about, which are the first dependencies."""
+        if self.is_java:
+            parent = ElementTree.parse(self.pom).find("{*}parent")
+            return " ".join(parent.findtext("{*}" + name) for name in ("artifactId", "version"))
         if self.is_node:
             with open(self.manifest) as file:
                 return ", ".join(f"{name} {version}" for name, version in json.load(file)["dependencies"].items())
@@ -43,6 +51,8 @@ class Application:
 
     def install(self, work):
         """Installs exactly what the lock file names, and returns the command that runs the tests."""
+        if self.is_java:
+            return ["mvn", "--batch-mode", "--quiet", "test"]
         if self.is_node:
             words = ["npm", "ci", "--silent", "--no-audit", "--no-fund", "--ignore-scripts"]
             subprocess.run(words, cwd=self.directory, check=True)
@@ -119,8 +129,7 @@ def show(applications, results):
 
 
 def main():
-    known = sorted(entry.name for entry in os.scandir(HERE) if os.path.exists(os.path.join(entry.path, "requirements.txt"))
-                   or os.path.exists(os.path.join(entry.path, "package-lock.json")))
+    known = sorted(entry.name for entry in os.scandir(HERE) if any(os.path.exists(os.path.join(entry, name)) for name in LOCK_FILES))
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--program", required=True)
     arguments.add_argument("--directory", required=True, help="an empty directory for the data of the nodes")

@@ -9,8 +9,7 @@ let payload;
 before(async () => {
   const config = await buildConfig({
     secret: 'secret',
-    // PSDB has no multi-document transactions.
-    db: mongooseAdapter({ url: process.env.PSDB_URI, transactionOptions: false }),
+    db: mongooseAdapter({ url: process.env.PSDB_URI }),
     localization: { locales: ['en', 'de'], defaultLocale: 'en', fallback: true },
     telemetry: false,
     typescript: { autoGenerate: false },
