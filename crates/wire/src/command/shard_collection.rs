@@ -27,7 +27,7 @@ const FIELDS: &[Field] = &[
     required("key", Accepts::Object),
     field("numInitialChunks", Accepts::Integer),
     refused("presplitHashedZones", Accepts::BoolOrNumber, Unless::False, "there are no zones"),
-    refused("timeseries", Accepts::Object, Unless::Null, "there are no time series collections"),
+    refused("timeseries", Accepts::Object, Unless::Null, "create the time series first, and then shard it"),
     field("unique", Accepts::BoolOrNumber),
 ];
 

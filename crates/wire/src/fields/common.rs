@@ -4,7 +4,7 @@ use super::{Accepts, Field, Unless, field, ignored, refused};
 
 const SERVERS: &str = "only for communication between MongoDB servers";
 const NO_RESUMED_SCANS: &str = "scans cannot be resumed with a token";
-const NO_TIME_SERIES: &str = "there are no time series collections";
+const NO_BUCKETS: &str = "a time series is not stored in buckets";
 
 /// The fields that every command accepts.
 pub(crate) const GENERIC: &[Field] = &[
@@ -103,4 +103,4 @@ pub(crate) const SHARD_KEY_COLLATION: Field = refused(
 );
 
 pub(crate) const TIME_SERIES: Field =
-    refused("isTimeseriesNamespace", Accepts::BoolOrNumber, Unless::False, NO_TIME_SERIES);
+    refused("isTimeseriesNamespace", Accepts::BoolOrNumber, Unless::False, NO_BUCKETS);

@@ -54,7 +54,8 @@ fn read_resource(resource: DocRef<'_>) -> Result<Resource> {
     let text = |name| resource.get(name).and_then(|value| value.as_str());
     let flag = |name| resource.get(name).map(|value| is_truthy(&value));
     if resource.get("system_buckets").is_some() {
-        let message = "a privilege on system_buckets is not supported: there are no time series collections";
+        let message =
+            "a privilege on system_buckets is not supported: a time series is not stored in buckets";
         return Err(Error::new(Code::NOT_IMPLEMENTED, message));
     }
     match (text("db"), text("collection"), flag("cluster"), flag("anyResource")) {
