@@ -4,7 +4,8 @@
 //! its *anchor*: the others prepare, then the anchor decides, and then the others write or forget what they have prepared
 //! (`docs/decisions/027-transactions.md`).
 
-use base::{CollectionId, SessionId, ShardId, Timestamp};
+use base::limits::ENTRY_BYTES_MAX;
+use base::{Code, CollectionId, Error, SessionId, ShardId, Timestamp};
 use bytes::Bytes;
 use document::{DocBuf, HashRange};
 use minicbor::{Decode, Encode};
@@ -13,6 +14,26 @@ use storage::{Result, View};
 
 use crate::encoding;
 use crate::evaluate::Reader;
+
+/// Most bytes that a transaction can write: keys and values of its documents and index entries.
+const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
+/// Most documents and index entries that a transaction can write. The shard's other writes wait while it is committed.
+const TRANSACTION_KEYS_MAX: usize = 50_000;
+
+/// The code of a transaction that writes too much.
+const TRANSACTION_TOO_LARGE: Code = Code(257);
+
+/// Fails with `TransactionTooLarge` (257) if a transaction cannot write this much.
+pub fn check_size(keys: usize, bytes: usize) -> base::Result<()> {
+    if keys > TRANSACTION_KEYS_MAX || bytes > TRANSACTION_BYTES_MAX {
+        let message = format!(
+            "A transaction can write at most {} MiB and {TRANSACTION_KEYS_MAX} documents and index entries. Divide it.",
+            TRANSACTION_BYTES_MAX >> 20
+        );
+        return Err(Error::new(TRANSACTION_TOO_LARGE, message));
+    }
+    Ok(())
+}
 
 /// Identifies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]

@@ -331,3 +331,26 @@ fn a_request_that_changes_very_much_leaves_the_rest_to_the_next_one() {
     assert!(shard.documents().iter().all(|document| document.get("n") == Some(&Bson::Int32(1))));
     assert!(shard.validate().is_valid());
 }
+
+#[test]
+fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
+    let mut shard = Shard::new();
+    shard.write(request((0..100).map(|id| insert_op(&doc! { "_id": id })).collect()));
+    let update = doc! { "$set": { "text": "x".repeat(1 << 20) } };
+    let op = shard.update_op(&doc! {}, &update, true, None, ReturnDocument::None).expect("valid");
+    let time = base::Timestamp::from_millis(1_800_000_000_000);
+    let cx = query::evaluate::WriteContext {
+        now: bson::DateTime::from_millis(time.millis()),
+        commit_timestamp: time,
+        command_timestamp: time,
+        route_unchecked: false,
+        interrupt: Some(base::Interrupt::new()),
+        moves_documents: true,
+    };
+    let commands = [ShardCommand::Write(request(vec![op]))];
+    let (batch, mut replies) =
+        query::evaluate::evaluate_apart(&cx, &shard.view(), &commands).expect("no fault");
+    assert!(batch.ops.len() < 20, "{} keys were changed", batch.ops.len());
+    let Some(Ok(ShardReply::Write(mut results))) = replies.pop() else { panic!("a write has results") };
+    assert_eq!(results.remove(0).outcome.map_err(|error| error.code), Err(Code(257)));
+}

@@ -8,8 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::ENTRY_BYTES_MAX;
-use base::{Code, CollectionId, Error, HybridClock, MonoTime, Reservation, Result, ShardId};
+use base::{CollectionId, HybridClock, MonoTime, Reservation, Result, ShardId};
 use bytes::Bytes;
 use document::DocBuf;
 use minicbor::{Decode, Encode};
@@ -17,16 +16,8 @@ use parking_lot::Mutex;
 use query::encoding::TAG_DOCUMENT;
 use query::evaluate::conflict;
 use query::layered::Changes;
-use query::transaction::{Retried, ShardAddress};
+use query::transaction::{Retried, ShardAddress, check_size};
 use storage::KvBatch;
-
-/// Most bytes that a transaction can write: keys and values of its documents and index entries.
-const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
-/// Most documents and index entries that a transaction can write. The shard's other writes wait while it is committed.
-const TRANSACTION_KEYS_MAX: usize = 50_000;
-
-/// The code of a transaction that writes too much.
-const TRANSACTION_TOO_LARGE: Code = Code(257);
 
 /// What a transaction has written to a shard, in messages between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -310,13 +301,6 @@ impl WriteBuffer {
             .entry(shard.shard)
             .or_insert_with(|| ShardWrites { address: shard, changes: Arc::default() });
         Arc::make_mut(&mut writes.changes).extend(pairs);
-        if state.keys > TRANSACTION_KEYS_MAX || state.bytes > TRANSACTION_BYTES_MAX {
-            let message = format!(
-                "A transaction can write at most {} MiB and {TRANSACTION_KEYS_MAX} documents and index entries. Divide it.",
-                TRANSACTION_BYTES_MAX >> 20
-            );
-            return Err(Error::new(TRANSACTION_TOO_LARGE, message));
-        }
-        Ok(())
+        check_size(state.keys, state.bytes)
     }
 }

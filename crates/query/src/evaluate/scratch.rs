@@ -209,6 +209,14 @@ impl<'r> Scratch<'r> {
         self.size >= CHANGES_BYTES_MAX
     }
 
+    /// Fails with `TransactionTooLarge` (257) if these changes alone are too many for a transaction.
+    pub(super) fn check_transaction_size(&self) -> base::Result<()> {
+        crate::transaction::check_size(
+            self.batch.ops.len(),
+            self.size.saturating_sub(self.batch.ops.len() * KEY_COST_BYTES),
+        )
+    }
+
     pub(super) fn is_unchanged(&self) -> bool {
         self.batch.is_empty()
     }

@@ -316,6 +316,7 @@ impl Writer<'_> {
             if walk.as_mut().is_some_and(|walk| walk.pauses(position, scratch)) {
                 break;
             }
+            self.check_growth(scratch)?;
             self.maintainer.locks.check_document(key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
             if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
@@ -351,6 +352,16 @@ impl Writer<'_> {
             walk.reached = Some((key.clone(), outcome));
         }
         Ok(Outcome::Updated { matched, modified, upserted: None, document: returned })
+    }
+
+    /// A statement of a transaction cannot leave documents to the next request. If it changes much, it counts as long work, and
+    /// ends at the limit of a transaction.
+    fn check_growth(&self, scratch: &Scratch<'_>) -> base::Result<()> {
+        if self.moves_documents && scratch.is_full() {
+            self.eval.steps.take(OWNER_STEPS_MAX)?;
+            scratch.check_transaction_size()?;
+        }
+        Ok(())
     }
 
     fn prepared_effect(&self, position: usize, version: Timestamp) -> Option<&base::Result<Effect>> {
@@ -459,6 +470,7 @@ impl Writer<'_> {
             if walk.as_mut().is_some_and(|walk| walk.pauses(position, scratch)) {
                 break;
             }
+            self.check_growth(scratch)?;
             self.maintainer.locks.check_document(key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
             if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
