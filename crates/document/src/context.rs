@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
-use bson::Bson;
+use bson::{Bson, Document};
 
 use crate::collation::Collation;
 use crate::expression::{Folding, memory_bytes};
@@ -21,6 +21,8 @@ use crate::value::{ArrayRef, DocRef, Value};
 
 /// Size of a string or an encoded document that counts as one step, in bytes.
 const BYTES_PER_STEP: usize = 32;
+/// Number of fields of a decoded document that are moved in one step.
+const MOVED_FIELDS_PER_STEP: usize = 8;
 
 /// The context of one command's evaluation. It is the same on every shard and for every retry of the command.
 #[derive(Clone, Debug)]
@@ -149,6 +151,20 @@ impl EvalContext {
         match value {
             Value::Array(ArrayRef::Tree(_)) | Value::Document(DocRef::Tree(_)) => self.step(1),
             _ => self.read(value),
+        }
+    }
+
+    /// Finds a field of a document, and counts the steps.
+    pub(crate) fn find_field<'a>(&self, document: DocRef<'a>, name: &str) -> Result<Option<Value<'a>>> {
+        self.touch(&Value::Document(document))?;
+        Ok(document.get(name))
+    }
+
+    /// Removes a field of a document, and counts the steps of moving the fields after it.
+    pub(crate) fn remove_field(&self, document: &mut Document, name: &str) -> Result<()> {
+        match document.remove(name) {
+            Some(_) => self.step(document.len() / MOVED_FIELDS_PER_STEP),
+            None => Ok(()),
         }
     }
 

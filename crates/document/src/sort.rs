@@ -64,6 +64,11 @@ impl SortSpec {
                 continue;
             }
             fields += 1;
+            if fields > limits::INDEX_FIELDS_MAX {
+                let message =
+                    format!("too many compound keys: a sort has at most {}", limits::INDEX_FIELDS_MAX);
+                return Err(Error::new(Code(13_103), message));
+            }
             let direction = parse_direction(name, &value)?;
             let path = expression::field::parse(name)?;
             if keys.iter().any(|(earlier, _)| *earlier == path) {
@@ -71,10 +76,6 @@ impl SortSpec {
                 return Err(Error::new(Code(7_472_500), message));
             }
             keys.push((path, direction));
-        }
-        if fields > limits::INDEX_FIELDS_MAX {
-            let message = format!("too many compound keys: a sort has at most {}", limits::INDEX_FIELDS_MAX);
-            return Err(Error::new(Code(13_103), message));
         }
         Ok(SortSpec { keys })
     }

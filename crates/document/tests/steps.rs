@@ -153,3 +153,77 @@ fn long_lists_of_values_are_added_and_removed_without_comparing_all_pairs() {
     assert_eq!(apply(doc! { "$addToSet": { "a": { "$each": numbers.clone() } } }, &old), 300_000);
     assert_eq!(apply(doc! { "$pullAll": { "a": numbers } }, &old), 100_000);
 }
+
+/// A document with the fields `f0`, `f1` and so on.
+fn wide(fields: usize, value: impl Fn(usize) -> Bson) -> Document {
+    (0..fields).map(|number| (format!("f{number}"), value(number))).collect()
+}
+
+fn parse_update(update: &Document, variables: &Variables) -> Result<Update> {
+    Update::parse(Value::Document(DocRef::Tree(update)), &[], variables)
+}
+
+#[test]
+fn schemas_with_many_fields_are_interrupted() {
+    let fields = wide(2_000, |_| bson!({}));
+    let names: Vec<&String> = fields.keys().collect();
+    let raw = DocBuf::encode(&fields).expect("encodes");
+    for (keyword, operand) in [
+        ("required", bson!(names.clone())),
+        ("properties", bson!(&fields)),
+        ("dependencies", bson!(&fields)),
+        ("dependencies", bson!({ "f0": names })),
+    ] {
+        let filter = doc! { "$jsonSchema": { keyword: operand } };
+        let filter = Filter::parse(DocRef::Tree(&filter), &Variables::default()).expect("parses");
+        gives_up(keyword, filter.matches(raw.as_doc(), &limited()));
+    }
+}
+
+#[test]
+fn updates_of_many_fields_and_elements_are_interrupted() {
+    let fields = wide(2_000, |_| bson!(1));
+    let mut old = fields.clone();
+    old.extend(doc! { "_id": 1, "documents": vec![doc! {}; 200], "arrays": vec![bson!([1]); 200] });
+    let of_elements: Document =
+        fields.keys().map(|name| (format!("documents.$[].{name}"), bson!(1))).collect();
+    for (what, update) in [
+        ("$unset", doc! { "$unset": &fields }),
+        ("$unset in elements", doc! { "$unset": of_elements }),
+        ("$rename", doc! { "$rename": wide(2_000, |number| bson!(format!("g{number}"))) }),
+        ("$push", doc! { "$push": { "documents": { "$each": [], "$sort": &fields } } }),
+        ("$addToSet", doc! { "$addToSet": { "arrays.$[]": { "$each": (0..1_000).collect::<Vec<i32>>() } } }),
+    ] {
+        let update = parse_update(&update, &Variables::default()).expect("parses");
+        gives_up(what, update.apply(DocRef::Tree(&old), None, &limited()));
+    }
+}
+
+#[test]
+fn parsing_many_fields_is_interrupted() {
+    let variables = || {
+        let variables = Variables::default();
+        variables.steps.set_limit(Some(STEPS));
+        variables
+    };
+    gives_up("$set", parse_update(&doc! { "$set": wide(30_000, |_| bson!(1)) }, &variables()));
+    let stage = bson!({ "$setWindowFields": { "output": wide(2_000, |_| bson!({ "$count": {} })) } });
+    gives_up("$setWindowFields", Pipeline::parse(&[stage], &variables()));
+}
+
+#[test]
+fn many_fields_are_handled_without_comparing_all_pairs() {
+    let (fields, variables) = (wide(100_000, |_| bson!(1)), Variables::default());
+    let filter = Filter::parse(DocRef::Tree(&fields), &variables).expect("parses");
+    let update = parse_update(&doc! { "$inc": &fields }, &variables).expect("parses");
+    let inserted = update.upsert_document(&filter, bson!(1), &context()).expect("applies");
+    let updated = update.apply(inserted.as_doc(), None, &context()).expect("applies").expect("changes");
+    assert_eq!(updated.as_doc().get("f99999").map(|value| value.to_bson()), Some(bson!(3)));
+
+    let merge = bson!({ "$merge": { "into": "other", "on": fields.keys().collect::<Vec<_>>() } });
+    Pipeline::parse(&[merge], &variables).expect("parses");
+    let sort = Pipeline::parse(&[bson!({ "$sort": &fields })], &variables);
+    assert_eq!(sort.err().map(|error| error.code), Some(Code(13_103)));
+    let filtered = Update::parse(Value::from(&bson!({ "$set": {} })), &[DocRef::Tree(&fields)], &variables);
+    assert_eq!(filtered.err().map(|error| error.code), Some(Code::FAILED_TO_PARSE));
+}

@@ -111,11 +111,11 @@ impl Computation<'_> {
                         self.charge(&value)?;
                         out.insert(name.clone(), value);
                     }
-                    None => drop(out.remove(name)),
+                    None => self.cx.remove_field(out, name)?,
                 },
                 FieldAction::ElementMatch(element_match) => match element_match.find(self.root, self.cx)? {
                     Some(value) => drop(out.insert(name.clone(), value)),
-                    None => drop(out.remove(name)),
+                    None => self.cx.remove_field(out, name)?,
                 },
                 FieldAction::Fields(inner) if inner.computes => {
                     let value = out.entry(name.clone()).or_insert_with(|| Bson::Document(Document::new()));

@@ -3,9 +3,9 @@
 //! Called for documents that a validator has rejected. Always holds: a rule is reported if and only if the value breaks it.
 
 use base::Result;
-use bson::{Bson, Document, bson, doc};
+use bson::{Bson, Document, doc};
 
-use super::matching::{duplicate, matching, original_type, rejected};
+use super::matching::{duplicate, matching, missing, original_type, rejected};
 use super::{Additional, Dependency, Rule, Schema, Test};
 use crate::EvalContext;
 use crate::value::{ArrayRef, DocRef, Value};
@@ -167,7 +167,7 @@ impl Rule {
             Test::Properties(properties) => {
                 let mut failed = Vec::new();
                 for (name, schema) in properties {
-                    let violations = match fields.get(name) {
+                    let violations = match cx.find_field(fields, name)? {
                         Some(value) => schema.violations(&value, cx)?,
                         None => continue,
                     };
@@ -194,7 +194,7 @@ impl Rule {
             }
             Test::OtherProperties { allowed, .. } => self.other_violation(allowed, fields, cx),
             Test::Required(names) => {
-                Ok(doc! { "specifiedAs": self.specified(), "missingProperties": missing(names, fields) })
+                Ok(doc! { "specifiedAs": self.specified(), "missingProperties": missing(names, fields, cx)? })
             }
             Test::PropertyCount(_) => Ok(doc! {
                 "specifiedAs": self.specified(),
@@ -241,11 +241,11 @@ impl Rule {
     ) -> Result<Document> {
         let mut failing = Vec::new();
         for (name, dependency) in dependencies {
-            if fields.get(name).is_none() || dependency.is_met(fields, cx)? {
+            if cx.find_field(fields, name)?.is_none() || dependency.is_met(fields, cx)? {
                 continue;
             }
             let details = match dependency {
-                Dependency::Properties(names) => doc! { "missingProperties": missing(names, fields) },
+                Dependency::Properties(names) => doc! { "missingProperties": missing(names, fields, cx)? },
                 Dependency::Schema(schema) => {
                     schema.annotated(doc! { "details": schema.violations(&Value::Document(fields), cx)? })
                 }
@@ -274,10 +274,6 @@ fn not_satisfied(schemas: &[Schema], value: &Value<'_>, cx: &EvalContext) -> Res
         }
     }
     Ok(failed)
-}
-
-fn missing(names: &[String], fields: DocRef<'_>) -> Vec<Bson> {
-    names.iter().filter(|name| fields.get(name).is_none()).map(|name| bson!(name)).collect()
 }
 
 fn joined(mut first: Document, second: Document) -> Document {

@@ -92,11 +92,11 @@ impl Test {
 
     fn accepts_fields(&self, fields: DocRef<'_>, cx: &EvalContext) -> Result<bool> {
         match self {
-            Test::Required(names) => Ok(names.iter().all(|name| fields.get(name).is_some())),
+            Test::Required(names) => Ok(missing(names, fields, cx)?.is_empty()),
             Test::PropertyCount(limit) => Ok(limit.allows(fields.iter().count() as u64)),
             Test::Properties(properties) => {
                 for (name, schema) in properties {
-                    if let Some(value) = fields.get(name)
+                    if let Some(value) = cx.find_field(fields, name)?
                         && !schema.accepts(&value, cx)?
                     {
                         return Ok(false);
@@ -129,7 +129,7 @@ impl Test {
             }
             Test::Dependencies(dependencies) => {
                 for (name, dependency) in dependencies {
-                    if fields.get(name).is_some() && !dependency.is_met(fields, cx)? {
+                    if cx.find_field(fields, name)?.is_some() && !dependency.is_met(fields, cx)? {
                         return Ok(false);
                     }
                 }
@@ -157,10 +157,21 @@ impl Test {
 impl Dependency {
     pub(super) fn is_met(&self, fields: DocRef<'_>, cx: &EvalContext) -> Result<bool> {
         match self {
-            Dependency::Properties(names) => Ok(names.iter().all(|name| fields.get(name).is_some())),
+            Dependency::Properties(names) => Ok(missing(names, fields, cx)?.is_empty()),
             Dependency::Schema(schema) => schema.matches(fields, cx),
         }
     }
+}
+
+/// The names that the document has no field for.
+pub(super) fn missing<'n>(names: &'n [String], fields: DocRef<'_>, cx: &EvalContext) -> Result<Vec<&'n str>> {
+    let mut missing = Vec::new();
+    for name in names {
+        if cx.find_field(fields, name)?.is_none() {
+            missing.push(name.as_str());
+        }
+    }
+    Ok(missing)
 }
 
 /// The type that an encrypted value had: binary data of subtype 6 consists of the algorithm, the id of the key (16 bytes), the
@@ -174,6 +185,7 @@ pub(super) fn original_type(value: &Value<'_>) -> Option<Kind> {
 pub(super) fn matching(schemas: &[Schema], value: &Value<'_>, cx: &EvalContext) -> Result<Vec<usize>> {
     let mut found = Vec::new();
     for (position, schema) in schemas.iter().enumerate() {
+        cx.step(1)?;
         if schema.accepts(value, cx)? {
             found.push(position);
         }

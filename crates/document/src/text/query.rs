@@ -129,8 +129,7 @@ impl TextQuery {
         let mut found = Found { phrases: vec![false; bound.phrases.len()], ..Found::default() };
         bound.fields.visit(document, false, &mut |text| {
             cx.step(text.text.len() / 4)?;
-            bound.examine(&text, self.sensitivity, &mut found);
-            Ok(())
+            bound.examine(&text, self.sensitivity, &mut found, cx)
         })?;
         let has_term = found.score > 0.0 && (self.sensitivity.is_none() || found.has_exact_term);
         let matches = has_term && !found.is_unwanted && found.phrases.iter().all(|found| *found);
@@ -164,7 +163,13 @@ struct Found {
 }
 
 impl Bound {
-    fn examine(&self, text: &Text<'_>, sensitivity: Sensitivity, found: &mut Found) {
+    fn examine(
+        &self,
+        text: &Text<'_>,
+        sensitivity: Sensitivity,
+        found: &mut Found,
+        cx: &EvalContext,
+    ) -> Result<()> {
         let Text { text, language, weight } = *text;
         let (mut occurrences, mut words) = (BTreeMap::<&str, Occurrences>::new(), 0_u32);
         for term in terms(text, language, Sensitivity::default()) {
@@ -189,13 +194,17 @@ impl Bound {
             }
         }
         if self.phrases.is_empty() && self.negated_phrases.is_empty() {
-            return;
+            return Ok(());
         }
         let normalized: Cow<'_, str> = sensitivity.normalize(text, self.language);
+        let has = |phrase: &str| cx.read(&Value::String(&normalized)).map(|()| normalized.contains(phrase));
         for (phrase, is_found) in self.phrases.iter().zip(&mut found.phrases) {
-            *is_found |= normalized.contains(phrase.as_str());
+            *is_found |= has(phrase)?;
         }
-        found.is_unwanted |= self.negated_phrases.iter().any(|phrase| normalized.contains(phrase.as_str()));
+        for phrase in &self.negated_phrases {
+            found.is_unwanted |= has(phrase)?;
+        }
+        Ok(())
     }
 }
 

@@ -2,16 +2,19 @@
 
 use std::collections::HashSet;
 
-use base::{Code, Error, Result};
+use base::{Code, Error, Result, StepCounter};
 use bson::Bson;
 
 use super::assign::shown_document;
 use super::operator::{Change, Site, kind_name};
 use crate::collation::Collation;
+use crate::context::Variables;
 use crate::value::Value;
 
 /// Number of comparisons above which a set of encoded keys is faster than comparing all pairs.
 const COMPARISONS_MAX: usize = 1_000;
+/// Steps for encoding a value and looking it up in that set.
+const KEY_STEPS: u64 = 4;
 
 /// The values to add, without duplicates.
 #[derive(Debug)]
@@ -19,11 +22,11 @@ pub(super) struct AddToSet(Vec<Bson>);
 
 impl AddToSet {
     /// Reads a value, or `{$each: [..]}`.
-    pub(super) fn parse(argument: &Bson, collation: &Collation) -> Result<AddToSet> {
+    pub(super) fn parse(argument: &Bson, variables: &Variables) -> Result<AddToSet> {
         let mut distinct = Vec::new();
         match each(argument)? {
             Some(values) => {
-                add_missing(&mut distinct, values, collation);
+                add_missing(&mut distinct, values, &variables.collation, &variables.steps)?;
             }
             None => distinct.push(argument.clone()),
         }
@@ -45,7 +48,11 @@ impl AddToSet {
             )));
         };
         let collation = site.cx.collation();
-        Ok(if add_missing(elements, &self.0, collation) { Change::Written } else { Change::Same })
+        Ok(if add_missing(elements, &self.0, collation, &site.cx.steps)? {
+            Change::Written
+        } else {
+            Change::Same
+        })
     }
 }
 
@@ -73,13 +80,26 @@ fn each(argument: &Bson) -> Result<Option<&Vec<Bson>>> {
 }
 
 /// Appends the missing values. Returns whether there were any.
-fn add_missing(elements: &mut Vec<Bson>, values: &[Bson], collation: &Collation) -> bool {
+fn add_missing(
+    elements: &mut Vec<Bson>,
+    values: &[Bson],
+    collation: &Collation,
+    steps: &StepCounter,
+) -> Result<bool> {
     let before = elements.len();
     if values.len().saturating_mul(before + values.len()) > COMPARISONS_MAX {
-        let mut keys: HashSet<Vec<u8>> = elements.iter().map(|element| key_of(element, collation)).collect();
-        let is_new = |value: &&Bson| keys.insert(key_of(value, collation));
-        elements.extend(values.iter().filter(is_new).cloned());
-        return elements.len() > before;
+        let mut keys = HashSet::with_capacity(before + values.len());
+        for element in elements.iter() {
+            steps.take(KEY_STEPS)?;
+            keys.insert(key_of(element, collation));
+        }
+        for value in values {
+            steps.take(KEY_STEPS)?;
+            if keys.insert(key_of(value, collation)) {
+                elements.push(value.clone());
+            }
+        }
+        return Ok(elements.len() > before);
     }
     for value in values {
         let wanted = Value::from(value);
@@ -87,7 +107,7 @@ fn add_missing(elements: &mut Vec<Bson>, values: &[Bson], collation: &Collation)
             elements.push(value.clone());
         }
     }
-    elements.len() > before
+    Ok(elements.len() > before)
 }
 
 /// A key that is equal for values that compare equal.

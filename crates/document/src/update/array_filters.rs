@@ -77,7 +77,8 @@ fn top_level_names(filter: DocRef<'_>, names: &mut Vec<String>) {
         }
         if !name.starts_with('$') {
             let first = name.split('.').next().unwrap_or(name).to_owned();
-            if !names.contains(&first) {
+            // A second name is an error already.
+            if names.len() < 2 && !names.contains(&first) {
                 names.push(first);
             }
         } else if let Some(clauses) = value.as_array() {

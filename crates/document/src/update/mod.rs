@@ -240,7 +240,7 @@ fn apply_to_fields(
 
 /// Fails when the operators wrote a top-level field whose name starts with `$`. They may remove one.
 fn check_names(modifiers: &Modifiers, old: DocRef<'_>, new: &Document) -> Result<()> {
-    for name in modifiers.top_level.iter().filter(|name| name.starts_with('$')) {
+    for name in modifiers.top_level.iter().filter(|name| name.starts_with('$') && new.contains_key(name)) {
         let before = old.get(name).map(|value| value.to_bson());
         let is_same = |value| before.as_ref().is_some_and(|before| assign::identical(before, value));
         if new.get(name).is_some_and(|value| !is_same(value)) {

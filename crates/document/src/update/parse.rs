@@ -23,6 +23,9 @@ use crate::context::Variables;
 use crate::display;
 use crate::value::DocRef;
 
+/// Steps for parsing the change of one field.
+const FIELD_STEPS: u64 = 8;
+
 /// An update document with operators, parsed.
 #[derive(Debug, Default)]
 pub(super) struct Modifiers {
@@ -84,6 +87,7 @@ pub(super) fn modifiers(
             )));
         };
         for (path, argument) in fields {
+            variables.step(FIELD_STEPS)?;
             parsed.add(operator, path, argument, variables, &mut used)?;
         }
     }
@@ -139,7 +143,7 @@ fn parse_operator(name: &str, path: &str, argument: &Bson, variables: &Variables
     use std::cmp::Ordering;
     let field = path.rsplit('.').next().unwrap_or(path);
     Ok(match name {
-        "$addToSet" => Operator::AddToSet(AddToSet::parse(argument, &variables.collation)?),
+        "$addToSet" => Operator::AddToSet(AddToSet::parse(argument, variables)?),
         "$bit" => Operator::Bit(Bits::parse(argument)?),
         "$currentDate" => Operator::CurrentDate(CurrentDate::parse(argument)?),
         "$inc" => Operator::Arithmetic(Arithmetic::parse(Operation::Add, path, argument)?),

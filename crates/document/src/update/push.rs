@@ -1,12 +1,10 @@
 //! `$push`: inserts values into an array, then sorts and truncates it.
 
-use std::cmp::Ordering;
-
 use base::{Error, Result};
 use bson::{Bson, Document};
 
 use super::operator::{Change, Site, kind_name};
-use crate::collation::Collation;
+use crate::context::EvalContext;
 use crate::number::Number;
 use crate::path::Part;
 use crate::sort::{SortDirection, SortSpec};
@@ -41,7 +39,7 @@ impl Push {
     /// An absent field counts as an empty array.
     pub(super) fn create(&self, site: &Site<'_>) -> Result<Bson> {
         let mut elements = Vec::new();
-        self.apply(&mut elements, site.cx.collation());
+        self.apply(&mut elements, site.cx)?;
         Ok(Bson::Array(elements))
     }
 
@@ -57,27 +55,28 @@ impl Push {
         };
         // Without a sort or a slice, new elements always change the array.
         if self.sort.is_none() && self.slice.is_none() {
-            self.apply(elements, site.cx.collation());
+            self.apply(elements, site.cx)?;
             return Ok(if self.values.is_empty() { Change::Same } else { Change::Written });
         }
         if self.sort.is_some() {
             // A sort counts as a change, also if the elements were in order.
             let is_empty = elements.is_empty() && self.values.is_empty();
-            self.apply(elements, site.cx.collation());
+            self.apply(elements, site.cx)?;
             return Ok(if is_empty { Change::Same } else { Change::Written });
         }
         let before = elements.clone();
-        self.apply(elements, site.cx.collation());
+        self.apply(elements, site.cx)?;
         let same = before.len() == elements.len()
             && before.iter().zip(&*elements).all(|(a, b)| super::assign::identical(a, b));
         Ok(if same { Change::Same } else { Change::Written })
     }
 
-    fn apply(&self, elements: &mut Vec<Bson>, collation: &Collation) {
+    fn apply(&self, elements: &mut Vec<Bson>, cx: &EvalContext) -> Result<()> {
+        cx.step(self.values.len())?;
         let at = insert_position(self.position, elements.len());
         elements.splice(at..at, self.values.iter().cloned());
         if let Some(order) = &self.sort {
-            elements.sort_by(|a, b| order.compare(a, b, collation));
+            order.sort(elements, cx)?;
         }
         if let Some(slice) = self.slice {
             let keep = usize::try_from(slice.unsigned_abs()).unwrap_or(usize::MAX);
@@ -87,6 +86,7 @@ impl Push {
                 elements.drain(..elements.len().saturating_sub(keep));
             }
         }
+        Ok(())
     }
 }
 
@@ -97,23 +97,21 @@ fn insert_position(position: Option<i64>, len: usize) -> usize {
 }
 
 impl ElementOrder {
-    fn compare(&self, a: &Bson, b: &Bson, collation: &Collation) -> Ordering {
-        let directed =
-            |ordering: Ordering, descending| if descending { ordering.reverse() } else { ordering };
+    fn sort(&self, elements: &mut [Bson], cx: &EvalContext) -> Result<()> {
+        let mut sort_by = |parts: &[Part], descending: bool| {
+            cx.step(elements.len())?;
+            elements.sort_by(|a, b| {
+                let (a, b) = if descending { (b, a) } else { (a, b) };
+                cx.collation().compare(&at_path(Value::from(a), parts), &at_path(Value::from(b), parts))
+            });
+            Ok(())
+        };
         match self {
-            ElementOrder::Whole { descending } => {
-                directed(collation.compare(&Value::from(a), &Value::from(b)), *descending)
-            }
-            ElementOrder::ByFields(spec) => spec
-                .keys
-                .iter()
-                .map(|(path, direction)| {
-                    let (a, b) =
-                        (at_path(Value::from(a), path.parts()), at_path(Value::from(b), path.parts()));
-                    directed(collation.compare(&a, &b), *direction == SortDirection::Descending)
-                })
-                .find(|ordering| ordering.is_ne())
-                .unwrap_or(Ordering::Equal),
+            ElementOrder::Whole { descending } => sort_by(&[], *descending),
+            // One stable sort for each field, the least significant first, so that it can be cancelled between them.
+            ElementOrder::ByFields(spec) => spec.keys.iter().rev().try_for_each(|(path, direction)| {
+                sort_by(path.parts(), *direction == SortDirection::Descending)
+            }),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::assign::shown;
 use super::finish::id_is_immutable;
 use super::parse::parse_steps;
 use super::tree::Step;
+use crate::context::EvalContext;
 use crate::display;
 use crate::path::Part;
 use crate::value::Value;
@@ -66,15 +67,14 @@ impl Rename {
 }
 
 /// Removes the field. [`Rename::source`] has checked that there is no array along the path.
-pub(super) fn remove(document: &mut Document, path: &[String]) {
+pub(super) fn remove(document: &mut Document, path: &[String], cx: &EvalContext) -> Result<()> {
     match path {
-        [last] => drop(document.remove(last)),
-        [first, rest @ ..] => {
-            if let Some(Bson::Document(inner)) = document.get_mut(first) {
-                remove(inner, rest);
-            }
-        }
-        [] => {}
+        [last] => cx.remove_field(document, last),
+        [first, rest @ ..] => match document.get_mut(first) {
+            Some(Bson::Document(inner)) => remove(inner, rest, cx),
+            _ => Ok(()),
+        },
+        [] => Ok(()),
     }
 }
 

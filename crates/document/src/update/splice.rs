@@ -71,12 +71,11 @@ pub(super) fn decode_fields(old: RawDoc<'_>, names: &BTreeSet<String>) -> Docume
 pub(super) fn replace_fields(old: RawDoc<'_>, names: &BTreeSet<String>, mut new: Document) -> Result<DocBuf> {
     let mut bytes = Vec::with_capacity(old.bytes().len() + 64);
     bytes.extend_from_slice(&[0; 4]);
-    let mut written: SmallVec<[&str; 8]> = SmallVec::new();
+    let mut written = BTreeSet::new();
     let mut elements = old.iter();
     while let Some(element) = elements.next_element() {
         match name_of(&element) {
-            Some(name) if names.contains(name) && !written.contains(&name) => {
-                written.push(name);
+            Some(name) if names.contains(name) && written.insert(name) => {
                 if let Some(value) = new.get_mut(name) {
                     push_field(name, std::mem::take(value), &mut bytes)?;
                 }
@@ -90,7 +89,7 @@ pub(super) fn replace_fields(old: RawDoc<'_>, names: &BTreeSet<String>, mut new:
         }
     }
     for (name, value) in new {
-        if names.contains(&name) && !written.contains(&name.as_str()) {
+        if names.contains(&name) && !written.contains(name.as_str()) {
             push_field(&name, value, &mut bytes)?;
         }
     }

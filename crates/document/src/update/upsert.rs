@@ -87,7 +87,7 @@ fn add(path: &Path, value: &Bson, scope: Scope, equalities: &mut BTreeMap<String
             format!("cannot infer query fields to set, path '{dotted}' is matched twice"),
         ));
     }
-    if let Some(other) = equalities.keys().find(|other| Path::parse(other).conflicts_with(path)) {
+    if let Some(other) = conflicting(&dotted, equalities) {
         let (first, second) = if other.len() < dotted.len() { (other, &dotted) } else { (&dotted, other) };
         return Err(Error::new(
             Code::NOT_SINGLE_VALUE_FIELD,
@@ -96,6 +96,14 @@ fn add(path: &Path, value: &Bson, scope: Scope, equalities: &mut BTreeMap<String
     }
     equalities.insert(dotted, value.clone());
     Ok(())
+}
+
+/// A path among the equalities that contains this one, or lies within it.
+fn conflicting<'e>(dotted: &str, equalities: &'e BTreeMap<String, Bson>) -> Option<&'e String> {
+    let outer = dotted.match_indices('.').find_map(|(end, _)| equalities.get_key_value(dotted.get(..end)?));
+    // A slash is the character after the dot.
+    let inner = || equalities.range(format!("{dotted}.")..format!("{dotted}/")).next();
+    outer.or_else(inner).map(|(path, _)| path)
 }
 
 /// The paths do not conflict, so all values along the path are documents.

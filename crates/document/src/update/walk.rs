@@ -40,7 +40,7 @@ pub(super) fn apply(
     walk.document(&modifiers.fields, document)?;
     for (rename, value) in modifiers.renames.iter().zip(&walk.site.renamed) {
         if value.is_some() {
-            super::rename::remove(document, &rename.from);
+            super::rename::remove(document, &rename.from, cx)?;
             walk.changed = true;
         }
     }
@@ -70,6 +70,7 @@ impl Walk<'_> {
         fields: &Fields,
         f: &mut dyn FnMut(&mut Self, &str, &UpdateNode) -> Result<()>,
     ) -> Result<()> {
+        self.site.cx.step(fields.named.len())?;
         if fields.positional.is_none() {
             return fields.named.iter().try_for_each(|(name, node)| f(self, &name.0, node));
         }
@@ -85,7 +86,7 @@ impl Walk<'_> {
         match document.get_mut(name) {
             Some(value) => {
                 if self.node(node, value)? == Change::Removed {
-                    document.remove(name);
+                    self.site.cx.remove_field(document, name)?;
                 }
             }
             None => {
@@ -101,6 +102,7 @@ impl Walk<'_> {
 
     /// Applies a node to an existing value. If it returns `Removed`, the caller must remove the field.
     fn node(&mut self, node: &UpdateNode, value: &mut Bson) -> Result<Change> {
+        self.site.cx.step(1)?;
         match node {
             UpdateNode::Leaf(leaf) => {
                 let change = leaf.operator.modify(value, &self.site)?;
@@ -214,7 +216,9 @@ impl Walk<'_> {
                 self.node(first, element)?
             } else {
                 let mut merged = (*first).clone();
-                for other in others {
+                for (merges, other) in others.iter().enumerate() {
+                    // Each merge copies the result of the earlier ones.
+                    self.site.cx.step(merges)?;
                     merged = merge(&merged, other, &self.site.path)?;
                 }
                 self.node(&merged, element)?

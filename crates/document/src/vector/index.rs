@@ -3,6 +3,8 @@
 //! A search compares the query with every document, so the index has no entries. Options that tune those of MongoDB are
 //! accepted, and change nothing.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result};
 
 use super::{Similarity, elements_of, refused};
@@ -57,9 +59,10 @@ impl VectorIndex {
                 _ => return Err(refused(format!("unrecognized field \"{name}\" in the index definition"))),
             }
         }
+        let mut paths = BTreeSet::new();
         for field in elements_of(definition.get("fields")) {
             let field = field.as_document().ok_or_else(|| refused("\"fields\" must have documents"))?;
-            index.add(field)?;
+            index.add(field, &mut paths)?;
         }
         match index.fields.is_empty() {
             true => Err(refused("\"fields\" must have a field of the type \"vector\"")),
@@ -67,15 +70,13 @@ impl VectorIndex {
         }
     }
 
-    fn add(&mut self, field: DocRef<'_>) -> Result<()> {
+    fn add<'a>(&mut self, field: DocRef<'a>, paths: &mut BTreeSet<&'a str>) -> Result<()> {
         let text = |name: &str| {
             let value = field.get(name).and_then(|value| value.as_str());
             value.ok_or_else(|| refused(format!("\"fields.{name}\" is required, and must be a string")))
         };
         let path = text("path")?;
-        if self.fields.iter().any(|known| known.path.to_string() == path)
-            || self.filters.iter().any(|known| known == path)
-        {
+        if !paths.insert(path) {
             return Err(refused(format!("\"fields\" has the path \"{path}\" twice")));
         }
         match text("type")? {

@@ -15,11 +15,12 @@ pub(crate) const SPEC: Spec = Spec {
 };
 
 fn run(call: &Call<'_>) -> Result<Reply> {
-    let sessions = match listed::list(call)? {
+    let mut sessions = match listed::list(call)? {
         Some(list) => listed::sessions(call, list)?,
         None => Vec::new(),
     };
-    end(call, &|session, _| sessions.contains(&session));
+    sessions.sort_unstable();
+    end(call, &|session, _| sessions.binary_search(&session).is_ok());
     Ok(Reply::new().ok())
 }
 

@@ -41,13 +41,13 @@ pub(super) fn key_pattern(key: DocRef<'_>) -> Result<Vec<(String, KeyKind)>> {
             return Err(cannot(message));
         }
         pattern.push((path.to_owned(), kind(path, &order)?));
+        if pattern.len() > INDEX_FIELDS_MAX {
+            let message = format!("An index key pattern may have at most {INDEX_FIELDS_MAX} fields");
+            return Err(Error::new(TOO_MANY_FIELDS, message));
+        }
     }
     if pattern.is_empty() {
         return Err(cannot("Index keys cannot be an empty object."));
-    }
-    if pattern.len() > INDEX_FIELDS_MAX {
-        let message = format!("An index key pattern may have at most {INDEX_FIELDS_MAX} fields");
-        return Err(Error::new(TOO_MANY_FIELDS, message));
     }
     let count = |is_meant: fn(KeyKind) -> bool| pattern.iter().filter(|(_, kind)| is_meant(*kind)).count();
     if count(|kind| kind == KeyKind::Hashed) > 1 {

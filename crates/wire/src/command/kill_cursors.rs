@@ -1,5 +1,7 @@
 //! `killCursors`: closes cursors.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result};
 use bson::Bson;
 use document::{Kind, Value};
@@ -41,11 +43,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let may_close =
             |name: &str| call.authority.as_ref().is_none_or(|authority| may_kill_any_cursor(authority, name));
         let killed = call.state.backend.kill_cursors(&call.context, &missing, &may_close).await?;
-        for cursor in &killed {
-            if let Some(position) = missing.iter().position(|asked| asked == cursor) {
-                missing.remove(position);
-            }
-        }
+        // A cursor that is listed twice is not found the second time.
+        let mut found: BTreeSet<i64> = killed.iter().map(|cursor| cursor.0).collect();
+        missing.retain(|asked| !found.remove(&asked.0));
         let list = |cursors: &[CursorId]| -> Vec<Bson> {
             cursors.iter().map(|cursor| Bson::Int64(cursor.0)).collect()
         };

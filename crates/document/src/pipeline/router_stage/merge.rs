@@ -1,5 +1,7 @@
 //! `$merge`: writes the rows into a collection, each as an insert or an update of the document with equal `on` fields.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result};
 use bson::Bson;
 
@@ -180,14 +182,14 @@ fn on(value: &Value<'_>) -> Result<Vec<Path>> {
         let message = "If explicitly specifying $merge 'on', must include at least one field";
         return Err(Error::new(Code(51_187), message));
     }
-    let mut paths = Vec::new();
+    let (mut paths, mut names) = (Vec::new(), BTreeSet::new());
     for element in elements.iter() {
         let name = element.as_str().ok_or_else(|| {
             let kind = element.kind().name();
             Error::new(Code(51_134), format!("$merge 'on' array elements must be strings, but found {kind}"))
         })?;
         let path = field::parse(name)?;
-        if paths.contains(&path) {
+        if !names.insert(name) {
             return Err(Error::new(Code(31_465), format!("Found a duplicate field '{name}'")));
         }
         paths.push(path);

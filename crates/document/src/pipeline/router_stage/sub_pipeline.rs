@@ -3,6 +3,8 @@
 //! It is checked when the stage is parsed. The router parses it again for each run, because the values of its variables
 //! become constants.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result, limits};
 use bson::Bson;
 
@@ -58,11 +60,9 @@ impl SubPipeline {
     }
 
     /// Whether the text of the pipeline mentions one of these variables.
-    pub fn mentions<'n>(&self, mut names: impl Iterator<Item = &'n str>) -> bool {
-        names.any(|name| {
-            let wanted = format!("$${name}");
-            self.stages.iter().any(|stage| mentions(stage, &wanted))
-        })
+    pub fn mentions<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
+        let names = names.collect();
+        self.stages.iter().any(|stage| mentions(stage, &names))
     }
 }
 
@@ -77,11 +77,13 @@ pub(crate) fn first_stage(stages: &[Bson]) -> Option<&str> {
     stages.first()?.as_document()?.keys().next().map(String::as_str)
 }
 
-/// Whether a string in the value begins with `wanted`. The name of another variable may begin with it too, which does no
-/// harm: the pipeline then counts as correlated.
-fn mentions(value: &Bson, wanted: &str) -> bool {
+/// Whether a string in the value is one of these variables, or a path within one.
+fn mentions(value: &Bson, wanted: &BTreeSet<&str>) -> bool {
     match value {
-        Bson::String(text) => text.starts_with(wanted),
+        Bson::String(text) => {
+            let name = text.strip_prefix("$$").and_then(|path| path.split('.').next());
+            name.is_some_and(|name| wanted.contains(name))
+        }
         Bson::Document(document) => document.values().any(|value| mentions(value, wanted)),
         Bson::Array(elements) => elements.iter().any(|value| mentions(value, wanted)),
         _ => false,

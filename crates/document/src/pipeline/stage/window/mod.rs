@@ -93,6 +93,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     let mut fields: Vec<WindowField> = Vec::new();
     for (name, value) in output.iter() {
         let path = field::parse(name)?;
+        vars.step(fields.len() as u64)?;
         if fields.iter().any(|earlier| earlier.path.conflicts_with(&path)) {
             let message = "$setWindowFields 'output' specification contains two conflicting paths";
             return Err(Error::new(Code(6_307_900), message));
