@@ -174,3 +174,23 @@ fn connections_beyond_the_limit_get_a_message() {
         client.ask(&ping).get_f64("ok").is_ok_and(|ok| ok == 1.0)
     });
 }
+
+/// Comparing all pairs of these names would take minutes.
+#[test]
+fn definitions_with_very_many_names_are_refused() {
+    let node = NodeProcess::start(&[]);
+    let list = |item: &str| {
+        let items: Vec<String> = (0..30_000).map(|number| item.replace('#', &number.to_string())).collect();
+        items.join(",")
+    };
+    for (command, error) in [
+        (format!("createIndexes: 'c', indexes: [{}]", list("{key: {f#: 1}, name: 'f#'}")), "test.c: 65"),
+        (format!("createIndexes: 'c', indexes: [{{name: 'a', key: {{{}}}}}]", list("f#: 1")), "at most 32"),
+        (format!("dropIndexes: 'c', index: [{}]", list("'f#'")), "IndexNotFound"),
+        (format!("createRole: 'r', privileges: [], roles: [{}]", list("'f#'")), "RoleNotFound"),
+    ] {
+        let output = node.shell(&[], &format!("db.runCommand({{{command}}})\n"));
+        assert!(output.stderr.contains(error), "{}", output.stderr);
+    }
+    node.stop();
+}

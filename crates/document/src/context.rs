@@ -277,9 +277,11 @@ impl Variables {
     }
 
     /// The same variables for a pipeline within a stage.
-    #[must_use]
-    pub(crate) fn deeper(&self) -> Variables {
-        Variables { depth: self.depth + 1, ..self.clone() }
+    pub(crate) fn deeper(&self) -> Result<Variables> {
+        self.step(
+            self.values.values().flatten().map(|value| steps_to_read(&Value::from(value)) as u64).sum(),
+        )?;
+        Ok(Variables { depth: self.depth + 1, ..self.clone() })
     }
 
     /// Defines or replaces a variable. An undefined value stands for a missing one.

@@ -209,6 +209,10 @@ fn parsing_many_fields_is_interrupted() {
     gives_up("$set", parse_update(&doc! { "$set": wide(30_000, |_| bson!(1)) }, &variables()));
     let stage = bson!({ "$setWindowFields": { "output": wide(2_000, |_| bson!({ "$count": {} })) } });
     gives_up("$setWindowFields", Pipeline::parse(&[stage], &variables()));
+    let mut copied = variables();
+    copied.insert("large", wide(2_000, |_| bson!(1)).into());
+    let stage = bson!({ "$facet": wide(100, |_| bson!([{ "$limit": 1 }])) });
+    gives_up("$facet", Pipeline::parse(&[stage], &copied));
 }
 
 #[test]
@@ -220,6 +224,8 @@ fn many_fields_are_handled_without_comparing_all_pairs() {
     let updated = update.apply(inserted.as_doc(), None, &context()).expect("applies").expect("changes");
     assert_eq!(updated.as_doc().get("f99999").map(|value| value.to_bson()), Some(bson!(3)));
 
+    let parts = bson!({ "$concat": (["$x", "a", "b"].repeat(50_000)) });
+    Expression::parse(&Value::from(&parts), &variables).expect("parses");
     let merge = bson!({ "$merge": { "into": "other", "on": fields.keys().collect::<Vec<_>>() } });
     Pipeline::parse(&[merge], &variables).expect("parses");
     let sort = Pipeline::parse(&[bson!({ "$sort": &fields })], &variables);

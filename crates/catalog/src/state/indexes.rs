@@ -56,11 +56,11 @@ impl Catalog {
             added.push(spec.id);
             record.next_index = spec.id.next();
             record.indexes.push((spec, IndexState::Building));
-        }
-        let live = record.indexes.iter().filter(|(_, state)| state.is_live()).count();
-        if live > INDEXES_MAX {
-            let message = format!("add index fails, too many indexes for {}: {live}", record.namespace);
-            return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+            let live = record.indexes.iter().filter(|(_, state)| state.is_live()).count();
+            if live > INDEXES_MAX {
+                let message = format!("add index fails, too many indexes for {}: {live}", record.namespace);
+                return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+            }
         }
         if !added.is_empty() {
             put_collection(batch, &record);

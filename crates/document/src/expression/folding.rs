@@ -152,22 +152,23 @@ impl<'v> Folder<'v> {
             Grouping::AtEnd => arguments.sort_by_key(is_constant),
             Grouping::None | Grouping::Leading | Grouping::Neighbours => {}
         }
-        let mut index = 0;
-        while index < arguments.len() {
-            let count = arguments.iter().skip(index).take_while(|argument| is_constant(argument)).count();
-            if count == arguments.len() {
-                break;
-            }
-            if count > 1 {
-                let constants = arguments.drain(index..index + count).collect();
-                arguments.insert(index, Some(Expression { node: self.evaluate(operator, constants) }));
-            }
-            if operator.grouping == Grouping::Leading {
-                break;
-            }
-            index += 1;
+        if arguments.iter().all(is_constant) {
+            return arguments;
         }
-        arguments
+        let mut grouped = Vec::with_capacity(arguments.len());
+        let mut rest = arguments.into_iter().peekable();
+        while rest.peek().is_some() {
+            let constants: Vec<_> = std::iter::from_fn(|| rest.next_if(is_constant)).collect();
+            match constants.len() {
+                0 | 1 => grouped.extend(constants),
+                _ => grouped.push(Some(Expression { node: self.evaluate(operator, constants) })),
+            }
+            match operator.grouping {
+                Grouping::Leading => grouped.extend(&mut rest),
+                _ => grouped.extend(rest.next()),
+            }
+        }
+        grouped
     }
 
     fn evaluate(&self, operator: &'static Operator, arguments: Vec<Option<Expression>>) -> ExpressionNode {

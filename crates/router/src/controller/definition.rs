@@ -4,7 +4,7 @@
 //! majority and in effect. The catalog orders the definitions of different nodes, and each node applies them to its
 //! replicas (`reconcile`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -457,8 +457,8 @@ pub(super) fn selected<'r>(
                 found.ok_or_else(|| not_found(format!("index not found with name [{name}]")))
             };
             // As in MongoDB, the second of two equal names is not found, because the first one drops the index.
-            let is_repeated = |name: &&String| names.iter().filter(|other| other == name).count() > 1;
-            if let Some(name) = names.iter().find(is_repeated) {
+            let mut seen = BTreeSet::new();
+            if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
                 return Err(not_found(format!("index not found with name [{name}]")));
             }
             names.iter().map(find).collect::<Result<_>>()?

@@ -45,7 +45,7 @@ impl SubPipeline {
         if let Some(target) = target {
             check_target(&stages, target)?;
         }
-        let inner = variables.deeper();
+        let inner = variables.deeper()?;
         let parsed = inner.folding.parse(|| Pipeline::parse_unchecked(&stages, &inner))?;
         if let Some(error) = parsed.stages.iter().find_map(&refused) {
             return Err(error);

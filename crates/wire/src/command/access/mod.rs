@@ -25,6 +25,7 @@ pub(super) mod update_role;
 pub(super) mod update_user;
 pub(super) mod users_info;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
@@ -90,12 +91,13 @@ fn access_name(value: &Value<'_>, database: Option<&str>, kind: &str, field: &st
 fn given_roles(call: &Call<'_>) -> Result<Option<Vec<AccessName>>> {
     let Some(given) = call.fields.value("roles").and_then(|roles| roles.as_array()) else { return Ok(None) };
     let mut roles: Vec<AccessName> = Vec::with_capacity(given.len());
+    let mut seen = BTreeSet::new();
     for value in given.iter() {
         if !matches!(value, Value::String(_) | Value::Document(_)) {
             return Err(Error::bad_value("Role name must be either a document or string"));
         }
         let role = role_name(&value, Some(call.database))?;
-        if !roles.contains(&role) {
+        if seen.insert(role.clone()) {
             roles.push(role);
         }
     }
