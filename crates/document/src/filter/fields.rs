@@ -12,11 +12,36 @@ impl Filter {
         collect(&self.root, &mut fields).then_some(fields)
     }
 
+    /// The conditions that must all hold, if there are several, each with its top-level fields. Those with an expression are
+    /// left out, because a second evaluation may have another result.
+    pub(crate) fn repeatable_conditions(&self) -> impl Iterator<Item = (&Node, BTreeSet<String>)> {
+        let nodes = match &self.root {
+            Node::And(nodes) => nodes.as_slice(),
+            _ => &[],
+        };
+        nodes.iter().filter(|node| !has_expression(node)).filter_map(|node| {
+            let mut fields = BTreeSet::new();
+            collect(node, &mut fields).then_some((node, fields))
+        })
+    }
+
+    /// A filter with the same collation and only these conditions.
+    pub(crate) fn with_conditions(&self, nodes: Vec<Node>) -> Filter {
+        Filter { root: super::parse::conjunction(nodes), collation: self.collation.clone() }
+    }
+
     /// The filter for documents that match both. Only `self` may search.
     #[must_use]
     pub(crate) fn and(self, other: Filter) -> Filter {
         let root = super::parse::conjunction(vec![self.root, other.root]);
         Filter { root, collation: self.collation }
+    }
+}
+
+pub(super) fn has_expression(node: &Node) -> bool {
+    match node {
+        Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => nodes.iter().any(has_expression),
+        other => matches!(other, Node::Expr(_)),
     }
 }
 

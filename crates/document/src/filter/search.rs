@@ -66,14 +66,7 @@ impl Filter {
 
     /// Whether the filter has an `$expr`.
     pub fn has_expression(&self) -> bool {
-        fn find(node: &Node) -> bool {
-            match node {
-                Node::Expr(_) => true,
-                Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => nodes.iter().any(find),
-                _ => false,
-            }
-        }
-        find(&self.root)
+        super::fields::has_expression(&self.root)
     }
 
     /// Fails if the filter has operators that a condition on array elements cannot have: as

@@ -5,11 +5,14 @@
 //! this, because the filter of a query comes after the stages of the view. MongoDB does the same, so an expression does not
 //! fail for a row that is not in the result. Invariant: the result stays the same.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::router_stage::RouterStage;
 use super::stage::Stage;
 use crate::filter::Filter;
+
+/// Most conditions of a filter that are compared with the stages before it one by one.
+const COPIED_CONDITIONS_MAX: usize = 64;
 
 /// Moves the stages. Neighbouring filters become one, and of neighbouring sorts, the last one stays.
 pub(super) fn filter_and_limit_early(stages: &mut Vec<Stage>) {
@@ -25,6 +28,9 @@ pub(super) fn filter_and_limit_early(stages: &mut Vec<Stage>) {
             _ => false,
         };
         let passed = arranged.iter().rev().take_while(is_independent).count();
+        if let Stage::Match(filter) = &stage {
+            copy_conditions_early(filter, passed, &mut arranged);
+        }
         let position = arranged.len() - passed;
         let before = position.checked_sub(1).and_then(|index| arranged.get_mut(index));
         match (before, stage) {
@@ -37,6 +43,25 @@ pub(super) fn filter_and_limit_early(stages: &mut Vec<Stage>) {
         }
     }
     *stages = arranged;
+}
+
+/// Copies single conditions of a filter to an earlier place, if they can pass more stages than the whole filter. They also stay
+/// in the filter, so that the result does not depend on whether the node of a shard makes such copies.
+fn copy_conditions_early(filter: &Filter, passed_by_all: usize, arranged: &mut Vec<Stage>) {
+    let mut early: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+    for (condition, fields) in filter.repeatable_conditions().take(COPIED_CONDITIONS_MAX) {
+        let passed = arranged.iter().rev().take_while(|before| leaves(before, &fields)).count();
+        if passed > passed_by_all {
+            early.entry(arranged.len() - passed).or_default().push(condition.clone());
+        }
+    }
+    for (position, conditions) in early.into_iter().rev() {
+        let copy = filter.with_conditions(conditions);
+        match position.checked_sub(1).and_then(|index| arranged.get_mut(index)) {
+            Some(Stage::Match(first)) => *first = std::mem::replace(first, Filter::everything()).and(copy),
+            _ => arranged.insert(position, Stage::Match(copy)),
+        }
+    }
 }
 
 /// Whether the stage makes one row of each row.
