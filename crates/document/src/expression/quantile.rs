@@ -160,7 +160,8 @@ fn sorted_numbers(call: &Call<'_>) -> Result<Vec<f64>> {
         None => Vec::new(),
     };
     call.step(numbers.len())?;
-    numbers.sort_by(f64::total_cmp);
+    // Adding zero makes both zeros equal, so that they stay in their order.
+    numbers.sort_by(|one, other| (one + 0.0).total_cmp(&(other + 0.0)));
     Ok(numbers)
 }
 

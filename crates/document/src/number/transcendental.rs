@@ -74,7 +74,7 @@ impl Decimal {
     /// This number to the power of `exponent`. NaN for a number below zero, unless the exponent is an integer.
     pub(crate) fn power(self, exponent: Decimal) -> Decimal {
         if exponent.is_zero() || self == Decimal::ONE {
-            return Decimal::ONE;
+            return one_with_all_digits();
         }
         if self.is_nan() || exponent.is_nan() {
             return self.nan_of(exponent);
@@ -99,7 +99,7 @@ impl Decimal {
         }
         let logarithm = self.ln_fixed();
         if logarithm.is_zero() {
-            return Decimal::ONE;
+            return one_with_all_digits();
         }
         let grows = !logarithm.is_negative();
         // The least logarithm is 10^-34, so a greater exponent overflows or underflows.
@@ -370,6 +370,11 @@ fn acos(cosine: &Fixed) -> Fixed {
 /// `mantissa * 10^exponent`, rounded to a decimal. The mantissa must not be below zero.
 fn rounded(mantissa: &Fixed, exponent: i64) -> Decimal {
     round(mantissa.digits(DIGITS), exponent - DIGITS, !mantissa.is_zero())
+}
+
+/// Every power has 34 digits, also an exact one.
+fn one_with_all_digits() -> Decimal {
+    rounded(&Fixed::of_int(1), 0)
 }
 
 /// The number, rounded to a decimal.

@@ -143,13 +143,19 @@ impl Accumulator {
             Accumulator::ConcatArrays => AccumulatorState::ConcatArrays(Vec::new()),
             Accumulator::Count => AccumulatorState::Count(0),
             Accumulator::First => AccumulatorState::First(None),
-            Accumulator::FirstN(_) => {
-                AccumulatorState::Positions { end: End::First, limit: 1, values: VecDeque::new() }
-            }
+            Accumulator::FirstN(_) => AccumulatorState::Positions {
+                end: End::First,
+                limit: 1,
+                values: VecDeque::new(),
+                has_overflowed: false,
+            },
             Accumulator::Last => AccumulatorState::Last(None),
-            Accumulator::LastN(_) => {
-                AccumulatorState::Positions { end: End::Last, limit: 1, values: VecDeque::new() }
-            }
+            Accumulator::LastN(_) => AccumulatorState::Positions {
+                end: End::Last,
+                limit: 1,
+                values: VecDeque::new(),
+                has_overflowed: false,
+            },
             Accumulator::Max => extreme(Ordering::Greater),
             Accumulator::MaxN(_) => AccumulatorState::Ranking {
                 ranking: Ranking::new(End::Last),
@@ -205,6 +211,8 @@ pub(crate) enum AccumulatorState {
         end: End,
         limit: usize,
         values: VecDeque<Bson>,
+        /// Whether there was a value beyond the limit. MongoDB evaluates the input of `$firstN` until then.
+        has_overflowed: bool,
     },
     Push(Vec<Bson>),
     Ranking {
@@ -256,7 +264,11 @@ pub(crate) struct Variance {
 impl AccumulatorState {
     /// Whether another row can change the result. If not, its input is not evaluated, and cannot fail.
     pub(crate) fn needs_input(&self) -> bool {
-        !matches!(self, AccumulatorState::First(Some(_)))
+        match self {
+            AccumulatorState::First(first) => first.is_none(),
+            AccumulatorState::Positions { end: End::First, has_overflowed, .. } => !has_overflowed,
+            _ => true,
+        }
     }
 
     /// Adds what [`GroupField::input`] returned for a row. Returns the growth of the state in bytes.
@@ -324,7 +336,8 @@ impl AccumulatorState {
             AccumulatorState::Percentile { digest, .. } => {
                 return Ok(number(&value).map_or(0, |number| digest.add(number.to_f64())));
             }
-            AccumulatorState::Positions { end, limit: kept, values } => {
+            AccumulatorState::Positions { end, limit: kept, values, has_overflowed } => {
+                *has_overflowed = values.len() >= limit;
                 *kept = limit;
                 return Ok(keep_position(*end, limit, values, value.unwrap_or(Bson::Null)));
             }

@@ -226,8 +226,10 @@ fn non_finite(x: Numeric, y: Numeric) -> Option<Numeric> {
         return None;
     }
     let mut sum = RemovableSum::default();
-    sum.add(x);
-    sum.add(y);
+    for number in [x, y] {
+        // As in MongoDB, NaN does not make the result a decimal.
+        sum.add(if number.number().is_nan() { Numeric::Double(f64::NAN) } else { number });
+    }
     Some(sum.total())
 }
 
