@@ -53,7 +53,9 @@ class Comparison:
     def run(self, seed, number):
         """Compares a group of cases. Returns the differences, as small as possible."""
         group, commands = Generator(f"{seed}.{number}").group()
-        found, stale = [], True
+        for server in self.servers:
+            server.renew()
+        found, stale, self.prepared = [], True, None
         for command in [group.command, *commands]:
             if stale:
                 failed = self.prepare(group)

@@ -186,7 +186,7 @@ def is_defined(command):
     if "sort" in command or next(iter(command)) == "findAndModify":
         return "_id" in command.get("sort", ())
     if "find" in command:
-        return "limit" not in command and "skip" not in command
+        return "$near" in repr(command) or "limit" not in command and "skip" not in command
     return "pipeline" not in command or is_defined_pipeline(command["pipeline"])
 
 

@@ -1,6 +1,6 @@
 """One of the two servers, and what counts as the same answer.
 
-The collections are created once and then refilled, because creating one takes longer than hundreds of commands. Always holds:
+The collections are created for each group and then refilled, because creating one takes longer than many commands. Always holds:
 parts of an answer that MongoDB leaves undefined, such as the order of groups, are brought to one form before the comparison.
 """
 
@@ -28,7 +28,12 @@ class Server:
 
     def __init__(self, uri, database, shards=None):
         self.client = MongoClient(uri, serverSelectionTimeoutMS=5000, socketTimeoutMS=120000, maxPoolSize=1)
-        self.database, self.indexes = self.client.get_database(database, CODEC), []
+        self.database, self.shards = self.client.get_database(database, CODEC), shards
+        self.renew()
+
+    def renew(self):
+        """Replaces the collections with new ones, which have no old versions of documents that slow scans down."""
+        database, shards, self.indexes = self.database.name, self.shards, []
         self.client.drop_database(database)
         for name in (COLLECTION, OTHER):
             if shards:
