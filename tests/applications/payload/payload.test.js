@@ -9,8 +9,7 @@ let payload;
 before(async () => {
   const config = await buildConfig({
     secret: 'secret',
-    // PSDB has no multi-document transactions.
-    db: mongooseAdapter({ url: process.env.PSDB_URI, transactionOptions: false }),
+    db: mongooseAdapter({ url: process.env.PSDB_URI }),
     localization: { locales: ['en', 'de'], defaultLocale: 'en', fallback: true },
     telemetry: false,
     typescript: { autoGenerate: false },
@@ -130,4 +129,19 @@ test('a global has versions', async () => {
   await payload.updateGlobal({ slug: 'menu', data: { items: [{ label: 'Home' }, { label: 'Shop' }] } });
   assert.deepEqual((await payload.findGlobal({ slug: 'menu' })).items.map(item => item.label), ['Home', 'Shop']);
   assert.equal((await payload.findGlobalVersions({ slug: 'menu' })).totalDocs, 2);
+});
+
+test('transactions work if they are turned on', async () => {
+  // Payload turns them off unless the connection string names a replica set, as it does for a sharded MongoDB cluster.
+  const { beginTransaction } = payload.config.db.init({ payload });
+  Object.assign(payload.db, { beginTransaction, transactionOptions: {} });
+  const count = async req => (await payload.count({ collection: 'posts', where: { slug: { equals: 'atomic' } }, req })).totalDocs;
+  for (const [end, expected] of [['rollbackTransaction', 0], ['commitTransaction', 1]]) {
+    const req = { transactionID: await payload.db.beginTransaction() };
+    const tag = await payload.create({ collection: 'tags', data: { name: 'atomic' }, req });
+    await payload.create({ collection: 'posts', data: { title: 'Atomic', slug: 'atomic', tags: [tag.id] }, req });
+    assert.deepEqual([await count(req), await count()], [1, 0]);
+    await payload.db[end](req.transactionID);
+    assert.equal(await count(), expected);
+  }
 });
