@@ -56,6 +56,8 @@ impl SignInArguments {
     /// Parses a connection string and adds the user and the password.
     pub fn sign_in_to(&self, uri: &str) -> Result<ConnectionString, Failure> {
         let mut options = parse_uri(uri)?;
+        // A person gets an answer at once. A script that has just started a node can ask to wait.
+        options.waits_for_start = uri.to_lowercase().contains("serverselectiontimeoutms=");
         if let Some(name) = &self.username {
             options.set_user(name.clone());
         }

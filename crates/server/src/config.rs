@@ -168,17 +168,38 @@ pub(crate) fn node_called(nodes: &[ConfiguredNode], name: Option<&str>) -> Resul
 }
 
 fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> {
-    let file: ConfigFile = toml::from_str(text).map_err(|error| {
-        let line = error.span().map_or(1, |span| line_of(text, span.start));
-        vec![Mistake { line, sentence: error.message().replace('`', "'") }]
-    })?;
-    let mut check = Check { text, mistakes: Vec::new(), seen: BTreeMap::new() };
+    let mut mistakes = Vec::new();
+    let Some((file, text)) = deserialize(text, &mut mistakes) else { return Err(mistakes) };
+    let mut check = Check { text: &text, mistakes, seen: BTreeMap::new() };
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
     check.loopback(&file, &nodes);
     match check.mistakes.is_empty() {
         true => Ok((file, nodes)),
         false => Err(check.mistakes),
+    }
+}
+
+/// The parser stops at the first mistake. If that is in a setting of one line, this line is emptied and the rest is parsed
+/// again. Returns the file with the text that was left.
+fn deserialize(text: &str, mistakes: &mut Vec<Mistake>) -> Option<(ConfigFile, String)> {
+    let mut lines: Vec<&str> = text.lines().collect();
+    loop {
+        let text = lines.join("\n");
+        let error = match toml::from_str(&text) {
+            Ok(file) => return Some((file, text)),
+            Err(error) => error,
+        };
+        let line = error.span().map_or(1, |span| line_of(&text, span.start));
+        mistakes.push(Mistake { line, sentence: error.message().replace('`', "'") });
+        mistakes.sort_by_key(|mistake| mistake.line);
+        let wrong = lines.get_mut(line - 1)?;
+        let is_setting =
+            wrong.trim_start().starts_with(char::is_alphanumeric) && wrong.parse::<toml::Table>().is_ok();
+        if !is_setting {
+            return None;
+        }
+        *wrong = "";
     }
 }
 
@@ -298,7 +319,7 @@ impl Check<'_> {
         } else if !file.nodes.is_empty() && u32::try_from(storage).is_ok_and(|storage| storage < value) {
             self.wrong(
                 factor,
-                format!("the replication factor is {value}, but only {storage} nodes have the role '{STORAGE_ROLE}'"),
+                format!("the replication factor is {value}, but the number of nodes with the role '{STORAGE_ROLE}' is only {storage}"),
             );
         }
     }
@@ -386,6 +407,13 @@ roles = ["storage", "router"]
     }
 
     #[test]
+    fn an_unknown_field_does_not_hide_other_mistakes() {
+        let text = THREE.replace("data =", "dota =").replace("peer =", "pier =").replace("n3", "n1");
+        let lines: Vec<usize> = mistakes(&text).into_iter().map(|(line, _)| line).collect();
+        assert_eq!(lines, [8, 15, 18]);
+    }
+
+    #[test]
     fn every_mistake_is_reported_with_its_line() {
         let (line, sentence) = mistake_in("data = \"data/n1\"", "dota = \"data/n1\"");
         assert!(line == 8 && sentence.contains("unknown field 'dota'"), "{line} {sentence}");
@@ -397,7 +425,7 @@ roles = ["storage", "router"]
         let (line, sentence) = mistake_in("127.0.0.1:30000", "127.0.0.1:27017");
         assert!(line == 15 && sentence.contains("is already used on line 7"), "{line} {sentence}");
         let (line, sentence) = mistake_in("replication_factor = 3", "replication_factor = 5");
-        assert!(line == 3 && sentence.contains("only 3 nodes"), "{line} {sentence}");
+        assert!(line == 3 && sentence.contains("role 'storage' is only 3"), "{line} {sentence}");
         let (line, sentence) = mistake_in("[\"storage\", \"router\"]", "[\"storage\", \"arbiter\"]");
         assert!(line == 20 && sentence.contains("'arbiter' is not a role"), "{line} {sentence}");
         let (line, sentence) = mistake_in("127.0.0.1:27018", "10.0.0.1:27018");

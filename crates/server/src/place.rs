@@ -16,6 +16,7 @@ use rpc::{InvitationSecret, JoinReply, JoinRequest, Security};
 use storage::Identity;
 use tls::{Credential, Expected};
 use tracing::{info, warn};
+use wire::client::{Client, ConnectionString};
 
 use crate::Failure;
 use crate::options::Settings;
@@ -104,6 +105,11 @@ impl JoiningNode<'_> {
                         return Err(Failure::Start(format!("{seed} refuses this node: {}", error.message)));
                     }
                     Err(failure) if attempts % ATTEMPTS_A_LINE == 0 => {
+                        if is_client_port(seed).await {
+                            let advice =
+                                "nodes talk on that port plus 100, or on the address of --peer-listen";
+                            return Err(Failure::Start(format!("{seed} is a port for clients; {advice}")));
+                        }
                         warn!("cannot join through {seed} yet: {}", reason(&failure));
                     }
                     Err(_) => {}
@@ -218,4 +224,12 @@ fn reason(failure: &PeerFailure) -> String {
 fn random_id(entropy: &dyn Entropy) -> String {
     let random = (u128::from(entropy.next_u64()) << 64) | u128::from(entropy.next_u64());
     uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid().to_string()
+}
+
+/// Whether the address answers clients that have no TLS.
+async fn is_client_port(address: &str) -> bool {
+    let Ok(mut options) = ConnectionString::parse(&format!("mongodb://{address}")) else { return false };
+    options.server_selection_timeout = GREETING_TIMEOUT;
+    options.waits_for_start = false;
+    Client::new(options).run_command("admin", bson::doc! { "ping": 1 }).await.is_ok()
 }

@@ -35,7 +35,14 @@ impl Controller {
         let mut members = catalog.nodes().filter(|node| node.is_member());
         let found = members.find(|node| node.facts.name == name);
         found.map(|node| node.id).ok_or_else(|| {
-            Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node named '{name}'"))
+            let mut message = format!("the cluster has no node named '{name}'");
+            if let Some(node) = catalog.nodes().find(|node| node.is_member() && node.id.to_string() == name) {
+                message.push_str(&format!(
+                    "; in the log, {name} is the id of the node named '{}'",
+                    node.facts.name
+                ));
+            }
+            Error::new(Code::NODE_NOT_FOUND, message)
         })
     }
 

@@ -43,6 +43,8 @@ pub struct ConnectionString {
     pub direct: bool,
     /// `serverSelectionTimeoutMS`: how long to wait for an available server.
     pub server_selection_timeout: Duration,
+    /// Whether the client also waits that long if it has never reached a server.
+    pub waits_for_start: bool,
     /// `connectTimeoutMS`: how long a new connection may take.
     pub connect_timeout: Duration,
     /// `socketTimeoutMS`: how long a command may take. `None` is no limit.
@@ -101,6 +103,7 @@ impl ConnectionString {
             database: None,
             direct: false,
             server_selection_timeout: SERVER_SELECTION_TIMEOUT,
+            waits_for_start: true,
             connect_timeout: CONNECT_TIMEOUT,
             socket_timeout: None,
             pool_size: POOL_SIZE,

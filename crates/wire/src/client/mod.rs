@@ -1,6 +1,6 @@
 //! A client of the wire protocol with a connection pool for each server.
 //!
-//! Used by `cli`; no other part of this crate depends on it. Commands and replies are plain documents: helpers for
+//! Used by `cli` and `server`; no other part of this crate depends on it. Commands and replies are plain documents: helpers for
 //! specific commands belong to the caller.
 //!
 //! ## How a command runs

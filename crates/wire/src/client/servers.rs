@@ -7,7 +7,7 @@
 
 use std::cmp::Reverse;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub(super) struct Servers {
     next_start: AtomicUsize,
     /// Notified when a failed server is available again.
     recovered: Notify,
+    /// Whether a command has ever got a connection.
+    has_connected: AtomicBool,
 }
 
 struct Server {
@@ -94,6 +96,7 @@ impl Servers {
             servers,
             next_start: AtomicUsize::new(0),
             recovered: Notify::new(),
+            has_connected: AtomicBool::new(false),
         }
     }
 
@@ -107,10 +110,14 @@ impl Servers {
         loop {
             let recovered = self.recovered.notified();
             let Some(server) = self.select_server() else {
+                if !self.options.waits_for_start && !self.has_connected.load(Ordering::Relaxed) {
+                    return Err(self.unreachable());
+                }
                 timeout_at(deadline, recovered).await.map_err(|_| self.unreachable())?;
                 continue;
             };
             if let Some(connection) = self.try_connect(server, deadline).await? {
+                self.has_connected.store(true, Ordering::Relaxed);
                 return Ok(connection);
             }
         }
