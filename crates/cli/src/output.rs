@@ -43,7 +43,19 @@ pub fn say(line: impl std::fmt::Display) -> Result<(), Failure> {
 
 /// Writes one line to standard error. Ignores errors, because there is nowhere to report them.
 pub fn warn(line: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr().lock(), "{line}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", printable(&line.to_string()));
+}
+
+/// Escapes control characters other than line breaks and tabs, with which a name could give commands to the terminal.
+pub fn printable(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() && !matches!(character, '\n' | '\t') {
+            true => out.extend(character.escape_default()),
+            false => out.push(character),
+        }
+    }
+    out
 }
 
 /// A number of documents as text.
@@ -56,7 +68,7 @@ pub fn json_line(document: &Document) -> Result<(), Failure> {
     say(json::document_line(document, json::Form::Relaxed))
 }
 
-/// A progress bar on standard error, which is only drawn on a terminal.
+/// A progress bar on standard error, which is only drawn on a terminal. `{rate}` is the rate as a whole number.
 pub fn progress(length: Option<u64>, template: &str) -> indicatif::ProgressBar {
     let bar = match length {
         Some(length) => indicatif::ProgressBar::new(length),
@@ -64,6 +76,9 @@ pub fn progress(length: Option<u64>, template: &str) -> indicatif::ProgressBar {
     };
     let style = indicatif::ProgressStyle::with_template(template)
         .expect("the templates are constants")
+        .with_key("rate", |state: &indicatif::ProgressState, out: &mut dyn std::fmt::Write| {
+            let _ = write!(out, "{}/s", grouped(state.per_sec() as u64));
+        })
         .progress_chars("=> ");
     bar.with_style(style)
 }

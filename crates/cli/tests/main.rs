@@ -4,6 +4,7 @@ mod access;
 mod administer;
 mod architecture;
 mod end_to_end;
+mod first_steps;
 mod hostile;
 mod literal_properties;
 mod process;

@@ -156,8 +156,7 @@ pub(super) fn start(options: &Options, collection: &Collection, documents: u64) 
 pub(super) async fn load(options: &Options, collection: &Collection) -> Result<Run, Failure> {
     let values = Arc::new(Values::new(options.value_bytes, &mut StdRng::seed_from_u64(options.seed)));
     let next_number = Arc::new(AtomicU64::new(0));
-    let bar =
-        output::progress(Some(options.documents), "{bar:40} {pos}/{len} documents, {per_sec}, {eta} left");
+    let bar = output::progress(Some(options.documents), "{bar:40} {pos}/{len} documents, {rate}, {eta} left");
     let started = Instant::now();
     let batch_documents = options.batch.min(BATCH_BYTES_MAX / options.value_bytes).max(1) as u64;
     // Batches are large: a few concurrent ones keep the server busy, and more would only wait.

@@ -68,7 +68,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Box::new(File::create(&arguments.file).map_err(named)?)
     };
     let mut writer = Writer::new(&arguments, Box::new(BufWriter::new(out)));
-    let bar = output::progress(Some(total), "{bar:40} {pos}/{len} documents, {per_sec}");
+    let bar = output::progress(Some(total), "{bar:40} {pos}/{len} documents, {rate}");
     let mut written = 0u64;
     while let Some(document) = cursor.next().await? {
         writer.write(document)?;

@@ -14,6 +14,7 @@ use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 use wire::client::ClientError;
 
+use super::column_types::ColumnType;
 use super::records::{self, Record};
 use crate::collection::Collection;
 use crate::failure::Failure;
@@ -50,6 +51,10 @@ pub(crate) struct LoadOptions {
     pub(crate) columns: Vec<String>,
     /// CSV: whether to detect numbers, booleans and dates.
     pub(crate) infer_types: bool,
+    /// CSV: the columns whose types are given.
+    pub(crate) types: Vec<(String, ColumnType)>,
+    /// CSV: the character between cells.
+    pub(crate) delimiter: u8,
 }
 
 impl Default for LoadOptions {
@@ -60,6 +65,8 @@ impl Default for LoadOptions {
             stop_on_error: false,
             columns: Vec::new(),
             infer_types: true,
+            types: Vec::new(),
+            delimiter: b',',
         }
     }
 }

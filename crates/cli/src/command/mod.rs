@@ -9,6 +9,7 @@ mod bench;
 mod chaos;
 mod child;
 mod cluster;
+mod column_types;
 mod config;
 mod count;
 mod del;
@@ -25,6 +26,7 @@ mod invite;
 mod keys;
 mod kv;
 mod load;
+mod manual;
 mod node;
 mod password;
 mod put;
@@ -41,7 +43,7 @@ mod user;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::failure::Failure;
 use crate::output;
@@ -82,11 +84,16 @@ enum Command {
     Balancer(balancer::Arguments),
     User(user::Arguments),
     Role(role::Arguments),
+    Completions(manual::Completions),
+    /// Print the manual page. To read it: psdb man | man -l -
+    Man,
 }
 
 /// Parses the command line, runs the subcommand, and returns its exit code.
 pub fn main() -> ExitCode {
-    match run(CommandLine::parse().command) {
+    let matches = manual::with_overview(CommandLine::command()).get_matches();
+    let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match run(line.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -131,6 +138,8 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Balancer(arguments) => balancer::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Role(arguments) => role::run(arguments).await,
+            Command::Completions(arguments) => manual::completions(&arguments, CommandLine::command()),
+            Command::Man => manual::page(CommandLine::command()),
         }
     });
     // Do not wait for the threads: one may still be reading standard input.

@@ -1,4 +1,4 @@
-//! Reads the records of a stream: JSON lines, JSON arrays or CSV. Holds at most one record in memory.
+//! Reads the records of a stream: JSON lines, JSON arrays or CSV. Holds one record in memory, or the first rows of CSV.
 //!
 //! `load` uses it. An invalid record is passed on with the reason, and reading continues after it.
 
@@ -7,12 +7,15 @@ use std::io::{BufRead, Read};
 
 use bson::{Bson, Document, RawDocumentBuf};
 
+use super::column_types::{self, ColumnType};
 use super::load::{Format, LoadOptions};
 use crate::failure::Failure;
 use crate::literal;
 
 /// Longest record, in bytes: the largest message of the wire protocol.
 const RECORD_BYTES_MAX: usize = base::limits::MESSAGE_BYTES_MAX;
+/// Size of the first rows of CSV, which determine the types of the columns.
+const SAMPLE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// One record of the input.
 pub(super) struct Record {
@@ -185,27 +188,49 @@ fn read_csv(
     let mut reader = csv::ReaderBuilder::new()
         .has_headers(has_header)
         .flexible(true)
-        .from_reader(QuoteTracker::new(input));
+        .delimiter(options.delimiter)
+        .from_reader(QuoteTracker::new(input, options.delimiter));
     let columns = if has_header {
         reader.headers().map_err(|error| Failure::refused(format!("the header: {error}")))?.clone()
     } else {
         csv::StringRecord::from(options.columns.clone())
     };
     check_columns(&columns)?;
-    let mut row = csv::StringRecord::new();
-    for number in 1.. {
-        let document = match reader.read_record(&mut row) {
-            Ok(false) => return Ok(()),
-            Ok(true) if reader.get_ref().ended_in_quotes() => Err("a quote is never closed".to_owned()),
-            Ok(true) => csv_document(&columns, &row, options.infer_types),
-            Err(error) if error.is_io_error() => return Err(Failure::refused(error)),
-            Err(error) => Err(error.to_string()),
-        };
-        if !take(Record { number, document, bytes_read: reader.position().byte() }) {
-            return Ok(());
+    let mut sample = Vec::new();
+    while reader.position().byte() < SAMPLE_BYTES
+        && let Some(row) = read_row(&mut reader)?
+    {
+        sample.push(row);
+    }
+    let valid: Vec<_> = sample.iter().filter_map(|row| row.cells.as_ref().ok()).collect();
+    let types = column_types::choose(&columns, &valid, options)?;
+    let later = std::iter::from_fn(|| read_row(&mut reader).transpose());
+    for (number, row) in (1..).zip(sample.into_iter().map(Ok).chain(later)) {
+        let Row { cells, bytes_read } = row?;
+        let document = cells.and_then(|cells| csv_document(&columns, &cells, &types));
+        if !take(Record { number, document, bytes_read }) {
+            break;
         }
     }
     Ok(())
+}
+
+/// A row of CSV, or why it is invalid.
+struct Row {
+    cells: Result<csv::StringRecord, String>,
+    bytes_read: u64,
+}
+
+fn read_row(reader: &mut csv::Reader<QuoteTracker>) -> Result<Option<Row>, Failure> {
+    let mut cells = csv::StringRecord::new();
+    let cells = match reader.read_record(&mut cells) {
+        Ok(false) => return Ok(None),
+        Ok(true) if reader.get_ref().ended_in_quotes() => Err("a quote is never closed".to_owned()),
+        Ok(true) => Ok(cells),
+        Err(error) if error.is_io_error() => return Err(Failure::refused(error)),
+        Err(error) => Err(error.to_string()),
+    };
+    Ok(Some(Row { cells, bytes_read: reader.position().byte() }))
 }
 
 /// Two columns with the same name would lose one of the values.
@@ -221,6 +246,7 @@ fn check_columns(columns: &csv::StringRecord) -> Result<(), Failure> {
 /// truncates.
 struct QuoteTracker {
     input: Box<dyn BufRead + Send>,
+    delimiter: u8,
     cell: Cell,
     ended: bool,
 }
@@ -235,8 +261,8 @@ enum Cell {
 }
 
 impl QuoteTracker {
-    fn new(input: Box<dyn BufRead + Send>) -> QuoteTracker {
-        QuoteTracker { input, cell: Cell::Start, ended: false }
+    fn new(input: Box<dyn BufRead + Send>, delimiter: u8) -> QuoteTracker {
+        QuoteTracker { input, delimiter, cell: Cell::Start, ended: false }
     }
 
     /// Whether the input ended in a quoted cell.
@@ -254,7 +280,8 @@ impl Read for QuoteTracker {
                 (Cell::Start | Cell::Closed, b'"') => Cell::Quoted,
                 (Cell::Quoted, b'"') => Cell::Closed,
                 (Cell::Quoted, _) => Cell::Quoted,
-                (_, b',' | b'\n' | b'\r') => Cell::Start,
+                (_, b'\n' | b'\r') => Cell::Start,
+                _ if *byte == self.delimiter => Cell::Start,
                 _ => Cell::Plain,
             };
         }
@@ -266,14 +293,18 @@ impl Read for QuoteTracker {
 fn csv_document(
     columns: &csv::StringRecord,
     row: &csv::StringRecord,
-    infer_types: bool,
+    types: &[ColumnType],
 ) -> Result<RawDocumentBuf, String> {
     if row.len() > columns.len() {
         return Err(format!("{} cells, but there are only {} columns", row.len(), columns.len()));
     }
     let mut document = Document::new();
-    for (column, cell) in columns.iter().zip(row.iter()).filter(|(_, cell)| !cell.is_empty()) {
-        let value = if infer_types { infer(cell) } else { Bson::String(cell.to_owned()) };
+    for ((column, kind), cell) in
+        columns.iter().zip(types).zip(row.iter()).filter(|(_, cell)| !cell.is_empty())
+    {
+        let value = kind
+            .convert(cell)
+            .ok_or_else(|| format!("{cell:?} does not have the type of column {column:?}"))?;
         set_path(&mut document, column.trim_start_matches('\u{feff}'), value)?;
     }
     to_raw(&document)
@@ -288,31 +319,4 @@ fn set_path(document: &mut Document, path: &str, value: Bson) -> Result<(), Stri
         Bson::Document(inner) => set_path(inner, rest, value),
         _ => Err(format!("column {path:?}: {parent:?} is already a value")),
     }
-}
-
-/// Detects the type of a cell. Numbers with leading zeros stay strings, because they are usually codes.
-fn infer(cell: &str) -> Bson {
-    match cell {
-        "true" => return Bson::Boolean(true),
-        "false" => return Bson::Boolean(false),
-        _ => {}
-    }
-    let digits = cell.strip_prefix('-').unwrap_or(cell);
-    let leading_zero = digits.len() > 1 && digits.starts_with('0') && !digits.starts_with("0.");
-    let numeric = digits.starts_with(|c: char| c.is_ascii_digit())
-        && digits.bytes().all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'e' | b'E' | b'-' | b'+'));
-    if numeric && !leading_zero {
-        if let Ok(number) = literal::parse(cell) {
-            return number;
-        }
-    } else if cell.len() >= 20 && cell.as_bytes().get(10) == Some(&b'T') {
-        if let Ok(date) = bson::DateTime::parse_rfc3339_str(cell) {
-            return Bson::DateTime(date);
-        }
-    } else if let Some(json) =
-        cell.get(..1).filter(|first| matches!(*first, "{" | "[")).and_then(|_| literal::parse(cell).ok())
-    {
-        return json;
-    }
-    Bson::String(cell.to_owned())
 }

@@ -5,7 +5,7 @@ use wire::client::Client;
 
 use super::{input, reshard_progress};
 use crate::collection::Collection;
-use crate::connection::Target;
+use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
 use crate::output;
 use crate::shell::table;
@@ -62,7 +62,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let namespace = arguments.namespace.as_str();
     let key = match &arguments.key {
-        Some(key) => input::document(key, "--key")?,
+        Some(key) => {
+            let key = input::document(key, "--key")?;
+            warn_of_missing_fields(client, namespace, &key).await?;
+            key
+        }
         None => current_key(client, namespace).await?,
     };
     let command = |name: &str| {
@@ -81,6 +85,25 @@ async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> 
     let shards = shard_count(&reshard_progress::status(client).await?, namespace);
     let shards = if shards == 1 { "1 shard".to_owned() } else { format!("{shards} shards") };
     output::say(format!("{namespace} has {shards} by {key}"))
+}
+
+/// Warns of fields of the key that the first documents do not have: usually, the name is misspelt.
+async fn warn_of_missing_fields(client: &Client, namespace: &str, key: &Document) -> Result<(), Failure> {
+    const SAMPLE: i32 = 1_000;
+    let (database, collection) = split_namespace(namespace)?;
+    for field in key.keys() {
+        let types = doc! { "$group": { "_id": { "$type": format!("${field}") } } };
+        let command =
+            doc! { "aggregate": collection, "pipeline": [{ "$limit": SAMPLE }, types], "cursor": {} };
+        // An administrator need not be allowed to read documents.
+        let Ok(cursor) = client.open_cursor(database, command).await else { continue };
+        if cursor.collect().await? == [doc! { "_id": "missing" }] {
+            output::warn(format!(
+                "warning: no document in a sample of {namespace} has the field {field:?}, so it cannot distribute them"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The current shard key of a collection, or `_id` if it is not sharded.

@@ -15,7 +15,7 @@ use crate::shell::execute;
 
 /// Interval for reading the progress.
 const POLL: Duration = Duration::from_millis(500);
-const TEMPLATE: &str = "{bar:30} {human_pos} of {human_len} documents, {per_sec}, {eta} left  {msg}";
+const TEMPLATE: &str = "{bar:30} {human_pos} of {human_len} documents, {rate}, {eta} left  {msg}";
 
 /// The progress of a reshard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

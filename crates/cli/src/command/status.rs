@@ -42,9 +42,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         if arguments.json {
             output::json_line(&seen)?;
         } else if arguments.watch {
-            output::say(format!("{CLEAR}{}", page(&seen, &mut rates)))?;
+            // The last line of the terminal stays empty, so that nothing scrolls.
+            let height = console::Term::stdout()
+                .size_checked()
+                .map_or(usize::MAX, |(rows, _)| usize::from(rows).saturating_sub(1));
+            let shown = page(&seen, &mut rates, height);
+            output::say(format!("{CLEAR}{}", shown.lines().take(height).collect::<Vec<_>>().join("\n")))?;
         } else {
-            output::say(page(&seen, &mut rates))?;
+            output::say(page(&seen, &mut rates, usize::MAX))?;
         }
         if !arguments.watch {
             return Ok(());
@@ -65,11 +70,11 @@ async fn read_status(client: &Client) -> Result<Document, Failure> {
     Ok(doc! { "cluster": cluster, "server": server, "databases": databases })
 }
 
-fn page(seen: &Document, rates: &mut Rates) -> String {
+/// The status as text. If it has more lines than `height`, only shards with problems are named.
+fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let part = |name| seen.get_document(name).cloned().unwrap_or_default();
     let (cluster, server) = (part("cluster"), part("server"));
-    let mut parts = vec![summary(&server, &cluster), nodes_table(&cluster), shards_table(&cluster)];
-    parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
+    let mut parts = rates.describe_all(tasks(&cluster), Instant::now());
     parts.extend(upgrade(&cluster));
     parts.extend(problems(&cluster));
     let rows: Vec<Vec<String>> = documents(seen, "databases").map(database_row).collect();
@@ -80,7 +85,17 @@ fn page(seen: &Document, rates: &mut Rates) -> String {
             table::rows(&header, &rows, output::table_width())
         }
     });
-    parts.join("\n\n")
+    let with_shards = |shards| {
+        let parts = [summary(&server, &cluster), nodes_table(&cluster), shards, parts.join("\n\n")];
+        output::printable(&parts.join("\n\n"))
+    };
+    let whole = with_shards(shards_table(&cluster));
+    if whole.lines().count() <= height {
+        return whole;
+    }
+    let shards = || documents(&cluster, "shards");
+    let led = shards().filter_map(|shard| primary_of(&cluster, execute::number(shard, "shard"))).count();
+    with_shards(format!("{led} of {} shards have a primary; 'psdb status' lists them", shards().count()))
 }
 
 /// The nodes of `psdbStatus`.
@@ -354,6 +369,16 @@ mod tests {
             rates.describe_all(vec![task(3_000)], later),
             ["Shard s7 is being copied to n4: 3,000 of 9,000 bytes, 1,000 per second, 6 s left"]
         );
+    }
+
+    #[test]
+    fn shards_are_folded_if_they_do_not_fit() {
+        let shards: Vec<Document> = (0..50).map(|shard| doc! { "shard": shard, "role": "primary" }).collect();
+        let seen =
+            doc! { "cluster": { "nodes": [{ "name": "n1", "replicas": shards.clone() }], "shards": shards } };
+        assert!(page(&seen, &mut Rates::default(), 100).contains("s49"));
+        let folded = page(&seen, &mut Rates::default(), 40);
+        assert!(folded.lines().count() <= 40 && folded.contains("50 of 50 shards"), "{folded}");
     }
 
     #[test]

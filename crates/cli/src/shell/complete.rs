@@ -1,99 +1,17 @@
-//! Completes collections, databases, methods, operators, stages and constructors.
+//! Completes collections, databases, fields, methods, operators, stages and constructors.
 //!
 //! The line editor calls it on Tab. [`candidates`] is a pure function. The session updates the [`Names`] of databases
 //! and collections after each statement, so that a key press never waits for the network.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
 use super::method::{COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS, Method};
+use super::operators;
 use super::words::WORDS;
 use crate::literal::CONSTRUCTORS;
-
-/// Query and update operators, pipeline stages and common expressions, sorted.
-const OPERATORS: &[&str] = &[
-    "$add",
-    "$addFields",
-    "$addToSet",
-    "$all",
-    "$and",
-    "$arrayElemAt",
-    "$avg",
-    "$bit",
-    "$concat",
-    "$cond",
-    "$convert",
-    "$count",
-    "$currentDate",
-    "$dateToString",
-    "$divide",
-    "$each",
-    "$elemMatch",
-    "$eq",
-    "$exists",
-    "$expr",
-    "$filter",
-    "$first",
-    "$group",
-    "$gt",
-    "$gte",
-    "$ifNull",
-    "$in",
-    "$inc",
-    "$last",
-    "$let",
-    "$limit",
-    "$literal",
-    "$lookup",
-    "$lt",
-    "$lte",
-    "$map",
-    "$match",
-    "$max",
-    "$mergeObjects",
-    "$min",
-    "$mod",
-    "$mul",
-    "$multiply",
-    "$ne",
-    "$nin",
-    "$nor",
-    "$not",
-    "$options",
-    "$or",
-    "$pop",
-    "$position",
-    "$project",
-    "$pull",
-    "$pullAll",
-    "$push",
-    "$reduce",
-    "$regex",
-    "$rename",
-    "$replaceRoot",
-    "$set",
-    "$setOnInsert",
-    "$size",
-    "$skip",
-    "$slice",
-    "$sort",
-    "$split",
-    "$substrCP",
-    "$subtract",
-    "$sum",
-    "$switch",
-    "$toDate",
-    "$toDouble",
-    "$toInt",
-    "$toLower",
-    "$toString",
-    "$toUpper",
-    "$type",
-    "$unset",
-    "$unwind",
-    "$year",
-];
 
 /// Names on the server when they were last read.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +20,8 @@ pub(super) struct Names {
     pub(super) databases: Vec<String>,
     /// Collections of the current database.
     pub(super) collections: Vec<String>,
+    /// The fields of some documents of each of these collections.
+    pub(super) fields: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The completer, which shares the names with the session.
@@ -115,7 +35,12 @@ impl Completer for StatementCompleter {
         let before = line.get(..position).unwrap_or(line);
         let names = self.names.lock().map(|names| names.clone()).unwrap_or_default();
         let start = word_start(before);
-        let suggestions: Vec<Suggestion> = candidates(before, &names)
+        let mut found = candidates(before, &names);
+        if found.is_empty() {
+            // The word stays as it is. Without a candidate, the editor would show an empty menu.
+            found.push((before.split_at(start).1.to_owned(), String::new()));
+        }
+        let suggestions: Vec<Suggestion> = found
             .into_iter()
             .map(|(value, description)| Suggestion {
                 value,
@@ -141,7 +66,7 @@ fn candidates(before: &str, names: &Names) -> Vec<(String, String)> {
     let (head, word) = before.split_at(start);
     let mut found: Vec<(String, String)> = Vec::new();
     let mut add = |value: &str, about: &str| {
-        if value.starts_with(word) {
+        if value.starts_with(word) && !value.contains(char::is_control) {
             found.push((value.to_owned(), about.to_owned()));
         }
     };
@@ -152,7 +77,11 @@ fn candidates(before: &str, names: &Names) -> Vec<(String, String)> {
     };
     let first_words: Vec<&str> = head.split_whitespace().collect();
     if word.starts_with('$') {
-        OPERATORS.iter().for_each(|operator| add(operator, ""));
+        operators::fitting(head).iter().for_each(|operator| add(operator, ""));
+    } else if head.trim_end().ends_with(['{', ','])
+        && let Some(fields) = fields_for(head, names)
+    {
+        fields.iter().for_each(|field| add(field, "field"));
     } else if head.ends_with(").") {
         add_methods(CURSOR_METHODS, &mut add);
     } else if head.trim_start() == "db." {
@@ -177,11 +106,36 @@ fn candidates(before: &str, names: &Names) -> Vec<(String, String)> {
     found
 }
 
+/// The known fields of the collection that a statement is about.
+fn fields_for<'n>(statement: &str, names: &'n Names) -> Option<&'n BTreeSet<String>> {
+    let start = statement.split(['(', '{', '[']).next()?.trim();
+    let collection = match start.strip_prefix("db.") {
+        Some(call) => call.rsplit_once('.')?.0,
+        None => start.split_whitespace().next_back()?,
+    };
+    names.fields.get(collection)
+}
+
 /// Whether the next word is the name of a collection.
 fn takes_collection(words: &[&str]) -> bool {
     match words {
         ["show", "indexes"] => true,
         ["explain", word] | [word] => WORDS.iter().any(|(known, _)| known == word) && *word != "explain",
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_of_the_collection_are_completed() {
+        let fields = [("users".to_owned(), ["age".to_owned(), "name".to_owned()].into())].into();
+        let names = Names { fields, ..Names::default() };
+        for text in ["db.users.find({n", "find users {age: 1, n"] {
+            assert_eq!(candidates(text, &names), [("name".to_owned(), "field".to_owned())]);
+        }
+        assert_eq!(candidates("db.orders.find({", &names), []);
     }
 }

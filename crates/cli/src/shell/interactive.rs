@@ -3,8 +3,10 @@
 //! `psdb shell` runs it when standard input is a terminal.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use reedline::{
     ColumnarMenu, DefaultHinter, Emacs, FileBackedHistory, KeyCode, KeyModifiers, MenuBuilder, Prompt,
@@ -22,6 +24,10 @@ use crate::output;
 
 const HISTORY_LINES_MAX: usize = 10_000;
 const COMPLETION_MENU: &str = "completions";
+/// How many documents of a collection are read for the names of their fields.
+const SAMPLE_DOCUMENTS: i32 = 20;
+/// How long that may delay the prompt, for all collections.
+const SAMPLE_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Reads and runs statements until the user exits.
 pub async fn run(mut session: Session) -> Result<(), Failure> {
@@ -96,9 +102,23 @@ async fn refresh(session: &Session, names: &Mutex<Names>) {
     let databases = database_names(&session.client).await.unwrap_or_default();
     let mut collections = collection_names(&session.client, &session.database).await.unwrap_or_default();
     collections.sort();
+    let mut fields = BTreeMap::new();
+    let sample = async {
+        for collection in &collections {
+            fields.insert(collection.clone(), field_names(session, collection).await.unwrap_or_default());
+        }
+    };
+    let _ = tokio::time::timeout(SAMPLE_TIME_MAX, sample).await;
     if let Ok(mut names) = names.lock() {
-        *names = Names { databases, collections };
+        *names = Names { databases, collections, fields };
     }
+}
+
+async fn field_names(session: &Session, collection: &str) -> Option<BTreeSet<String>> {
+    let command = bson::doc! { "find": collection, "limit": SAMPLE_DOCUMENTS, "singleBatch": true };
+    let documents =
+        session.client.open_cursor(&session.database, command).await.ok()?.collect().await.ok()?;
+    Some(documents.into_iter().flatten().map(|(name, _)| name).collect())
 }
 
 struct BalanceValidator;

@@ -11,6 +11,7 @@ mod help;
 mod highlight;
 pub mod interactive;
 pub mod method;
+mod operators;
 pub mod request;
 pub mod session;
 pub mod statement;

@@ -125,6 +125,18 @@ fn calls(parser: &mut Parser<'_>) -> Result<Vec<Call>, ParseError> {
         let Some(name) = parser.identifier()? else {
             return Err(parser.error("expected a method name after '.'"));
         };
+        if matches!(name, "forEach" | "map") {
+            let message = format!(
+                "this shell does not run JavaScript: omit {name} to print the documents, or use mongosh"
+            );
+            return Err(ParseError::new(offset, message));
+        }
+        if parser.peek()? != Some('(') {
+            let message = format!(
+                "expected '(' after {name}; to see only this field, use findOne({{}}, {{{name}: 1}})"
+            );
+            return Err(ParseError::new(offset, message));
+        }
         calls.push(Call { name: name.to_owned(), arguments: parser.arguments()?, offset });
     }
     parser.end()?;

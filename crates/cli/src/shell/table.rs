@@ -6,6 +6,7 @@ use bson::{Bson, Document};
 use comfy_table::{CellAlignment, ContentArrangement, Table, TableComponent, presets};
 
 use crate::literal::print;
+use crate::output::printable;
 
 /// Longest text of a cell, in characters.
 const CELL_CHARS_MAX: usize = 60;
@@ -35,7 +36,7 @@ pub fn documents(documents: &[Document], width: usize) -> String {
 pub fn rows(header: &[&str], rows: &[Vec<String>], width: usize) -> String {
     let mut table = empty(header, width);
     for row in rows {
-        table.add_row(row);
+        table.add_row(row.iter().map(|text| printable(text)));
     }
     for index in 1..header.len() {
         if let Some(column) = table.column_mut(index) {
@@ -52,13 +53,13 @@ fn empty(header: &[&str], width: usize) -> Table {
     table.set_style(TableComponent::MiddleHeaderIntersections, '─');
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
-    table.set_header(header);
+    table.set_header(header.iter().map(|name| printable(name)));
     table
 }
 
 fn cell(value: &Bson) -> String {
     let text = match value {
-        Bson::String(text) => text.clone(),
+        Bson::String(text) => printable(text),
         Bson::Int64(number) => number.to_string(),
         value => print::line(value),
     };

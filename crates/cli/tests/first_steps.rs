@@ -1,0 +1,61 @@
+//! What new users type first, and their first mistakes.
+
+use std::io::Write;
+
+use crate::process::{NodeProcess, run};
+
+#[test]
+fn help_is_grouped_and_available_as_a_manual_and_as_completions() {
+    assert!(run(&["--help"], "").stdout.contains("\nKeys and values:\n  put "));
+    assert!(run(&["man"], "").stdout.contains("\n.SH PSDB NODE DRAIN\n"));
+    for shell in ["bash", "zsh", "fish"] {
+        assert!(run(&["completions", shell], "").stdout.contains("peer-listen"), "{shell}");
+    }
+}
+
+#[test]
+fn a_csv_column_has_one_type() {
+    let node = NodeProcess::start(&[]);
+    let path = node.files().path("places.csv.gz");
+    let file = std::fs::File::create(&path).expect("created");
+    let mut compressed = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+    compressed.write_all(b"_id;zip;price\n1;5;2\n2;01234;2.5\n3;6;free\n").expect("written");
+    compressed.finish().expect("written");
+    let path = path.to_str().expect("UTF-8");
+    let import = node.run(&["import", "a.b", "-f", path, "--delimiter", ";", "--types", "price:double"], "");
+    assert!(import.code == 1 && import.stderr.contains("\"free\""), "{}", import.stderr);
+    assert_eq!(node.ok(&["count", "a.b", "{zip: {$type: 'string'}, price: {$type: 'double'}}"]), "2\n");
+    node.stop();
+}
+
+#[test]
+fn control_characters_in_names_do_not_reach_the_terminal() {
+    let node = NodeProcess::start(&[]);
+    assert_eq!(node.run(&["insert", "test.a\u{1b}[2J", "{_id: 1}"], "").code, 0);
+    let duplicate = node.run(&["insert", "test.a\u{1b}[2J", "{_id: 1}"], "").stderr;
+    for shown in [duplicate, node.ok(&["status"]), node.shell(&[], "show collections\n").stdout] {
+        assert!(shown.contains("[2J") && !shown.contains('\u{1b}'), "{shown:?}");
+    }
+    node.stop();
+}
+
+#[test]
+fn common_mistakes_get_a_hint() {
+    let node = NodeProcess::start(&[]);
+    assert_eq!(node.run(&["insert", "test.orders", "{client: 1}"], "").code, 0);
+    let (data, address) = (node.files().path("second"), node.uri().replace("mongodb://", ""));
+    let data = data.to_str().expect("UTF-8");
+    for (output, hint) in [
+        (node.run(&["reshard", "test.orders", "--key", "{customer: 1}"], ""), "has the field \"customer\""),
+        (
+            run(&["start", "--data", data, "--listen", "127.0.0.1:0", "--join", &address], ""),
+            "is a port for clients",
+        ),
+        (node.run(&["node", "drain", "n1"], ""), "is the id of the node named"),
+        (node.shell(&[], "db.orders.find().forEach(printjson)\n"), "does not run JavaScript"),
+        (node.shell(&[], "db.orders.findOne().client\n"), "{client: 1}"),
+    ] {
+        assert!(output.stderr.contains(hint), "{}", output.stderr);
+    }
+    node.stop();
+}
