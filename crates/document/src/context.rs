@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
-use bson::Bson;
+use bson::{Bson, Document};
 
 use crate::collation::Collation;
 use crate::expression::{Folding, memory_bytes};
@@ -21,6 +21,8 @@ use crate::value::{ArrayRef, DocRef, Value};
 
 /// Size of a string or an encoded document that counts as one step, in bytes.
 const BYTES_PER_STEP: usize = 32;
+/// Number of fields of a decoded document that are moved in one step.
+const MOVED_FIELDS_PER_STEP: usize = 8;
 
 /// The context of one command's evaluation. It is the same on every shard and for every retry of the command.
 #[derive(Clone, Debug)]
@@ -152,6 +154,20 @@ impl EvalContext {
         }
     }
 
+    /// Finds a field of a document, and counts the steps.
+    pub(crate) fn find_field<'a>(&self, document: DocRef<'a>, name: &str) -> Result<Option<Value<'a>>> {
+        self.touch(&Value::Document(document))?;
+        Ok(document.get(name))
+    }
+
+    /// Removes a field of a document, and counts the steps of moving the fields after it.
+    pub(crate) fn remove_field(&self, document: &mut Document, name: &str) -> Result<()> {
+        match document.remove(name) {
+            Some(_) => self.step(document.len() / MOVED_FIELDS_PER_STEP),
+            None => Ok(()),
+        }
+    }
+
     /// Counts the steps of reading a whole document.
     #[inline]
     pub fn read_document(&self, document: DocRef<'_>) -> Result<()> {
@@ -261,9 +277,11 @@ impl Variables {
     }
 
     /// The same variables for a pipeline within a stage.
-    #[must_use]
-    pub(crate) fn deeper(&self) -> Variables {
-        Variables { depth: self.depth + 1, ..self.clone() }
+    pub(crate) fn deeper(&self) -> Result<Variables> {
+        self.step(
+            self.values.values().flatten().map(|value| steps_to_read(&Value::from(value)) as u64).sum(),
+        )?;
+        Ok(Variables { depth: self.depth + 1, ..self.clone() })
     }
 
     /// Defines or replaces a variable. An undefined value stands for a missing one.

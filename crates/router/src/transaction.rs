@@ -8,8 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::ENTRY_BYTES_MAX;
-use base::{Code, CollectionId, Error, HybridClock, MonoTime, Reservation, Result, ShardId};
+use base::{CollectionId, HybridClock, MonoTime, Reservation, Result, ShardId};
 use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
@@ -18,13 +17,9 @@ use parking_lot::Mutex;
 use query::encoding::{TAG_DOCUMENT, index_prefix};
 use query::evaluate::conflict;
 use query::layered::Changes;
-use query::transaction::{Retried, ShardAddress};
+use query::transaction::{Retried, ShardAddress, check_size};
 use storage::KvBatch;
 
-/// Most bytes that a transaction can write: keys and values of its documents and index entries.
-const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
-/// Most documents and index entries that a transaction can write. The shard's other writes wait while it is committed.
-const TRANSACTION_KEYS_MAX: usize = 50_000;
 /// The memory of a key in the map of changes, without the bytes of the key and its value.
 const KEY_OVERHEAD_BYTES: usize = 128;
 
@@ -391,13 +386,6 @@ impl WriteBuffer {
                 state.bytes -= key_bytes + replaced.as_ref().map_or(0, Bytes::len);
             }
         }
-        if state.keys > TRANSACTION_KEYS_MAX || state.bytes > TRANSACTION_BYTES_MAX {
-            let message = format!(
-                "A transaction can write at most {} MiB and {TRANSACTION_KEYS_MAX} documents and index entries. Divide it.",
-                TRANSACTION_BYTES_MAX >> 20
-            );
-            return Err(Error::new(Code::TRANSACTION_TOO_LARGE, message));
-        }
-        Ok(())
+        check_size(state.keys, state.bytes)
     }
 }

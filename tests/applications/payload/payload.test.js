@@ -130,3 +130,18 @@ test('a global has versions', async () => {
   assert.deepEqual((await payload.findGlobal({ slug: 'menu' })).items.map(item => item.label), ['Home', 'Shop']);
   assert.equal((await payload.findGlobalVersions({ slug: 'menu' })).totalDocs, 2);
 });
+
+test('transactions work if they are turned on', async () => {
+  // Payload turns them off unless the connection string names a replica set, as it does for a sharded MongoDB cluster.
+  const { beginTransaction } = payload.config.db.init({ payload });
+  Object.assign(payload.db, { beginTransaction, transactionOptions: {} });
+  const count = async req => (await payload.count({ collection: 'posts', where: { slug: { equals: 'atomic' } }, req })).totalDocs;
+  for (const [end, expected] of [['rollbackTransaction', 0], ['commitTransaction', 1]]) {
+    const req = { transactionID: await payload.db.beginTransaction() };
+    const tag = await payload.create({ collection: 'tags', data: { name: 'atomic' }, req });
+    await payload.create({ collection: 'posts', data: { title: 'Atomic', slug: 'atomic', tags: [tag.id] }, req });
+    assert.deepEqual([await count(req), await count()], [1, 0]);
+    await payload.db[end](req.transactionID);
+    assert.equal(await count(), expected);
+  }
+});
