@@ -33,6 +33,8 @@ pub const TAG_PREPARED: u8 = b'x';
 pub const STATE_KEY: &[u8] = b"mstate";
 /// Key of the count of documents and of their bytes.
 pub const COUNT_KEY: &[u8] = b"mcount";
+/// Prefix of the notes of a reshard's target about documents with the same `_id` in several sources.
+pub(crate) const DISPLACED_PREFIX: &[u8] = b"mdisplaced";
 
 /// The only format version so far.
 const FORMAT_VERSION: u8 = 1;
@@ -44,6 +46,8 @@ const RETRY_KEY_BYTES: usize = 17;
 const PLACES: u8 = b'o';
 /// After `TAG_ORDER`: a document, with the key of its place.
 const PLACED: u8 = b'd';
+/// Bytes of a document's key in the key of a note about it.
+const DISPLACED_KEY_BYTES_MAX: usize = 1_024;
 /// Bytes before an index entry's own: tag and index id.
 const INDEX_PREFIX_BYTES: usize = 5;
 
@@ -53,6 +57,12 @@ pub fn document_key(id: &Value<'_>) -> Vec<u8> {
     out.push(TAG_DOCUMENT);
     key::encode(id, &mut out);
     out
+}
+
+/// The key of the note about displaced versions of a document. The document's own key may be too long for a prefix.
+pub(crate) fn displaced_key(document_key: &[u8]) -> Vec<u8> {
+    let start = document_key.get(..DISPLACED_KEY_BYTES_MAX).unwrap_or(document_key);
+    [DISPLACED_PREFIX, &key::hash(document_key).to_be_bytes(), start].concat()
 }
 
 /// All documents.

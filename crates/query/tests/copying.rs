@@ -481,3 +481,45 @@ fn of_two_attempts_only_the_one_with_the_highest_ballot_is_executed() {
     assert!(matches!(probe(&mut shard, 7), ProbeReply::Executed(Outcome::Updated { matched: 1, .. })));
     assert_eq!(shard.documents(), [doc! { "_id": 0, "n": Bson::Int32(1) }]);
 }
+
+/// Two shards by `group` that are being merged, and for each of them a document that it may have. Both have the same `_id`.
+fn merging() -> (Vec<(Shard, Driver, Document)>, [Shard; 1]) {
+    let (key, ids) = (ShardKey::new(["group"]), [ShardId(100), ShardId(101)]);
+    let mut merged = [target(HashRange::WHOLE, &key, &ids)];
+    let source = |(id, range): (ShardId, HashRange)| {
+        let mut shard = target(range, &key, &[]);
+        let driver = Driver::begin(id, &mut shard, &key, &mut merged);
+        let is_owned =
+            |own: &Document| key.hash(document::DocRef::Tree(own)).is_ok_and(|hash| range.contains(hash));
+        (
+            shard,
+            driver,
+            (0..100).map(|group| doc! { "_id": 1, "group": group }).find(is_owned).expect("one of many"),
+        )
+    };
+    (ids.into_iter().zip(halves()).map(source).collect(), merged)
+}
+
+proptest! {
+    /// The sources of a reshard are copied independently. `None` moves the document, and a number copies a piece of that source.
+    #[test]
+    fn a_document_that_moves_between_sources_is_not_lost(steps in prop::collection::vec(prop::option::of(0..2_usize), 0..12)) {
+        let (mut sources, mut merged) = merging();
+        let mut holder = 0;
+        for step in [None].into_iter().chain(steps) {
+            if let Some((shard, driver, _)) = step.map(|at| &mut sources[at]) {
+                driver.step(shard, &mut merged);
+                continue;
+            }
+            holder = 1 - holder;
+            // Each source gets one write, so that their clocks stay equal.
+            for (at, (shard, _, own)) in sources.iter_mut().enumerate() {
+                let write = if at == holder { Some(insert_op(own)) } else { op(shard, &Step::Delete(1)) };
+                shard.write(request(write.into_iter().collect()));
+            }
+        }
+        let expected = sources[holder].2.clone();
+        sources.into_iter().for_each(|(mut shard, driver, _)| driver.finish(&mut shard, &mut merged));
+        prop_assert_eq!(merged[0].documents(), [expected]);
+    }
+}

@@ -2,19 +2,24 @@
 //!
 //! Always holds: the batches of a source are accepted in the order of their numbers, each once, and only from its
 //! latest copy run. A batch has the newest values of the source, so a key that is sent again gets a newer value.
+//!
+//! Unless the shard key is `_id`, several sources may send the same `_id`, in any order: the document has moved between them, or
+//! there are two. The newer version stays, and the other one is noted as *displaced* until its source deletes it. If it never does,
+//! the reshard fails, because it would lose a document.
 
 use base::{Code, Error, Namespace, ShardId, Timestamp};
 use bytes::Bytes;
 use document::DocBuf;
+use document::display::show_value;
 use minicbor::{Decode, Encode};
 use storage::Fault;
 
 use super::configure::with_state;
 use super::locks::NO_LOCKS;
 use super::maintain::Maintainer;
-use super::scratch::Scratch;
+use super::scratch::{Scratch, Staged};
 use super::{Evaluation, Reader, ShardReply, Stop, split};
-use crate::encoding::{self, Count};
+use crate::encoding::{self, Count, StoredDocument};
 use crate::state::{Driver, Origin, Reached, ShardState, Source};
 
 /// A piece of a source shard, sent to a target.
@@ -107,11 +112,21 @@ fn begin(state: &ShardState, batch: &Batch) -> Evaluation {
 
 fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) -> Result<Evaluation, Fault> {
     let mut scratch = Scratch::new(reader, true);
-    for (key, value) in &batch.pairs {
-        match split(put(state, &mut scratch, key, value.as_ref()))? {
-            Ok(()) => {}
-            Err(error) => return Ok(Evaluation::refused(error)),
+    let source = state.origins.iter().find(|origin| origin.shard == batch.source);
+    let shares_ids = source.filter(|source| !source.shard_key.is_id());
+    let mut put_all = || {
+        batch
+            .pairs
+            .iter()
+            .try_for_each(|(key, value)| put(state, &mut scratch, shares_ids, key, value.as_ref()))?;
+        if batch.reached.complete && state.receiving.len() == 1 {
+            check_none_displaced(&scratch)
+        } else {
+            Ok(())
         }
+    };
+    if let Err(error) = split(put_all())? {
+        return Ok(Evaluation::refused(error));
     }
     if let Some(limits) = state.options.capped {
         let namespace = copied_namespace();
@@ -129,10 +144,11 @@ fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) ->
     Ok(scratch.finish_with(state, new, ShardReply::Received(source)))
 }
 
-/// Sets a key to its value on the source.
+/// Sets a key to its value on the source. `shares_ids` is the source if other sources may have the same `_id`s.
 fn put(
     state: &ShardState,
     scratch: &mut Scratch<'_>,
+    shares_ids: Option<&Origin>,
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(), Stop> {
@@ -147,10 +163,15 @@ fn put(
     let old = scratch.get(key)?;
     let old = old.map(|old| encoding::decode_document(key, &old)).transpose()?;
     let new = value.map(|new| encoding::decode_document(key, new).map_err(damaged)).transpose()?;
+    if let Some(source) = shares_ids
+        && !arbitrate(scratch, source, key, old.as_ref(), new.as_ref())?
+    {
+        return Ok(());
+    }
     let commit = new.as_ref().map_or_else(Default::default, |new| new.commit);
     let namespace = copied_namespace();
     let maintainer = copying(state, &namespace, commit);
-    let document = |stored: encoding::StoredDocument| -> DocBuf { stored.document };
+    let document = |stored: StoredDocument| -> DocBuf { stored.document };
     match (old.map(document), new.map(document)) {
         (None, Some(new)) => maintainer.insert(scratch, key, &new),
         (Some(old), Some(new)) => {
@@ -160,6 +181,74 @@ fn put(
         (Some(old), None) => maintainer.remove(scratch, key, &old),
         (None, None) => Ok(()),
     }
+}
+
+/// Whether what a source sends replaces the document that the shard has. Notes which versions are displaced.
+fn arbitrate(
+    scratch: &mut Scratch<'_>,
+    source: &Origin,
+    key: &Bytes,
+    old: Option<&StoredDocument>,
+    new: Option<&StoredDocument>,
+) -> Result<bool, Stop> {
+    let note_key = encoding::displaced_key(key);
+    let noted = scratch.get(&note_key)?.map(|value| Displaced::decode(&note_key, &value)).transpose()?;
+    let mut note = noted.clone().unwrap_or_default();
+    note.hashes.retain(|hash| !source.range.contains(*hash));
+    let replaces = match (old.filter(|old| !source.had(old.document.as_doc())), new) {
+        (None, _) => true,
+        (Some(_), None) => false,
+        (Some(other), Some(new)) => {
+            let displaced = if other.commit < new.commit { other } else { new }.document.as_doc();
+            note.hashes.push(source.shard_key.hash(displaced)?);
+            note.id = displaced.get("_id").map(|id| show_value(&id).to_string()).unwrap_or_default();
+            other.commit < new.commit
+        }
+    };
+    let mut staged = Staged::default();
+    if !note.hashes.is_empty() {
+        staged.put(note_key, encoding::encode_record(&base::cbor::encode(&note)?));
+    } else if noted.is_some() {
+        staged.delete(note_key);
+    }
+    scratch.keep(staged);
+    Ok(replaces)
+}
+
+/// The versions of an `_id` that their sources still have, although this shard has another one.
+#[derive(Clone, Default, Encode, Decode)]
+#[cbor(map)]
+struct Displaced {
+    /// The `_id`, for the error.
+    #[n(0)]
+    id: String,
+    /// The hashes of their old shard keys, which tell their sources.
+    #[n(1)]
+    hashes: Vec<u64>,
+}
+
+impl Displaced {
+    fn decode(key: &[u8], value: &[u8]) -> Result<Displaced, Fault> {
+        let note = base::cbor::decode(encoding::decode_record(key, value)?);
+        note.map_err(|error| {
+            encoding::damaged(key, &format!("is not a note of displaced documents: {error}"))
+        })
+    }
+}
+
+/// Fails with `DuplicateKey` (11000) if a source has a document that this shard does not have.
+fn check_none_displaced(scratch: &Scratch<'_>) -> Result<(), Stop> {
+    let mut id = None;
+    scratch.find_entry(encoding::DISPLACED_PREFIX.to_vec(), &mut |key, value| {
+        id = Some(Displaced::decode(key, value)?.id);
+        Ok(true)
+    })?;
+    let Some(id) = id else { return Ok(()) };
+    let message = format!(
+        "Several shards have a document with the _id {id}, and the reshard would put them into one. Give them different values \
+         of _id, and reshard again."
+    );
+    Err(Error::new(Code::DUPLICATE_KEY, message).into())
 }
 
 /// Writes copied documents. Their unique keys are those of the source.
