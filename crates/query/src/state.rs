@@ -32,7 +32,7 @@ pub struct ShardState {
     /// The fields from which the hashes are computed.
     #[serde(default = "ShardKey::on_id")]
     pub shard_key: ShardKey,
-    /// Whether the shard is sealed: it does not serve clients, because other shards are about to replace it.
+    /// Whether the shard is sealed: it does not serve clients, because other shards are about to replace it, or it was dropped.
     pub sealed: bool,
     /// The reshard for which the shard writes change notes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -205,6 +205,11 @@ impl ShardState {
     /// Whether the shard serves clients.
     pub fn serves(&self) -> bool {
         !self.sealed && self.receiving.is_empty()
+    }
+
+    /// Whether the shard is sealed for ever, because its collection was dropped.
+    pub fn is_closed(&self) -> bool {
+        self.sealed && self.noting.is_none()
     }
 
     /// Whether the shard takes part in transactions on several shards whose outcome some shard does not know yet.

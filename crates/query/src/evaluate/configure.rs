@@ -58,6 +58,8 @@ fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
                 (state.epoch, state.options) = (*since, options.as_ref().clone());
             }
         }
+        ConfigChange::Close => (state.sealed, state.noting) = (true, None),
+        ConfigChange::Note(reshard) if state.is_closed() => return Err(other_reshard(*reshard)),
         ConfigChange::Note(reshard) => match state.noting {
             Some(other) if other != *reshard => return Err(other_reshard(*reshard)),
             _ => state.noting = Some(*reshard),

@@ -46,6 +46,7 @@ pub use evaluator::Evaluator;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::Batch;
+pub use retry::sum as sum_outcomes;
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
@@ -251,6 +252,8 @@ pub enum ConfigChange {
     /// Ends the seal and the change notes, because this reshard was aborted. Has no effect if the shard writes notes
     /// for another one.
     Reopen(ReshardId),
+    /// Seals the shard for ever, because its collection was dropped.
+    Close,
 }
 
 /// Inputs of an evaluation that its caller determines, because evaluation reads no clock.

@@ -210,7 +210,7 @@ fn without_counts(outcome: &Outcome) -> Outcome {
 }
 
 /// The total outcome of two parts of a statement.
-pub(super) fn sum(left: Outcome, right: Outcome) -> Outcome {
+pub fn sum(left: Outcome, right: Outcome) -> Outcome {
     match (left, right) {
         (
             Outcome::Updated { matched, modified, upserted, document },

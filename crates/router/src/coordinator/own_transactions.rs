@@ -6,28 +6,31 @@
 //! Always holds: every shard that such a transaction has written to records the outcome of the command, so a retry is recognised.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Code, Error, Namespace, Result, versions};
 use catalog::CollectionRecord;
 use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
 use super::Coordinator;
-use super::spread::merge;
+use super::spread::{error_of, merge};
 use super::transactions::NotCommitted;
 use crate::OperationContext;
 use crate::cluster::resolve::shard_key;
-use crate::cluster::retry::aborts_transaction;
+use crate::cluster::retry::{aborts_transaction, ends_command, is_stale};
 use crate::command::{
     FindAndModifyCommand, FindAndModifyReply, ReadPreference, WriteCommand, WriteReply, WriteStatement,
 };
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::ReadAt;
+use crate::read_time::{ReadAt, ReadTime};
 use crate::shard_client::unexpected;
 use crate::transaction::WriteBuffer;
 
 /// Most documents of an ordered insert that are written together, and their bytes.
 const TOGETHER_MAX: usize = 20_000;
 const TOGETHER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The longest pause before a document is moved again after a conflict, in milliseconds.
+const CONFLICT_PAUSE_MS_MAX: u64 = 8;
 /// Most of these documents for each shard of the collection. Other writes of a shard wait while it writes its part.
 const TOGETHER_PER_SHARD_MAX: usize = 2_000;
 /// Most documents that are inserted one by one after they have failed together. A longer run is divided first.
@@ -50,20 +53,19 @@ impl Coordinator {
         while let Some(position) = reply.write_errors.iter().position(|(_, error)| moves_document(error)) {
             cx.check(self.cluster.clock.monotonic())?;
             let (at, _) = reply.write_errors.remove(position);
-            let alone = command.part(&[at]);
-            let retried = retried(cx, vec![command.statement_id(at)], RetriedOutcome::Updated(None));
-            let operation = Operation::Write(alone.clone());
-            match self.execute_as_transaction(cx, &command.namespace, operation, &retried).await? {
-                Some(OperationReply::Write(done)) => merge(&mut reply, done, &[at]),
-                Some(other) => return Err(unexpected(&other)),
-                // Another client has changed the document. It may not have to be moved any more.
-                None => merge(&mut reply, self.route_write(cx, alone).await?, &[at]),
+            let operation = Operation::Write(command.part(&[at]));
+            match self.move_document(cx, &command.namespace, &operation, command.statement_id(at)).await {
+                Ok(OperationReply::Write(done)) => merge(&mut reply, done, &[at]),
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) if ends_command(&error) => return Err(error),
+                Err(error) => reply.write_errors.push((at, error)),
             }
             let rest: Vec<usize> = (at + 1..command.statements.len()).collect();
             if command.ordered && reply.write_errors.is_empty() && !rest.is_empty() {
                 merge(&mut reply, self.route_write(cx, command.part(&rest)).await?, &rest);
             }
         }
+        reply.write_errors.sort_by_key(|(at, _)| *at);
         Ok(reply)
     }
 
@@ -73,22 +75,49 @@ impl Coordinator {
         cx: &OperationContext,
         command: &FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
+        match self
+            .move_document(cx, &command.namespace, &Operation::FindAndModify(command.clone()), 0)
+            .await?
+        {
+            OperationReply::FindAndModify(reply) => Ok(reply),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Executes one statement that has failed because it moves a document.
+    async fn move_document(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        operation: &Operation,
+        statement_id: i32,
+    ) -> Result<OperationReply> {
         loop {
             cx.check(self.cluster.clock.monotonic())?;
-            let operation = Operation::FindAndModify(command.clone());
-            let retried = retried(cx, vec![0], RetriedOutcome::Updated(None));
-            let done =
-                match self.execute_as_transaction(cx, &command.namespace, operation.clone(), &retried).await?
-                {
-                    Some(done) => Ok(done),
-                    None => self.route(cx, &command.namespace, false, None, operation).await,
-                };
-            match done {
-                Ok(OperationReply::FindAndModify(reply)) => return Ok(reply),
-                Ok(other) => return Err(unexpected(&other)),
-                Err(error) if moves_document(&error) => {}
-                Err(error) => return Err(error),
+            let snapshot = self.snapshot_for_write(cx).await?;
+            // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
+            // document may have changed, so that it stays.
+            let plain = Box::pin(self.route(cx, namespace, false, None, operation.clone())).await;
+            if !error_of(&plain).is_some_and(moves_document) {
+                return plain;
             }
+            if let Some(snapshot) = snapshot
+                && let Some(reply) = self
+                    .execute_as_transaction(cx, &snapshot, namespace, operation.clone(), vec![statement_id])
+                    .await?
+            {
+                return Ok(reply);
+            }
+            tokio::time::sleep(Duration::from_millis(self.cluster.entropy.below(CONFLICT_PAUSE_MS_MAX) + 1))
+                .await;
+        }
+    }
+
+    /// A snapshot for a transaction of a command. `None` if there is none right now, which must not make the command fail.
+    async fn snapshot_for_write(&self, cx: &OperationContext) -> Result<Option<Arc<ReadTime>>> {
+        match self.choose_time(cx).await {
+            Err(error) if aborts_transaction(&error) => Ok(None),
+            chosen => chosen.map(Some),
         }
     }
 
@@ -173,9 +202,9 @@ impl Coordinator {
         part: &WriteCommand,
     ) -> Result<Option<WriteReply>> {
         let ids = (0..part.statements.len()).map(|at| part.statement_id(at)).collect();
-        let retried = retried(cx, ids, RetriedOutcome::Inserted);
+        let Some(snapshot) = self.snapshot_for_write(cx).await? else { return Ok(None) };
         let operation = Operation::Write(WriteCommand { ordered: false, ..part.clone() });
-        match self.execute_as_transaction(cx, &part.namespace, operation, &retried).await {
+        match self.execute_as_transaction(cx, &snapshot, &part.namespace, operation, ids).await {
             Ok(Some(OperationReply::Write(done))) if done.write_errors.is_empty() => Ok(Some(done)),
             Ok(Some(OperationReply::Write(_)) | None) => Ok(None),
             Ok(Some(other)) => Err(unexpected(&other)),
@@ -184,21 +213,22 @@ impl Coordinator {
         }
     }
 
-    /// Executes an operation as a transaction. If a statement has failed, nothing is written. `None` if nothing is written because
-    /// others have written the same documents meanwhile.
+    /// Executes inserts, or one statement that moves a document, as a transaction. If a statement has failed, nothing is written.
+    /// `None` if nothing is written because of a conflict or a failover.
     async fn execute_as_transaction(
         &self,
         cx: &OperationContext,
+        snapshot: &ReadTime,
         namespace: &Namespace,
         operation: Operation,
-        retried: &Retried,
+        statements: Vec<i32>,
     ) -> Result<Option<OperationReply>> {
         let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()));
-        let at = Arc::new(self.choose_time(cx).await?.with_writes(Some(Arc::clone(&writes))));
-        if retried.outcome == RetriedOutcome::Inserted
-            && let Some(record) = self.cluster.catalog_copy().find(namespace)
-        {
+        let at = Arc::new(snapshot.with_writes(Some(Arc::clone(&writes))));
+        let inserts = matches!(&operation, Operation::Write(command)
+            if matches!(command.statements.first(), Some(WriteStatement::Insert(_))));
+        if inserts && let Some(record) = self.cluster.catalog_copy().find(namespace) {
             // Inserts need no snapshot of the shards, because the commit checks their keys against the current documents.
             writes.add_new(record.id);
         }
@@ -213,18 +243,25 @@ impl Coordinator {
             self.insert_moved(&own, namespace).await?;
             Ok(reply)
         };
+        let is_transient = |error: &Error| aborts_transaction(error) || is_stale(error);
         let reply = match executed.await {
             Ok(reply) => reply,
-            Err(error) if aborts_transaction(&error) => return Ok(None),
+            Err(error) if is_transient(&error) => return Ok(None),
             Err(error) => return Err(error),
         };
-        if matches!(&reply, OperationReply::Write(reply) if !reply.write_errors.is_empty()) {
-            return Ok(Some(reply));
-        }
-        writes.set_retried(retried.clone());
+        let outcome = match &reply {
+            OperationReply::Write(done) if !done.write_errors.is_empty() => return Ok(Some(reply)),
+            _ if inserts => RetriedOutcome::Inserted,
+            // In the snapshot, the statement moves nothing.
+            _ if writes.shards().len() < 2 => return Ok(None),
+            OperationReply::FindAndModify(done) => RetriedOutcome::Updated(done.value.clone()),
+            _ => RetriedOutcome::Updated(None),
+        };
+        let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
+        writes.set_retried(Retried { session, number, statements, outcome });
         match self.commit_shards(&own, id, &at).await {
             Ok(()) => Ok(Some(reply)),
-            Err(NotCommitted::Aborted(error)) if aborts_transaction(&error) => Ok(None),
+            Err(NotCommitted::Aborted(error)) if is_transient(&error) => Ok(None),
             Err(NotCommitted::Aborted(error) | NotCommitted::Unknown(error)) => Err(error),
         }
     }
@@ -254,10 +291,4 @@ fn end_of_run(command: &WriteCommand, start: usize, length: usize) -> usize {
         bytes <= TOGETHER_BYTES_MAX
     });
     start + fit.count().max(1)
-}
-
-/// How a retry of the command is recognised.
-fn retried(cx: &OperationContext, statements: Vec<i32>, outcome: RetriedOutcome) -> Retried {
-    let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
-    Retried { session, number, statements, outcome }
 }

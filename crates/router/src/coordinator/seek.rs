@@ -18,7 +18,7 @@ use crate::cluster::resolve::{Place, place_of, places_of_read, shard_key};
 use crate::command::{
     FindAndModifyCommand, Found, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement,
 };
-use crate::coordinator::spread::merge;
+use crate::coordinator::spread::{error_of, merge};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::unexpected;
 
@@ -208,9 +208,5 @@ impl Coordinator {
 
 /// Whether the only statement of an operation has failed because of a unique index.
 fn is_duplicate(done: &Result<OperationReply>) -> bool {
-    let error = match done {
-        Ok(OperationReply::Write(reply)) => reply.write_errors.first().map(|(_, error)| error),
-        other => other.as_ref().err(),
-    };
-    error.is_some_and(|error| error.code == Code::DUPLICATE_KEY)
+    error_of(done).is_some_and(|error| error.code == Code::DUPLICATE_KEY)
 }

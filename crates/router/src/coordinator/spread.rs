@@ -152,6 +152,9 @@ impl Coordinator {
     ) -> Result<OperationReply> {
         let mut reply = WriteReply::default();
         let done = match command.ordered {
+            _ if may_move_early(cx, record, command) => {
+                Box::pin(self.run_with_moves(cx, record, command, &mut reply)).await
+            }
             true => match Box::pin(self.insert_in_order(cx, record, command, &mut reply)).await {
                 Ok(true) => Ok(()),
                 Ok(false) => self.run_statements_in_order(cx, record, command, &mut reply).await,
@@ -166,6 +169,25 @@ impl Coordinator {
         reply.retried_statement_ids.sort_unstable();
         reply.retried_statement_ids.dedup();
         Ok(OperationReply::Write(reply))
+    }
+
+    /// Executes the statements of a transaction one by one, so that each finds the documents that earlier ones have moved.
+    async fn run_with_moves(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        command: &WriteCommand,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        for destination in destinations(record, command) {
+            self.run_in_order(cx, command, [destination].into_iter(), reply).await?;
+            if !reply.write_errors.is_empty() {
+                // The transaction is aborted.
+                break;
+            }
+            self.insert_moved(cx, &command.namespace).await?;
+        }
+        Ok(())
     }
 
     /// Executes the statements in order.
@@ -343,6 +365,14 @@ impl Coordinator {
     }
 }
 
+/// Whether a statement of a transaction may move a document to another shard, and others follow it in the command.
+fn may_move_early(cx: &OperationContext, record: &CollectionRecord, command: &WriteCommand) -> bool {
+    let mut early = command.statements.iter().rev().skip(1);
+    cx.at.writes().is_some()
+        && record.shard_key != ["_id"]
+        && early.any(|statement| matches!(statement, WriteStatement::Update(_)))
+}
+
 fn destinations(
     record: &Arc<CollectionRecord>,
     command: &WriteCommand,
@@ -378,6 +408,14 @@ pub(crate) fn merge(reply: &mut WriteReply, part: WriteReply, run: &[usize]) {
     reply.write_errors.extend(write_errors);
     reply.retried_statement_ids.extend(part.retried_statement_ids);
     reply.counts.extend(part.counts.into_iter().map(|count| StatementCount { at: place(count.at), ..count }));
+}
+
+/// The error of an operation with one statement.
+pub(super) fn error_of(done: &Result<OperationReply>) -> Option<&Error> {
+    match done {
+        Ok(OperationReply::Write(reply)) => reply.write_errors.first().map(|(_, error)| error),
+        other => other.as_ref().err(),
+    }
 }
 
 /// If other shards have executed their parts, a refusal by one shard must not mean that nothing was done. A retry

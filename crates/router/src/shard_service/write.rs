@@ -14,7 +14,7 @@ use base::{Code, Error, Namespace, Reservation, Result};
 use document::{Collation, Variables};
 use query::evaluate::{
     Candidates, Outcome, PreparedChanges, ReturnDocument, ShardCommand, ShardReply, Statement,
-    StatementResult, WriteOp, WriteRequest,
+    StatementResult, WriteOp, WriteRequest, sum_outcomes,
 };
 use query::read::{ReadRequest, ReadSpec};
 
@@ -367,7 +367,7 @@ impl ShardService {
             *candidates_mut(&mut op) = Candidates { keys, exact: true, more };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
             let failed = result.outcome.is_err();
-            total = Some(result);
+            total = Some(context.add_up(total, result));
             if failed {
                 break;
             }
@@ -425,11 +425,11 @@ impl ShardService {
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
         };
-        if let Some(writes) = context.cx.at.writes() {
-            return Box::pin(self.write_apart(context.cx, place, request, writes)).await;
-        }
-        let written = match self.cluster.shard_of(place) {
-            Ok(shard) => match self.check_disk_space_for(&shard) {
+        let written = match (self.cluster.shard_of(place), context.cx.at.writes()) {
+            (_, Some(writes)) => {
+                Box::pin(self.write_apart(context.cx, place, request, writes)).await.map(ShardReply::Write)
+            }
+            (Ok(shard), None) => match self.check_disk_space_for(&shard) {
                 Ok(()) => match shard.write(ShardCommand::Write(request)).await {
                     Ok(ShardReply::Reserved(reserved)) => {
                         Box::pin(self.write_reserved(context.cx, &shard, reserved)).await
@@ -438,7 +438,7 @@ impl ShardService {
                 },
                 Err(error) => Err(error),
             },
-            Err(error) => Err(error),
+            (Err(error), None) => Err(error),
         };
         match written {
             // The coordinator has searched all shards for the document, and must repeat the search.
@@ -560,6 +560,17 @@ fn nothing_matched(statements: &[Statement]) -> Vec<StatementResult> {
 }
 
 impl WriteContext<'_> {
+    /// The result of a statement after another one of its requests. Outside of transactions, the shard has added the counts of the
+    /// earlier ones from its retry record.
+    fn add_up(&self, earlier: Option<StatementResult>, result: StatementResult) -> StatementResult {
+        match earlier.filter(|_| self.cx.at.writes().is_some()).map(|earlier| earlier.outcome) {
+            Some(Ok(earlier)) => {
+                StatementResult { outcome: result.outcome.map(|last| sum_outcomes(earlier, last)), ..result }
+            }
+            _ => result,
+        }
+    }
+
     /// Adds a statement's result to the reply. Returns whether the statement failed.
     fn collect(
         &self,

@@ -1,0 +1,91 @@
+//! Updates that move documents to other shards, and statements of transactions that need several requests.
+
+use base::{Code, SessionId};
+use bson::doc;
+use futures::future::join_all;
+use router::command::{FindAndModifyCommand, WriteCommand};
+use router::{Backend, OperationContext};
+
+use crate::support::{Node, set, set_all, things, updating};
+
+async fn one_document() -> Node {
+    let node = Node::new().await;
+    node.shard_by(doc! { "team": 1 }, 4).await;
+    node.insert([doc! { "_id": 0, "team": 0 }]).await;
+    node
+}
+
+fn retryable(number: i32) -> OperationContext {
+    OperationContext {
+        session: Some(SessionId([1; 16])),
+        txn_number: Some(number.into()),
+        ..Default::default()
+    }
+}
+
+#[tokio::test]
+async fn a_retried_move_returns_the_same_document() {
+    let node = one_document().await;
+    for team in 1..10 {
+        let statement = updating(set(doc! { "team": team - 1 }, doc! { "$inc": { "team": 1 } }));
+        let command = FindAndModifyCommand { namespace: things(), statement, return_new: true };
+        for _ in 0..2 {
+            let reply = node.router.find_and_modify(&retryable(team), command.clone()).await.expect("moves");
+            assert_eq!(reply.value.map(|value| value.to_document()), Some(doc! { "_id": 0, "team": team }));
+        }
+    }
+}
+
+#[tokio::test]
+async fn concurrent_attempts_move_a_document_once() {
+    let node = one_document().await;
+    for team in 1..10 {
+        let statement = updating(set(doc! { "team": team - 1 }, doc! { "$inc": { "team": 1 } }));
+        let (cx, command) = (retryable(team), WriteCommand::new(things(), vec![statement]));
+        for reply in join_all((0..4).map(|_| node.router.write(&cx, command.clone()))).await {
+            assert_eq!(reply.expect("moves").n_modified, 1);
+        }
+        assert_eq!(node.all(doc! {}).await, [doc! { "_id": 0, "team": team }]);
+    }
+}
+
+#[tokio::test]
+async fn a_move_that_the_new_shard_refuses_is_an_error_of_its_statement() {
+    let node = one_document().await;
+    node.create_index("team", true).await.expect("is built");
+    for team in 1..10 {
+        node.insert([doc! { "_id": team, "team": team }]).await;
+        let refused = node.update(set(doc! { "_id": 0 }, doc! { "$set": { "team": team } })).await;
+        assert_eq!((refused.n, refused.write_errors[0].1.code), (0, Code::DUPLICATE_KEY));
+    }
+    assert_eq!(node.all(doc! { "team": 0 }).await.len(), 1);
+}
+
+#[tokio::test]
+async fn the_next_statement_of_a_transaction_finds_a_moved_document() {
+    let node = one_document().await;
+    let step = |team| updating(set(doc! { "team": team }, doc! { "$inc": { "team": 1 } }));
+    let (cx, _) = node.begin(1, (0..10).map(step).collect()).await;
+    node.router.commit_transaction(&cx, None).await.expect("commits");
+    assert_eq!(node.all(doc! {}).await, [doc! { "_id": 0, "team": 10 }]);
+}
+
+#[tokio::test]
+async fn a_transaction_counts_all_documents_of_a_large_update() {
+    let node = Node::new().await;
+    let count = base::limits::MULTI_WRITE_BATCH as i64 + 10;
+    node.insert((0..count).map(|id| doc! { "_id": id })).await;
+    let (_, reply) = node.begin(1, vec![updating(set_all(doc! {}, doc! { "$set": { "n": 1 } }))]).await;
+    assert_eq!(reply.n_modified, count.unsigned_abs());
+}
+
+#[tokio::test]
+async fn a_reshard_fails_if_it_would_put_documents_with_the_same_id_into_one_shard() {
+    let node = one_document().await;
+    for team in 1..20 {
+        node.insert([doc! { "_id": 0, "team": team }]).await;
+    }
+    let refused = node.reshard_by(doc! { "team": 1 }, 1).await.expect_err("one would replace the others");
+    assert_eq!(refused.code, Code::DUPLICATE_KEY);
+    assert_eq!(node.all(doc! { "_id": 0 }).await.len(), 4);
+}
