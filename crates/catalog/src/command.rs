@@ -97,6 +97,14 @@ pub enum Command {
         /// The replica.
         replica: ReplicaId,
     },
+    /// Like `ReplicaGone`, for a replica that has seen its shard closed and without commit records. The other replicas can be removed
+    /// from now on. Since the cluster's version 2.
+    ClosedReplicaGone {
+        /// The shard.
+        shard: ShardId,
+        /// The replica.
+        replica: ReplicaId,
+    },
     /// Places a replica of a shard on a node that has none, if the shard has fewer than the replication factor. The
     /// replica starts as a learner.
     PlaceReplica {

@@ -233,6 +233,9 @@ pub struct CollectionRecord {
     /// Shards that were replaced or never used, with the replicas that are not removed yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<ShardPlacement>,
+    /// After the drop: the shards that commit no more transactions, and have told the other shards of those that they did.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed: Vec<ShardId>,
     /// Its search indexes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub search_indexes: Vec<SearchIndexRecord>,
@@ -291,6 +294,13 @@ impl CollectionRecord {
     /// The initial state of a shard; `None` for the first one of a collection without options, which starts empty.
     pub fn birth(&self, placement: &ShardPlacement) -> Option<&Birth> {
         self.births.iter().find(|birth| birth.since == placement.since)
+    }
+
+    /// After the drop: whether other shards may still have to learn from this one that a transaction was committed.
+    pub fn must_close(&self, shard: ShardId) -> bool {
+        let has_replicas =
+            |mapped: &ShardPlacement| mapped.shard == shard && mapped.members().next().is_some();
+        !self.closed.contains(&shard) && self.shard_map.shards.iter().any(has_replicas)
     }
 
     /// The current shards, and those that will replace some of them.

@@ -150,6 +150,9 @@ impl Catalog {
             Command::ReplicaGone { collection, replica } => {
                 self.replica_gone(&mut batch, *collection, *replica)
             }
+            Command::ClosedReplicaGone { shard, replica } => {
+                self.closed_replica_gone(&mut batch, *shard, *replica)
+            }
             Command::PlaceReplica { .. }
             | Command::DrainNode { .. }
             | Command::CancelDrain { .. }
@@ -521,6 +524,7 @@ impl Catalog {
             reshards: 0,
             last_reshard: None,
             retired: Vec::new(),
+            closed: Vec::new(),
             search_indexes: Vec::new(),
             search_index_changes: 0,
         };
@@ -552,6 +556,17 @@ impl Catalog {
         }
         let mut record = record.as_ref().clone();
         nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+        Reply::Done
+    }
+
+    fn closed_replica_gone(&self, batch: &mut KvBatch, shard: ShardId, replica: ReplicaId) -> Reply {
+        if let Some((record, _)) =
+            self.placement(shard).filter(|(record, _)| record.state == CollectionState::Dropping)
+        {
+            let mut record = record.as_ref().clone();
+            record.closed.extend(record.must_close(shard).then_some(shard));
+            nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+        }
         Reply::Done
     }
 

@@ -89,11 +89,33 @@ pub enum Bug {
     AbortPreparedAlone,
     /// The commit of a transaction compares no versions, so it overwrites what was written since its snapshot.
     VersionsNotCompared,
+    /// A node compares a read time with its clock, but opens it only when it is first used.
+    ReadTimeOpenedLate,
+    /// A primary closes its shard at a read time that no majority has heard of.
+    CloseWithoutMajority,
+    /// A snapshot is served although the voters that did not confirm its time were replaced since.
+    VotersChangeIgnored,
+    /// A router reports a commit that the anchor has not confirmed.
+    AnswerBeforeCommitRecord,
+    /// A snapshot read takes a prepared transaction for aborted if it no longer waits for its decision.
+    ResolvedTakenForAborted,
+    /// A shard does not recognise a prepare of a transaction that it has resolved.
+    LatePrepareApplied,
+    /// An anchor forgets that it has aborted a transaction while the commit may still arrive.
+    OutcomesExpireEarly,
+    /// A source of a reshard is complete although it has open transactions.
+    CompleteWithPrepared,
+    /// The replicas of a dropped anchor are removed before the other shards know what it has committed.
+    RemoveWithCommitRecord,
+    /// A router sends a statement of a transaction again although some shards have executed it.
+    StatementEvaluatedTwice,
+    /// The commit of a transaction does not ask the other shards for its keys of global unique indexes.
+    UniqueCheckedAtSnapshot,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 35] = [
+    pub const ALL: [(&'static str, Bug); 46] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -129,7 +151,36 @@ impl Bug {
         ("read-without-prepared", Bug::ReadWithoutPrepared),
         ("abort-prepared-alone", Bug::AbortPreparedAlone),
         ("versions-not-compared", Bug::VersionsNotCompared),
+        ("read-time-opened-late", Bug::ReadTimeOpenedLate),
+        ("close-without-majority", Bug::CloseWithoutMajority),
+        ("voters-change-ignored", Bug::VotersChangeIgnored),
+        ("answer-before-commit-record", Bug::AnswerBeforeCommitRecord),
+        ("resolved-taken-for-aborted", Bug::ResolvedTakenForAborted),
+        ("late-prepare-applied", Bug::LatePrepareApplied),
+        ("outcomes-expire-early", Bug::OutcomesExpireEarly),
+        ("complete-with-prepared", Bug::CompleteWithPrepared),
+        ("remove-with-commit-record", Bug::RemoveWithCommitRecord),
+        ("statement-evaluated-twice", Bug::StatementEvaluatedTwice),
+        ("unique-checked-at-snapshot", Bug::UniqueCheckedAtSnapshot),
     ];
+
+    /// Whether it takes a scenario to find it.
+    pub fn is_of_scenarios(self) -> bool {
+        matches!(
+            self,
+            Bug::ReadTimeOpenedLate
+                | Bug::CloseWithoutMajority
+                | Bug::VotersChangeIgnored
+                | Bug::AnswerBeforeCommitRecord
+                | Bug::ResolvedTakenForAborted
+                | Bug::LatePrepareApplied
+                | Bug::OutcomesExpireEarly
+                | Bug::CompleteWithPrepared
+                | Bug::RemoveWithCommitRecord
+                | Bug::StatementEvaluatedTwice
+                | Bug::UniqueCheckedAtSnapshot
+        )
+    }
 
     /// Whether only runs of a whole cluster can find it.
     pub fn is_of_clusters(self) -> bool {

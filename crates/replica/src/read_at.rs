@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base::{Code, Error, LogIndex, NodeId, ReplicaId, Timestamp};
 use tokio::sync::oneshot;
 
+use crate::bugs::Bug;
 use crate::handle::{Control, ReadView, ReplicaHandle};
 use crate::machine::StateMachine;
 use crate::membership::Membership;
@@ -22,6 +23,9 @@ impl<M: StateMachine> ReplicaHandle<M> {
         }
         let clock = &self.context.options.clock;
         clock.hear(time).await.map_err(|ahead| Error::new(Code::INVALID_OPTIONS, ahead.to_string()))?;
+        if self.context.has_bug(Bug::CloseWithoutMajority) {
+            return Ok(self.commit_index());
+        }
         let reached = clock.now();
         let (answer, answered) = oneshot::channel();
         if self.owner.controls.send(Control::Close(answer)).await.is_err() {
@@ -37,8 +41,9 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// nodes that did not confirm the time, so their clocks may have been ahead of it. An acknowledged write is known to a
     /// majority of the voters. So at least one of these must have confirmed the time, and they must be the voters still.
     pub fn covers(&self, time: Timestamp, silent: &[NodeId]) -> bool {
-        silent.is_empty()
-            || self.shared.members_since.time() <= time && need_others(&self.membership(), silent)
+        let are_same =
+            self.shared.members_since.time() <= time || self.context.has_bug(Bug::VotersChangeIgnored);
+        silent.is_empty() || are_same && need_others(&self.membership(), silent)
     }
 
     /// The state that was kept for a read time, because later entries are applied. Keeps the time open for longer.

@@ -5,6 +5,7 @@
 
 use base::{Interrupt, NodeId};
 use futures::future::{BoxFuture, join_all};
+use replica::bugs::Bug;
 
 use crate::Router;
 use crate::cluster::leadership::refused;
@@ -45,6 +46,9 @@ impl Router {
                 PeerRequest::HandOver { shard, to } => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };
                     self.controller.hand_over_here(shard, to).await.map(PeerReply::Index).map_err(failed)
+                }
+                PeerRequest::OpenReadTime(time) if self.cluster.has_bug(Bug::ReadTimeOpenedLate) => {
+                    Ok(PeerReply::Opened(self.cluster.clock.now() < time))
                 }
                 PeerRequest::OpenReadTime(time) => {
                     Ok(PeerReply::Opened(self.cluster.host.open_read_time(time)))

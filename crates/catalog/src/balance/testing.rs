@@ -245,6 +245,7 @@ fn collection(
         reshards: 0,
         last_reshard: None,
         retired: Vec::new(),
+        closed: Vec::new(),
         search_indexes: Vec::new(),
         search_index_changes: 0,
     }

@@ -241,7 +241,11 @@ impl<'a> Copier<'a> {
 
     /// Waits until all shards know the outcome of the transactions that this one takes part in. A sealed shard begins no others.
     async fn await_transactions(&self) -> Result<()> {
-        while self.source.state().has_open_transactions() {
+        if self.controller.cluster.has_bug(Bug::CompleteWithPrepared) {
+            return Ok(());
+        }
+        // The published state may lack the last entries before the seal, which a read waits for.
+        while self.source.read_internal().await?.1.has_open_transactions() {
             self.controller.settle_transactions(self.collection, &self.source, Duration::ZERO);
             let next = self.source.applied_index().next();
             let _ = tokio::time::timeout(PENDING_INTERVAL, self.source.applied(next)).await;

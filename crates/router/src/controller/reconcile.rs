@@ -26,7 +26,7 @@ use super::Controller;
 use crate::ShardHandle;
 use crate::cluster::retry::is_stale;
 use crate::controller::group_steps::Leaving;
-use crate::controller::transactions::UNSETTLED_MAX;
+use crate::controller::transactions::{Removal, UNSETTLED_MAX};
 
 /// The interval between reconciliations if nothing changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Controller {
         for record in catalog.collections() {
             match record.state {
                 CollectionState::Active => pending |= self.reconcile_collection(record).await?,
-                CollectionState::Dropping => self.drop_replicas(record).await?,
+                CollectionState::Dropping => pending |= self.drop_replicas(record).await?,
             }
         }
         pending |= self.lead_catalog(&catalog).await?;
@@ -182,22 +182,29 @@ impl Controller {
         Ok(())
     }
 
-    /// Removes this node's replicas of a dropped collection, and tells the catalog.
-    async fn drop_replicas(&self, record: &CollectionRecord) -> Result<()> {
+    /// Removes this node's replicas of a dropped collection, and tells the catalog. Returns whether some must wait.
+    async fn drop_replicas(&self, record: &CollectionRecord) -> Result<bool> {
+        let mut pending = false;
         for placement in record.all_shards() {
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 // Open cursors have views that would keep the collection's files on the disk until the cursors
                 // expire.
                 self.shards.close_cursors(&record.namespace);
-                if !self.tell_committed(placement.shard).await {
-                    continue;
-                }
+                let gone = match self.prepare_removal(record, placement).await {
+                    Removal::Closed => {
+                        Command::ClosedReplicaGone { shard: placement.shard, replica: mine.replica }
+                    }
+                    Removal::Allowed => Command::ReplicaGone { collection: record.id, replica: mine.replica },
+                    Removal::Later => {
+                        pending = true;
+                        continue;
+                    }
+                };
                 self.cluster.host.drop_replica(placement.shard).await?;
-                let gone = Command::ReplicaGone { collection: record.id, replica: mine.replica };
                 self.cluster.change_catalog(gone).await?;
             }
         }
-        Ok(())
+        Ok(pending)
     }
 
     /// Removes replicas that the catalog has forgotten: they have left their shard, or this node was down when their

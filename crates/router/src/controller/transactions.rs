@@ -6,9 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, Result, ShardId};
+use base::{CollectionId, ReplicaId, Result, versions};
+use catalog::{CollectionRecord, ShardPlacement};
+use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
 use query::transaction::{Committed, Decision, Prepared, ShardAddress};
+use replica::Membership;
 use replica::bugs::Bug;
 
 use super::Controller;
@@ -17,8 +20,8 @@ use crate::{OperationContext, ShardHandle};
 /// How long the router has time to complete a transaction itself.
 pub(super) const UNSETTLED_MAX: Duration = Duration::from_secs(1);
 
-/// How long this node waits for the other shards before it removes a replica. Then it tries again a little later.
-const TELL_MAX: Duration = Duration::from_secs(2);
+/// How long this node waits for a shard before it removes a replica. Then it tries again a little later.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 impl Controller {
     /// Completes the transactions that a shard has known for `age` or longer, in the background. Does nothing if this is already
@@ -54,14 +57,15 @@ impl Controller {
         };
         for Prepared { id, anchor, .. } in state.prepared.iter().filter(|open| is_old(open.time)) {
             let decision = match self.cluster.has_bug(Bug::AbortPreparedAlone) {
-                true => Decision::Aborted,
+                true => None,
                 false => self.client.ask_decision(&OperationContext::default(), *id, anchor).await?,
             };
             let committed = match decision {
-                Decision::Committed(time) => Some(time),
-                Decision::Aborted => None,
+                Some(Decision::Committed(time)) => Some(time),
+                // A dropped anchor has told this shard of everything that it has committed.
+                Some(Decision::Aborted) | None => None,
                 // This shard has resolved it meanwhile.
-                Decision::Settled => continue,
+                Some(Decision::Settled) => continue,
             };
             self.client.resolve(&OperationContext::default(), *id, &own, committed).await?;
         }
@@ -72,17 +76,54 @@ impl Controller {
         Ok(())
     }
 
-    /// Before this node removes a replica of a dropped collection: tells the other shards which transactions this one has
-    /// committed as their anchor, because nobody can ask it later. Returns whether they know.
-    pub(super) async fn tell_committed(&self, shard: ShardId) -> bool {
-        let Some(replica) = self.cluster.host.shard(shard) else { return true };
-        let state = replica.state();
-        for Committed { id, time, others } in &state.committed {
+    /// Whether this node may remove its replica of a dropped collection. Nobody can ask the shard for the outcome of a transaction
+    /// afterwards. So its primary closes it first, and tells the other shards what it has committed as their anchor.
+    pub(super) async fn prepare_removal(
+        &self,
+        record: &CollectionRecord,
+        placement: &ShardPlacement,
+    ) -> Removal {
+        let has_transactions = self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS
+            && !self.cluster.has_bug(Bug::RemoveWithCommitRecord);
+        let replica = self.cluster.host.shard(placement.shard);
+        let Some(replica) = replica.filter(|_| has_transactions && record.must_close(placement.shard)) else {
+            return Removal::Allowed;
+        };
+        let is_closed = self.cluster.is_here(&replica)
+            && matches!(tokio::time::timeout(CLOSE_MAX, close(&replica)).await, Ok(Ok(())));
+        if !is_closed && can_have_primary(&replica.membership(), placement) {
+            return Removal::Later;
+        }
+        for Committed { id, time, others } in &replica.state().committed {
             let told = self.client.resolve_all(*id, others, Some(*time));
-            if !matches!(tokio::time::timeout(TELL_MAX, told).await, Ok(Ok(()))) {
-                return false;
+            if !matches!(tokio::time::timeout(CLOSE_MAX, told).await, Ok(Ok(()))) {
+                return Removal::Later;
             }
         }
-        true
+        if is_closed { Removal::Closed } else { Removal::Allowed }
     }
+}
+
+/// Whether a replica of a dropped collection may be removed.
+pub(super) enum Removal {
+    /// Not yet.
+    Later,
+    /// Yes, and so may the other replicas of its shard.
+    Closed,
+    /// Yes: the shard is closed already, has never served, or has lost its majority for good.
+    Allowed,
+}
+
+/// On return, the shard commits no more transactions, and the replica's state has all that it did.
+async fn close(replica: &ShardHandle) -> Result<()> {
+    replica.write_internal(ShardCommand::Configure(ConfigChange::Close)).await?;
+    replica.read_internal().await.map(drop)
+}
+
+/// Whether a majority of the voters has not been removed.
+fn can_have_primary(membership: &Membership, placement: &ShardPlacement) -> bool {
+    let has_majority = |voters: &[ReplicaId]| {
+        placement.members().filter(|placed| voters.contains(&placed.replica)).count() * 2 > voters.len()
+    };
+    has_majority(&membership.voters) && (!membership.is_joint() || has_majority(&membership.voters_outgoing))
 }

@@ -3,6 +3,7 @@
 //! Always holds: each attempt at a write has the same identity.
 
 use base::{Code, CollectionId, Error, Namespace, Result};
+use replica::bugs::Bug;
 
 use super::Coordinator;
 use crate::OperationContext;
@@ -54,7 +55,12 @@ impl Coordinator {
             match executed {
                 Ok(reply) => return Ok(reply),
                 // A part of the statement may be among the transaction's writes.
-                Err(error) if is_write && cx.at.writes().is_some() && !is_refusal(&error) => {
+                Err(error)
+                    if is_write
+                        && cx.at.writes().is_some()
+                        && !is_refusal(&error)
+                        && !self.cluster.has_bug(Bug::StatementEvaluatedTwice) =>
+                {
                     return Err(error);
                 }
                 Err(error) => {

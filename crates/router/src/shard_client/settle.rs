@@ -24,12 +24,14 @@ pub(crate) enum Found {
     Same(Place),
     /// Another one has replaced it.
     Successor(Place),
+    /// Its collection was dropped, and it may still have to tell others what it has committed.
+    Closing,
     /// Its collection was dropped.
     Gone,
 }
 
 impl ShardClient {
-    /// Finds a shard that took part in a transaction. Fails as stale while its collection is being dropped.
+    /// Finds a shard that took part in a transaction.
     pub(crate) async fn find_shard(&self, address: &ShardAddress) -> Result<Found> {
         let mut catalog = self.cluster.catalog_copy();
         let is_known = |catalog: &catalog::Catalog| {
@@ -41,8 +43,7 @@ impl ShardClient {
         }
         let Some(record) = catalog.collection(address.collection) else { return Ok(Found::Gone) };
         if record.state != CollectionState::Active {
-            let message = format!("{} is being dropped", record.namespace);
-            return Err(Error::new(Code::STALE_CONFIG, message));
+            return Ok(if record.must_close(address.shard) { Found::Closing } else { Found::Gone });
         }
         let kept = record.kept_shards().find(|placement| placement.shard == address.shard);
         Ok(match kept {
@@ -74,25 +75,29 @@ impl ShardClient {
         }
     }
 
-    /// Asks the anchor whether it has committed a transaction. If not, it never will.
+    /// Asks the anchor whether it has committed a transaction. If not, it never will. `None` if the anchor was dropped.
     pub(crate) async fn ask_decision(
         &self,
         cx: &OperationContext,
         id: TransactionId,
         anchor: &ShardAddress,
-    ) -> Result<Decision> {
+    ) -> Result<Option<Decision>> {
         let mut attempts = Attempts::new();
         loop {
             let asked = match self.find_shard(anchor).await {
-                // A node that removes the anchor's replica tells the others first what it has committed.
-                Ok(Found::Gone) => return Ok(Decision::Aborted),
+                Ok(Found::Gone) => return Ok(None),
+                Ok(Found::Closing) => {
+                    Err(Error::new(Code::STALE_CONFIG, format!("{} is being dropped", anchor.shard)))
+                }
                 Ok(Found::Same(place) | Found::Successor(place)) => {
                     self.step_transaction(cx, id, &place, TransactionStep::Decide, None).await
                 }
                 Err(error) => Err(error),
             };
             match asked {
-                Ok(decision) => return decision.ok_or_else(|| unexpected(&OperationReply::Reconciled)),
+                Ok(decision) => {
+                    return decision.map(Some).ok_or_else(|| unexpected(&OperationReply::Reconciled));
+                }
                 Err(error) => attempts.again(&self.cluster, cx, error).await?,
             }
         }
@@ -114,7 +119,7 @@ impl ShardClient {
                     self.step_transaction(cx, id, &place, step, None).await.map(drop)
                 }
                 // It was replaced only after it had written everything.
-                Ok(Found::Successor(_) | Found::Gone) => Ok(()),
+                Ok(Found::Successor(_) | Found::Closing | Found::Gone) => Ok(()),
                 Err(error) => Err(error),
             };
             match told {
@@ -143,7 +148,7 @@ impl ShardClient {
                 let (cx, step) = (OperationContext::default(), TransactionStep::Forget);
                 self.step_transaction(&cx, id, &place, step, None).await.map(drop)
             }
-            Found::Successor(_) | Found::Gone => Ok(()),
+            Found::Successor(_) | Found::Closing | Found::Gone => Ok(()),
         }
     }
 }

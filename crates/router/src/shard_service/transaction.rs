@@ -148,6 +148,9 @@ impl ShardService {
             changes,
         };
         let shard = self.cluster.shard_of(place)?;
+        if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
+            shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;
+        }
         match self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await? {
             ShardReply::Decided(decision) => Ok(Some(decision)),
             ShardReply::Done => Ok(None),
@@ -181,7 +184,9 @@ impl ShardService {
             .map(|(key, value)| DocumentChange::new(snapshot.as_ref(), key, value.as_ref()))
             .collect();
         let documents = Arc::new(self.cluster.step(documents.map_err(Failure::from))?);
-        Ok(Some(TransactionChanges { since: at.time, documents, retried: writes.retried() }))
+        let since =
+            if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
+        Ok(Some(TransactionChanges { since, documents, retried: writes.retried() }))
     }
 }
 
@@ -310,6 +315,7 @@ impl ShardService {
                 .step(PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from))?
             {
                 Some(PreparedRecord::Waiting(..)) => self.await_entry(cx, replica, next, until).await?,
+                Some(_) if self.cluster.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
                 Some(PreparedRecord::Resolved { committed, .. }) => return Ok(committed),
                 None => {
                     let reason = format!("{} has forgotten the outcome of a transaction", replica.shard());

@@ -10,6 +10,7 @@ use base::{Code, Error, Result};
 use futures::future::BoxFuture;
 use query::Failure;
 use query::evaluate::{KeyCheck, ReservedCommand, ShardCommand, ShardReply, conflict, evaluate_apart};
+use replica::bugs::Bug;
 
 use super::ShardService;
 use super::search::gone;
@@ -87,6 +88,11 @@ impl ShardService {
         shard: &ShardHandle,
         reserved: &mut ReservedCommand,
     ) -> Result<()> {
+        if self.cluster.has_bug(Bug::UniqueCheckedAtSnapshot)
+            && matches!(reserved.command, ShardCommand::Transaction(_))
+        {
+            return Ok(());
+        }
         // If this copy is old, one of its shards is sealed or gone, and refuses the check.
         let catalog = self.cluster.catalog_copy();
         let (record, _) = catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;

@@ -17,6 +17,7 @@ use catalog::CollectionRecord;
 use document::HashRange;
 use futures::future::join_all;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
+use replica::bugs::Bug;
 
 use super::Coordinator;
 use crate::OperationContext;
@@ -393,8 +394,8 @@ impl Coordinator {
                 Ok(Decision::Settled) => return Ok(()),
                 Ok(Decision::Aborted) => aborted(id.number),
                 // The commit may still be executed. Whoever needs the outcome asks the anchor, and so do the others.
-                Err(error) if is_lost(&error) => return Err(NotCommitted::Unknown(error)),
-                Err(error) => error,
+                Err(unknown @ NotCommitted::Unknown(_)) => return Err(unknown),
+                Err(NotCommitted::Aborted(error)) => error,
             },
         };
         self.settle(id, None, others, None);
@@ -418,7 +419,7 @@ impl Coordinator {
                     let step = TransactionStep::Prepare(anchor);
                     self.client.step_transaction(cx, id, &place, step, Some(at)).await
                 }
-                Ok(Found::Successor(_) | Found::Gone) => return Err(aborted(id.number)),
+                Ok(Found::Successor(_) | Found::Closing | Found::Gone) => return Err(aborted(id.number)),
                 Err(error) => Err(error),
             };
             match sent {
@@ -439,42 +440,54 @@ impl Coordinator {
         anchor: &ShardAddress,
         others: &[ShardAddress],
         at: &Arc<ReadTime>,
-    ) -> Result<Decision> {
+    ) -> std::result::Result<Decision, NotCommitted> {
         let (mut attempts, mut may_be_executed) = (Attempts::new(), false);
-        loop {
-            let sent = match self.client.find_shard(anchor).await {
+        let error = loop {
+            let error = match self.client.find_shard(anchor).await {
                 Ok(Found::Same(place)) => {
                     let step = TransactionStep::Commit(others.to_vec());
-                    let sent = self.client.step_transaction(cx, id, &place, step, Some(at)).await;
-                    may_be_executed |= sent.as_ref().is_err_and(is_lost);
-                    sent
+                    match self.client.step_transaction(cx, id, &place, step, Some(at)).await {
+                        Ok(Some(decision)) => return Ok(decision),
+                        Ok(None) => {
+                            return Err(NotCommitted::Unknown(unexpected(&OperationReply::Reconciled)));
+                        }
+                        Err(error)
+                            if is_lost(&error) && self.cluster.has_bug(Bug::AnswerBeforeCommitRecord) =>
+                        {
+                            return Ok(Decision::Settled);
+                        }
+                        Err(error) => {
+                            may_be_executed |= is_lost(&error);
+                            error
+                        }
+                    }
                 }
-                Ok(Found::Successor(_) | Found::Gone) if !may_be_executed => return Ok(Decision::Aborted),
-                Ok(Found::Successor(_)) => return self.client.ask_decision(cx, id, anchor).await,
-                Ok(Found::Gone) => return Err(dropped()),
-                Err(error) => Err(error),
+                Ok(Found::Successor(_) | Found::Closing | Found::Gone) => break aborted(id.number),
+                Err(error) => error,
             };
-            match sent {
-                Ok(decision) => return decision.ok_or_else(|| unexpected(&OperationReply::Reconciled)),
-                Err(error) if may_be_executed && !is_stale(&error) => {
-                    cx.check(self.cluster.clock.monotonic())?;
-                    return self.client.ask_decision(cx, id, anchor).await;
-                }
-                Err(error) => {
-                    self.note_unserved(&error).await?;
-                    attempts.again(&self.cluster, cx, error).await?;
-                }
+            let again = async {
+                self.note_unserved(&error).await?;
+                attempts.again(&self.cluster, cx, error).await
+            };
+            if let Err(error) = again.await {
+                break error;
             }
+        };
+        if !may_be_executed {
+            return Err(NotCommitted::Aborted(error));
         }
+        if is_stale(&error) {
+            return Err(NotCommitted::Unknown(error));
+        }
+        cx.check(self.cluster.clock.monotonic()).map_err(NotCommitted::Unknown)?;
+        let decision = self.client.ask_decision(cx, id, anchor).await;
+        decision.and_then(|decision| decision.ok_or_else(dropped)).map_err(NotCommitted::Unknown)
     }
 
     /// Asks the anchor for the outcome of a transaction whose commit may have been sent. Fails with `NoSuchTransaction` (251) if
     /// it is aborted.
     async fn ask(&self, cx: &OperationContext, id: TransactionId, anchor: &ShardAddress) -> Result<()> {
-        if let Found::Gone = self.client.find_shard(anchor).await? {
-            return Err(dropped());
-        }
-        let phase = match self.client.ask_decision(cx, id, anchor).await? {
+        let phase = match self.client.ask_decision(cx, id, anchor).await?.ok_or_else(dropped)? {
             Decision::Committed(_) | Decision::Settled => Phase::Committed,
             Decision::Aborted => Phase::Aborted,
         };
