@@ -108,11 +108,13 @@ class Round:
             print("    THE PRIMARY STAYED, although its disk accepted no writes", flush=True)
 
 
-def start_clients(cluster, routers, directory, tag, seconds, rust_client):
+def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly_transactions=False):
     """Starts the client processes and returns them with their history files. Some use pymongo. If `rust_client` is given, the
     others use the Rust driver."""
     programs = [[sys.executable, os.path.join(HERE, "workload.py")]] * CLIENT_PROCESSES
-    if rust_client:
+    if mostly_transactions:
+        programs[1:] = [[sys.executable, os.path.join(HERE, "transactions.py")]] * CLIENT_PROCESSES
+    elif rust_client:
         programs += [[os.path.abspath(rust_client)]] * RUST_CLIENT_PROCESSES
     programs += [[sys.executable, os.path.join(HERE, "transactions.py")]] * TRANSACTION_PROCESSES
     clients = []
@@ -157,7 +159,7 @@ def run_fault_round(cluster, fault, number, options, directory, random_source):
     node = before[1]
     result = Round(fault.__name__, number, fault, node)
     clients = start_clients(cluster, routers_of(cluster, fault, node), directory, f"{fault.__name__}-{number}", options.seconds,
-                            options.rust_client)
+                            options.rust_client, options.mostly_transactions)
     time.sleep(options.seconds / 4)
     # Without the spare node, because `rolling` restarts all of them.
     others = [other for other in cluster.numbers() if other != node]
@@ -184,7 +186,7 @@ def run_work_round(cluster, kind, fault, number, options, directory, random_sour
     name = f"{kind.__name__.lower()}+{fault.__name__}"
     result = Round(name, number, fault, node)
     clients = start_clients(cluster, routers_of(cluster, fault, node), directory, f"{name}-{number}", options.seconds,
-                            options.rust_client)
+                            options.rust_client, options.mostly_transactions)
     time.sleep(options.seconds / 4)
     moment = work_and_fault(cluster, task, fault, node, random_source.uniform(0, task.usual_s))
     collect(clients, result)
@@ -272,6 +274,7 @@ def main():
     arguments.add_argument("--directory")
     arguments.add_argument("--rust-client", help="the client with the Rust driver; without it, all clients use pymongo")
     arguments.add_argument("--plain", action="store_true", help="a cluster without users, and clients without TLS")
+    arguments.add_argument("--mostly-transactions", action="store_true", help="more clients with transactions, and one without")
     options = arguments.parse_args()
     directory = options.directory or tempfile.mkdtemp(prefix="psdb-faults-")
     os.makedirs(directory, exist_ok=True)

@@ -1,9 +1,10 @@
-"""A client process that appends to lists and reads them in transactions, and records each transaction.
+"""A client process that appends to lists, reads them and transfers money in transactions, and records each transaction.
 
 The campaign runs it as `transactions.py URI OUTPUT PROCESS SECONDS KEYS_PREFIX`. The output has one line of JSON for each
 transaction: process, start and end (nanoseconds of the machine's monotonic clock), its operations (`["append", key, value]`, and
 `["r", key, list]` with what it has read), and the outcome: `ok`, `fail` if it has certainly written nothing, or `info` if that is
-unknown. The checker decides whether a database with snapshot isolation can produce this.
+unknown. The checker decides whether a database with snapshot isolation can produce this. Some transactions also make a
+transfer, or read all accounts. If their sum is wrong, the process ends with an error.
 """
 
 import json
@@ -18,6 +19,9 @@ from pymongo.errors import PyMongoError
 GENERATION_S = 1
 LISTS = 6
 OPERATIONS_MAX = 4
+# Accounts begin with nothing, so their sum is always zero.
+ACCOUNTS = [f"account-{number}" for number in range(20)]
+TRANSFER_SHARE, AUDIT_SHARE = 0.2, 0.1
 # How long the outcome of a commit is asked for.
 COMMIT_S = 60
 
@@ -37,11 +41,11 @@ def main():
                 value += 1
                 planned.append(["append", key, value] if source.random() < 0.5 else ["r", key, None])
             entry = {"process": process, "start": time.monotonic_ns()}
-            entry |= run(client.faults.lists, session, planned)
+            entry |= run(client.faults.lists, session, planned, source)
             history.write(json.dumps(entry | {"end": time.monotonic_ns()}) + "\n")
 
 
-def run(lists, session, planned):
+def run(lists, session, planned, source):
     """Runs one attempt at a transaction. Returns its operations and its outcome, and the error if there was one."""
     done = []
     try:
@@ -53,6 +57,7 @@ def run(lists, session, planned):
                 found = lists.find_one({"_id": key}, session=session)
                 value = found["v"] if found else []
             done.append([kind, key, value])
+        use_accounts(lists, session, source)
     except PyMongoError as error:
         abort(session)
         return {"operations": planned, "outcome": "fail"} | described(error)
@@ -66,6 +71,18 @@ def run(lists, session, planned):
                 return {"operations": planned, "outcome": "fail"} | described(error)
             if time.monotonic() > until:
                 return {"operations": planned, "outcome": "info"} | described(error)
+
+
+def use_accounts(accounts, session, source):
+    """Sometimes makes a transfer, and sometimes checks the sum of all accounts in the transaction's snapshot."""
+    if source.random() < TRANSFER_SHARE:
+        amount = source.randrange(1, 1000)
+        for account, change in zip(source.sample(ACCOUNTS, 2), (amount, -amount)):
+            accounts.update_one({"_id": account}, {"$inc": {"money": change}}, upsert=True, session=session)
+    if source.random() < AUDIT_SHARE:
+        found = list(accounts.find({"_id": {"$in": ACCOUNTS}}, session=session))
+        if sum(account["money"] for account in found) != 0:
+            sys.exit(f"VIOLATION: the accounts of a snapshot do not add up to zero: {found}")
 
 
 def abort(session):

@@ -9,10 +9,13 @@ mod client;
 mod cursors;
 mod drain;
 mod faults;
+pub(crate) mod gates;
 mod invariants;
+mod journals;
 mod nodes;
 mod peers;
 mod quiet;
+pub(crate) mod scenario;
 mod shards;
 mod snapshots;
 mod transactions;
@@ -40,11 +43,12 @@ pub(crate) async fn run(world: &Arc<World>) {
             async move { client.run().await }
         };
         let clients = futures::future::join_all(clients(world).map(run));
-        futures::join!(clients, shards::change_shards(world, layout), shards::interfere(world));
+        futures::join!(clients, shards::change_shards(world), shards::interfere(world));
     };
     let faulting = run_faults(world, |world| Box::pin(faults::inject(world)));
     let all = async {
         futures::join!(end_in_time(world, working), faulting);
+        journals::check(&mut world.history.lock());
         quiet::check(world).await;
         check::check(world).await;
     };

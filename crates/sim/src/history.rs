@@ -11,6 +11,8 @@ pub(crate) const NEVER: u64 = u64::MAX;
 /// The history of a run. Its times are positions in the order of all events.
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// The requests and results of operations on the lists that transactions use, as lines of JSON.
+    pub(crate) journal_events: Vec<String>,
     clock: u64,
     /// Operations on each register.
     pub(crate) registers: BTreeMap<String, Vec<RegisterOp>>,

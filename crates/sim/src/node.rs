@@ -120,7 +120,7 @@ impl SimulatedNode {
         match world.options.kind() {
             // The caller has already created its catalog.
             Kind::Large(_) => {}
-            Kind::Cluster => {
+            Kind::Cluster | Kind::Scenario => {
                 process.watch_peers();
                 cluster::begin(world, &process, self.id);
             }
@@ -164,8 +164,13 @@ impl NodeClock {
         let ahead_ms = world.choose(behind_ms_max + ahead_ms_max + 1);
         let ahead_ms =
             i64::try_from(ahead_ms).expect("minutes") - i64::try_from(behind_ms_max).expect("minutes");
-        self.wall_ahead_ms.store(ahead_ms, Ordering::SeqCst);
+        self.set_ahead(ahead_ms);
         ahead_ms
+    }
+
+    /// Sets the error of the wall clock.
+    pub(crate) fn set_ahead(&self, ahead_ms: i64) {
+        self.wall_ahead_ms.store(ahead_ms, Ordering::SeqCst);
     }
 
     /// Corrects the wall clock.

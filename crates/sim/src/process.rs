@@ -110,7 +110,7 @@ impl Process {
             store: store.clone(),
             log: log.clone(),
             fsync_ms: match world.options.kind() {
-                Kind::Groups | Kind::Cluster => world.pick(&[0, 2, 2, 20]),
+                Kind::Groups | Kind::Cluster | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
                 Kind::Large(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
@@ -126,7 +126,7 @@ impl Process {
         world.ledger.lock().read_disk(&log)?;
         environment.start();
         let compaction = match world.options.kind() {
-            Kind::Groups | Kind::Cluster => CompactionPolicy {
+            Kind::Groups | Kind::Cluster | Kind::Scenario => CompactionPolicy {
                 entries_max: 3 + world.choose(40),
                 flush_interval_ms: 5 + world.choose(400),
                 upkeep_interval_ms: 20 + world.choose(400),

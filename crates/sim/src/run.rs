@@ -27,6 +27,8 @@ pub enum Kind {
     Groups,
     /// A whole cluster: nodes join, the catalog places replicas, and clients use routers.
     Cluster,
+    /// A whole cluster without random faults, in which one arranged history of transactions happens.
+    Scenario,
     /// A large cluster that loses the node with the most primaries. Seeds never select it.
     Large(Size),
 }
@@ -52,15 +54,22 @@ pub struct Options {
 
 /// One of this many seeds runs a whole cluster, which takes longer.
 const CLUSTER_SEED_EVERY: u64 = 5;
+/// One of this many seeds runs a scenario. It has no divisor in common with their number, so that each gets its turn.
+const SCENARIO_SEED_EVERY: u64 = 20;
 
 impl Options {
     /// The kind of run. A bug is injected into the kind that can detect it.
     pub(crate) fn kind(&self) -> Kind {
         if let Some(bug) = self.bug.0 {
-            return if bug.is_of_clusters() { Kind::Cluster } else { Kind::Groups };
+            return match bug {
+                _ if bug.is_of_scenarios() => Kind::Scenario,
+                _ if bug.is_of_clusters() => Kind::Cluster,
+                _ => Kind::Groups,
+            };
         }
         let said = match self.seed.is_multiple_of(CLUSTER_SEED_EVERY) {
             true => Kind::Cluster,
+            false if self.seed % SCENARIO_SEED_EVERY == 1 => Kind::Scenario,
             false => Kind::Groups,
         };
         self.kind.unwrap_or(said)
@@ -122,6 +131,7 @@ async fn simulate(options: Options) -> Report {
         match options.kind() {
             Kind::Groups => run_groups(&world).await,
             Kind::Cluster => cluster::run(&world).await,
+            Kind::Scenario => cluster::scenario::run(&world).await,
             Kind::Large(size) => large::run(&world, size).await,
         }
     };

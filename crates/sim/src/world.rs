@@ -15,6 +15,7 @@ use rand::{RngCore, SeedableRng};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::cluster::gates::Gates;
 use crate::history::History;
 use crate::ledger::Ledger;
 use crate::network::Network;
@@ -34,6 +35,7 @@ pub(crate) struct World {
     pub(crate) history: Mutex<History>,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) network: Network,
+    pub(crate) gates: Gates,
     /// Nodes that start with a replica of each group.
     pub(crate) founders: Vec<NodeId>,
     pub(crate) nodes: BTreeMap<NodeId, SimulatedNode>,
@@ -78,12 +80,12 @@ impl World {
         let (founders, total) = match options.kind() {
             Kind::Groups if drawn == 1 => (1, 3),
             Kind::Groups => (drawn, drawn + 1),
-            Kind::Cluster => (1, CLUSTER_NODES_MAX),
+            Kind::Cluster | Kind::Scenario => (1, CLUSTER_NODES_MAX),
             Kind::Large(size) => (1, size.nodes),
         };
         let members = match options.kind() {
             Kind::Groups | Kind::Large(_) => numbers(total).map(|node| (node, node.get())).collect(),
-            Kind::Cluster => BTreeMap::new(),
+            Kind::Cluster | Kind::Scenario => BTreeMap::new(),
         };
         let started = Instant::now();
         World {
@@ -91,6 +93,7 @@ impl World {
             history: Mutex::default(),
             ledger: Mutex::default(),
             network: Network::default(),
+            gates: Gates::default(),
             founders: numbers(founders).collect(),
             nodes: numbers(total).map(|id| (id, SimulatedNode::new(id, started))).collect(),
             members: Mutex::new(members),
@@ -203,7 +206,7 @@ impl World {
     /// Number of trace lines above which the run counts as endless.
     pub(crate) fn trace_lines_max(&self) -> u64 {
         match self.options.kind() {
-            Kind::Groups | Kind::Cluster => TRACE_LINES_MAX,
+            Kind::Groups | Kind::Cluster | Kind::Scenario => TRACE_LINES_MAX,
             // Each phase has its own time limit.
             Kind::Large(_) => u64::MAX,
         }

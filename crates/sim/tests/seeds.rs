@@ -64,6 +64,14 @@ fn most_snapshot_reads_and_transactions_succeed() {
 }
 
 #[test]
+fn no_scenario_has_a_violation() {
+    for seed in 0..34 {
+        let report = run(Options { kind: Some(Kind::Scenario), ..Options::new(seed) });
+        assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
+    }
+}
+
+#[test]
 fn every_shard_of_a_lost_node_fails_over_within_seconds() {
     let size = Size { nodes: 10, shards: 60, led: 40, rebuilds: true };
     let options = Options { kind: Some(Kind::Large(size)), faults: 0, ..Options::new(1) };

@@ -49,7 +49,9 @@ pub(super) async fn check(world: &Arc<World>) {
     while call_router(world, world.pick(&world.members()), TIMEOUT_MS, stop_balancer).await.is_err() {
         world.pause(200).await;
     }
-    if let Err(what) = await_none(RECOVERY_SECONDS_MAX, || unsettled(world)).await {
+    if let Err(what) =
+        await_none(RECOVERY_SECONDS_MAX, || unsettled(world).or_else(|| open_transaction(world))).await
+    {
         return world.violation(format!("the cluster does not match its catalog: {what}"));
     }
     // Wait until dropped replicas are removed, and incomplete ones too.
@@ -80,7 +82,7 @@ pub(super) fn is_replicated_now(world: &World) -> bool {
 }
 
 /// Calls `find` until it finds nothing. Returns its last result if that takes too long.
-async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) -> Result<(), String> {
+pub(super) async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) -> Result<(), String> {
     for _ in 0..seconds * 10 {
         if find().is_none() {
             return Ok(());
@@ -88,6 +90,13 @@ async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) -> Result<(
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     find().map_or(Ok(()), Err)
+}
+
+/// Describes a replica that has a prepared transaction or a commit record.
+pub(super) fn open_transaction(world: &World) -> Option<String> {
+    let mut replicas = world.processes().into_iter().flat_map(|(_, process)| process.host.shards());
+    let open = replicas.find(|replica| replica.state().has_open_transactions())?;
+    Some(format!("{} has open transactions: {:?}", open.shard(), open.state()))
 }
 
 /// Describes a shard that lacks replicas, among those that existed before and still exist.

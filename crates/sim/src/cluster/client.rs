@@ -20,6 +20,7 @@ use router::command::{
 };
 use router::{Backend, OperationContext, Router};
 
+use super::journals::{JOURNAL, MOVER};
 use super::quiet::QUIET;
 use super::shards::{self, Layout};
 use super::snapshots::ECHO;
@@ -63,7 +64,7 @@ pub(super) struct Client {
 
 /// A write of one document, which can be retried.
 #[derive(Clone, Debug)]
-enum Write {
+pub(super) enum Write {
     Write(WriteCommand),
     Modify(FindAndModifyCommand),
 }
@@ -99,14 +100,14 @@ impl Write {
 
 /// The answer to a write.
 #[derive(Debug)]
-struct Written {
-    reply: WriteReply,
+pub(super) struct Written {
+    pub(super) reply: WriteReply,
     /// The document, if the write returns it.
     value: Option<Document>,
 }
 
 fn shared_names() -> impl Iterator<Item = String> {
-    ["register", "counter", ECHO, "list"]
+    ["register", "counter", ECHO, "list", JOURNAL, MOVER]
         .into_iter()
         .chain(TWINS)
         .flat_map(|kind| (0..SHARED).map(move |at| format!("{kind}-{at}")))
@@ -176,7 +177,7 @@ impl Client {
     }
 
     async fn step(&mut self) {
-        match self.world.choose(40) {
+        match self.world.choose(49) {
             0..=3 => self.write_register().await,
             4..=7 => self.read_register().await,
             8..=9 => self.increment().await,
@@ -190,7 +191,11 @@ impl Client {
             11..=12 => self.append().await,
             13 => self.read_list().await,
             14..=15 => self.read_list_behind().await,
-            16..=17 => self.insert().await,
+            40..=42 => self.use_journals().await,
+            43 => self.append_to_journal().await,
+            44..=46 => self.move_document().await,
+            47 => self.find_mover().await,
+            16..=17 | 48 => self.insert().await,
             18 => self.delete().await,
             19..=20 => self.update_many().await,
             21..=22 => self.read_many().await,
@@ -298,7 +303,7 @@ impl Client {
         let id = self.new_name("own");
         let seat = match self.layout.unique_seats {
             true => i64::try_from(self.world.choose(SEATS)).expect("few seats"),
-            // Without the seat as the shard key, shards cannot keep it unique, so the client does.
+            // Without a unique index, the client keeps it unique.
             false => i64::from(self.number) * 1_000_000 + self.txn,
         };
         let invoked = self.now();
@@ -481,7 +486,7 @@ impl Client {
 
     /// Sends a write until it is answered, and sometimes once more after that. Returns the answer and the number of
     /// attempts.
-    async fn write(&mut self, mut write: Write) -> (Written, u64) {
+    pub(super) async fn write(&mut self, mut write: Write) -> (Written, u64) {
         self.txn += 1;
         // Also use statement numbers of large batches, whose results are stored in a different place.
         write.number(i32::try_from(self.txn % 5).expect("below five") * 700);
@@ -599,20 +604,20 @@ impl Client {
         }
     }
 
-    fn update(&self, id: &str, change: Document) -> Write {
+    pub(super) fn update(&self, id: &str, change: Document) -> Write {
         Write::Write(WriteCommand::new(
             namespace(THINGS),
             vec![update_statement(self.filter(id), change, false)],
         ))
     }
 
-    fn expect_one(&self, reply: &WriteReply, what: &str) {
+    pub(super) fn expect_one(&self, reply: &WriteReply, what: &str) {
         if reply.n != 1 || !reply.write_errors.is_empty() {
             self.world.violation(format!("{what}: {reply:?}"));
         }
     }
 
-    fn pick(&self, kind: &str) -> String {
+    pub(super) fn pick(&self, kind: &str) -> String {
         format!("{kind}-{}", self.world.choose(SHARED))
     }
 

@@ -97,20 +97,20 @@ pub(super) async fn form(world: &Arc<World>) {
     faults::start(world, FIRST_NODE).await;
     let others = world.pick(&[1, 2, 2, 2, 2, 2, 3]);
     for machine in 2..2 + others {
-        join_with(world, machine, SUPPORTED).await;
+        join_with(world, machine, facts(machine)).await;
     }
 }
 
 /// Adds a node on a machine, possibly in place of a lost one. Returns its id.
 pub(super) async fn join(world: &Arc<World>, machine: u32) -> NodeId {
-    join_with(world, machine, NEWER).await
+    join_with(world, machine, NodeFacts { versions: NEWER, ..facts(machine) }).await
 }
 
-async fn join_with(world: &Arc<World>, machine: u32, versions: Versions) -> NodeId {
+pub(super) async fn join_with(world: &Arc<World>, machine: u32, facts: NodeFacts) -> NodeId {
     let token = format!("token {}", world.choose(u64::MAX));
     let node = loop {
         let asked = world.pick(&world.members());
-        let (token, facts) = (token.clone(), NodeFacts { versions, ..facts(machine) });
+        let (token, facts) = (token.clone(), facts.clone());
         let join = |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.join_node(token, facts).await })
         };
@@ -122,7 +122,7 @@ async fn join_with(world: &Arc<World>, machine: u32, versions: Versions) -> Node
     };
     world.schedule(&format!("{node} joins as n{machine}"));
     world.add_member(node, machine);
-    world.node(node).is_upgraded.store(versions == NEWER, Ordering::SeqCst);
+    world.node(node).is_upgraded.store(facts.versions == NEWER, Ordering::SeqCst);
     faults::start(world, node).await;
     node
 }

@@ -8,10 +8,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base::{Interrupt, InterruptReason, NodeId, Timestamp};
+use base::{Code, Error, Interrupt, InterruptReason, NodeId, Timestamp};
 use router::peer::{Operation, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::sync::oneshot;
 
+use super::gates::Effect;
+use crate::faults::sleep_ms;
 use crate::process::Process;
 use crate::world::World;
 
@@ -32,7 +34,7 @@ impl Peers for PeerConnections {
         request: PeerRequest,
         timeout: Duration,
     ) -> Result<PeerReply, PeerFailure> {
-        let answer = tokio::time::timeout(timeout, self.ask(to, request)).await;
+        let answer = tokio::time::timeout(timeout, self.ask_through_gates(to, request)).await;
         answer.unwrap_or_else(|_| Err(PeerFailure::Unreachable(format!("{to} did not answer in time"))))
     }
 }
@@ -48,6 +50,29 @@ fn may_repeat(request: &PeerRequest) -> bool {
 }
 
 impl PeerConnections {
+    async fn ask_through_gates(&self, to: NodeId, request: PeerRequest) -> Result<PeerReply, PeerFailure> {
+        let acts = |effect| self.world.gates.act(effect, to, &request);
+        while acts(Effect::Hold) {
+            sleep_ms(1).await;
+        }
+        if acts(Effect::Refuse) {
+            let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "the shard has no primary");
+            return Err(PeerFailure::Refused { error, primary: None });
+        }
+        if !acts(Effect::LoseRequest) {
+            let answer = self.ask(to, request.clone()).await;
+            while answer.is_ok() && acts(Effect::HoldAnswer) {
+                sleep_ms(1).await;
+            }
+            if answer.is_err() || !acts(Effect::LoseAnswer) {
+                return answer;
+            }
+        }
+        // Long enough for the scenario to react.
+        sleep_ms(10).await;
+        Err(PeerFailure::Lost(format!("the connection to {to} broke")))
+    }
+
     async fn ask(&self, to: NodeId, request: PeerRequest) -> Result<PeerReply, PeerFailure> {
         let Some(asking) = self.world.node(self.from).process() else {
             return Err(PeerFailure::Unreachable("the node has ended".to_owned()));

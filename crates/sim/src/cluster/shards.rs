@@ -25,7 +25,7 @@ const TIMEOUT_MS: u64 = 40_000;
 /// A property of the shared collection that does not change during a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layout {
-    /// Whether seats are unique. Then the shard key is always the seat.
+    /// Whether an index keeps seats unique.
     pub(super) unique_seats: bool,
 }
 
@@ -40,31 +40,28 @@ enum ReshardCommand {
 
 impl Layout {
     pub(super) fn draw(world: &World) -> Layout {
-        Layout { unique_seats: world.chance(30) }
+        Layout { unique_seats: world.chance(50) }
     }
+}
 
-    fn key(self, world: &World) -> Document {
-        if self.unique_seats {
-            return doc! { "seat": 1 };
-        }
-        match world.choose(6) {
-            0..=1 => doc! { "_id": "hashed" },
-            2 => doc! { "seat": 1 },
-            3..=4 => doc! { "alias": "hashed" },
-            _ => doc! { "tag": 1, "seat": 1 },
-        }
+fn random_key(world: &World) -> Document {
+    match world.choose(7) {
+        0..=1 => doc! { "_id": "hashed" },
+        2 => doc! { "seat": 1 },
+        3..=4 => doc! { "alias": "hashed" },
+        _ => doc! { "tag": 1, "seat": 1 },
     }
 }
 
 /// Changes the shards of the shared collection until the faults are over, and at least a few times.
-pub(super) async fn change_shards(world: &Arc<World>, layout: Layout) {
+pub(super) async fn change_shards(world: &Arc<World>) {
     let pause_ms = world.pick(&[100, 1_000, 4_000]);
     for done in 0.. {
         if done >= world.options.operations / 5 && !world.is_faulting.load(Ordering::SeqCst) {
             return;
         }
         world.pause(pause_ms).await;
-        let command = random_command(world, layout);
+        let command = random_command(world);
         let wait_ms = world.pick(&[50, 1_000, 20_000]);
         run_command(world, world.pick(&world.members()), THINGS, command, wait_ms).await;
     }
@@ -96,10 +93,10 @@ pub(super) async fn reshard_with_timeout(world: &Arc<World>, node: NodeId, colle
     run_command(world, node, collection, ReshardCommand::Shard(request), wait_ms).await;
 }
 
-fn random_command(world: &World, layout: Layout) -> ReshardCommand {
+fn random_command(world: &World) -> ReshardCommand {
     let request = || {
         let shards = u32::try_from(1 + world.choose(SHARDS_MAX)).expect("a few");
-        ShardRequest { namespace: namespace(THINGS), key: layout.key(world), shards: Some(shards) }
+        ShardRequest { namespace: namespace(THINGS), key: random_key(world), shards: Some(shards) }
     };
     let hash = || world.choose(u64::MAX);
     match world.choose(8) {
@@ -211,8 +208,6 @@ fn settle(world: &World, what: &str, answer: std::result::Result<(), CallFailure
         Code::INTERRUPTED,
         Code::INTERRUPTED_AT_SHUTDOWN,
         Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE,
-        // Shards cannot keep an index unique unless its keys determine the shard.
-        Code::INVALID_OPTIONS,
         Code::MAX_TIME_MS_EXPIRED,
         Code::NAMESPACE_NOT_SHARDED,
         // The node was removed.

@@ -21,7 +21,7 @@ use crate::rpc::{CallFailure, call_router};
 pub(super) const TWINS: Pair<&str> = ["counter-left", "counter-right"];
 
 /// How an attempt at a transaction has ended.
-enum Ended {
+pub(super) enum Ended {
     Committed,
     /// Nothing was written, and the transaction can be repeated.
     Aborted,
@@ -78,11 +78,12 @@ impl Client {
         }
         for (position, at) in order.into_iter().enumerate() {
             let name = names.get(at).expect("there are two");
-            if self.world.chance(30) && !self.reads_in_transaction(name, number, position == 0).await {
+            if self.world.chance(30) && self.read_in_transaction(name, number, position == 0).await.is_none()
+            {
                 return Ended::Aborted;
             }
             let starts = position == 0 && !self.has_begun(number);
-            if !self.increment_in_transaction(name, number, starts).await {
+            if !self.update_in_transaction(name, doc! { "$inc": { "n": 1_i64 } }, number, starts).await {
                 return Ended::Aborted;
             }
         }
@@ -107,47 +108,59 @@ impl Client {
         }
     }
 
-    async fn reads_in_transaction(&mut self, name: &str, number: i64, starts: bool) -> bool {
+    pub(super) async fn read_in_transaction(
+        &mut self,
+        name: &str,
+        number: i64,
+        starts: bool,
+    ) -> Option<Document> {
         let command = FindCommand::new(namespace(THINGS), ReadSpec::matching(encode(&self.filter(name))));
         let cx = self.transaction(number, starts);
         let find = |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.find(&cx, command).await })
         };
         match call_router(&self.world, self.node, self.timeout_ms, find).await {
-            Ok(reply) if reply.batch.len() == 1 => true,
+            Ok(reply) if reply.batch.len() == 1 => {
+                return reply.batch.first().map(document::DocBuf::to_document);
+            }
             Ok(reply) => {
                 self.world
                     .violation(format!("a transaction has found {} documents {name}", reply.batch.len()));
-                false
             }
             Err(failure) => self.after_statement(failure).await,
         }
+        None
     }
 
-    async fn increment_in_transaction(&mut self, name: &str, number: i64, starts: bool) -> bool {
-        let update = update_statement(self.filter(name), doc! { "$inc": { "n": 1_i64 } }, false);
+    pub(super) async fn update_in_transaction(
+        &mut self,
+        name: &str,
+        change: Document,
+        number: i64,
+        starts: bool,
+    ) -> bool {
+        let update = update_statement(self.filter(name), change, false);
         let command = WriteCommand::new(namespace(THINGS), vec![update]);
         let cx = self.transaction(number, starts);
         let write = |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.write(&cx, command).await })
         };
         match call_router(&self.world, self.node, self.timeout_ms, write).await {
-            Ok(reply) if reply.n == 1 && reply.write_errors.is_empty() => true,
+            Ok(reply) if reply.n == 1 && reply.write_errors.is_empty() => return true,
             Ok(reply) => {
-                self.world.violation(format!("a transaction increments {name}: {reply:?}"));
-                false
+                self.world.violation(format!("a transaction updates {name}: {reply:?}"));
             }
             Err(failure) => self.after_statement(failure).await,
         }
+        false
     }
 
     /// After the error of a statement, the transaction is over.
-    async fn after_statement(&mut self, failure: CallFailure) -> bool {
+    async fn after_statement(&mut self, failure: CallFailure) {
         match &failure {
             CallFailure::Refused(error) if aborts_transaction(error) => {}
             failure => self.wait_after(failure).await,
         }
-        false
     }
 
     async fn abort(&mut self, number: i64) {
@@ -160,7 +173,7 @@ impl Client {
     }
 
     /// Commits a transaction. Asks other routers until one of them knows the outcome.
-    async fn commit(&mut self, number: i64) -> Ended {
+    pub(super) async fn commit(&mut self, number: i64) -> Ended {
         let Some(token) = self.recovery_token(number).await else { return Ended::Aborted };
         loop {
             let token = token.clone();

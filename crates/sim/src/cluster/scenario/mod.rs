@@ -1,0 +1,68 @@
+//! Scenarios: histories of transactions and snapshots that random faults seldom reach, and that a simpler protocol gets wrong.
+//!
+//! The seed chooses the scenario, its variant, and the delays of the network and the disks. Invariant: afterwards, no shard has a
+//! prepared transaction or a commit record.
+
+mod commits;
+mod fixture;
+mod snapshots;
+mod statements;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+
+use super::check;
+use crate::world::World;
+use fixture::Fixture;
+
+/// Simulated time after which a scenario counts as stuck.
+const DURATION_MAX: Duration = Duration::from_secs(300);
+
+/// An error describes a violation.
+type Outcome<T = ()> = Result<T, String>;
+type Scenario = for<'a> fn(&'a Fixture) -> LocalBoxFuture<'a, Outcome>;
+
+macro_rules! scenarios {
+    ($($function:path),* $(,)?) => {
+        &[$((stringify!($function), |fixture| Box::pin($function(fixture)))),*]
+    };
+}
+
+const SCENARIOS: &[(&str, Scenario)] = scenarios![
+    commits::a_node_crashes_between_two_steps,
+    commits::the_anchor_has_no_primary_after_it_has_committed,
+    commits::a_commit_arrives_after_the_anchor_was_sealed_asked_and_reopened,
+    commits::a_prepare_arrives_after_the_transaction_has_ended,
+    commits::the_anchor_is_dropped_before_the_others_know,
+    commits::the_anchor_is_dropped_while_a_node_is_down,
+    commits::both_collections_are_dropped,
+    commits::a_shard_is_split_before_the_others_know,
+    snapshots::silent_voters_are_replaced,
+    snapshots::an_isolated_primary_is_asked_for_a_snapshot,
+    snapshots::a_shard_changes_before_its_first_read,
+    snapshots::a_prepared_document_is_read_after_the_anchor_has_forgotten,
+    statements::the_answer_of_one_shard_is_lost,
+    statements::an_abort_overtakes_a_statement,
+    statements::documents_move_in_opposite_directions,
+    statements::a_unique_key_is_taken_after_the_snapshot,
+    statements::a_primary_changes_while_it_has_reserved_a_key,
+];
+
+/// Runs the scenario of the seed.
+pub(crate) async fn run(world: &Arc<World>) {
+    let position = usize::try_from(world.options.seed % SCENARIOS.len() as u64).expect("a few");
+    let (name, scenario) = SCENARIOS[position];
+    let whole = async {
+        let fixture = Fixture::new(world).await?;
+        world.schedule(name);
+        scenario(&fixture).await?;
+        check::await_none(check::RECOVERY_SECONDS_MAX, || check::open_transaction(world)).await
+    };
+    match tokio::time::timeout(DURATION_MAX, whole).await {
+        Ok(Ok(())) => world.history.lock().answered += 1,
+        Ok(Err(what)) => world.violation(format!("{name}: {what}")),
+        Err(_) => world.violation(format!("{name} is stuck")),
+    }
+}

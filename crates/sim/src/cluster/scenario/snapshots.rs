@@ -1,0 +1,108 @@
+//! Scenarios of snapshots. Invariant: a snapshot has every write that was acknowledged before, and never changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::{Code, NodeId};
+use catalog::Command;
+use router::peer::PeerRequest;
+use router::read_time::ReadAt;
+use router::{FIRST_NODE, OperationContext};
+
+use super::Outcome;
+use super::fixture::{ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment};
+use crate::cluster::check;
+use crate::cluster::gates::Effect;
+use crate::faults::{isolation, sleep_ms};
+use crate::groups::{self, Member};
+use crate::rpc::CallFailure;
+
+/// How far a clock is ahead: further than the others get during an election.
+const AHEAD_MS: i64 = 60_000;
+
+/// Two of three voters acknowledge a write at a high time, and do not answer when the snapshot is chosen. Their replicas then move
+/// to nodes that did answer.
+pub(super) async fn silent_voters_are_replaced(fixture: &Fixture) -> Outcome {
+    let world = &fixture.world;
+    let (answering, silent) =
+        ([FIRST_NODE, ANCHOR_NODE], [fixture.join(6, true).await?, fixture.join(7, true).await?]);
+    move_replicas(fixture, answering, silent).await?;
+    fixture.move_primary(PARTICIPANT, 0, silent[0]).await?;
+    let cut = silent.iter().flat_map(|node| isolation(world, *node));
+    let cut: BTreeSet<_> = cut.filter(|(from, to)| silent.contains(from) != silent.contains(to)).collect();
+    world.network.block(&cut);
+    world.node(silent[0]).clock.set_ahead(AHEAD_MS);
+    sleep_ms(3_000).await;
+    fixture.write_with(silent[0], OperationContext::default(), PARTICIPANT, increment()).await?;
+    let transaction = fixture.begin(1).await?;
+    world.network.unblock(&cut);
+    move_replicas(fixture, silent, answering).await?;
+    fixture.move_primary(PARTICIPANT, 0, PARTICIPANT_NODE).await?;
+    match transaction.read(PARTICIPANT).await {
+        Err(CallFailure::Refused(error))
+            if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) =>
+        {
+            Ok(())
+        }
+        read => expect("the snapshot", read?, vec![1]),
+    }
+}
+
+async fn move_replicas(fixture: &Fixture, from: [NodeId; 2], to: [NodeId; 2]) -> Outcome {
+    for (from, to) in from.into_iter().zip(to) {
+        let Some(Member::Catalog(catalog)) = groups::leader(&fixture.world, CATALOG_SHARD) else {
+            return Err("the catalog has no leader".to_owned());
+        };
+        let command = Command::MoveReplica { shard: fixture.shard(PARTICIPANT)?, from, to, cancels_seen: 0 };
+        catalog.write(command).await.map_err(CallFailure::Refused)?;
+        sleep_ms(200).await;
+        fixture.await_replicas().await?;
+        // The catalog learns a moment later that the replica has left.
+        sleep_ms(2_000).await;
+    }
+    Ok(())
+}
+
+/// The primary's clock is ahead, and its successor writes at a lower time than that of the snapshot.
+pub(super) async fn an_isolated_primary_is_asked_for_a_snapshot(fixture: &Fixture) -> Outcome {
+    let world = &fixture.world;
+    let node = groups::leader_node(world, CATALOG_SHARD).ok_or("the catalog has no leader")?;
+    fixture.move_primary(PARTICIPANT, 0, node).await?;
+    fixture.expect(PARTICIPANT, &[0]).await?;
+    let cut = isolation(world, node);
+    world.network.block(&cut);
+    world.node(node).clock.set_ahead(AHEAD_MS);
+    let time = world.node(node).process().ok_or("the node is down")?.host.clock().now();
+    let read = || fixture.read(node, ReadAt::Snapshot(Some(time)), PARTICIPANT);
+    let first = tokio::time::timeout(Duration::from_millis(200), read()).await;
+    fixture.write(PARTICIPANT, increment()).await?;
+    world.network.unblock(&cut);
+    match (first, read().await) {
+        (Ok(Ok(first)), Ok(second)) => expect("the second read of a snapshot", second, first),
+        _ => Ok(()),
+    }
+}
+
+/// Without a fault, the state at a snapshot is always kept.
+pub(super) async fn a_shard_changes_before_its_first_read(fixture: &Fixture) -> Outcome {
+    // Another node that does not answer makes no difference.
+    let _silent = fixture.world.gates.add(Effect::LoseRequest, |to, request| {
+        to == FIRST_NODE && matches!(request, PeerRequest::OpenReadTime(_))
+    });
+    let transaction = fixture.begin(1).await?;
+    // The client's own write has a later time than its snapshot.
+    fixture.write_with(ROUTER, OperationContext::default(), PARTICIPANT, increment()).await?;
+    fixture.expect(PARTICIPANT, &[1]).await?;
+    expect("the snapshot", transaction.read(PARTICIPANT).await?, vec![0])
+}
+
+/// In the snapshot, the document is only prepared. It is read when the commit record is gone and the session has moved on.
+pub(super) async fn a_prepared_document_is_read_after_the_anchor_has_forgotten(fixture: &Fixture) -> Outcome {
+    let withheld = fixture.withhold_outcomes();
+    fixture.increment_both(1).await?.commit().await?;
+    let reader = fixture.begin(2).await?;
+    drop(withheld);
+    check::await_none(30, || check::open_transaction(&fixture.world)).await?;
+    expect("the snapshot", reader.read(PARTICIPANT).await?, vec![1])
+}

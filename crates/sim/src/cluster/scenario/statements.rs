@@ -1,0 +1,114 @@
+//! Scenarios of statements on several shards. Invariants: a statement takes effect at most once, and leaves nothing behind that
+//! keeps others from writing. A key of a unique index is in one shard.
+
+use bson::doc;
+use catalog::{IndexSpec, KeyKind};
+use document::{DocRef, ShardKey};
+use futures::join;
+use router::command::{CreateIndexesCommand, WriteStatement};
+use router::peer::Operation;
+use router::{Backend, FIRST_NODE, ShardRequest};
+
+use super::Outcome;
+use super::fixture::{
+    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment, insertion, open_after,
+};
+use crate::cluster::client::{namespace, update_statement};
+use crate::cluster::gates::Effect;
+
+/// A collection with two shards by `side`, and a unique index on `seat`.
+const HALVES: &str = "halves";
+
+/// Creates [`HALVES`], with its primaries on different nodes. Returns a side of each shard.
+async fn create_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
+    let request = ShardRequest { namespace: namespace(HALVES), key: doc! { "side": 1 }, shards: Some(2) };
+    fixture.command(|router, cx| async move { router.shard_collection(&cx, request).await }).await?;
+    let indexes = vec![IndexSpec::new([("seat".to_owned(), KeyKind::Ascending)], true)];
+    let command = CreateIndexesCommand { namespace: namespace(HALVES), indexes };
+    fixture.command(|router, cx| async move { router.create_indexes(&cx, command).await }).await?;
+    fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
+    fixture.move_primary(HALVES, u64::MAX, ANCHOR_NODE).await?;
+    let half =
+        |side: i32| ShardKey::new(["side"]).hash(DocRef::Tree(&doc! { "side": side })).map(|hash| hash >> 63);
+    Ok([0, 1].map(|wanted| (0..100).find(|side| half(*side) == Ok(wanted)).expect("one of many")))
+}
+
+fn seated(side: i32, seat: i32) -> WriteStatement {
+    insertion(&doc! { "_id": side, "side": side, "seat": seat, "n": 0 })
+}
+
+/// Like [`create_halves`], with a document in each shard.
+async fn fill_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
+    let sides = create_halves(fixture).await?;
+    for side in sides {
+        fixture.write(HALVES, seated(side, side)).await?;
+    }
+    Ok(sides)
+}
+
+pub(super) async fn the_answer_of_one_shard_is_lost(fixture: &Fixture) -> Outcome {
+    fill_halves(fixture).await?;
+    let mut transaction = fixture.begin(1).await?;
+    // Now the router knows the primaries.
+    transaction.read(HALVES).await?;
+    let gate = fixture.gate(Effect::LoseAnswer, |to, _| to == ANCHOR_NODE);
+    let (written, _) = join!(transaction.write(HALVES, increment()), async move { gate.reached().await });
+    let is_committed = written.is_ok() && transaction.outcome().await;
+    fixture.expect(HALVES, &[is_committed.into(); 2]).await
+}
+
+pub(super) async fn an_abort_overtakes_a_statement(fixture: &Fixture) -> Outcome {
+    let mut transaction = fixture.begin(1).await?;
+    let gate = fixture.gate(Effect::Hold, |_, operation| matches!(operation, Operation::Write(_)));
+    let cx = transaction.context();
+    let (_, aborted) = join!(transaction.write(PARTICIPANT, increment()), async move {
+        gate.reached().await;
+        fixture.call(ROUTER, |router| async move { router.abort_transaction(&cx, None).await }).await
+    });
+    aborted?;
+    expect("a commit after the abort", transaction.outcome().await, false)?;
+    fixture.increment_both(2).await?.commit().await?;
+    fixture.expect_both(1).await
+}
+
+/// Each of two internal transactions needs the shard that the other begins with.
+pub(super) async fn documents_move_in_opposite_directions(fixture: &Fixture) -> Outcome {
+    let [left, right] = fill_halves(fixture).await?;
+    let moving = |from: i32, to: i32| {
+        let change = doc! { "$set": { "side": to }, "$inc": { "n": 1 } };
+        fixture.write(HALVES, update_statement(doc! { "_id": from, "side": from }, change, false))
+    };
+    let together = fixture.gate_steps(Effect::Hold, |_| true);
+    let (one, other, ()) = join!(moving(left, right), moving(right, left), open_after(together, 500));
+    expect("the moved documents", one?.n_modified + other?.n_modified, 2)?;
+    fixture.expect(HALVES, &[1, 1]).await
+}
+
+pub(super) async fn a_unique_key_is_taken_after_the_snapshot(fixture: &Fixture) -> Outcome {
+    let [left, right] = create_halves(fixture).await?;
+    let mut transaction = fixture.begin(1).await?;
+    transaction.write(HALVES, seated(left, 7)).await?;
+    let (inserted, is_committed) = join!(fixture.write(HALVES, seated(right, 7)), async {
+        fixture.world.pause(40).await;
+        transaction.outcome().await
+    });
+    expect("the documents with the seat", inserted?.n + u64::from(is_committed), 1)?;
+    fixture.expect(HALVES, &[0]).await
+}
+
+/// The other shard has answered that the key is free. Before the answer arrives, it asks an interim primary for the same key.
+pub(super) async fn a_primary_changes_while_it_has_reserved_a_key(fixture: &Fixture) -> Outcome {
+    let [left, right] = create_halves(fixture).await?;
+    let gate = fixture.gate(Effect::HoldAnswer, |to, operation| {
+        to == ANCHOR_NODE && matches!(operation, Operation::CheckKeys(_))
+    });
+    let (first, second) = join!(fixture.write(HALVES, seated(left, 7)), async move {
+        gate.reached().await;
+        fixture.move_primary(HALVES, 0, FIRST_NODE).await?;
+        let second = fixture.write(HALVES, seated(right, 7)).await;
+        fixture.move_primary(HALVES, 0, PARTICIPANT_NODE).await?;
+        second
+    });
+    expect("the documents with the seat", first?.n + second?.n, 1)?;
+    fixture.expect(HALVES, &[0]).await
+}
