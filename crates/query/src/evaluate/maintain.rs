@@ -25,8 +25,8 @@ pub(super) struct Maintainer<'a> {
     pub(super) state: &'a ShardState,
     pub(super) namespace: &'a Namespace,
     pub(super) commit: Timestamp,
-    /// Collects the new keys of global unique indexes. `None` if no unique index is checked, as for documents that are copied
-    /// from another shard: that shard has checked them, and they may arrive in another order.
+    /// Collects the new keys of global unique indexes. `None` if no unique index is checked, not even that on `_id`, as for
+    /// documents that are copied from another shard: that shard has checked them, and they may arrive in another order.
     pub(super) unique: Option<&'a NewKeys<'a>>,
     /// What prepared transactions keep others from writing.
     pub(super) locks: &'a Locks,
@@ -42,7 +42,7 @@ impl Maintainer<'_> {
     ) -> Result<(), Stop> {
         check_key_length(document_key)?;
         self.locks.check_document(document_key)?;
-        if scratch.get(document_key)?.is_some() {
+        if self.unique.is_some() && scratch.get(document_key)?.is_some() {
             return Err(self.duplicate_id(document_key, document));
         }
         let mut staged = Staged::default();

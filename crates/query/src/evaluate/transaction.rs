@@ -129,6 +129,14 @@ struct Shard<'a> {
 }
 
 impl Shard<'_> {
+    /// A transaction changes each document once, so only the checks of unique indexes read what it has written.
+    fn scratch(&self) -> Scratch<'_> {
+        Scratch::new(
+            self.reader,
+            self.state.indexes.iter().any(|index| index.spec.options.refuses_duplicates()),
+        )
+    }
+
     /// Commits the transaction if its changes came with the command, and aborts it otherwise. Does nothing if it was decided
     /// before.
     fn decide(
@@ -153,7 +161,7 @@ impl Shard<'_> {
         if let Some(outcome) = remembered.outcome_of_one(OUTCOME) {
             return decided(if *outcome == COMMITTED { Decision::Settled } else { Decision::Aborted });
         }
-        let mut scratch = Scratch::new(self.reader, true);
+        let mut scratch = self.scratch();
         let commits = others.zip(command.changes.as_ref());
         if let Some((_, changes)) = commits {
             let written = self.check(command, changes).map_err(Stop::Error);
@@ -217,6 +225,10 @@ impl Shard<'_> {
         for change in changes {
             // Another transaction may write the document, or it was written since the snapshot.
             self.locks.check_document(&change.key).map_err(|_| conflict())?;
+            if change.version.is_none() && change.document.is_some() {
+                // Its insert fails if the document exists.
+                continue;
+            }
             let stored = scratch.get(&change.key)?;
             let stored = stored.map(|value| encoding::decode_document(&change.key, &value)).transpose()?;
             if stored.map(|stored| stored.commit) != change.version {
@@ -252,7 +264,7 @@ impl Shard<'_> {
             Some(PreparedRecord::Resolved { .. }) => return Ok(Evaluation::refused(conflict())),
         }
         // The checks of a commit. What it would write is discarded.
-        let mut trial = Scratch::new(self.reader, true);
+        let mut trial = self.scratch();
         let written = self.check(command, changes).map_err(Stop::Error);
         let written = written.and_then(|()| self.write(command, &mut trial, &changes.documents));
         if let Err(error) = split(written)? {
@@ -283,7 +295,7 @@ impl Shard<'_> {
         let Some(PreparedRecord::Waiting(changes, retried)) = record else {
             return Err(encoding::damaged(&key, "is not a transaction that waits for its decision"));
         };
-        let (mut scratch, mut record) = (Scratch::new(self.reader, true), None);
+        let (mut scratch, mut record) = (self.scratch(), None);
         if let Some(commit) = committed {
             // The shard has checked everything when it prepared the transaction, and has kept others away since.
             let namespace = Namespace::new("a", "b").expect("the names are valid");
@@ -376,7 +388,7 @@ fn put(
 }
 
 fn stored(scratch: &Scratch<'_>, change: &DocumentChange) -> Result<Option<document::DocBuf>> {
-    // The versions were compared before, so this document does not exist.
+    // The document is new.
     if change.version.is_none() {
         return Ok(None);
     }

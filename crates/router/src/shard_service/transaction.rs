@@ -55,7 +55,9 @@ impl ShardService {
                 self.evaluate_writes(cx, place, &view, request, Some(cx.interrupt.clone())).await?;
             cx.check(self.cluster.clock.monotonic())?;
         }
-        self.check_unchanged(place, view.as_ref(), writes, &batch).await?;
+        if !writes.is_new(place.record.id) {
+            self.check_unchanged(place, view.as_ref(), writes, &batch).await?;
+        }
         // While the view shares the earlier changes, adding to them would copy them all.
         drop(view);
         writes.add_batch(address_of(place), batch)?;
