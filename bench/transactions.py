@@ -29,6 +29,7 @@ ACCOUNTS = (10_000, 20)
 TURNS = 11
 COMMITS_PER_TURN = 50
 SHARDS = 12
+UNIQUE_SHARDS = (1, 12, 48)
 INSERT_TURNS = 5
 INSERTS_PER_TURN = 20_000
 # Time for the work that follows a reply, such as applying entries on secondaries.
@@ -188,7 +189,25 @@ def inserts(_options, servers):
         yield f"ordered insert, {SHARDS} shards: CPU per document", f"{cpu_us:.1f} µs"
 
 
-PARTS = {"commits": commits, "inserts": inserts, "transfers": transfers}
+def unique_inserts(_options, servers):
+    if not servers.has_shards:
+        return
+    collections = {shards: servers.client.bench[f"unique{shards}"] for shards in UNIQUE_SHARDS}
+    for shards, collection in collections.items():
+        servers.client.admin.command("shardCollection", collection.full_name, key={"_id": "hashed"}, numInitialChunks=shards)
+        collection.create_index("mail", unique=True)
+    servers.await_replicas()
+
+    def turn(collection):
+        return measure(servers, [lambda: collection.insert_one({"mail": os.urandom(12).hex()})] * COMMITS_PER_TURN)
+
+    turns = [list(map(turn, collections.values())) for _ in range(TURNS)]
+    for shards, column in zip(collections, zip(*turns)):
+        latency_us, cpu_us = map(statistics.median, zip(*column))
+        yield f"unique insert, shards: {shards}, latency / CPU", f"{latency_us:,.0f} / {cpu_us:,.0f} µs"
+
+
+PARTS = {"commits": commits, "inserts": inserts, "transfers": transfers, "unique": unique_inserts}
 
 
 def show(columns):
