@@ -60,12 +60,12 @@ class Comparison:
             if stale:
                 failed = self.prepare(group)
                 if not equal(*failed):
-                    found.append(self.difference(number, group))
+                    found.append(self.difference(number, group, failed))
                     group, stale = group._replace(indexes=[]), True
                     continue
             answers, stale = self.answer(command), False
             if not equal(*answers):
-                found.append(self.difference(number, group._replace(command=command)))
+                found.append(self.difference(number, group._replace(command=command), answers))
                 stale = True
             elif writes(command):
                 documents, other = answers[1]["after"]
@@ -93,9 +93,12 @@ class Comparison:
         failed = self.prepare(case)
         return self.answer(case.command) if equal(*failed) else failed
 
-    def difference(self, number, case):
+    def difference(self, number, case, first_answers):
         """The smallest case with a difference of the same kind."""
         answers, agreed = self.answers(case), set()
+        if equal(*answers):
+            # It does not repeat, for example because MongoDB returns groups in another order each time.
+            return Difference(number, case, first_answers, self.explanation(case, first_answers))
         if reason := next((known["reason"] for known in self.explained if is_exact(known) and explains(known, case, answers)), None):
             return Difference(number, case, answers, reason)
         expected = kind(answers)
@@ -136,7 +139,7 @@ def inserts(before, after):
 
 def explains(known, case, answers):
     """Whether an entry of `explained.json` is about this difference. Its patterns are searched in the text for mongosh."""
-    patterns = (known["command"], case.command), (known.get("documents", ""), case.documents)
+    patterns = (known["command"], case.command), (known.get("documents", ""), case.documents), (known.get("answer", ""), answers[0])
     if not all(re.search(pattern, literal(value)) for pattern, value in patterns):
         return False
     if "differs_in" in known:
