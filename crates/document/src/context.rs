@@ -46,6 +46,7 @@ pub struct EvalContext {
 
 impl EvalContext {
     /// A context without `let` variables, interrupt and memory budget. Its random numbers depend on `cluster_time` alone.
+    #[inline]
     pub fn new(now: bson::DateTime, cluster_time: base::Timestamp) -> EvalContext {
         EvalContext {
             now,
@@ -61,6 +62,7 @@ impl EvalContext {
 
     /// The same context with other random numbers. Contexts that share a time need different seeds.
     #[must_use]
+    #[inline]
     pub fn with_seed(mut self, seed: u64) -> EvalContext {
         self.random = Random::new(self.random.next_u64() ^ seed);
         self
@@ -79,6 +81,7 @@ impl EvalContext {
 
     /// The same context with these `let` variables.
     #[must_use]
+    #[inline]
     pub fn with_variables(mut self, variables: Variables) -> EvalContext {
         self.variables = variables;
         self
@@ -86,6 +89,7 @@ impl EvalContext {
 
     /// The same context with the operation's interrupt.
     #[must_use]
+    #[inline]
     pub fn with_interrupt(mut self, interrupt: Interrupt) -> EvalContext {
         self.steps = StepCounter::new(interrupt);
         self
@@ -93,6 +97,7 @@ impl EvalContext {
 
     /// The same context with the node's memory budget.
     #[must_use]
+    #[inline]
     pub fn with_budget(mut self, budget: MemoryBudget) -> EvalContext {
         self.memory = budget.reservation();
         self
@@ -100,6 +105,7 @@ impl EvalContext {
 
     /// The same context with a place for rows that exceed the memory limit of a stage, or without one.
     #[must_use]
+    #[inline]
     pub fn with_spill(mut self, area: Option<&'static dyn SpillArea>) -> EvalContext {
         self.spill = area;
         self

@@ -44,6 +44,9 @@ impl Part {
 impl Path {
     /// Splits text at its dots. Accepts any string: callers that refuse empty parts must check `has_empty_part`.
     pub fn parse(text: &str) -> Path {
+        if !text.as_bytes().contains(&b'.') {
+            return Path { parts: vec![Part::new(text)] };
+        }
         Path { parts: text.split('.').map(Part::new).collect() }
     }
 

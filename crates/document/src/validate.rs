@@ -153,6 +153,13 @@ impl Validator<'_> {
 
     fn c_string(&mut self) -> Result<()> {
         let rest = self.bytes.get(self.position..).unwrap_or_default();
+        // Most names are short and ASCII, so one pass finds their end and checks them.
+        if let Some(len) = rest.iter().position(|byte| byte.cast_signed() <= 0)
+            && rest.get(len) == Some(&0)
+        {
+            self.position += len + 1;
+            return Ok(());
+        }
         let len = memchr::memchr(0, rest).ok_or_else(|| self.invalid("a name does not end with NUL"))?;
         self.utf8(rest.get(..len).unwrap_or_default())?;
         self.position += len + 1;

@@ -134,6 +134,9 @@ impl ReadSpec {
 
     /// The values of `let`, parsed, and the collation.
     pub fn parse_variables(&self) -> Variables {
+        if self.variables.is_none() && self.collation.is_none() {
+            return Variables::default();
+        }
         let fields = self.variables.iter().flat_map(|document| document.as_doc().iter());
         let variables: Variables = fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect();
         variables.with_collation(self.collation.clone().unwrap_or_default())

@@ -30,9 +30,14 @@ pub struct EntryBuilder {
     bytes: Vec<u8>,
 }
 
+/// Room for one small document with its retry record, so that such an entry is allocated once.
+const SMALL_ENTRY_BYTES: usize = 384;
+
 impl Default for EntryBuilder {
     fn default() -> EntryBuilder {
-        EntryBuilder { bytes: vec![0; HEADER_BYTES] }
+        let mut bytes = Vec::with_capacity(SMALL_ENTRY_BYTES);
+        bytes.resize(HEADER_BYTES, 0);
+        EntryBuilder { bytes }
     }
 }
 

@@ -34,7 +34,8 @@ impl Overlay {
                 self.entries.back().is_none_or(|(last, _)| *last < index),
                 "entries are proposed in log order"
             );
-            self.entries.push_back((index, Vec::with_capacity(batch.ops.len())));
+            // Usually the counters of the shard follow.
+            self.entries.push_back((index, Vec::with_capacity(batch.ops.len() + 1)));
         }
         for op in &batch.ops {
             self.changes.insert(op.key().clone(), KeyChange { index, value: op.value().cloned() });

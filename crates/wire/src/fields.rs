@@ -202,8 +202,9 @@ pub(crate) struct Fields<'a> {
     /// The command, or `command.field` for a document in it. For error messages.
     pub(crate) owner: &'static str,
     declared: &'static [Field],
-    /// The present fields. There are few, so they are searched faster than the declared ones.
-    present: smallvec::SmallVec<[(&'static Field, RawElement<'a>); 6]>,
+    /// The present fields. There are few, so they are searched faster than the declared ones. With room for more, a `Call`
+    /// would be too large for the allocator's cache.
+    present: smallvec::SmallVec<[(&'static Field, RawElement<'a>); 4]>,
 }
 
 /// Whether a field has this name. Most names differ in their length or their first byte, which is cheaper to compare.
@@ -276,6 +277,7 @@ impl<'a> Fields<'a> {
         self.declared.iter().any(|field| field.name == name)
     }
 
+    #[inline]
     fn find(&self, name: &str) -> Option<(&'static Field, RawElement<'a>)> {
         self.present.iter().find(|(field, _)| is_same(field.name, name.as_bytes())).copied()
     }
@@ -293,12 +295,14 @@ impl<'a> Fields<'a> {
     }
 
     /// The element of a field. Null counts as absent, except for fields that accept any type.
+    #[inline]
     pub(crate) fn element(&self, name: &str) -> Option<RawElement<'a>> {
         let (field, element) = self.find(name)?;
         (field.accepts == Accepts::Any || !is_null(element.tag)).then_some(element)
     }
 
     /// The value of a field.
+    #[inline]
     pub(crate) fn value(&self, name: &str) -> Option<Value<'a>> {
         self.element(name).and_then(|element| element.decode())
     }

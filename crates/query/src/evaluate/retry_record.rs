@@ -186,6 +186,10 @@ impl RetryRecord {
             last.count += 1;
             return;
         }
+        if runs.is_empty() {
+            // Most commands have one statement.
+            runs.reserve_exact(1);
+        }
         runs.push(Run { first: stmt_id, count: 1, outcome: outcome.clone(), position: None });
     }
 
@@ -207,7 +211,7 @@ impl RetryRecord {
 impl RetryPage {
     /// The stored form.
     fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(16 + 9 * self.runs.len());
+        let mut out = Vec::with_capacity(16 + 32 * self.runs.len());
         out.extend_from_slice(&self.txn.to_le_bytes());
         out.extend_from_slice(&self.time.to_u64().to_le_bytes());
         if self.has_more {

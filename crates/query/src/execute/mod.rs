@@ -466,8 +466,10 @@ impl FindExecutor {
     fn is_wanted(&self, document: &DocBuf) -> base::Result<bool> {
         let ReadRequest { filter, scopes, context, .. } = &*self.request;
         context.step(FETCH_STEPS + document.bytes().len() / FETCHED_BYTES_A_STEP)?;
+        // Such a plan is only for a filter that asks for nothing but this `_id`.
+        let is_by_id = matches!(self.plan.access, Access::Document { .. });
         Ok(scopes.iter().all(|scope| scope.contains(document.as_doc()))
-            && filter.matches(document.as_doc(), context)?)
+            && (is_by_id || filter.matches(document.as_doc(), context)?))
     }
 
     /// `None` if the step limit was exceeded.

@@ -116,7 +116,9 @@ impl<M: StateMachine> Owner<M> {
     /// Answers commands whose proof has come, if everything that they have read is committed.
     pub(super) fn answer_proved(&mut self) {
         self.answer_closed();
-        let Some(leader) = self.role.leader_mut() else { return };
+        let Some(leader) = self.role.leader_mut().filter(|leader| !leader.awaiting_proof.is_empty()) else {
+            return;
+        };
         let commit = self.shared.commit.index();
         let proved = self.shared.proved_ns.get();
         let is_due =

@@ -3,7 +3,7 @@
 //! Makes `_id` the first field of each document, generates it if it is missing, and replaces empty timestamps. Each
 //! document that is not valid for storage results in a write error.
 
-use base::limits::DOCUMENT_BYTES_MAX;
+use base::limits::{DOCUMENT_BYTES_MAX, NESTING_MAX};
 use base::{Code, Error, Result};
 use bytes::{BufMut, BytesMut};
 use document::DocBuf;
@@ -86,7 +86,9 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
     let mut positions = Vec::new();
     let mut refusals = Vec::new();
     for (position, document) in documents.into_iter().enumerate() {
-        let depth = if check_depth { validate(document.bytes()) } else { Ok(()) };
+        // Each level takes at least the five bytes of an empty document.
+        let may_be_too_deep = check_depth && document.bytes().len() > 5 * NESTING_MAX;
+        let depth = if may_be_too_deep { validate(document.bytes()) } else { Ok(()) };
         match depth.and_then(|()| prepare_document(call, document)) {
             Ok(document) => {
                 if !refusals.is_empty() {
