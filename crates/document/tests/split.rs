@@ -221,6 +221,17 @@ proptest! {
 }
 
 #[test]
+fn of_equal_rows_the_earlier_one_stays_on_any_shards() {
+    let last = doc! { "$bottomN": { "n": 2, "sortBy": { "v": 1 }, "output": "$_id" } };
+    let pipeline = parsed(vec![doc! { "$group": { "_id": null, "ids": last } }]);
+    let rows: Vec<Document> = (0..4).map(|id| doc! { "_id": id, "v": id / 3 }).collect();
+    for (first, second) in (0..4).map(|at| rows.split_at(at)) {
+        let found = divided(&pipeline, &[first.to_vec(), second.to_vec()]).expect("runs");
+        assert_eq!(found, [doc! { "_id": null, "ids": [0, 3] }]);
+    }
+}
+
+#[test]
 fn a_sum_over_shards_keeps_its_type_and_its_digits() {
     let pipeline = parsed(vec![doc! { "$group": { "_id": null, "n": { "$sum": "$n" } } }]);
     let total_of = |shards: &[&[Bson]]| {

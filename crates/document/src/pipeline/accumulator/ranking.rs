@@ -57,7 +57,7 @@ impl Ranking {
             }
             let removed = match self.end {
                 End::First => self.entries.pop_last(),
-                End::Last => self.entries.pop_first(),
+                End::Last => self.pop_lowest(),
             };
             freed = removed.map_or(0, |((key, _), value)| entry_bytes(&key, &value));
         }
@@ -65,6 +65,15 @@ impl Ranking {
         self.entries.insert((key, self.arrivals), value);
         self.arrivals += 1;
         bytes.saturating_sub(freed)
+    }
+
+    /// Removes the value with the lowest key, and of several the one that came last.
+    fn pop_lowest(&mut self) -> Option<((Vec<u8>, u64), Bson)> {
+        let ((lowest, _), _) = self.entries.first_key_value()?;
+        let mut place = (lowest.clone(), u64::MAX);
+        let ((_, arrival), _) = self.entries.range(..=&place).next_back()?;
+        place.1 = *arrival;
+        self.entries.remove_entry(&place)
     }
 
     /// The values in the order of their keys.
