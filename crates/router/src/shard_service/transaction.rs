@@ -257,7 +257,11 @@ impl ShardService {
     ) -> Result<()> {
         let now = self.cluster.clock.monotonic();
         cx.check(now)?;
-        if now >= until || replica.is_stopped() {
+        if replica.is_stopped() {
+            let message = format!("the replica of {} on this node has stopped", replica.shard());
+            return Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, message));
+        }
+        if now >= until {
             let message = format!(
                 "{} waits for the outcome of a transaction, and the shard that knows it does not answer",
                 replica.shard()
