@@ -144,7 +144,7 @@ def test_indexes_are_used_and_unique_ones_enforced(coll):
     assert duplicate.value.details["keyValue"] == {"mail": "u5@example.org"}
     stats = coll.find({"age": 7}).sort("name", -1).explain()
     assert "IXSCAN" in json.dumps(stats["queryPlanner"], default=str)
-    assert "SORT\"" not in json.dumps(stats["queryPlanner"], default=str)
+    assert '"SORT"' not in json.dumps(stats["queryPlanner"], default=str)
     names = [document["name"] for document in coll.find({"age": 7}).sort("name", -1)]
     assert names == sorted(names, reverse=True) and len(names) == 20
     coll.drop_index("age_1_name_-1")
