@@ -12,9 +12,10 @@ use base::{Code, Error, LogIndex, MonoTime};
 use super::Owner;
 use super::leader::{AwaitingClose, AwaitingProof};
 use super::peers::nanos;
-use crate::group::{GroupOutput, LEASE};
+use crate::group::{Group, GroupOutput, LEASE};
 use crate::handle::{Answer, Answers};
 use crate::machine::StateMachine;
+use crate::shared::Shared;
 use crate::trace::Event;
 
 impl<M: StateMachine> Owner<M> {
@@ -103,11 +104,8 @@ impl<M: StateMachine> Owner<M> {
         let Some(leader) = self.role.leader_mut().filter(|leader| !leader.awaiting_close.is_empty()) else {
             return;
         };
-        let needs_majority = !self.group.is_sole_voter();
-        let (commit, proved) = (self.shared.commit.index(), self.shared.proved_ns.get());
-        let is_due = |waiting: &mut AwaitingClose| {
-            (nanos(waiting.since) < proved || !needs_majority) && waiting.index <= commit
-        };
+        let (commit, proved) = (self.shared.commit.index(), proved_ns(&self.group, &self.shared));
+        let is_due = |waiting: &mut AwaitingClose| nanos(waiting.since) < proved && waiting.index <= commit;
         for waiting in leader.awaiting_close.extract_if(.., is_due) {
             super::send(waiting.answer, Ok(waiting.index));
         }
@@ -119,8 +117,7 @@ impl<M: StateMachine> Owner<M> {
         let Some(leader) = self.role.leader_mut().filter(|leader| !leader.awaiting_proof.is_empty()) else {
             return;
         };
-        let commit = self.shared.commit.index();
-        let proved = self.shared.proved_ns.get();
+        let (commit, proved) = (self.shared.commit.index(), proved_ns(&self.group, &self.shared));
         let is_due =
             |waiting: &mut AwaitingProof<M::Reply>| nanos(waiting.since) < proved && waiting.index <= commit;
         let due: Vec<_> = leader.awaiting_proof.extract_if(.., is_due).collect();
@@ -130,4 +127,10 @@ impl<M: StateMachine> Owner<M> {
             answers.into_iter().for_each(|(answer, reply)| super::send(answer, reply));
         }
     }
+}
+
+/// The time before which this replica is known to have led, in nanoseconds. A sole voter needs no proof. Neither does it get one,
+/// not even for a round that began while it had other voters.
+fn proved_ns<S>(group: &Group, shared: &Shared<S>) -> u64 {
+    if group.is_sole_voter() { u64::MAX } else { shared.proved_ns.get() }
 }
