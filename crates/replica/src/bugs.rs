@@ -107,7 +107,7 @@ pub enum Bug {
     CompleteWithPrepared,
     /// The replicas of a dropped anchor are removed before the other shards know what it has committed.
     RemoveWithCommitRecord,
-    /// A router sends a statement of a transaction again although some shards have executed it.
+    /// A router sends a statement of a transaction again, and keeps what some shards have answered to the first attempt.
     StatementEvaluatedTwice,
     /// The commit of a transaction does not ask the other shards for its keys of global unique indexes.
     UniqueCheckedAtSnapshot,

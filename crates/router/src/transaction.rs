@@ -171,7 +171,19 @@ struct Buffered {
     retried: Option<Retried>,
     /// What another node has sent about the shards that are not in `shards`.
     unique: Vec<UniqueEntries>,
+    /// What the current statement has changed, in order. `None` before its first savepoint.
+    undo: Option<Vec<Undo>>,
     memory: Reservation,
+}
+
+/// A key of a shard that a statement has written, and the change that it had before, if any.
+type Undo = (ShardId, Bytes, Option<Option<Bytes>>);
+
+/// A state of a [`WriteBuffer`] during the current statement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Savepoint {
+    changes: usize,
+    moved: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -200,6 +212,7 @@ impl WriteBuffer {
             moved: Vec::new(),
             retried: None,
             unique: Vec::new(),
+            undo: None,
             memory,
         };
         WriteBuffer { state: Mutex::new(empty), claimed: None }
@@ -215,6 +228,37 @@ impl WriteBuffer {
     /// Notes that a statement of the transaction begins.
     pub(crate) fn note_statement(&self) {
         self.claimed.iter().for_each(Claimed::note_use);
+        self.state.lock().undo = None;
+    }
+
+    /// The current state, to which [`WriteBuffer::roll_back`] can return until the next statement begins.
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        let mut state = self.state.lock();
+        Savepoint { changes: state.undo.get_or_insert_default().len(), moved: state.moved.len() }
+    }
+
+    /// Discards what was written after a savepoint. Its documents stay claimed.
+    pub(crate) fn roll_back(&self, savepoint: Savepoint) {
+        let state = &mut *self.state.lock();
+        state.moved.truncate(savepoint.moved);
+        let undone = state.undo.as_mut().map(|undo| undo.split_off(savepoint.changes));
+        let mut freed = 0;
+        for (shard, key, before) in undone.into_iter().flatten().rev() {
+            let writes = state.shards.get_mut(&shard).expect("the statement has written to the shard");
+            let changes = Arc::make_mut(&mut writes.changes);
+            let discarded = pair_bytes(&key, &changes.remove(&key).flatten());
+            freed += discarded + KEY_OVERHEAD_BYTES;
+            state.bytes -= discarded;
+            match before {
+                Some(value) => {
+                    state.bytes += pair_bytes(&key, &value);
+                    changes.insert(key, value);
+                }
+                None => state.keys -= 1,
+            }
+        }
+        state.memory.set_allocated(state.memory.used().saturating_sub(freed));
+        state.shards.retain(|_, writes| !writes.changes.is_empty());
     }
 
     /// The buffer of another node's transaction.
@@ -247,6 +291,7 @@ impl WriteBuffer {
             moved: Vec::new(),
             retried: None,
             unique: Vec::new(),
+            undo: None,
             // The cursor shares the memory of the transaction's changes.
             memory: Reservation::default(),
         };
@@ -363,8 +408,7 @@ impl WriteBuffer {
             documents.try_for_each(|(key, _)| claimed.add(shard.shard, key))?;
         }
         let state = &mut *self.state.lock();
-        let added: usize =
-            pairs.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
+        let added: usize = pairs.iter().map(|(key, value)| pair_bytes(key, value)).sum();
         state.bytes += added;
         state.keys += pairs.len();
         state.is_copy_reserved = false;
@@ -379,13 +423,49 @@ impl WriteBuffer {
             .or_insert_with(|| ShardWrites { address: shard, changes: Arc::default() });
         let changes = Arc::make_mut(&mut writes.changes);
         for (key, value) in pairs {
-            let key_bytes = key.len();
+            let before = changes.insert(key.clone(), value);
             // The memory of a replaced value stays reserved, because a cursor may still have it.
-            if let Some(replaced) = changes.insert(key, value) {
+            if let Some(replaced) = &before {
                 state.keys -= 1;
-                state.bytes -= key_bytes + replaced.as_ref().map_or(0, Bytes::len);
+                state.bytes -= pair_bytes(&key, replaced);
+            }
+            if let Some(undo) = &mut state.undo {
+                undo.push((shard.shard, key, before));
             }
         }
         check_size(state.keys, state.bytes)
+    }
+}
+
+fn pair_bytes(key: &Bytes, value: &Option<Bytes>) -> usize {
+    key.len() + value.as_ref().map_or(0, Bytes::len)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(buffer: &WriteBuffer, shard: u64, key: &'static str, value: Option<&'static str>) {
+        let shard = ShardAddress {
+            collection: CollectionId(1),
+            hashes: document::HashRange::WHOLE,
+            shard: ShardId(shard),
+        };
+        buffer.add(shard, vec![(key.into(), value.map(Bytes::from))]).expect("a small write");
+    }
+
+    #[test]
+    fn a_rollback_restores_earlier_changes_and_forgets_shards_without_any() {
+        let buffer = WriteBuffer::new(Reservation::default());
+        write(&buffer, 1, "changed", Some("first"));
+        write(&buffer, 1, "deleted", None);
+        let state = || (buffer.shards(), buffer.changes_of(ShardId(1)), buffer.size_bytes());
+        let (before, savepoint) = (state(), buffer.savepoint());
+        write(&buffer, 1, "changed", Some("the second"));
+        write(&buffer, 1, "changed", None);
+        write(&buffer, 1, "deleted", Some("again"));
+        write(&buffer, 2, "new", Some("value"));
+        buffer.roll_back(savepoint);
+        assert_eq!(state(), before);
     }
 }

@@ -1,6 +1,6 @@
 //! Sends an operation to the shards of its collection, and retries it until it succeeds or its deadline has passed.
 //!
-//! Always holds: each attempt at a write has the same identity.
+//! Always holds: each attempt at a write has the same identity. In a transaction, only the last attempt has an effect.
 
 use base::{Code, CollectionId, Error, Namespace, Result};
 use replica::bugs::Bug;
@@ -48,29 +48,24 @@ impl Coordinator {
             }
             let mut operation = operation.clone();
             operation.use_default_collation(&record);
+            let savepoint = cx.at.writes().filter(|_| is_write).map(|writes| (writes, writes.savepoint()));
             let executed = match sole_place(&record) {
                 Some(place) => self.client.attempt(cx, &place, operation).await,
                 None => self.spread(cx, &record, operation).await,
             };
-            match executed {
+            let error = match executed {
                 Ok(reply) => return Ok(reply),
-                // A part of the statement may be among the transaction's writes.
-                Err(error)
-                    if is_write
-                        && cx.at.writes().is_some()
-                        && !is_refusal(&error)
-                        && !self.cluster.has_bug(Bug::StatementEvaluatedTwice) =>
-                {
-                    return Err(error);
-                }
-                Err(error) => {
-                    if !is_refusal(&error) {
-                        tried = Some(record.id);
-                    }
-                    self.note_unserved(&error).await?;
-                    attempts.again(&self.cluster, cx, error).await?;
-                }
+                Err(error) => error,
+            };
+            match savepoint {
+                Some(_) if self.cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
+                // The shards keep nothing of a statement in a transaction.
+                Some((writes, savepoint)) => writes.roll_back(savepoint),
+                None if is_refusal(&error) => {}
+                None => tried = Some(record.id),
             }
+            self.note_unserved(&error).await?;
+            attempts.again(&self.cluster, cx, error).await?;
         }
     }
 

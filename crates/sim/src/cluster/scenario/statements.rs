@@ -46,6 +46,7 @@ async fn fill_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
     Ok(sides)
 }
 
+/// The client does not notice: the router repeats the statement, without what the other shard has answered.
 pub(super) async fn the_answer_of_one_shard_is_lost(fixture: &Fixture) -> Outcome {
     fill_halves(fixture).await?;
     let mut transaction = fixture.begin(1).await?;
@@ -53,8 +54,9 @@ pub(super) async fn the_answer_of_one_shard_is_lost(fixture: &Fixture) -> Outcom
     transaction.read(HALVES).await?;
     let gate = fixture.gate(Effect::LoseAnswer, |to, _| to == ANCHOR_NODE);
     let (written, _) = join!(transaction.write(HALVES, increment()), async move { gate.reached().await });
-    let is_committed = written.is_ok() && transaction.outcome().await;
-    fixture.expect(HALVES, &[is_committed.into(); 2]).await
+    written?;
+    transaction.commit().await?;
+    fixture.expect(HALVES, &[1, 1]).await
 }
 
 pub(super) async fn an_abort_overtakes_a_statement(fixture: &Fixture) -> Outcome {
