@@ -31,26 +31,25 @@ struct Message {
     options: Option<Document>,
 }
 
-/// Messages that programs of version 1 understand only with options.
-trait AboutCollection {
-    fn is_about_collection(&self) -> bool;
-}
-
-impl AboutCollection for Command {
-    fn is_about_collection(&self) -> bool {
-        matches!(self, Command::CreateCollection { .. })
+// These are not generic, so that the crate which sends messages does not compile the decoders of all records again.
+impl Message {
+    fn of_command(v: &Command) -> Message {
+        let options = matches!(v, Command::CreateCollection { .. }).then(Document::new);
+        Message { content: document::record::to_vec(&Wrapped { v }), options }
     }
-}
 
-impl AboutCollection for Reply {
-    fn is_about_collection(&self) -> bool {
-        matches!(self, Reply::Collection(_))
+    fn of_reply(v: &Reply) -> Message {
+        let options = matches!(v, Reply::Collection(_)).then(Document::new);
+        Message { content: document::record::to_vec(&Wrapped { v }), options }
     }
-}
 
-fn into_message<T: AboutCollection + Serialize>(v: T) -> Message {
-    let options = v.is_about_collection().then(Document::new);
-    Message { content: document::record::to_vec(&Wrapped { v }), options }
+    fn into_command(self) -> Result<Command, minicbor::decode::Error> {
+        from_message(self)
+    }
+
+    fn into_reply(self) -> Result<Reply, minicbor::decode::Error> {
+        from_message(self)
+    }
 }
 
 fn from_message<T: DeserializeOwned>(message: Message) -> Result<T, minicbor::decode::Error> {
@@ -66,13 +65,13 @@ impl<C> Encode<C> for Command {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        into_message(self.clone()).encode(encoder, context)
+        Message::of_command(self).encode(encoder, context)
     }
 }
 
 impl<'b, C> Decode<'b, C> for Command {
     fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<Command, minicbor::decode::Error> {
-        from_message(Message::decode(decoder, context)?)
+        Message::decode(decoder, context)?.into_command()
     }
 }
 
@@ -82,12 +81,12 @@ impl<C> Encode<C> for Reply {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        into_message(self.clone()).encode(encoder, context)
+        Message::of_reply(self).encode(encoder, context)
     }
 }
 
 impl<'b, C> Decode<'b, C> for Reply {
     fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<Reply, minicbor::decode::Error> {
-        from_message(Message::decode(decoder, context)?)
+        Message::decode(decoder, context)?.into_reply()
     }
 }

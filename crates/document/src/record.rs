@@ -2,11 +2,12 @@
 //!
 //! The cluster uses it for its own data (catalog, shard states), never for users' documents on the hot path. It exists
 //! to save compile time: `serde` compiles the decoder of a structure for every type of reader, and BSON has more than
-//! ten. `erased_serde` reduces them to one.
+//! ten. Here there is one, and it offers a decoder only the kind of value that it asks for.
 
 use bson::{Bson, Document};
-use erased_serde::{Deserializer, Serialize};
-use serde::de::DeserializeOwned;
+use erased_serde::Serialize;
+use serde::de::value::{Error, MapAccessDeserializer, MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 
 /// Encodes a record, which is a structure or an enum with data, as a BSON document.
 ///
@@ -20,12 +21,100 @@ pub fn to_vec(record: &dyn Serialize) -> Vec<u8> {
 
 /// Decodes a record of [`to_vec`]. Fails with a description of the first mismatch.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    erased_serde::deserialize(&mut *reader(bytes)?).map_err(|error: erased_serde::Error| error.to_string())
+    Reader::parse(bytes).and_then(T::deserialize).map_err(|error| error.to_string())
 }
 
-fn reader(bytes: &[u8]) -> Result<Box<dyn Deserializer<'static>>, String> {
-    let document = Document::from_reader(bytes).map_err(|error| error.to_string())?;
-    Ok(Box::new(<dyn Deserializer<'_>>::erase(bson::Deserializer::new(Bson::Document(document)))))
+/// A part of a record.
+struct Reader(Bson);
+
+type Fields<'de> = MapDeserializer<'de, std::vec::IntoIter<(Reader, Reader)>, Error>;
+
+impl Reader {
+    fn parse(bytes: &[u8]) -> Result<Reader, Error> {
+        Document::from_reader(bytes).map(|document| Reader(document.into())).map_err(Error::custom)
+    }
+
+    fn fields<'de>(self) -> Result<Fields<'de>, Error> {
+        let Bson::Document(document) = self.0 else { return Err(self.is_not("a document")) };
+        let fields: Vec<_> =
+            document.into_iter().map(|(name, value)| (Reader(name.into()), Reader(value))).collect();
+        Ok(MapDeserializer::new(fields.into_iter()))
+    }
+
+    fn elements(self) -> Result<SeqDeserializer<std::vec::IntoIter<Reader>, Error>, Error> {
+        let Bson::Array(elements) = self.0 else { return Err(self.is_not("an array")) };
+        Ok(SeqDeserializer::new(elements.into_iter().map(Reader).collect::<Vec<_>>().into_iter()))
+    }
+
+    /// A variant is a document with one field, or only its name if it has no data.
+    fn variant<'de>(self) -> Result<Fields<'de>, Error> {
+        match &self.0 {
+            Bson::String(_) => Ok(MapDeserializer::new(vec![(self, Reader(Bson::Null))].into_iter())),
+            Bson::Document(document) if document.len() == 1 => self.fields(),
+            _ => Err(self.is_not("a variant")),
+        }
+    }
+
+    fn is_not(&self, expected: &str) -> Error {
+        Error::custom(format!("expected {expected}, found a value of type {:?}", self.0.element_type()))
+    }
+}
+
+impl IntoDeserializer<'_, Error> for Reader {
+    type Deserializer = Reader;
+
+    fn into_deserializer(self) -> Reader {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Reader {
+    type Error = Error;
+
+    /// For plain values and the types of BSON, which are few.
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        bson::Deserializer::new(self.0).deserialize_any(visitor).map_err(Error::custom)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct tuple_struct
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if matches!(self.0, Bson::Null) { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_seq(self.elements()?)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_map(self.fields()?)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_map(visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_enum(MapAccessDeserializer::new(self.variant()?))
+    }
+
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_str(self.0.as_str().ok_or_else(|| self.is_not("a name"))?)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
 }
 
 #[cfg(test)]
@@ -97,5 +186,15 @@ mod tests {
         }
         let other = to_vec(&doc! { "parts": [{ "Unknown": 1 }] });
         assert!(from_slice::<Record>(&other).expect_err("another record").contains("Unknown"));
+        for parts in [
+            bson::bson!(1),
+            bson::bson!([{}]),
+            bson::bson!([{ "New": 1, "Unit": null }]),
+            bson::bson!(["New"]),
+        ] {
+            let mut other = Document::from_reader(bytes.as_slice()).expect("a document");
+            other.insert("parts", parts);
+            assert!(from_slice::<Record>(&to_vec(&other)).is_err(), "{other}");
+        }
     }
 }

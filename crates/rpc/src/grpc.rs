@@ -9,7 +9,6 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
-use tonic::server::NamedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -105,10 +104,6 @@ fn path(method: &'static str) -> http::uri::PathAndQuery {
 /// The server of the service.
 #[derive(Clone)]
 pub(crate) struct PeerServer(pub(crate) Arc<Node>);
-
-impl NamedService for PeerServer {
-    const NAME: &'static str = "psdb.Peer";
-}
 
 impl Service<http::Request<Body>> for PeerServer {
     type Response = http::Response<Body>;

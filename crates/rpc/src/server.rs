@@ -72,8 +72,11 @@ pub fn serve(
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(STREAMS_MAX)
-            .add_service(PeerServer(Arc::new(node)))
-            .serve_with_incoming_shutdown(accepted(listener, security), wait_for_stop(stopped));
+            .serve_with_incoming_shutdown(
+                PeerServer(Arc::new(node)),
+                accepted(listener, security),
+                wait_for_stop(stopped),
+            );
         let mut serving = std::pin::pin!(serving);
         let ended = tokio::select! {
             ended = &mut serving => ended,
