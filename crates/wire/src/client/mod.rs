@@ -34,6 +34,7 @@ mod tls_options;
 mod transaction;
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bson::{Document, RawDocument, RawDocumentBuf};
 use document::{DocBuf, RawDoc};
@@ -51,6 +52,8 @@ pub use transaction::ClientTransaction;
 
 /// The most attempts to run a command. More than two, because a second node may fail shortly after the first one.
 const ATTEMPTS_MAX: u32 = 3;
+/// A server that refuses a command after this long has retried it itself. Only another server may do better.
+const EXHAUSTED_AFTER: Duration = Duration::from_secs(25);
 
 /// A client of the servers in a connection string. Clones share the connections.
 #[derive(Clone)]
@@ -115,15 +118,18 @@ impl Client {
     /// it.
     async fn send(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
         let retryability = self.retryability(&command);
-        let mut session = None;
+        let (mut session, mut exhausted) = (None, None);
         for attempt in 1.. {
             let connection = self.servers.connect().await?;
+            if let Some((_, error)) = exhausted.take_if(|(server, _)| *server == connection.server) {
+                return Err(ClientError::Refused(error));
+            }
             if retryability == Retryability::Write && connection.socket.server.has_retryable_writes {
                 session.get_or_insert_with(|| self.next_session());
             }
             let identified = retryability == Retryability::Read || session.is_some();
             let last = attempt == ATTEMPTS_MAX || !identified;
-            let server = connection.server;
+            let (server, sent) = (connection.server, Instant::now());
             match self.servers.send_command(connection, &command, session.as_ref()).await {
                 Ok(reply) => {
                     self.sessions.lock().extend(session);
@@ -137,6 +143,7 @@ impl Client {
                         self.sessions.lock().extend(session);
                         return Err(ClientError::Refused(error));
                     }
+                    exhausted = (sent.elapsed() >= EXHAUSTED_AFTER).then_some((server, error));
                 }
                 Err(ClientError::Lost(_)) if !last => {}
                 // The session is not reused, because its last write may still be running.
