@@ -117,6 +117,13 @@ pub struct NodeFacts {
     pub versions: Versions,
 }
 
+impl NodeFacts {
+    /// Whether the node has a name other than its address.
+    pub fn is_named(&self) -> bool {
+        self.name != self.listen
+    }
+}
+
 /// The properties of the cluster as a whole.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClusterRecord {

@@ -401,7 +401,7 @@ impl Catalog {
         let (name, version) = (name.to_owned(), facts.versions.max);
         let cluster = ClusterRecord { name, replication_factor, version, ..ClusterRecord::default() };
         batch.put(CLUSTER_KEY, encode(&cluster));
-        let node = NodeRecord::new(NodeId(1), facts.clone(), String::new());
+        let node = NodeRecord::new(NodeId(1), self.with_name(NodeId(1), facts), String::new());
         put_node(batch, &node);
         Reply::Node(Box::new(node))
     }
@@ -411,6 +411,7 @@ impl Catalog {
             return Ok(Reply::Node(Box::new(joined.as_ref().clone())));
         }
         self.check_supports(facts.versions)?;
+        let facts = &self.with_name(self.counters.node, facts);
         let named = self.nodes.values().find(|node| node.is_member() && node.facts.name == facts.name);
         if let Some(other) = named.filter(|other| other.facts.peer != facts.peer) {
             let message = format!(
@@ -435,6 +436,18 @@ impl Catalog {
         batch.put(CLUSTER_KEY, encode(&cluster));
         put_node(batch, &node);
         Ok(Reply::Node(Box::new(node)))
+    }
+
+    /// The facts of a new node, with a short name if the operator has chosen none: that of the member which had its address, and
+    /// has lost its data, or else its id.
+    fn with_name(&self, id: NodeId, facts: &NodeFacts) -> NodeFacts {
+        let members = || self.nodes.values().filter(|node| node.is_member()).map(|node| &node.facts);
+        let former = members().find(|other| other.peer == facts.peer && other.listen == facts.listen);
+        let free = Some(id.to_string()).filter(|name| members().all(|other| other.name != *name));
+        match former.map(|former| former.name.clone()).or(free) {
+            Some(name) if !facts.is_named() => NodeFacts { name, ..facts.clone() },
+            _ => facts.clone(),
+        }
     }
 
     /// Replaces all replicas of a node that returned without its data by new ones on the same node.

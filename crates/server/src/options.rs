@@ -42,7 +42,7 @@ pub struct Options {
     pub admin: Option<String>,
     /// Peer addresses of nodes of the cluster to join.
     pub join: Vec<String>,
-    /// The node's name. Default: its address.
+    /// The node's name. Default: the catalog chooses one.
     pub name: Option<String>,
     /// Size of the store's cache, in bytes. Default: a quarter of the machine's memory, at most 4 GiB.
     pub cache_bytes: Option<u64>,
@@ -214,7 +214,7 @@ impl Options {
 }
 
 impl Settings {
-    /// The node's name, or its address if it has no name.
+    /// The node's name, or its address if it has no name. The catalog then gives it a short one.
     pub(crate) fn name_at(&self, address: &str) -> String {
         if self.is_named { self.name.clone() } else { address.to_owned() }
     }

@@ -165,6 +165,22 @@ fn a_retried_join_adds_one_node_with_a_replica_of_the_catalog() {
 }
 
 #[test]
+fn a_node_without_a_name_gets_a_short_one_and_keeps_it_when_it_rejoins() {
+    let mut catalog = founded();
+    let mut join = |token: &str, name: &str, address: &str| {
+        let facts = NodeFacts { listen: address.into(), peer: address.into(), ..facts(name) };
+        match run(&mut catalog, &Command::JoinNode { token: token.into(), facts }) {
+            Ok(Reply::Node(node)) => node.facts.name,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(join("new", "b:1", "b:1"), "n2");
+    assert_eq!(join("without its data", "b:1", "b:1"), "n2");
+    assert_eq!(join("named", "n5", "c:1"), "n5");
+    assert_eq!(join("its id is taken", "d:1", "d:1"), "d:1");
+}
+
+#[test]
 fn a_node_that_rejoins_without_its_data_gets_new_replicas_of_the_same_shards() {
     let mut catalog = founded();
     for name in ["n2", "n3"] {

@@ -36,7 +36,7 @@ pub(super) struct Arguments {
     /// The token from 'psdb node invite'.
     #[arg(long, value_name = "TOKEN", requires = "join")]
     token: Option<String>,
-    /// The node's name, which must be unique in the cluster [default: its address].
+    /// The node's name, which must be unique in the cluster [default: n1, n2, ... in the order of joining].
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     name: Option<String>,
     /// A configuration file. Command line options override it.

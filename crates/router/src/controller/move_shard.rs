@@ -28,12 +28,12 @@ const POLL: Duration = Duration::from_millis(50);
 const CHECKS_PER_REQUEST: u32 = 20;
 
 impl Controller {
-    /// The node of this name. Ids are not accepted: they look like common names, so a repeated removal of `n2` would find the
+    /// The node of this name or client address. Ids are not accepted: they look like common names, so a repeated removal of `n2` would find the
     /// node with the id 2 when the node of this name is gone. Fails with `NodeNotFound` (74).
     pub(crate) async fn node_named(&self, name: &str) -> Result<NodeId> {
         let catalog = self.cluster.catalog_now().await?;
         let mut members = catalog.nodes().filter(|node| node.is_member());
-        let found = members.find(|node| node.facts.name == name);
+        let found = members.find(|node| node.facts.name == name || node.facts.listen == name);
         found.map(|node| node.id).ok_or_else(|| {
             let mut message = format!("the cluster has no node named '{name}'");
             if let Some(node) = catalog.nodes().find(|node| node.is_member() && node.id.to_string() == name) {

@@ -62,9 +62,12 @@ impl Controller {
         self.cluster.change_catalog(Command::ChangeTrust(Box::new(change))).await.map(drop)
     }
 
-    /// Stores this node's facts in the catalog, if they have changed.
-    pub(crate) async fn renew_node(&self, facts: NodeFacts) -> Result<()> {
+    /// Stores this node's facts in the catalog, if they have changed. A node that was started without a name keeps the one it has.
+    pub(crate) async fn renew_node(&self, mut facts: NodeFacts) -> Result<()> {
         let known = self.cluster.catalog_now().await?.node(self.cluster.node).map(|node| node.facts.clone());
+        if let Some(known) = known.as_ref().filter(|known| known.is_named() && !facts.is_named()) {
+            facts.name.clone_from(&known.name);
+        }
         match known {
             Some(known) if known == facts => Ok(()),
             _ => self
