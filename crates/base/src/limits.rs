@@ -20,6 +20,8 @@ pub const NAMESPACE_BYTES_MAX: usize = 255;
 pub const DATABASE_NAME_BYTES_MAX: usize = 63;
 /// Most indexes of one collection, including the one on `_id`.
 pub const INDEXES_MAX: usize = 64;
+/// Largest specification of an index, in bytes. Every node decodes it with each change of the collection's record.
+pub const INDEX_SPEC_BYTES_MAX: usize = 64 * 1024;
 /// Most fields of a compound index.
 pub const INDEX_FIELDS_MAX: usize = 32;
 /// Most index entries that one document may have in one index.
@@ -28,6 +30,8 @@ pub const INDEX_KEYS_PER_DOCUMENT_MAX: usize = 100_000;
 pub const KEY_BYTES_MAX: usize = 65_000;
 /// Most stages of an aggregation pipeline.
 pub const PIPELINE_STAGES_MAX: usize = 1_000;
+/// Most pipelines of one `$facet` stage. They all run at the same time.
+pub const FACETS_MAX: usize = 10_000;
 /// Deepest nesting of pipelines within stages.
 pub const SUB_PIPELINES_MAX: usize = 20;
 /// Most views between a view and its collection.

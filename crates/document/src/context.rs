@@ -20,7 +20,7 @@ use crate::text::TextFields;
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// Size of a string or an encoded document that counts as one step, in bytes.
-const BYTES_PER_STEP: usize = 32;
+pub(crate) const BYTES_PER_STEP: usize = 32;
 /// Number of fields of a decoded document that are moved in one step.
 const MOVED_FIELDS_PER_STEP: usize = 8;
 

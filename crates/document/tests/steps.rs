@@ -30,6 +30,13 @@ fn gives_up<T: std::fmt::Debug>(what: &str, outcome: Result<T>) {
 }
 
 #[test]
+fn searches_that_each_read_the_whole_text_are_interrupted() {
+    let expression = bson!({ "$regexFindAll": { "input": "$t", "regex": "a*b|a" } });
+    let parsed = Expression::parse(&Value::from(&expression), &Variables::default()).expect("parses");
+    gives_up("$regexFindAll", parsed.evaluate(DocRef::Tree(&doc! { "t": "a".repeat(2_500) }), &limited()));
+}
+
+#[test]
 fn nested_loops_over_arrays_are_interrupted() {
     let many = range(900_000);
     let large = doc! { "a": (0..1_000).collect::<Vec<i32>>(), "t": "x".repeat(100_000) };

@@ -153,6 +153,14 @@ def test_indexes_are_used_and_unique_ones_enforced(coll):
         coll.find({}).hint("age_1_name_-1").to_list()
 
 
+def test_absurdly_large_indexes_and_facets_are_refused(coll):
+    names = [f"f{i}" for i in range(10_001)]
+    with pytest.raises(OperationFailure, match="at most 65536 bytes"):
+        coll.create_index([("t", "text")], weights=dict.fromkeys(names, 1))
+    with pytest.raises(OperationFailure, match="at most 10000 pipelines"):
+        coll.aggregate([{"$facet": dict.fromkeys(names, [{"$limit": 1}])}])
+
+
 def test_an_index_build_does_not_block_writes(coll):
     coll.insert_many([{"_id": i, "v": i} for i in range(20_000)], ordered=False)
     stop = threading.Event()

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use base::{Code, Error, Result, StepCounter, limits};
 
 use super::pcre::{TextKind, translate};
+use crate::context::BYTES_PER_STEP;
 use crate::context::{EvalContext, Variables};
 use crate::value::{RawDoc, Value};
 
@@ -139,7 +140,8 @@ impl Regex {
         cx: &'a EvalContext,
     ) -> Result<impl Iterator<Item = Result<fancy_regex::Captures<'t, str>>> + use<'a, 't>> {
         Ok(self.compiled_for(text, cx)?.captures_iter(text).map(move |found| {
-            cx.step(self.steps)?;
+            // The search for each match may read the whole text.
+            cx.step(self.steps + text.len() / BYTES_PER_STEP)?;
             found.map_err(|error| {
                 let pattern = &self.pattern;
                 Error::bad_value(format!("Regular expression /{pattern}/ could not be evaluated: {error}"))

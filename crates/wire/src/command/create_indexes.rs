@@ -1,5 +1,6 @@
 //! `createIndexes`: builds indexes without blocking writes.
 
+use base::limits::INDEX_SPEC_BYTES_MAX;
 use base::{Code, Error, Result};
 use bytes::Bytes;
 use catalog::{IndexOptions, IndexSpec, PartialFilter, WildcardProjection};
@@ -110,6 +111,11 @@ pub(super) fn read(document: &DocBuf, ignore_unknown: bool) -> Result<IndexSpec<
         true => Ok(()),
         false => Err(unknown_option(document, name)),
     };
+    if document.bytes().len() > INDEX_SPEC_BYTES_MAX {
+        return Err(index_spec::cannot(format!(
+            "An index specification may have at most {INDEX_SPEC_BYTES_MAX} bytes."
+        )));
+    }
     check_nulls(document.as_doc())?;
     let fields = Fields::read_with(OWNER, INDEX, document.as_raw(), unknown)?;
     let missing = |name: &str| {

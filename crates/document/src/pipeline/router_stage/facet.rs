@@ -1,5 +1,6 @@
 //! `$facet`: several pipelines with the same input. Their results are fields of one document.
 
+use base::limits::FACETS_MAX;
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
@@ -24,6 +25,9 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
         .ok_or_else(|| Error::new(Code(40_169), "the $facet specification must be a non-empty object"))?;
     let mut pipelines = Vec::new();
     for (name, value) in document.iter() {
+        if pipelines.len() == FACETS_MAX {
+            return Err(Error::bad_value(format!("A $facet stage may have at most {FACETS_MAX} pipelines.")));
+        }
         field::check_name(name)?;
         if name.contains('.') {
             return Err(Error::new(Code(16_412), "FieldPath field names may not contain '.'."));
