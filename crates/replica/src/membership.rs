@@ -138,7 +138,9 @@ impl Membership {
 
     /// The stored form.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut body = vec![VERSION];
+        // Enough for a usual group, whose followers write it with each new commit index.
+        let mut body = Vec::with_capacity(160);
+        body.push(VERSION);
         body.extend_from_slice(&self.last_timestamp.to_u64().to_be_bytes());
         for group in [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next] {
             encode_count(group.len(), &mut body);

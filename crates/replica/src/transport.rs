@@ -4,7 +4,7 @@
 //! Snapshots are sent separately, because they are large: see [`crate::snapshot`].
 
 use base::{NodeId, ShardId};
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use tokio::time::Instant;
 
 use crate::snapshot::SnapshotOffer;
@@ -41,4 +41,14 @@ impl Transport for NoPeers {
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
         panic!("the sole voter of {} sends a snapshot to {to}", offer.header.shard);
     }
+}
+
+/// Whether an earlier message only tells a commit index, and this one tells it too. If the earlier one is still waiting, a transport
+/// need not send it.
+pub fn repeats_commit(message: &Message, earlier: &Message) -> bool {
+    let place = |message: &Message| (message.get_msg_type(), message.to, message.term, message.index);
+    earlier.get_msg_type() == MessageType::MsgAppend
+        && earlier.entries.is_empty()
+        && place(message) == place(earlier)
+        && message.commit >= earlier.commit
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::Stream;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
-use replica::Urgency;
+use replica::transport::{Urgency, repeats_commit};
 use router::peer::PeerFailure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -134,6 +134,9 @@ impl Lane {
                 dropped += 1;
                 continue;
             }
+            let repeated =
+                state.raft.pop_back_if(|(of, earlier, _)| *of == shard && repeats_commit(&message, earlier));
+            state.raft_bytes -= repeated.map_or(0, |(_, _, bytes)| bytes);
             state.raft_bytes += bytes;
             state.raft.push_back((shard, message, bytes));
         }
@@ -407,6 +410,19 @@ mod tests {
     fn append(bytes: usize) -> Message {
         let entry = Entry { data: Bytes::from(vec![0; bytes]), ..Entry::default() };
         Message { msg_type: MessageType::MsgAppend, entries: vec![entry].into(), ..Message::default() }
+    }
+
+    #[test]
+    fn entries_replace_the_waiting_news_of_a_commit() {
+        let lane = lane(Arc::default());
+        let commit = Message { entries: Vec::new().into(), ..append(0) };
+        for (shard, message) in [(1, commit.clone()), (2, commit), (2, append(1)), (2, append(1))] {
+            lane.send(ShardId(shard), vec![message], Urgency::Now);
+        }
+        let mut state = lane.state.lock();
+        let waiting: Vec<_> =
+            state.take_raft().iter().map(|(shard, message)| (shard.get(), message.entries.len())).collect();
+        assert_eq!((waiting, state.raft_bytes), (vec![(1, 0), (2, 1), (2, 1)], 0));
     }
 
     #[tokio::test]

@@ -123,6 +123,7 @@ pub(crate) fn keyspace(reader: &mut Reader<'_>) -> Result<KeyspaceName> {
 
 /// Encodes a replica's log state, without a seal.
 pub(crate) fn encode_state(state: &ReplicaLogState, out: &mut Vec<u8>) {
+    out.reserve(size_of::<ReplicaLogState>() + state.membership.len());
     out.put_u64_le(state.shard.get());
     out.put_u64_le(state.term.get());
     out.put_u64_le(state.vote.map_or(0, ReplicaId::get));

@@ -389,6 +389,7 @@ impl<'a> Call<'a> {
     }
 
     /// The value of a field that is a document. It is not copied.
+    #[inline]
     pub(crate) fn document(&self, name: &str) -> Option<DocBuf> {
         let element = self.fields.element(name).or_else(|| self.generic.element(name))?;
         Some(self.share(element.value))

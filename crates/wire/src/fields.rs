@@ -313,6 +313,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The value of a field as a boolean. See [`is_truthy`].
+    #[inline]
     pub(crate) fn bool(&self, name: &str) -> Option<bool> {
         self.value(name).map(|value| is_truthy(&value))
     }

@@ -13,7 +13,7 @@ use super::{Owner, ticks};
 use crate::group;
 use crate::machine::StateMachine;
 use crate::trace::Event;
-use crate::transport::Urgency;
+use crate::transport::{Urgency, repeats_commit};
 
 /// Senders remembered that are not in this replica's membership, at most.
 const UNKNOWN_SENDERS_MAX: usize = 64;
@@ -170,17 +170,9 @@ impl<M: StateMachine> Owner<M> {
 
 /// Whether a message makes an earlier one to the same replica unnecessary.
 fn supersedes(message: &Message, earlier: &Message) -> bool {
-    let alike = message.get_msg_type() == earlier.get_msg_type() && message.term == earlier.term;
-    alike
-        && match message.get_msg_type() {
-            MessageType::MsgHeartbeat => true,
-            MessageType::MsgAppend => {
-                earlier.entries.is_empty()
-                    && message.index == earlier.index
-                    && message.commit >= earlier.commit
-            }
-            _ => false,
-        }
+    let is_heartbeat = |message: &Message| message.get_msg_type() == MessageType::MsgHeartbeat;
+    (is_heartbeat(message) && is_heartbeat(earlier) && message.term == earlier.term)
+        || repeats_commit(message, earlier)
 }
 
 /// A time as it is stored in the shared marks of a replica.
