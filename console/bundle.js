@@ -1,0 +1,17 @@
+// What `build.js` and `serve.js` have in common.
+
+import { fileURLToPath } from "node:url";
+
+/** The options of esbuild. */
+export const OPTIONS = {
+  absWorkingDir: fileURLToPath(new URL(".", import.meta.url)),
+  entryPoints: ["src/app.jsx", "src/app.css", "src/index.html", "src/icon.svg"],
+  loader: { ".html": "copy", ".svg": "copy" },
+  outdir: "dist",
+  bundle: true,
+  format: "esm",
+  target: ["chrome123", "firefox124", "safari17.5"],
+  jsx: "automatic",
+  jsxImportSource: "preact",
+  write: false,
+};

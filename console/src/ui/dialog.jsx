@@ -1,0 +1,58 @@
+// Dialogs. A button that changes the cluster first shows what will happen, and the command that does the same.
+
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { useTask } from "../hooks.js";
+import { Copyable, Failure } from "./parts.jsx";
+
+/** A modal dialog. The browser keeps the focus in it, and returns the focus when it closes. */
+export function Dialog({ title, onClose, children }) {
+  const element = useRef();
+  useLayoutEffect(() => {
+    const dialog = element.current;
+    dialog.showModal();
+    return () => dialog.close();
+  }, []);
+  return (
+    <dialog ref={element} aria-label={title} onCancel={onClose}>
+      <div class="stack">
+        <div class="row">
+          <h2 class="grow">{title}</h2>
+          <button onClick={onClose}>Close</button>
+        </div>
+        {children}
+      </div>
+    </dialog>
+  );
+}
+
+/** The content of a dialog that calls `perform()`. Users who are not `allowed` to can still copy the command. */
+export function Action({ about, command, verb, allowed, perform, onDone, children }) {
+  const task = useTask();
+  function submit(event) {
+    event.preventDefault();
+    if (!allowed || task.busy) return;
+    task.start(async (signal) => {
+      await perform();
+      if (!signal.aborted) onDone();
+    });
+  }
+  return (
+    <form class="stack" onSubmit={submit}>
+      <p>{about}</p>
+      {children}
+      <Copyable text={command} />
+      <Failure error={task.error} />
+      <div class="row end">
+        <span class="muted" role="status">
+          {task.busy && "Working. It continues if you close this."}
+          {!allowed && "Your roles do not allow this."}
+        </span>
+        {allowed && (
+          <button class="primary" disabled={task.busy}>
+            {verb}
+          </button>
+        )}
+      </div>
+    </form>
+  );
+}

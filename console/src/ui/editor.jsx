@@ -1,0 +1,73 @@
+// CodeMirror for statements and documents. It is in a shadow root, where it uses constructed style sheets: in the
+// document it would add a style element, which the Content-Security-Policy forbids.
+
+import { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from "@codemirror/autocomplete";
+import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
+import { javascriptLanguage } from "@codemirror/lang-javascript";
+import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror/language";
+import { EditorView, keymap } from "@codemirror/view";
+import { tags } from "@lezer/highlight";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { complete } from "../shell/complete.js";
+
+const BASICS = [
+  javascriptLanguage.configure({ top: "SingleExpression" }),
+  history(),
+  closeBrackets(),
+  bracketMatching(),
+  // Without a completion to accept, Tab leaves the editor.
+  keymap.of([{ key: "Tab", run: acceptCompletion }, ...closeBracketsKeymap, ...defaultKeymap, ...historyKeymap]),
+  syntaxHighlighting(
+    HighlightStyle.define([
+      { tag: [tags.string, tags.regexp], color: "var(--green)" },
+      { tag: [tags.number, tags.bool, tags.null], color: "var(--blue)" },
+      { tag: [tags.function(tags.variableName), tags.function(tags.propertyName)], color: "var(--violet)" },
+      { tag: tags.comment, color: "var(--muted)" },
+    ]),
+  ),
+  EditorView.lineWrapping,
+  EditorView.theme({
+    "&.cm-focused": { outline: "none" },
+    ".cm-scroller": { font: "inherit", maxHeight: "55vh" },
+    ".cm-content": { padding: "10px 6px", minHeight: "62px", caretColor: "var(--text)" },
+    ".cm-tooltip": { background: "var(--surface)", border: "1px solid var(--line)", boxShadow: "var(--shadow)" },
+    ".cm-tooltip.cm-tooltip-autocomplete > ul > li": { padding: "4px 10px" },
+    ".cm-tooltip-autocomplete ul li[aria-selected]": { background: "var(--blue)", color: "var(--surface)" },
+  }),
+];
+
+/** Edits the text `value`. Ctrl+Enter calls `onSubmit(text)`. `names` are the collections and fields to complete. */
+export function Editor(props) {
+  const [host, view, latest] = [useRef(), useRef(), useRef()];
+  latest.current = props;
+  useLayoutEffect(() => {
+    const root = host.current.attachShadow({ mode: "open" });
+    function submit({ state }) {
+      latest.current.onSubmit(state.doc.toString());
+      return true;
+    }
+    const extensions = [
+      keymap.of([
+        { key: "Ctrl-Enter", run: submit },
+        { key: "Meta-Enter", run: submit },
+      ]),
+      BASICS,
+      props.names
+        ? autocompletion({ icons: false, override: [(context) => complete(context, latest.current.names)] })
+        : [],
+      EditorView.contentAttributes.of({ "aria-label": props.label, tabindex: "0" }),
+      EditorView.updateListener.of(
+        ({ docChanged, state }) => docChanged && latest.current.onChange(state.doc.toString()),
+      ),
+    ];
+    view.current = new EditorView({ root, parent: root, doc: props.value, extensions });
+    if (props.focused) view.current.focus();
+    return () => view.current.destroy();
+  }, []);
+  useLayoutEffect(() => {
+    const { doc } = view.current.state;
+    if (doc.toString() !== props.value)
+      view.current.dispatch({ changes: { from: 0, to: doc.length, insert: props.value } });
+  }, [props.value]);
+  return <div class="editor" ref={host} />;
+}

@@ -1,0 +1,144 @@
+// Nodes by zone, each with its replicas. The number of elements does not grow with the number of shards: if there
+// are too many for a tile each, a node shows one bar, until the user chooses a node or a collection.
+
+import { useState } from "preact/hooks";
+import { bytes, count, number, time } from "../../format.js";
+import { link } from "../../route.js";
+import { Badge, Bar } from "../../ui/parts.jsx";
+import { nodeVerb } from "./actions.jsx";
+
+const TILES_MAX = 600;
+
+/** The level of each state of a shard. */
+export const SHARD_LEVELS = { ok: "ok", degraded: "warning", unavailable: "critical" };
+
+/** The state of a node in a word. */
+export function NodeState({ node }) {
+  if (!node.up) return <Badge level="critical">{node.dead ? "dead" : "down"}</Badge>;
+  if (node.draining) return <Badge level="warning">{node.replicas ? "draining" : "drained"}</Badge>;
+  return <Badge level="ok">up</Badge>;
+}
+
+/** What the tiles mean. */
+export const Legend = () => (
+  <div class="row grow legend">
+    <span class="tile hue-0 leads">primary</span>
+    <span class="tile hue-0">secondary</span>
+    <span class="tile hue-0 moving">moving</span>
+    <span class="tile critical lost">unavailable</span>
+  </div>
+);
+
+/** Tiles are not in the order of the Tab key: the table of shards has the same actions. */
+function Tile({ shard, node, tasks, pointed, onPoint, onShard }) {
+  const move = tasks.find((task) => task.shard === shard.shard && [task.from, task.to].includes(node.name));
+  const leads = shard.primary === node;
+  const lost = !node.up || shard.state === "unavailable";
+  const classes = [
+    "tile",
+    lost ? "critical lost" : shard.tone,
+    leads && "leads",
+    move && "moving",
+    pointed === shard.name && "pointed",
+  ];
+  const label = `${shard.name} of ${shard.collection}, ${leads ? "primary" : "secondary"}, ${move?.title ?? shard.state}`;
+  return (
+    <button
+      class={classes.filter(Boolean).join(" ")}
+      tabIndex={-1}
+      title={label}
+      aria-label={label}
+      onPointerEnter={() => onPoint(shard.name)}
+      onPointerLeave={() => onPoint()}
+      onClick={() => onShard(shard)}
+    >
+      {move?.to === node.name && "→ "}
+      {shard.name}
+      {move?.from === node.name && " →"}
+    </button>
+  );
+}
+
+function Summary({ node, shards, most }) {
+  const parts = Object.entries(SHARD_LEVELS)
+    .map(([state, tone]) => {
+      const { length } = shards.filter((shard) => shard.state === state);
+      return { tone, share: length / most, text: `${number(length)} ${state}` };
+    })
+    .filter(({ share }) => share);
+  return (
+    parts.length > 0 && (
+      <>
+        <Bar parts={parts} />
+        <a href={link("cluster", { node: node.name })}>{parts.map(({ text }) => text).join(", ")}</a>
+      </>
+    )
+  );
+}
+
+function NodeCard({ node, onNode, children }) {
+  return (
+    <article class={node.up ? "node" : "node critical"} aria-label={`Node ${node.name}`}>
+      <div class="row">
+        <h3 title={node.listen}>{node.name}</h3>
+        <span class="grow">
+          <NodeState node={node} />
+        </span>
+        <button onClick={() => onNode(node)}>{nodeVerb(node)}</button>
+      </div>
+      <p class="muted" title={node.reason}>
+        {node.storage
+          ? `${count(node.replicas, "replica")}, ${count(node.primaries, "primary", "primaries")}`
+          : "Router only"}
+        <br />
+        {node.up
+          ? `${bytes(node.diskFreeBytes)} free, ${bytes(node.residentBytes)} memory`
+          : `No answer since ${time(node.since)}`}
+      </p>
+      {children}
+    </article>
+  );
+}
+
+/** Draws the replicas that `shards` have on `nodes`. */
+export function Picture({ nodes, shards, tasks, onShard, onNode }) {
+  const [pointed, onPoint] = useState();
+  const held = new Map(nodes.map((node) => [node, []]));
+  for (const shard of shards) for (const node of shard.nodes) held.get(node)?.push(shard);
+  const counts = [...held.values()].map(({ length }) => length);
+  const tiled = counts.reduce((sum, each) => sum + each, 0) <= TILES_MAX;
+  const zones = [...Map.groupBy(nodes, (node) => (node.zone ? `Zone ${node.zone}` : "Nodes"))].sort(([a], [b]) =>
+    a.localeCompare(b),
+  );
+  const replicas = (node) =>
+    tiled ? (
+      <div class="tiles">
+        {held.get(node).map((shard) => (
+          <Tile key={shard.name} {...{ shard, node, tasks, pointed, onPoint, onShard }} />
+        ))}
+      </div>
+    ) : (
+      <Summary node={node} shards={held.get(node)} most={Math.max(...counts)} />
+    );
+  return (
+    <div class={nodes.length > 12 ? "zones dense" : "zones"}>
+      {zones.map(([zone, members]) => (
+        <section key={zone} class="zone" aria-label={zone}>
+          <h2>
+            {zone}{" "}
+            <span class="muted">
+              {members.filter(({ up }) => up).length} of {members.length} up
+            </span>
+          </h2>
+          <div class="nodes">
+            {members.map((node) => (
+              <NodeCard key={node.name} node={node} onNode={onNode}>
+                {replicas(node)}
+              </NodeCard>
+            ))}
+          </div>
+        </section>
+      ))}
+    </div>
+  );
+}

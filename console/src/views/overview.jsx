@@ -1,0 +1,112 @@
+// The first page: whether the data is safe, in the server's words, and the cluster's metrics.
+
+import { useState } from "preact/hooks";
+import { admin } from "../api.js";
+import { bytes, count, duration, number, time } from "../format.js";
+import { usePoll } from "../hooks.js";
+import { link } from "../route.js";
+import { Choice, Copyable, Empty, Loaded, NodeSelect, Panel, Table } from "../ui/parts.jsx";
+import { TimeChart } from "../ui/time-chart.jsx";
+import { NodeState } from "./cluster/picture.jsx";
+import { Tasks } from "./cluster/tasks.jsx";
+
+const PERIODS = { "10 min": 600, "1 hour": 3600, "3 hours": 10_800 };
+
+/** The names in `series` are columns of `psdbMetrics`. */
+const CHARTS = [
+  { title: "Operations a second", series: { reads: "reads", writes: "writes" }, format: number },
+  { title: "Latency", series: { p50Ms: "p50", p99Ms: "p99" }, format: duration },
+  { title: "Errors a second", series: { errors: "errors" }, format: number },
+  { title: "Disk", series: { diskUsedBytes: "used", diskTotalBytes: "total" }, format: bytes, binary: true },
+  { title: "Memory", series: { memoryBytes: "resident" }, format: bytes, binary: true },
+];
+
+const NODE_COLUMNS = [
+  { title: "Node", cell: ({ name }) => <a href={link("cluster", { node: name })}>{name}</a> },
+  { title: "State", cell: (node) => <NodeState node={node} /> },
+  { title: "Disk free", kind: "number", cell: (node) => bytes(node.diskFreeBytes) },
+  { title: "Up for", kind: "number", cell: (node) => duration(node.uptimeSeconds * 1000) },
+];
+
+function Verdict({ health }) {
+  return (
+    <section class={`verdict ${health.level}`} aria-label="Is my data safe?">
+      <span class="sign" aria-hidden="true">
+        {{ ok: "✓", unknown: "?" }[health.level] ?? "!"}
+      </span>
+      <div class="stack grow">
+        <div>
+          <h2 aria-live="polite">
+            {health.level === "unknown" && "Last known: "}
+            {health.summary}
+          </h2>
+          <p class="muted">
+            Cluster {health.cluster} with {count(health.shardCount, "shard")}, as {health.answeredBy} saw it at{" "}
+            {time(health.now)}
+          </p>
+        </div>
+        {health.problems.map(({ what, since, advice, command }) => (
+          <div class="problem">
+            <p>
+              <strong>{what}</strong>{" "}
+              <span class="muted">
+                Since {time(since)} ({duration(Math.max(1000, health.now - since))})
+              </span>
+            </p>
+            <p>{advice}</p>
+            {command && <Copyable text={command} />}
+          </div>
+        ))}
+      </div>
+    </section>
+  );
+}
+
+/** Asks only for the points that are new, and drops those that have left the period. */
+async function loadMetrics(seconds, node, signal, previous) {
+  const last = previous?.time.at(-1);
+  const since = last && { $date: { $numberLong: String(last) } };
+  const reply = await admin({ psdbMetrics: 1, seconds, node, since }, signal);
+  if (!last) return reply;
+  const [start, end] = [(reply.time.at(-1) ?? last) - seconds * 1000, reply.time[0] ?? Infinity];
+  const stays = (_, index) => previous.time[index] > start && previous.time[index] < end;
+  for (const name of ["time", ...CHARTS.flatMap(({ series }) => Object.keys(series))]) {
+    reply[name] = [...previous[name].filter(stays), ...reply[name]];
+  }
+  return reply;
+}
+
+/** The view "Overview". */
+export function Overview({ health }) {
+  const [period, setPeriod] = useState("10 min");
+  const [node, setNode] = useState();
+  const metrics = usePoll((signal, previous) => loadMetrics(PERIODS[period], node, signal, previous), [period, node]);
+  if (!health) return <Empty>Loading…</Empty>;
+  return (
+    <>
+      <Verdict health={health} />
+      <Tasks tasks={health.tasks} />
+      <div class="row end">
+        <NodeSelect health={health} value={node} onChange={setNode} />
+        <Choice label="Period" options={Object.keys(PERIODS)} value={period} onChange={setPeriod} />
+      </div>
+      <Loaded from={health.level === "unknown" ? { data: metrics.data } : metrics}>
+        {(data) => (
+          <div class="charts">
+            {CHARTS.map((chart) => (
+              <TimeChart {...chart} metrics={data} />
+            ))}
+            <Panel title="Nodes">
+              <Table
+                label="Nodes"
+                columns={NODE_COLUMNS}
+                rows={health.nodes.toSorted((a, b) => a.up - b.up)}
+                size={5}
+              />
+            </Panel>
+          </div>
+        )}
+      </Loaded>
+    </>
+  );
+}
