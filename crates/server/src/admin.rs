@@ -1,12 +1,16 @@
-//! The admin address: metrics and health checks over plain HTTP/1.1.
+//! The admin address: the console, metrics and health checks over HTTP/1.1.
 //!
 //! [`crate::node`] starts it before the node belongs to a cluster, so that a probe can report what the node is waiting
 //! for, and stops it last. To add a page, extend [`respond`].
 //!
-//! Invariants: the service has a thread of its own, so that it answers while everything else is busy. No request changes
-//! anything. A connection carries one request with a limited head and a limited time, and its body is never read. If there
-//! are too many connections, the oldest one is closed: idle connections never delay a health check.
+//! If the node has a certificate for clients, the address accepts connections with and without TLS. Metrics and health checks
+//! are served on both, and [`console`] decides for itself.
+//!
+//! Invariants: the service has a thread of its own, so that it answers while everything else is busy. A connection carries one
+//! request with a limited head. Its time is limited, except while it runs a command. If there are too many connections, the
+//! oldest one without a command is closed: idle connections never delay a health check.
 
+mod console;
 mod exposition;
 mod health;
 mod page;
@@ -14,29 +18,52 @@ mod page;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::{ADMIN_CONNECTION_MS_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_REQUEST_BYTES_MAX};
+use futures::FutureExt;
 use http_body_util::Full;
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::{debug, warn};
 
+pub(crate) use self::console::ClientPort;
+use self::console::Console;
 pub(crate) use self::health::{NodeView, Running};
 use crate::Failure;
 
 /// Delay before the next try after a failed accept, which is usually caused by a lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+/// How long a browser may take to read the reply to a command.
+const REPLY_TIME: Duration = Duration::from_secs(60);
+
+type HttpResponse = Response<Full<Bytes>>;
+
+/// What all connections share.
+struct Site {
+    view: Arc<NodeView>,
+    console: Console,
+}
+
+/// The connection on which a request has arrived.
+struct AdminConnection {
+    peer: SocketAddr,
+    /// The address of this node that the peer uses.
+    local: IpAddr,
+    is_tls: bool,
+    /// Whether it runs a command.
+    busy: watch::Sender<bool>,
+}
 
 /// The limits of the service.
 #[derive(Clone, Copy)]
@@ -49,7 +76,7 @@ struct Limits {
 /// The running service. Dropping it stops it; [`Admin::stop`] also waits for the end.
 pub(crate) struct Admin {
     address: SocketAddr,
-    view: Arc<NodeView>,
+    site: Arc<Site>,
     stop: oneshot::Sender<()>,
     /// Its sender is dropped when the thread ends.
     ended: oneshot::Receiver<()>,
@@ -57,23 +84,28 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// Serves the state of `view` on a bound socket.
-    pub(crate) fn start(listener: TcpListener, view: Arc<NodeView>) -> Result<Admin, Failure> {
+    pub(crate) fn start(
+        listener: TcpListener,
+        view: Arc<NodeView>,
+        clients: ClientPort,
+    ) -> Result<Admin, Failure> {
         let limits = Limits {
             connections: ADMIN_CONNECTIONS_MAX,
             request_bytes: ADMIN_REQUEST_BYTES_MAX,
             connection_time: Duration::from_millis(ADMIN_CONNECTION_MS_MAX),
         };
-        Admin::start_within(listener, view, limits)
+        Admin::start_within(listener, Site { view, console: Console::new(clients) }, limits)
     }
 
-    fn start_within(listener: TcpListener, view: Arc<NodeView>, limits: Limits) -> Result<Admin, Failure> {
+    fn start_within(listener: TcpListener, site: Site, limits: Limits) -> Result<Admin, Failure> {
         let address = listener.local_addr().map_err(|error| Failure::Listen(error.to_string()))?;
         let listener = listener.into_std().map_err(|error| Failure::Listen(error.to_string()))?;
         let (stop, stopped) = oneshot::channel();
         let (running, ended) = oneshot::channel();
         let failed = |error: io::Error| Failure::Start(format!("cannot serve the admin address: {error}"));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let served = view.clone();
+        let site = Arc::new(site);
+        let served = site.clone();
         let serving = move || {
             let _running = running;
             runtime.block_on(async {
@@ -84,7 +116,7 @@ impl Admin {
             });
         };
         std::thread::Builder::new().name("admin".to_owned()).spawn(serving).map_err(failed)?;
-        Ok(Admin { address, view, stop, ended })
+        Ok(Admin { address, site, stop, ended })
     }
 
     /// The address of the service.
@@ -92,37 +124,40 @@ impl Admin {
         self.address
     }
 
+    /// The URL of the console, if it is served on this address.
+    pub(crate) fn console_url(&self) -> Option<String> {
+        self.site.console.clients.console_url(self.address)
+    }
+
     /// Stops the service. Afterwards it no longer uses the node's engines.
     pub(crate) async fn stop(self) {
-        let Admin { view, stop, ended, .. } = self;
+        let Admin { site, stop, ended, .. } = self;
         drop(stop);
         // Nothing is ever sent: the thread has ended.
         let _ = ended.await;
-        view.wait_collected().await;
+        site.view.wait_collected().await;
+        site.console.wait_idle().await;
     }
 }
 
 /// Accepts connections until the sender of `stopped` is dropped.
-async fn serve(
-    listener: TcpListener,
-    view: Arc<NodeView>,
-    limits: Limits,
-    mut stopped: oneshot::Receiver<()>,
-) {
+async fn serve(listener: TcpListener, site: Arc<Site>, limits: Limits, mut stopped: oneshot::Receiver<()>) {
     let mut tasks = JoinSet::new();
-    let mut connections = VecDeque::new();
+    let mut connections: VecDeque<(AbortHandle, watch::Receiver<bool>)> = VecDeque::new();
     loop {
         tokio::select! {
             _ = &mut stopped => break,
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
-                    connections.retain(|connection: &AbortHandle| !connection.is_finished());
+                    connections.retain(|(task, _)| !task.is_finished());
                     if connections.len() >= limits.connections
-                        && let Some(oldest) = connections.pop_front()
+                        && let Some(oldest) = connections.iter().position(|(_, busy)| !*busy.borrow())
+                        && let Some((task, _)) = connections.remove(oldest)
                     {
-                        oldest.abort();
+                        task.abort();
                     }
-                    connections.push_back(tasks.spawn(converse(stream, view.clone(), limits)));
+                    let (busy, watched) = watch::channel(false);
+                    connections.push_back((tasks.spawn(converse(stream, site.clone(), limits, busy)), watched));
                 }
                 Err(error) => {
                     warn!(%error, "cannot accept a connection to the admin address");
@@ -137,47 +172,76 @@ async fn serve(
 }
 
 /// Serves one connection with one request.
-async fn converse(stream: TcpStream, view: Arc<NodeView>, limits: Limits) {
-    let service = service_fn(move |request| {
-        let view = view.clone();
-        async move { Ok::<_, Infallible>(respond(&request, view).await) }
-    });
-    let connection = http1::Builder::new()
-        .keep_alive(false)
-        // The duration of the whole connection is limited below.
-        .header_read_timeout(None)
-        .max_buf_size(limits.request_bytes)
-        .serve_connection(TokioIo::new(stream), service);
-    match tokio::time::timeout(limits.connection_time, connection).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => debug!(%error, "a connection to the admin address failed"),
-        Err(_) => debug!("a connection to the admin address timed out"),
+async fn converse(stream: TcpStream, site: Arc<Site>, limits: Limits, busy: watch::Sender<bool>) {
+    let overdue = overdue(busy.subscribe(), limits.connection_time);
+    tokio::select! {
+        ended = exchange(stream, &site, limits, busy) => if let Err(error) = ended {
+            debug!(%error, "a connection to the admin address failed");
+        },
+        () = overdue => debug!("a connection to the admin address timed out"),
     }
 }
 
+/// Resolves when a connection has taken too long before or after its command.
+async fn overdue(mut busy: watch::Receiver<bool>, limit: Duration) {
+    if tokio::time::timeout(limit, busy.changed()).await.is_ok() {
+        // Fails only when the connection has ended.
+        drop(busy.wait_for(|busy| !busy).await);
+        tokio::time::sleep(REPLY_TIME).await;
+    }
+}
+
+async fn exchange(
+    stream: TcpStream,
+    site: &Site,
+    limits: Limits,
+    busy: watch::Sender<bool>,
+) -> io::Result<()> {
+    let (peer, local) = (stream.peer_addr()?, stream.local_addr()?.ip().to_canonical());
+    stream.set_nodelay(true)?;
+    let stream = match &site.console.clients.tls {
+        Some(acceptor) if tls::starts_tls(&stream).await? => acceptor.accept(stream).await?.stream,
+        _ => tls::Stream::Plain(stream),
+    };
+    let connection = &AdminConnection { peer, local, is_tls: stream.is_tls(), busy };
+    let service = service_fn(|request| respond(request, connection, site).map(Ok::<_, Infallible>).boxed());
+    http1::Builder::new()
+        .keep_alive(false)
+        // `overdue` limits the duration of the whole connection.
+        .header_read_timeout(None)
+        .max_buf_size(limits.request_bytes)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+        .map_err(io::Error::other)
+}
+
 /// The response to a request.
-async fn respond<B>(request: &Request<B>, view: Arc<NodeView>) -> Response<Full<Bytes>> {
+async fn respond(request: Request<Incoming>, connection: &AdminConnection, site: &Site) -> HttpResponse {
+    let Site { view, console } = site;
+    if request.uri().path().starts_with("/api/") {
+        return console.api(request, connection, view).await;
+    }
     if request.method() != Method::GET && request.method() != Method::HEAD {
         let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported");
         refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refusal;
     }
     match request.uri().path() {
-        "/metrics" => metrics(view).await,
+        "/metrics" => metrics(view.clone()).await,
         "/healthz" => verdict(view.health()),
         "/readyz" => verdict(view.readiness()),
-        _ => text(StatusCode::NOT_FOUND, "unknown path; use /metrics, /healthz or /readyz"),
+        path => console.file(path, request.headers(), connection).await,
     }
 }
 
-async fn metrics(view: Arc<NodeView>) -> Response<Full<Bytes>> {
+async fn metrics(view: Arc<NodeView>) -> HttpResponse {
     match view.collect().await {
-        Ok(page) => response(StatusCode::OK, exposition::CONTENT_TYPE, page),
+        Ok(page) => response(StatusCode::OK, exposition::CONTENT_TYPE, page.into()),
         Err(reason) => text(StatusCode::INTERNAL_SERVER_ERROR, &reason),
     }
 }
 
-fn verdict(said: Result<(), String>) -> Response<Full<Bytes>> {
+fn verdict(said: Result<(), String>) -> HttpResponse {
     match said {
         Ok(()) => text(StatusCode::OK, "ok"),
         Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, &reason),
@@ -185,16 +249,17 @@ fn verdict(said: Result<(), String>) -> Response<Full<Bytes>> {
 }
 
 /// A response with one line of text.
-fn text(status: StatusCode, sentence: &str) -> Response<Full<Bytes>> {
-    response(status, PLAIN_TEXT, format!("{sentence}\n"))
+fn text(status: StatusCode, sentence: &str) -> HttpResponse {
+    response(status, PLAIN_TEXT, format!("{sentence}\n").into())
 }
 
-fn response(status: StatusCode, content_type: &'static str, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
+    let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    console::add_security_headers(headers);
     response
 }
 
@@ -209,7 +274,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let limits = Limits { connections, request_bytes: ADMIN_REQUEST_BYTES_MAX, connection_time };
         let view = Arc::new(NodeView::new(Arc::new(SystemClock::default())));
-        Admin::start_within(listener, view, limits).expect("starts")
+        let clients = ClientPort { address: [127, 0, 0, 1].into(), tls: None, needs_sign_in: false };
+        Admin::start_within(listener, Site { view, console: Console::new(clients) }, limits).expect("starts")
     }
 
     async fn get(admin: &Admin, path: &str) -> String {

@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 use wire::audit::AuditLog;
 
-use crate::admin::{Admin, NodeView, Running};
+use crate::admin::{Admin, ClientPort, NodeView, Running};
 use crate::certificates::{self, Certificates, now_s};
 use crate::disk::FreeBytes;
 use crate::engines::{Engines, write_port_file};
@@ -160,7 +160,7 @@ impl Server {
         self.peer_address
     }
 
-    /// The address for metrics and health checks, if there is one.
+    /// The address for the console, metrics and health checks, if there is one.
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.admin.as_ref().map(Admin::address)
     }
@@ -220,13 +220,13 @@ impl Foundation {
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
-        let admin = serve_admin(settings.admin, &view).await?;
         let clients = bind(settings.listen).await?;
         let peers = bind(settings.peer_listen).await?;
         let address = local_address(&clients)?;
         let peer_address = local_address(&peers)?;
         let client_tls =
             settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()?.map(Arc::new);
+        let admin = serve_admin(&settings, &view, client_tls.clone()).await?;
         let security = security(&settings)?;
         certificates::load(&directory, &security)?;
         let service = PeerService::new(settings.clone(), directory.identity().cloned());
@@ -469,6 +469,9 @@ impl Foundation {
             write_port_file(path, self.address.port())?;
         }
         info!("listening on {}; other nodes on {}", self.address, self.peer_address);
+        if let Some(url) = server.admin.as_ref().and_then(Admin::console_url) {
+            info!("console on {url}");
+        }
         Ok(server)
     }
 }
@@ -484,9 +487,19 @@ fn spawner() -> Result<Arc<dyn Spawner>, Failure> {
     Ok(Arc::new(spawner.map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?))
 }
 
-async fn serve_admin(address: Option<SocketAddr>, view: &Arc<NodeView>) -> Result<Option<Admin>, Failure> {
-    let Some(address) = address else { return Ok(None) };
-    let admin = Admin::start(bind(address).await?, view.clone())?;
+async fn serve_admin(
+    settings: &Settings,
+    view: &Arc<NodeView>,
+    tls: Option<Arc<ClientAcceptor>>,
+) -> Result<Option<Admin>, Failure> {
+    let Some(address) = settings.admin else { return Ok(None) };
+    let listener = match bind(address).await {
+        // An address that nobody has asked for must not keep the node from starting.
+        Err(_) if !settings.is_admin_given => bind(SocketAddr::new(address.ip(), 0)).await?,
+        bound => bound?,
+    };
+    let clients = ClientPort { address: settings.listen.ip(), tls, needs_sign_in: settings.auth };
+    let admin = Admin::start(listener, view.clone(), clients)?;
     info!("metrics and health on http://{}", admin.address());
     Ok(Some(admin))
 }

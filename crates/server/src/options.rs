@@ -19,6 +19,8 @@ const PORT_DEFAULT: u16 = 27_017;
 const ADMIN_PORT_DEFAULT: u16 = 27_217;
 /// The difference between the default ports for other nodes and for clients.
 const PEER_PORT_OFFSET: u16 = 100;
+/// The difference between the default ports of the admin address and for clients.
+const ADMIN_PORT_OFFSET: u16 = ADMIN_PORT_DEFAULT - PORT_DEFAULT;
 /// The default replication factor.
 pub(crate) const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 /// The default cache size is a quarter of the machine's memory, within these limits.
@@ -38,7 +40,8 @@ pub struct Options {
     pub listen: Option<String>,
     /// The address for other nodes: `address:port`. Default: the address of `listen`, with its port plus 100.
     pub peer_listen: Option<String>,
-    /// The address for metrics and health checks over HTTP: `address:port`. Default: none.
+    /// The address for the console, metrics and health checks: `address:port`, or `off`. Default: loopback, with the port of
+    /// `listen` plus 200.
     pub admin: Option<String>,
     /// Peer addresses of nodes of the cluster to join.
     pub join: Vec<String>,
@@ -84,8 +87,10 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// The address for other nodes.
     pub peer_listen: SocketAddr,
-    /// The address for metrics and health checks; `None` to serve none.
+    /// The address for the console, metrics and health checks; `None` to serve none.
     pub admin: Option<SocketAddr>,
+    /// Whether the operator chose this address. Otherwise, any free port replaces one that is in use.
+    pub is_admin_given: bool,
     /// Whether clients must sign in.
     pub auth: bool,
     /// Whether the operator has given up security on addresses that other machines can reach.
@@ -166,9 +171,11 @@ impl Options {
         };
         let insecure = self.insecure || file.insecure.unwrap_or(false);
         let auth = self.auth || file.auth.unwrap_or(false);
-        let admin = match &self.admin {
+        let configured_admin = node.and_then(|node| node.admin);
+        let admin = match self.admin.as_deref() {
+            Some("off") => None,
             Some(given) => Some(admin_address(given)?),
-            None => node.and_then(|node| node.admin),
+            None => Some(configured_admin.unwrap_or_else(|| default_admin(listen))),
         };
         for reachable in [Some(listen), Some(peer_listen), admin].into_iter().flatten() {
             check_loopback(reachable, auth || insecure)?;
@@ -182,6 +189,7 @@ impl Options {
             listen,
             peer_listen,
             admin,
+            is_admin_given: self.admin.is_some() || configured_admin.is_some(),
             auth,
             insecure,
             security,
@@ -223,6 +231,13 @@ impl Settings {
 /// The default port for other nodes: a free one if the port for clients is also chosen automatically.
 pub(crate) fn peer_port(client_port: u16) -> u16 {
     if client_port == 0 { 0 } else { client_port.checked_add(PEER_PORT_OFFSET).unwrap_or(0) }
+}
+
+/// The default admin address. It is on loopback, because metrics are served without signing in.
+fn default_admin(listen: SocketAddr) -> SocketAddr {
+    let ip = if listen.ip().is_loopback() { listen.ip() } else { Ipv4Addr::LOCALHOST.into() };
+    let port = listen.port().checked_add(ADMIN_PORT_OFFSET).filter(|_| listen.port() != 0);
+    SocketAddr::new(ip, port.unwrap_or(0))
 }
 
 /// Parses `address:port` or `address`, where the address may be a host name.
@@ -340,7 +355,8 @@ mod tests {
             };
             options.resolve()
         };
-        assert_eq!(on("127.0.0.1", false).expect("valid").admin, None);
+        assert_eq!(with("off", false).expect("valid").admin, None);
+        assert_eq!(on("0.0.0.0:5000", true).expect("valid").admin, "127.0.0.1:5200".parse().ok());
         let admin = with("127.0.0.1", false).expect("valid").admin.expect("given");
         assert_eq!(admin.to_string(), "127.0.0.1:27217");
         let refusal = with("0.0.0.0:9000", false).expect_err("refused").to_string();

@@ -12,14 +12,13 @@ use std::time::Duration;
 use base::limits::MESSAGE_BYTES_MAX;
 use base::{Error, Interrupt, InterruptReason, Reservation};
 use bytes::{Bytes, BytesMut};
-use router::offload;
 use tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::sync::{oneshot, watch};
 
 use crate::command;
 use crate::compression::{self, Compressor};
-use crate::dispatch::{self, Control, Outcome};
+use crate::dispatch::{self, Outcome};
 use crate::message::{self, HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request};
 use crate::reply::Reply;
 use crate::state::{Client, WireState, stop_requested};
@@ -41,8 +40,8 @@ const CLOSED_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The answer to a browser. No message of the protocol starts like its request: it would be half a gigabyte long.
 const HTTP_REPLY: &str = "HTTP/1.0 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n\r\n\
-    This port speaks the MongoDB wire protocol. Connect with mongosh, a driver or 'psdb shell'. Metrics are served over \
-    HTTP on the address of 'psdb start --admin'.\n";
+    This port speaks the MongoDB wire protocol. Connect with mongosh, a driver or 'psdb shell'. The console is on the \
+    address that 'psdb start' prints.\n";
 
 /// Why a connection ended.
 #[derive(Debug)]
@@ -294,16 +293,8 @@ impl Connection {
     ) -> Result<Outcome, CloseReason> {
         let Connection { state, client, stream, buffer, .. } = self;
         let interrupt = Interrupt::new();
-        let command = {
-            let (state, client) = (Arc::clone(state), Arc::clone(client));
-            let (request, interrupt) = (Arc::clone(request), interrupt.clone());
-            |offload| async move {
-                let control = Control { interrupt, offload, started: state.clock.monotonic() };
-                dispatch::run(&state, &client, &request, &default_database, control).await
-            }
-        };
-        let spawn = |task| state.backend.spawn_query(task);
-        let mut running = pin!(offload::run(spawn, interrupt.clone(), command));
+        let mut running =
+            pin!(dispatch::start(state, client, Arc::clone(request), default_database, &interrupt));
         let ahead = state.settings.memory.reservation();
         let mut watching = pin!(wait_for_disconnect(stream, buffer, &ahead));
         let left = tokio::select! {

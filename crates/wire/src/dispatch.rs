@@ -1,13 +1,14 @@
 //! Executes requests: finds the command, checks its fields, runs it, and converts errors to replies.
 //!
-//! The connection task calls [`run`] for each request. Every request results in a reply, unless a fail point closes the
+//! The connection task calls [`start`] for each request. Every request results in a reply, unless a fail point closes the
 //! connection. Commands that may take long to parse run on the query threads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Interrupt, MonoTime, Result};
 use document::RawDoc;
-use router::offload::Offload;
+use router::offload::{self, Offload};
 
 use crate::authorization;
 use crate::call::Call;
@@ -42,6 +43,24 @@ pub(crate) struct Control {
     pub(crate) offload: Offload,
     /// When the request was complete.
     pub(crate) started: MonoTime,
+}
+
+/// Executes a request in the caller's task, or on the query threads. Results in `None` if it panicked there.
+pub(crate) fn start<'s>(
+    state: &'s Arc<WireState>,
+    client: &Arc<Client>,
+    request: Arc<Request>,
+    default_database: String,
+    interrupt: &Interrupt,
+) -> impl Future<Output = Option<Outcome>> + use<'s> {
+    let command = {
+        let (state, client, interrupt) = (Arc::clone(state), Arc::clone(client), interrupt.clone());
+        |offload| async move {
+            let control = Control { interrupt, offload, started: state.clock.monotonic() };
+            run(&state, &client, &request, &default_database, control).await
+        }
+    };
+    offload::run(|task| state.backend.spawn_query(task), interrupt.clone(), command)
 }
 
 /// Executes a request.

@@ -10,6 +10,7 @@ extern crate self as wire; // The support of the tests in `tests` is used here, 
 pub mod audit;
 mod authentication;
 mod authorization;
+pub mod browser;
 mod call;
 pub mod client;
 mod collection_uuid;
@@ -23,6 +24,7 @@ mod fail_point;
 mod fields;
 mod identity;
 mod listener;
+pub mod literal;
 pub mod message;
 pub mod metrics;
 mod operations;

@@ -16,6 +16,7 @@ use super::chaos;
 use super::cluster::Cluster;
 use super::growth;
 use super::load::{LoadOptions, load_records};
+use super::status::documents;
 use crate::bench::{empty_histogram, latency};
 use crate::collection::Collection;
 use crate::connection::connect;
@@ -84,11 +85,20 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         outcome = output::say(what_next(&cluster.uri(DATABASE), arguments.keep));
     }
     if outcome.is_ok() && arguments.keep {
-        outcome = cluster.wait_for_signal().await;
+        outcome = keep_running(&mut cluster).await;
     }
     output::say("Stopping the database")?;
     let stopped = cluster.stop().await;
     outcome.and(stopped)
+}
+
+/// Prints the address of a node's console, and waits for Ctrl-C.
+async fn keep_running(cluster: &mut Cluster) -> Result<(), Failure> {
+    let status = cluster.status().await?;
+    if let Some(admin) = documents(&status, "nodes").find_map(|node| node.get_str("admin").ok()) {
+        output::say(format!("\nOpen the console in a browser: http://{admin}"))?;
+    }
+    cluster.wait_for_signal().await
 }
 
 async fn tour(cluster: &Cluster) -> Result<(), Failure> {

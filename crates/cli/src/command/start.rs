@@ -27,7 +27,8 @@ pub(super) struct Arguments {
     /// The address for other nodes [default: that of --listen, with the port plus 100].
     #[arg(long, value_name = "ADDRESS")]
     peer_listen: Option<String>,
-    /// The address for metrics (/metrics) and health checks (/healthz, /readyz) over HTTP [default: none].
+    /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1, with
+    /// the port of --listen plus 200].
     #[arg(long, value_name = "ADDRESS")]
     admin: Option<String>,
     /// Join the cluster of the node with this peer address. Give several addresses in case a node is down.

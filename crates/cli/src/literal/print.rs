@@ -5,11 +5,11 @@
 
 use std::fmt::Write as _;
 
-use bson::spec::BinarySubtype;
 use bson::{Bson, Document, Regex, Timestamp};
 use nu_ansi_term::{Color, Style};
 
-use super::{date, json, parse};
+use wire::literal::json::{self, uuid_text};
+use wire::literal::{date, is_name_start, parse};
 
 /// The colours for the parts of a document.
 #[derive(Clone, Copy, Debug, Default)]
@@ -177,8 +177,7 @@ fn consume(value: &Bson, left: &mut usize) -> bool {
 
 /// Formats a field name, with quotes only if it needs them.
 fn field_name(name: &str) -> String {
-    let plain = name.starts_with(parse::is_name_start)
-        && name.chars().all(|c| parse::is_name_start(c) || c.is_numeric());
+    let plain = name.starts_with(is_name_start) && name.chars().all(|c| is_name_start(c) || c.is_numeric());
     if plain { name.to_owned() } else { quoted(name) }
 }
 
@@ -224,20 +223,12 @@ pub fn scalar_text(value: &Bson) -> String {
     }
 }
 
-/// Formats `binary` as a UUID, if it is one.
-pub(super) fn uuid_text(binary: &bson::Binary) -> Option<String> {
-    match (binary.subtype, binary.bytes.len()) {
-        (BinarySubtype::Uuid, 16) => binary.to_uuid().ok().map(|uuid| uuid.to_string()),
-        _ => None,
-    }
-}
-
 /// Formats a regular expression as `/pattern/options` if that parses to the same value, and otherwise with the
 /// constructor.
 fn regex_text(regex: &Regex) -> String {
     let value = Bson::RegularExpression(regex.clone());
     let slashes = format!("/{}/{}", regex.pattern.as_str().replace('/', "\\/"), regex.options.as_str());
-    if parse::parse(&slashes).as_ref() == Ok(&value) {
+    if parse(&slashes).as_ref() == Ok(&value) {
         return slashes;
     }
     match regex.options.as_str() {

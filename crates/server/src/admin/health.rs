@@ -69,6 +69,11 @@ impl NodeView {
         self.running.get()
     }
 
+    /// The time of the node's monotonic clock.
+    pub(super) fn now(&self) -> MonoTime {
+        self.clock.monotonic()
+    }
+
     /// Time since the start of the node, in seconds.
     pub(super) fn uptime_seconds(&self) -> f64 {
         self.clock.monotonic().since(self.started).as_secs_f64()

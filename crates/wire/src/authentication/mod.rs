@@ -11,7 +11,7 @@ mod certificate;
 pub(crate) mod conversation;
 pub(crate) mod credentials;
 pub(crate) mod handshake;
-mod restrictions;
+pub(crate) mod restrictions;
 pub(crate) mod scram;
 pub(crate) mod throttle;
 
@@ -142,6 +142,6 @@ fn already_signed_in(earlier: &AccessName, user: &AccessName) -> Error {
 }
 
 /// `AuthenticationFailed` (18), with the same text for all reasons.
-fn authentication_failed() -> Error {
+pub(crate) fn authentication_failed() -> Error {
     Error::new(Code::AUTHENTICATION_FAILED, "Authentication failed.")
 }

@@ -10,7 +10,7 @@ use catalog::Access;
 use catalog::access::{AccessName, Restriction, UserRecord};
 
 /// Whether `user` may sign in from the address `client` on the address `server`.
-pub(super) fn allow(access: &Access, user: &UserRecord, client: IpAddr, server: IpAddr) -> bool {
+pub(crate) fn allow(access: &Access, user: &UserRecord, client: IpAddr, server: IpAddr) -> bool {
     let allows = |restrictions: &[Restriction]| {
         let allows = |restriction: &Restriction| {
             contains(&restriction.client_source, client) && contains(&restriction.server_address, server)

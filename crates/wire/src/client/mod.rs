@@ -28,7 +28,7 @@ mod error;
 mod message;
 mod retryability;
 mod servers;
-mod sign_in;
+pub(crate) mod sign_in;
 mod socket;
 mod tls_options;
 mod transaction;

@@ -187,14 +187,16 @@ fn conversation_id(reply: &DocBuf) -> i32 {
     }
 }
 
-fn payload(reply: &DocBuf) -> &[u8] {
+/// The SASL message in a reply.
+pub(crate) fn payload(reply: &DocBuf) -> &[u8] {
     match reply.as_doc().get("payload") {
         Some(Value::Binary { bytes, .. }) => bytes,
         _ => &[],
     }
 }
 
-fn binary(text: &str) -> Binary {
+/// A SASL message as the payload of a command.
+pub(crate) fn binary(text: &str) -> Binary {
     Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: text.as_bytes().to_vec() }
 }
 

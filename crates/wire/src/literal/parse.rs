@@ -177,7 +177,7 @@ impl<'t> Parser<'t> {
     }
 
     /// Describes the next token for messages.
-    pub(crate) fn found(&mut self) -> String {
+    pub fn found(&mut self) -> String {
         match self.peek() {
             Ok(Some(found)) => format!("{found:?}"),
             _ => "the end".to_owned(),
@@ -310,7 +310,7 @@ impl<'t> Parser<'t> {
 }
 
 /// Whether a name may start with this character.
-pub(crate) fn is_name_start(c: char) -> bool {
+pub fn is_name_start(c: char) -> bool {
     c.is_alphabetic() || c == '_' || c == '$'
 }
 

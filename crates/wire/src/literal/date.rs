@@ -29,7 +29,7 @@ pub(super) fn parse(text: &str) -> Result<DateTime, String> {
 }
 
 /// Formats the date as RFC 3339 in UTC with milliseconds, if its year has four digits.
-pub(super) fn write(date: DateTime) -> Option<String> {
+pub fn write(date: DateTime) -> Option<String> {
     let ms = date.timestamp_millis();
     if !WRITABLE_MS.contains(&ms) {
         return None;

@@ -1,13 +1,15 @@
 //! Prints values for programs, as one line of Extended JSON (version 2).
 //!
-//! The one-shot commands and `export` use it. The relaxed form has numbers and dates that JSON parsers understand. The
+//! The console and the command line use it. The relaxed form has numbers and dates that JSON parsers understand. The
 //! canonical form keeps every type, so that an export can be imported without loss.
 
 use std::fmt::Write as _;
 
+use bson::spec::BinarySubtype;
 use bson::{Bson, Document};
+use document::{DocRef, Value};
 
-use super::{date, print};
+use super::date;
 
 /// The format of numbers and dates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,38 @@ pub fn line(value: &Bson, form: Form) -> String {
     let mut out = String::new();
     write_value(value, form, &mut out);
     out
+}
+
+/// Formats a document in the canonical form without decoding it as a whole, which takes many times its size.
+pub(crate) fn canonical(document: DocRef<'_>) -> String {
+    let mut out = String::new();
+    write_borrowed(&Value::Document(document), &mut out);
+    out
+}
+
+fn write_borrowed(value: &Value<'_>, out: &mut String) {
+    match value {
+        Value::Document(document) => {
+            out.push('{');
+            for (index, (name, value)) in document.iter().enumerate() {
+                out.push_str(if index > 0 { "," } else { "" });
+                write_string(name, out);
+                out.push(':');
+                write_borrowed(&value, out);
+            }
+            out.push('}');
+        }
+        Value::Array(values) => {
+            out.push('[');
+            for (index, value) in values.iter().enumerate() {
+                out.push_str(if index > 0 { "," } else { "" });
+                write_borrowed(&value, out);
+            }
+            out.push(']');
+        }
+        Value::String(text) => write_string(text, out),
+        other => write_value(&other.to_bson(), Form::Canonical, out),
+    }
 }
 
 /// Writes a JSON string with its quotes.
@@ -138,7 +172,7 @@ fn write_typed(value: &Bson, form: Form, out: &mut String) {
                 None => write!(out, "{{\"$date\":{{\"$numberLong\":\"{ms}\"}}}}"),
             }
         }
-        Bson::Binary(binary) => match print::uuid_text(binary).filter(|_| form == Form::Relaxed) {
+        Bson::Binary(binary) => match uuid_text(binary).filter(|_| form == Form::Relaxed) {
             Some(uuid) => write!(out, "{{\"$uuid\":\"{uuid}\"}}"),
             None => {
                 let subtype = u8::from(binary.subtype);
@@ -176,4 +210,12 @@ fn wrapped(wrapper: &str, text: &str, out: &mut String) -> std::fmt::Result {
     write!(out, "{{\"{wrapper}\":")?;
     write_string(text, out);
     write!(out, "}}")
+}
+
+/// Formats `binary` as a UUID, if it is one.
+pub fn uuid_text(binary: &bson::Binary) -> Option<String> {
+    match (binary.subtype, binary.bytes.len()) {
+        (BinarySubtype::Uuid, 16) => binary.to_uuid().ok().map(|uuid| uuid.to_string()),
+        _ => None,
+    }
 }
