@@ -30,6 +30,7 @@ use base::{CollectionId, NodeId, ShardId};
 use crate::{Catalog, Command};
 
 pub(crate) use model::Model;
+pub use model::ZONE_LABEL;
 pub use settings::BalancerSettings;
 
 /// The size and load of a shard, as reported by its primary.

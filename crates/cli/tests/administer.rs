@@ -41,6 +41,39 @@ fn a_collection_is_resharded_split_merged_and_listed() {
 }
 
 #[test]
+fn the_log_of_all_nodes_names_them_and_continues_where_it_ended() {
+    let ash = NodeProcess::start(&["--name", "ash"]);
+    let command = |text: &str| {
+        let finished = ash.shell(&["--json"], &format!("db.adminCommand({text})\n"));
+        serde_json::from_str::<serde_json::Value>(&finished.stdout).expect("a reply")
+    };
+    let await_log = |options: &str, wanted: &str| {
+        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        loop {
+            let reply = command(&format!("{{psdbLog: 1, {options}}}"));
+            if reply.to_string().contains(wanted) {
+                return reply;
+            }
+            assert!(Instant::now() < deadline, "no '{wanted}' in {reply}");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    };
+    let status = command("{psdbStatus: 1}");
+    let elm = NodeProcess::start(&[
+        "--name",
+        "elm",
+        "--join",
+        status["nodes"][0]["peer"].as_str().expect("an address"),
+    ]);
+    let first = await_log("node: 'elm'", "console on http://127.0.0.1:");
+    let next = await_log(&format!("node: 'elm', since: {}", first["next"]), r#""silent":[]"#);
+    assert!(!next.to_string().contains("console on"), "{next}");
+    elm.kill();
+    assert!(!await_log("level: 'warn'", "peer=elm").to_string().contains(r#""level":"info""#));
+    assert!(ash.log().contains("peer=elm"), "{}", ash.log());
+}
+
+#[test]
 fn the_command_that_invites_a_node_adds_it() {
     let first = NodeProcess::start(&["--tls", "require"]);
     let authorities = first.files().data().join("authorities.pem");

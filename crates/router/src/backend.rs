@@ -10,14 +10,15 @@ use crate::command::{
     AggregateCommand, ChangeIndexCommand, ChangedIndex, CollectionInfo, CollectionStats, CountCommand,
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, CreateViewCommand, CursorId, CursorReply,
     DatabaseInfo, DistinctCommand, DistinctReply, ExplainCommand, FindAndModifyCommand, FindAndModifyReply,
-    FindCommand, GetMoreCommand, IndexSelector, OperationContext, OptionsChange, RenameCommand, Verbosity,
-    ViewChange, WriteCommand, WriteReply,
+    FindCommand, GetMoreCommand, IndexSelector, OperationContext, OptionsChange, ReadSpec, RenameCommand,
+    Verbosity, ViewChange, WriteCommand, WriteReply,
 };
 use crate::config_database::PROFILE_COLLECTION;
 use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
 use crate::read_time::ReadAt;
 use crate::{
     ClientRequest, ExpiryMetrics, NodeProgress, Router, SearchIndexChange, ShardRequest, ShardSelector,
+    Survey,
 };
 use async_trait::async_trait;
 use base::{Namespace, NodeId, Result, SessionId, Timestamp, UserId};
@@ -189,6 +190,12 @@ pub trait Backend: Send + Sync + 'static {
     async fn change_trust(&self, change: TrustChange) -> Result<()>;
     /// The cluster's nodes and shards.
     async fn cluster_status(&self) -> Document;
+    /// The health of the cluster in words, its nodes and tasks, and on request its shards.
+    async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document>;
+    /// Asks all nodes, or the one with this name, and tells which have not answered.
+    async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey>;
+    /// `planSummary` and `suggestedIndex` of a read. Call it on the query threads.
+    async fn advise(&self, cx: &OperationContext, namespace: Namespace, read: ReadSpec) -> Option<Document>;
     /// Lists or cancels operations of the clients of one node, or of all nodes.
     async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>>;
     /// A timestamp for an operation that ends now. It increases with every call.
@@ -559,6 +566,18 @@ impl Backend for Router {
 
     async fn cluster_status(&self) -> Document {
         self.controller.cluster_status().await
+    }
+
+    async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
+        self.controller.health(cx, with_shards).await
+    }
+
+    async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey> {
+        self.cluster.survey(node, request).await
+    }
+
+    async fn advise(&self, cx: &OperationContext, namespace: Namespace, read: ReadSpec) -> Option<Document> {
+        self.coordinator.advise(cx, namespace, read).await
     }
 
     async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>> {

@@ -62,6 +62,38 @@ pub enum ClientRequest {
     /// Lists how much time commands have spent on each collection.
     #[n(5)]
     ListUsage,
+    /// Lists the operations that have run longest.
+    #[n(6)]
+    ListLongest,
+    /// Lists the slow queries by shape.
+    #[n(7)]
+    ListSlowQueries,
+    /// Lists points of the history of the metrics, newest first.
+    #[n(8)]
+    ListHistory {
+        /// The age of the newest point, in milliseconds.
+        #[n(0)]
+        age_ms: u32,
+        /// The time between two points, in milliseconds.
+        #[n(1)]
+        step_ms: u32,
+        /// The number of points.
+        #[n(2)]
+        points: u32,
+    },
+    /// Lists entries of the log, newest first.
+    #[n(9)]
+    ListLog {
+        /// The least severe level.
+        #[n(0)]
+        level: String,
+        /// Most entries.
+        #[n(1)]
+        limit: u32,
+        /// For each node, the time of the last entry that the client has, in microseconds.
+        #[n(2)]
+        after: Vec<(NodeId, i64)>,
+    },
 }
 
 /// Selects sessions by their ids and their users. An empty list allows all.
@@ -149,12 +181,7 @@ impl Cluster {
         }
         let request = PeerRequest::ClientOperations(request.clone());
         match self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(unanswered)? {
-            PeerReply::Status(mut reply) => match reply.remove(OPERATIONS) {
-                Some(Bson::Array(listed)) => {
-                    Ok(listed.into_iter().filter_map(|each| each.as_document().cloned()).collect())
-                }
-                _ => Ok(Vec::new()),
-            },
+            PeerReply::Status(reply) => Ok(listed(reply)),
             other => {
                 Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
             }
@@ -175,6 +202,15 @@ impl Cluster {
     pub(crate) fn serve_client_operations(&self, request: &ClientRequest) -> Document {
         doc! { OPERATIONS: self.client_operations_here(request) }
     }
+}
+
+/// The documents in a node's reply.
+pub(crate) fn listed(mut reply: Document) -> Vec<Document> {
+    let Some(Bson::Array(listed)) = reply.remove(OPERATIONS) else { return Vec::new() };
+    listed
+        .into_iter()
+        .filter_map(|each| if let Bson::Document(each) = each { Some(each) } else { None })
+        .collect()
 }
 
 #[cfg(test)]

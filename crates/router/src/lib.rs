@@ -30,6 +30,7 @@ mod serve;
 mod shard_client;
 mod shard_machine;
 mod shard_service;
+mod survey;
 pub mod transaction;
 
 use std::sync::atomic::AtomicU64;
@@ -54,9 +55,11 @@ pub use controller::administer::NodeProgress;
 pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
+pub use coordinator::advice::leading_read;
 pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
 pub use search_index::{SearchIndexChange, SearchIndexSelector};
 pub use shard_machine::{Host, ShardHandle, ShardMachine};
+pub use survey::{NodeAnswer, Survey, refresh_ms};
 
 /// The parts that a router needs.
 pub struct RouterOptions {

@@ -19,6 +19,7 @@ use crate::command::{
     FindAndModifyReply, Found, ReadSpec, ScanCommand, ScanReply, ScanSize, SeekCommand, SeekReply, Verbosity,
     WriteCommand, WriteReply, WriteStatement,
 };
+pub use crate::controller::health::report::{NodeReport, PrimaryReport};
 use crate::read_time::ReadTime;
 use crate::transaction::Written;
 
@@ -93,6 +94,9 @@ pub enum PeerRequest {
         #[n(1)]
         at: ReadTime,
     },
+    /// The node's report for the health of the cluster. Since the cluster's version 2.
+    #[n(11)]
+    Health,
 }
 
 /// An operation with its context.
@@ -261,6 +265,9 @@ pub enum PeerReply {
     /// To `OpenReadTime`: false if the node's clock has reached the time.
     #[n(5)]
     Opened(#[n(0)] bool),
+    /// To `Health`.
+    #[n(6)]
+    Health(#[n(0)] Box<NodeReport>),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.
@@ -358,6 +365,20 @@ pub trait Peers: Send + Sync + 'static {
         request: PeerRequest,
         timeout: Duration,
     ) -> Result<PeerReply, PeerFailure>;
+
+    /// The outage of the connection to a node, if it is known to be down.
+    fn outage(&self, _node: NodeId) -> Option<Outage> {
+        None
+    }
+}
+
+/// A time without a connection to another node.
+#[derive(Debug)]
+pub struct Outage {
+    /// Why there is none.
+    pub reason: String,
+    /// How long ago the node was last heard, or this node began to connect to it.
+    pub duration: Duration,
 }
 
 /// For a node that has no connections to other nodes.

@@ -57,6 +57,7 @@ impl Router {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.node_status().await)),
+                PeerRequest::Health => Ok(PeerReply::Health(self.controller.health_report().await)),
                 PeerRequest::Loads => Ok(PeerReply::Status(self.controller.loads_here().await)),
                 PeerRequest::ClientOperations(request) => {
                     Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))

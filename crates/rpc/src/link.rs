@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::Urgency;
-use router::peer::{PeerFailure, PeerReply, PeerRequest};
+use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
@@ -77,6 +77,7 @@ pub(crate) struct Link {
     room: Semaphore,
     facts: Mutex<Facts>,
     dropped: AtomicU64,
+    started: Instant,
 }
 
 /// Whether there is a connection.
@@ -120,6 +121,7 @@ impl Link {
             room: Semaphore::new(PEER_REQUEST_BYTES_MAX / ROOM_UNIT_BYTES),
             facts: Mutex::default(),
             dropped: AtomicU64::new(0),
+            started: Instant::now(),
         });
         let task = handle.spawn(link.clone().run());
         link.facts.lock().task = Some(task.abort_handle());
@@ -206,6 +208,12 @@ impl Link {
             boot: facts.boot,
             dropped_messages: self.dropped.load(Ordering::Relaxed),
         }
+    }
+
+    /// `None` while there is a connection.
+    pub(crate) fn outage(&self) -> Option<Outage> {
+        let PeerHealth { reason, heard_ago, .. } = self.health();
+        Some(Outage { reason: reason?, duration: heard_ago.unwrap_or_else(|| self.started.elapsed()) })
     }
 
     async fn run(self: Arc<Link>) {

@@ -17,7 +17,7 @@ use raft::eraftpb::Message;
 use replica::pace::Pace;
 use replica::snapshot::SnapshotOffer;
 use replica::{Transport, Urgency};
-use router::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
+use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
@@ -237,5 +237,9 @@ impl Peers for Network {
         let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
         let answered = tokio::time::timeout(timeout, link.call(request)).await;
         answered.unwrap_or_else(|_| Err(PeerFailure::Unreachable(late())))
+    }
+
+    fn outage(&self, node: NodeId) -> Option<Outage> {
+        self.link(node)?.outage()
     }
 }

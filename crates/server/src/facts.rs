@@ -87,6 +87,10 @@ impl Facts for ProcessFacts {
         self.recent.lines()
     }
 
+    fn log_entries(&self, level: tracing::Level, after_us: i64) -> Vec<Arc<wire::LogEntry>> {
+        self.recent.entries(level, after_us)
+    }
+
     fn set_log_level(&self, level: i32) {
         self.recent.set_level(level);
     }

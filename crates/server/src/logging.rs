@@ -1,22 +1,34 @@
-//! Structured logs on standard error, and their most recent lines for `getLog`.
+//! Structured logs on standard error, and their most recent entries for `getLog` and `psdbLog`.
 //!
-//! The format is text or JSON. `PSDB_LOG` sets the levels (`debug`, `wire=debug`).
+//! The format is text or JSON. `PSDB_LOG` sets the levels (`debug`, `wire=debug`). The code logs nodes by id, in the fields
+//! `node` and `peer`. Text and recent entries show their names instead.
 
-use std::collections::VecDeque;
-use std::io::{IsTerminal, Write};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::{self, Write};
+use std::io::IsTerminal;
 use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
 
+use catalog::Catalog;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::field::{RecordFields, VisitOutput};
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
+use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Registry, reload};
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+use wire::LogEntry;
 
 /// Number of lines for `getLog`.
 const RECENT_LINES: usize = 256;
-/// Longest line for `getLog`, in bytes; longer ones are truncated.
-const RECENT_LINE_BYTES: usize = 1024;
+/// Number of kept entries. The most recent warnings and errors are not displaced by less severe entries.
+const ENTRIES_MAX: usize = 2_000;
+const PROTECTED_WARNINGS: usize = 500;
+/// Longest message and longest fields of a kept entry, in bytes; longer ones are truncated.
+const TEXT_BYTES_MAX: usize = 1024;
 const LEVELS_VARIABLE: &str = "PSDB_LOG";
 /// After a kill, the Raft log truncates its unused end at every start and logs a warning, which is omitted. So are those
 /// about files that the store has removed before the library did.
@@ -33,10 +45,13 @@ pub enum LogFormat {
     Json,
 }
 
-/// The most recent lines, and how much is logged.
+/// The most recent entries, and how much is logged.
 #[derive(Debug, Default)]
 pub(crate) struct RecentLog {
-    lines: Mutex<VecDeque<String>>,
+    /// Oldest first.
+    entries: Mutex<VecDeque<Arc<LogEntry>>>,
+    /// The names of the nodes, by their ids as they are logged.
+    names: Mutex<BTreeMap<String, String>>,
     /// Changes the levels of the process. Empty in a process that logs nothing.
     levels: OnceLock<reload::Handle<EnvFilter, Registry>>,
 }
@@ -44,7 +59,26 @@ pub(crate) struct RecentLog {
 impl RecentLog {
     /// The lines, oldest first.
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.lines.lock().iter().cloned().collect()
+        let line = |entry: &Arc<LogEntry>| {
+            let time = bson::DateTime::from_millis(entry.time_us / 1_000)
+                .try_to_rfc3339_string()
+                .unwrap_or_default();
+            format!("{time} {:>5} {} {}", entry.level, entry.message, entry.fields).trim_end().to_owned()
+        };
+        self.entries(Level::TRACE, 0).iter().take(RECENT_LINES).rev().map(line).collect()
+    }
+
+    /// See [`wire::Facts::log_entries`].
+    pub(crate) fn entries(&self, level: Level, after_us: i64) -> Vec<Arc<LogEntry>> {
+        let entries = self.entries.lock();
+        let newer = entries.iter().rev().take_while(|entry| entry.time_us > after_us);
+        newer.filter(|entry| entry.level <= level).cloned().collect()
+    }
+
+    /// Uses the names that the nodes have in this catalog.
+    pub(crate) fn name_nodes(&self, catalog: &Catalog) {
+        *self.names.lock() =
+            catalog.nodes().map(|node| (node.id.to_string(), node.facts.name.clone())).collect();
     }
 
     /// Sets how much is logged: 0 for the levels with which the process has started, up to 5 for everything.
@@ -59,37 +93,74 @@ impl RecentLog {
         let _ = levels.reload(wanted);
     }
 
-    fn add(&self, bytes: &[u8]) {
-        let kept = bytes.get(..bytes.len().min(RECENT_LINE_BYTES)).unwrap_or_default();
-        let line = String::from_utf8_lossy(kept).trim_end().to_owned();
-        let mut lines = self.lines.lock();
-        if lines.len() == RECENT_LINES {
-            lines.pop_front();
+    fn add(&self, level: Level, text: &EntryText) {
+        let [message, fields] = [&text.message, &text.fields]
+            .map(|text| text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX)).0.trim_end().to_owned());
+        let now_us = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64);
+        let mut entries = self.entries.lock();
+        let time_us = entries.back().map_or(now_us, |last| now_us.max(last.time_us + 1));
+        if entries.len() == ENTRIES_MAX {
+            let harmless =
+                entries.iter().take(PROTECTED_WARNINGS + 1).position(|entry| entry.level > Level::WARN);
+            entries.remove(harmless.unwrap_or(0));
         }
-        lines.push_back(line);
+        entries.push_back(Arc::new(LogEntry { time_us, level, message, fields }));
     }
 }
 
-/// Writes each line to the ring buffer.
-#[derive(Clone)]
-struct RecentWriter(Arc<RecentLog>);
+/// Adds each event to the recent entries.
+struct RecentLayer(Arc<RecentLog>);
 
-impl Write for RecentWriter {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.add(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+impl<S: Subscriber> Layer<S> for RecentLayer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut text = EntryText::default();
+        event.record(&mut NamingVisitor { log: &self.0, inner: &mut text });
+        self.0.add(*event.metadata().level(), &text);
     }
 }
 
-impl<'w> MakeWriter<'w> for RecentWriter {
-    type Writer = RecentWriter;
+#[derive(Default)]
+struct EntryText {
+    message: String,
+    fields: String,
+}
 
-    fn make_writer(&'w self) -> RecentWriter {
-        self.clone()
+impl Visit for EntryText {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        // Writing to a string does not fail.
+        let _ = match field.name() {
+            "message" => write!(self.message, "{value:?}"),
+            // The place in the source of a library.
+            name if name.starts_with("log.") => Ok(()),
+            name => write!(self.fields, "{name}={value:?} "),
+        };
+    }
+}
+
+/// Formats the fields of a line of text.
+struct NamedFields(Arc<RecentLog>);
+
+impl<'w> FormatFields<'w> for NamedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut visitor = DefaultVisitor::new(writer, true);
+        fields.record(&mut NamingVisitor { log: &self.0, inner: &mut visitor });
+        visitor.finish()
+    }
+}
+
+/// Passes fields on, with the names of nodes in place of their ids.
+struct NamingVisitor<'a> {
+    log: &'a RecentLog,
+    inner: &'a mut dyn Visit,
+}
+
+impl Visit for NamingVisitor<'_> {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let id = matches!(field.name(), "node" | "peer").then(|| format!("{value:?}"));
+        match id.and_then(|id| self.log.names.lock().get(&id).cloned()) {
+            Some(name) => self.inner.record_debug(field, &format_args!("{}", name.escape_debug())),
+            None => self.inner.record_debug(field, value),
+        }
     }
 }
 
@@ -102,15 +173,34 @@ fn started_levels() -> EnvFilter {
 pub(crate) fn start(format: Option<LogFormat>, recent: &Arc<RecentLog>) {
     let terminal = std::io::stderr().is_terminal();
     let (levels, handle) = reload::Layer::new(started_levels());
-    let kept = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(RecentWriter(recent.clone()));
     let shown = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-    let registry = tracing_subscriber::registry().with(levels).with(kept);
+    let registry = tracing_subscriber::registry().with(levels).with(RecentLayer(recent.clone()));
     let started = match format.unwrap_or(LogFormat::Text) {
         LogFormat::Json => registry.with(shown.json()).try_init(),
-        LogFormat::Text => registry.with(shown.with_ansi(terminal).with_target(false)).try_init(),
+        LogFormat::Text => registry
+            .with(shown.with_ansi(terminal).with_target(false).fmt_fields(NamedFields(recent.clone())))
+            .try_init(),
     };
     // In a process with several servers, as in tests, the settings of the first one apply.
     if started.is_ok() {
         drop(recent.levels.set(handle));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_limited_and_a_flood_does_not_displace_a_warning() {
+        let log = RecentLog::default();
+        log.add(Level::WARN, &EntryText { message: "€".repeat(TEXT_BYTES_MAX), fields: String::new() });
+        (0..2 * ENTRIES_MAX).for_each(|_| log.add(Level::INFO, &EntryText::default()));
+        let all = log.entries(Level::INFO, 0);
+        assert_eq!(all.len(), ENTRIES_MAX);
+        assert_eq!(log.entries(Level::INFO, all[3].time_us).len(), 3);
+        assert!(
+            matches!(&log.entries(Level::WARN, 0)[..], [warning] if warning.message.len() <= TEXT_BYTES_MAX)
+        );
     }
 }

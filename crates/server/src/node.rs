@@ -114,6 +114,7 @@ impl Server {
         ground.view.set_host(host.clone());
         let certificates = ground.certificates(&place.identity);
         if let Some(catalog) = host.catalog_state() {
+            recent.name_nodes(&catalog);
             certificates.apply(&catalog)?;
         }
         ground.identify(&place.identity);
@@ -140,7 +141,7 @@ impl Server {
             tokio::spawn(router.clone().keep_balanced()),
             tokio::spawn(router.clone().keep_expired()),
             tokio::spawn(sweep_cursors(router.clone())),
-            tokio::spawn(follow_addresses(host.clone(), network.clone())),
+            tokio::spawn(follow_addresses(host.clone(), network.clone(), recent.clone())),
             tokio::spawn(watch_peers(host.clone(), network.clone())),
             tokio::spawn(update_facts(router.clone(), ground.facts())),
             tokio::spawn(certificates.keep(router.clone(), host.clone())),
@@ -440,6 +441,7 @@ impl Foundation {
         let clients: Weak<wire::WireState> = Arc::downgrade(&state);
         router.set_client_operations(clients);
         background.push(tokio::spawn(follow_settings(state.clone())));
+        background.push(tokio::spawn(sample_metrics(state.clone())));
         let reserve = self.settings.disk_reserve_bytes;
         let free_bytes = Arc::new(FreeBytes::new(self.directory.free_bytes()?));
         self.view.set_running(Running {
@@ -535,6 +537,13 @@ async fn follow_settings(state: Arc<wire::WireState>) {
     }
 }
 
+async fn sample_metrics(state: Arc<wire::WireState>) {
+    loop {
+        state.sample_metrics();
+        tokio::time::sleep(wire::SAMPLE_INTERVAL).await;
+    }
+}
+
 async fn sweep_cursors(router: Arc<Router>) {
     loop {
         tokio::time::sleep(CURSOR_SWEEP_INTERVAL).await;
@@ -542,11 +551,12 @@ async fn sweep_cursors(router: Arc<Router>) {
     }
 }
 
-/// Updates the network's addresses of the nodes whenever the catalog changes.
-async fn follow_addresses(host: Host, network: Network) {
+/// Updates the network's addresses of the nodes, and their names in the log, whenever the catalog changes.
+async fn follow_addresses(host: Host, network: Network, log: Arc<RecentLog>) {
     loop {
         let Some(catalog) = host.catalog() else { return };
         let applied = catalog.applied_index();
+        log.name_nodes(&catalog.state());
         let known = addresses(&catalog.state());
         // An outdated copy of the catalog may lack the nodes from which it will be updated.
         if known.len() > 1 {

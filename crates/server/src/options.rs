@@ -41,7 +41,7 @@ pub struct Options {
     /// The address for other nodes: `address:port`. Default: the address of `listen`, with its port plus 100.
     pub peer_listen: Option<String>,
     /// The address for the console, metrics and health checks: `address:port`, or `off`. Default: loopback, with the port of
-    /// `listen` plus 200.
+    /// `listen` plus 200 if that is one of 27017 to 27116, and otherwise with any free port.
     pub admin: Option<String>,
     /// Peer addresses of nodes of the cluster to join.
     pub join: Vec<String>,
@@ -233,11 +233,12 @@ pub(crate) fn peer_port(client_port: u16) -> u16 {
     if client_port == 0 { 0 } else { client_port.checked_add(PEER_PORT_OFFSET).unwrap_or(0) }
 }
 
-/// The default admin address. It is on loopback, because metrics are served without signing in.
+/// The default admin address. It is on loopback, because metrics are served without signing in. Its port follows that for
+/// clients only in the usual range. Elsewhere, that port may be meant for another program, so the system chooses one.
 fn default_admin(listen: SocketAddr) -> SocketAddr {
     let ip = if listen.ip().is_loopback() { listen.ip() } else { Ipv4Addr::LOCALHOST.into() };
-    let port = listen.port().checked_add(ADMIN_PORT_OFFSET).filter(|_| listen.port() != 0);
-    SocketAddr::new(ip, port.unwrap_or(0))
+    let is_usual = (PORT_DEFAULT..PORT_DEFAULT + PEER_PORT_OFFSET).contains(&listen.port());
+    SocketAddr::new(ip, if is_usual { listen.port() + ADMIN_PORT_OFFSET } else { 0 })
 }
 
 /// Parses `address:port` or `address`, where the address may be a host name.
@@ -356,7 +357,7 @@ mod tests {
             options.resolve()
         };
         assert_eq!(with("off", false).expect("valid").admin, None);
-        assert_eq!(on("0.0.0.0:5000", true).expect("valid").admin, "127.0.0.1:5200".parse().ok());
+        assert_eq!(on("0.0.0.0:27018", true).expect("valid").admin, "127.0.0.1:27218".parse().ok());
         let admin = with("127.0.0.1", false).expect("valid").admin.expect("given");
         assert_eq!(admin.to_string(), "127.0.0.1:27217");
         let refusal = with("0.0.0.0:9000", false).expect_err("refused").to_string();

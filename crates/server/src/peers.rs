@@ -159,7 +159,10 @@ impl Service for PeerService {
             _ => Vec::new(),
         };
         let certificates = certificates.into_iter().map(Into::into).collect();
-        tracing::info!(%node, "a node has joined the cluster");
+        tracing::info!(
+            name = catalog.node(node).map(|joined| &joined.facts.name),
+            "a node has joined the cluster"
+        );
         Ok(JoinReply { cluster_id, node, peers: addresses(&catalog), certificates })
     }
 

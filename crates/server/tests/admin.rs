@@ -147,7 +147,7 @@ async fn health_checks_are_served_and_unknown_paths_are_refused() {
     assert_eq!(healthy.status, 200, "a query changes nothing");
     let head = node.request("HEAD", "/metrics").await;
     assert_eq!((head.status, head.body.as_str()), (200, ""));
-    for path in ["/", "/metrics/", "/healthz/x", "/../metrics"] {
+    for path in ["/x", "/metrics/", "/healthz/x", "/../metrics"] {
         assert_eq!(node.request("GET", path).await.status, 404, "{path}");
     }
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "ANYTHING"] {

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{self, options};
+use crate::support::{self, options, parts};
 use bson::{Bson, Document, doc};
 use server::{Options, Server};
 use tokio::net::TcpStream;
@@ -66,13 +66,9 @@ impl Client {
     }
 }
 
-fn parts<'d>(document: &'d Document, name: &str) -> Vec<&'d Document> {
-    document.get_array(name).into_iter().flatten().filter_map(Bson::as_document).collect()
-}
-
 /// The number of voters in the group that has the fewest, as reported by its primary; `None` while a group has no
 /// primary.
-fn fewest_voters(status: &Document) -> Option<usize> {
+pub(crate) fn fewest_voters(status: &Document) -> Option<usize> {
     let voters = |shard: &&Document| {
         let number = shard.get_i64("shard").expect("a number");
         let replicas = parts(status, "nodes").into_iter().flat_map(|node| parts(node, "replicas"));

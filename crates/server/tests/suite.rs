@@ -2,7 +2,9 @@
 
 mod admin;
 mod cluster;
+mod console;
 mod exposition;
+mod monitor;
 mod node;
 mod peers;
 mod security;

@@ -299,8 +299,11 @@ fn count_command(state: &WireState, position: usize, spec: &Spec) {
     }
 }
 
-/// Adds the documents of a reply to the metrics.
+/// Adds the documents and the write errors of a reply to the metrics.
 fn count_documents(state: &WireState, spec: &Spec, effects: &Effects) {
+    if effects.has_write_errors {
+        state.metrics.write_errors.add(1);
+    }
     let documents = &state.metrics.documents;
     if let Some(returned) = effects.returned {
         documents.returned.add(returned);

@@ -2,7 +2,10 @@
 //!
 //! `server` implements [`Facts`]; the tests of this crate have a fake.
 
+use std::sync::Arc;
+
 use bson::Document;
+use tracing::Level;
 
 /// Information about the process and its machine.
 pub trait Facts: Send + Sync + 'static {
@@ -22,6 +25,8 @@ pub trait Facts: Send + Sync + 'static {
     fn parsed_options(&self) -> Document;
     /// The most recent lines of the log, oldest first.
     fn recent_log(&self) -> Vec<String>;
+    /// The recent entries of the log after a time that have this level or a more severe one, newest first.
+    fn log_entries(&self, level: Level, after_us: i64) -> Vec<Arc<LogEntry>>;
     /// Sets how much is logged: 0 for the configured levels, up to 5 for everything.
     fn set_log_level(&self, level: i32);
     /// The section `psdb` of `serverStatus`: storage and replication.
@@ -39,4 +44,17 @@ pub struct Machine {
     pub os_name: String,
     /// The version of the kernel.
     pub os_version: String,
+}
+
+/// An entry of the log.
+#[derive(Debug)]
+pub struct LogEntry {
+    /// Microseconds since 1970. Each entry of a process has a later time than the one before.
+    pub time_us: i64,
+    /// How severe it is.
+    pub level: Level,
+    /// What has happened.
+    pub message: String,
+    /// The details, as `name=value` with spaces between them.
+    pub fields: String,
 }

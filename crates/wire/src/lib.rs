@@ -27,6 +27,7 @@ mod listener;
 pub mod literal;
 pub mod message;
 pub mod metrics;
+mod monitor;
 mod operations;
 mod profiler;
 mod query_settings;
@@ -39,8 +40,9 @@ mod transfer;
 mod usage;
 mod write_concern;
 
-pub use facts::{Facts, Machine};
+pub use facts::{Facts, LogEntry, Machine};
 pub use listener::serve;
+pub use monitor::history::SAMPLE_INTERVAL;
 pub use state::{ClusterSecret, Settings, WireState};
 
 /// The version of MongoDB that the server reports to clients.

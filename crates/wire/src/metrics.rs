@@ -81,6 +81,8 @@ pub struct Metrics {
     pub documents: DocumentCounts,
     /// By command, in the order of the command table.
     pub commands: Vec<CommandCounts>,
+    /// Commands that succeeded although one of their statements failed.
+    pub write_errors: Counter,
     /// Latencies of commands.
     pub durations: CommandDurations,
     /// Open connections.

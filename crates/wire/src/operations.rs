@@ -3,7 +3,9 @@
 //! Each connection runs one command at a time. Its number consists of the connection's id and a counter, so that a late
 //! `killOp` never cancels the next command.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{MonoTime, NodeId, Reservation, Result};
 use bson::spec::BinarySubtype;
@@ -16,7 +18,8 @@ use router::{ClientOperations, ClientRequest, OpenTransaction, OperationId};
 
 use crate::authorization::user_digest;
 use crate::call::Call;
-use crate::command::{bulk_write, server_status};
+use crate::command::{self, LatencyKind, bulk_write, psdb_log, server_status};
+use crate::monitor::advice::{self, EXAMPLE};
 use crate::state::{Client, Running, WireState};
 
 /// Bits of the counter in an operation's number. The connection's id is above them.
@@ -27,6 +30,11 @@ const SHOWN_BYTES_MAX: usize = 1024;
 const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
 /// Fields that every command has and that are shown elsewhere, or not at all.
 pub(crate) const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
+
+/// Most operations in a list of those that have run longest.
+pub(crate) const LONGEST_MAX: usize = 200;
+/// An operation that has run this long is listed with its plan.
+const PLANNED_FROM: Duration = Duration::from_millis(100);
 
 /// How many times larger a parsed command may be than its message.
 const PARSED_FACTOR: usize = 8;
@@ -74,6 +82,17 @@ impl ClientOperations for WireState {
             ClientRequest::ListProfile(database) => return self.profiler.entries(database),
             ClientRequest::ForgetProfile(database) => self.profiler.forget(database),
             ClientRequest::ListUsage => return self.usage.list(self.clock.monotonic()),
+            ClientRequest::ListLongest => return self.longest(node),
+            ClientRequest::ListSlowQueries => return self.slow_queries.list(self.clock.monotonic()),
+            ClientRequest::ListHistory { age_ms, step_ms, points } => {
+                let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
+                let bytes = self.history.points(self.clock.monotonic(), age, step, *points);
+                return vec![doc! { "points": Binary { subtype: BinarySubtype::Generic, bytes } }];
+            }
+            ClientRequest::ListLog { level, limit, after } => {
+                let after_us = after.iter().find(|(of, _)| *of == node).map_or(0, |(_, time_us)| *time_us);
+                return psdb_log::entries(self, level, *limit, after_us);
+            }
             ClientRequest::KillSessions(selection) => {
                 let ended = |session, user| selection.selects(session, user);
                 self.clients.interrupt_sessions(0, ended);
@@ -89,6 +108,29 @@ impl ClientOperations for WireState {
 }
 
 impl WireState {
+    /// The operations that have run longest, without those that only watch the cluster.
+    fn longest(&self, node: NodeId) -> Vec<Document> {
+        let mut by_start = BTreeMap::new();
+        for client in self.clients.all() {
+            if let Some(command) = &client.running.lock().command
+                && command::find(command.name).is_some_and(|spec| spec.latency != LatencyKind::None)
+            {
+                by_start.insert((command.started, client.id), Arc::clone(&client));
+            }
+        }
+        let listed = |((started, _), client): ((MonoTime, u64), Arc<Client>)| {
+            let mut entry = describe(self, node, &client, false)?;
+            let running = client.running.lock();
+            // The connection may have begun its next command meanwhile.
+            let command = running.command.as_ref().filter(|command| command.started == started)?;
+            if self.clock.monotonic().since(started) >= PLANNED_FROM {
+                entry.insert(EXAMPLE, advice::example(command.name, RawDoc::new(&command.body), &[]));
+            }
+            Some(entry)
+        };
+        by_start.into_iter().take(LONGEST_MAX).filter_map(listed).collect()
+    }
+
     fn kill(&self, number: u64) {
         if let Some(client) = self.clients.get(number >> COUNTER_BITS) {
             let running = client.running.lock();
@@ -188,7 +230,8 @@ fn shown_user(user: &Arc<UserRecord>) -> Bson {
     doc! { "user": &user.name.name, "db": &user.name.database }.into()
 }
 
-fn long(number: u64) -> i64 {
+/// A count as BSON has it.
+pub(crate) fn long(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 

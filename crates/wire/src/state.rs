@@ -26,6 +26,8 @@ use crate::facts::Facts;
 use crate::fail_point::FailPoints;
 use crate::identity::Identity;
 use crate::metrics::{CommandCounts, Metrics};
+use crate::monitor::history::History;
+use crate::monitor::slow_queries::SlowQueries;
 use crate::operations::RunningCommand;
 use crate::profiler::Profiler;
 use crate::settings::Followed;
@@ -86,6 +88,8 @@ pub struct WireState {
     pub(crate) fail_points: FailPoints,
     pub(crate) profiler: Profiler,
     pub(crate) usage: Usage,
+    pub(crate) history: History,
+    pub(crate) slow_queries: SlowQueries,
     /// The settings of the cluster that this node follows.
     pub(crate) followed: Followed,
     pub(crate) clients: Clients,
@@ -122,6 +126,8 @@ impl WireState {
             fail_points: FailPoints::default(),
             profiler: Profiler::default(),
             usage: Usage::default(),
+            history: History::default(),
+            slow_queries: SlowQueries::default(),
             followed: Followed::default(),
             clients: Clients::default(),
             throttle: Throttle::default(),

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The label with the zone of a node.
-const ZONE_LABEL: &str = "zone";
+pub const ZONE_LABEL: &str = "zone";
 
 /// A node with its load.
 pub(crate) struct NodeLoad<'a> {

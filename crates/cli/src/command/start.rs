@@ -27,8 +27,8 @@ pub(super) struct Arguments {
     /// The address for other nodes [default: that of --listen, with the port plus 100].
     #[arg(long, value_name = "ADDRESS")]
     peer_listen: Option<String>,
-    /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1, with
-    /// the port of --listen plus 200].
+    /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1:27217 for
+    /// clients on port 27017, 27218 for 27018, and so on; any free port for unusual ones].
     #[arg(long, value_name = "ADDRESS")]
     admin: Option<String>,
     /// Join the cluster of the node with this peer address. Give several addresses in case a node is down.

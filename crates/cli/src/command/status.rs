@@ -58,16 +58,24 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Reads the status: `cluster`, `server` and `databases`.
+/// Reads the status: `cluster`, `health`, `server` and `databases`.
 async fn read_status(client: &Client) -> Result<Document, Failure> {
     let mut cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
     cluster.remove("ok");
     let server = client.run_command("admin", doc! { "serverStatus": 1 }).await?;
-    let mut databases = Vec::new();
-    for name in database_names(client).await? {
-        databases.push(Bson::Document(client.run_command(&name, doc! { "dbStats": 1 }).await?));
+    // A cluster that is being upgraded may not have the command yet.
+    let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
+    let is_outage = text(&health, "level") == "critical" && documents(&health, "silent").next().is_some();
+    let mut seen = doc! { "cluster": cluster, "health": health, "server": server };
+    // The sizes would wait for shards that are unavailable.
+    if !is_outage {
+        let mut databases = Vec::new();
+        for name in database_names(client).await? {
+            databases.push(Bson::Document(client.run_command(&name, doc! { "dbStats": 1 }).await?));
+        }
+        seen.insert("databases", databases);
     }
-    Ok(doc! { "cluster": cluster, "server": server, "databases": databases })
+    Ok(seen)
 }
 
 /// The status as text. If it has more lines than `height`, only shards with problems are named.
@@ -77,9 +85,12 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let mut parts = Vec::from_iter(transactions_table(&cluster));
     parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
     parts.extend(upgrade(&cluster));
-    parts.extend(problems(&cluster));
+    parts.extend(verdict(&part("health")));
     let rows: Vec<Vec<String>> = documents(seen, "databases").map(database_row).collect();
     parts.push(match rows.is_empty() {
+        true if !seen.contains_key("databases") => {
+            "databases are listed when the cluster has recovered".to_owned()
+        }
         true => "no databases yet".to_owned(),
         false => {
             let header = ["database", "collections", "documents", "data bytes", "indexes"];
@@ -288,37 +299,20 @@ fn upgrade(cluster: &Document) -> Option<String> {
     })
 }
 
-/// Descriptions of the cluster's problems.
-fn problems(cluster: &Document) -> Vec<String> {
-    let storage =
-        documents(cluster, "nodes").filter(|node| node.get_bool("storage").unwrap_or(false)).count();
-    let wanted =
-        execute::number(cluster, "replicationFactor").min(i64::try_from(storage).unwrap_or(i64::MAX));
-    let mut problems: Vec<String> = documents(cluster, "nodes")
-        .filter(|node| text(node, "health") != "up")
-        .map(|node| format!("Node {} does not answer: {}", text(node, "name"), text(node, "reason")))
-        .collect();
-    for shard in documents(cluster, "shards").filter(|shard| shard.get_str("collection").is_ok()) {
-        let placed = i64::try_from(documents(shard, "replicas").count()).unwrap_or(i64::MAX);
-        let number = execute::number(shard, "shard");
-        match primary_of(cluster, number) {
-            None => problems.push(format!("Shard s{number} has no reachable primary")),
-            Some((_, primary)) => {
-                let members = i64::try_from(documents(primary, "members").count()).unwrap_or(i64::MAX);
-                if members < wanted.min(placed) {
-                    problems.push(format!(
-                        "Shard s{number} is adding replica {} of {}",
-                        members + 1,
-                        wanted.min(placed)
-                    ));
-                }
-            }
-        }
-        if placed < wanted {
-            problems.push(format!("Shard s{number} has {placed} of {wanted} replicas"));
-        }
+/// The verdict of `psdbHealth`: one line, and each problem with its duration and what to do.
+fn verdict(health: &Document) -> Option<String> {
+    let mut lines = vec![health.get_str("summary").ok()?.to_owned()];
+    let now = health.get_datetime("now").ok()?;
+    for problem in documents(health, "problems") {
+        let seconds = now.saturating_duration_since(*problem.get_datetime("since").unwrap_or(now)).as_secs();
+        lines.push(format!("- For {}: {}", duration(seconds as i64), text(problem, "what")));
+        lines.extend(
+            ["advice", "command"]
+                .iter()
+                .filter_map(|name| Some(format!("  {}", problem.get_str(name).ok()?))),
+        );
     }
-    problems
+    Some(lines.join("\n"))
 }
 
 /// A node's name in `psdbStatus`.

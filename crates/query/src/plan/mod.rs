@@ -15,6 +15,7 @@ mod estimate;
 mod range;
 mod rings;
 mod special;
+mod suggestion;
 mod wildcard;
 
 use base::{Code, Error, IndexId};
@@ -32,6 +33,7 @@ pub(crate) use access::first_field_ranges;
 pub use allowed::{filters, shape_of};
 pub use bounds::{Bounds, Interval};
 pub use coverage::Gap;
+pub use suggestion::IndexableFields;
 
 use crate::encoding;
 use crate::failure::Failure;

@@ -18,6 +18,7 @@ mod definition;
 mod expire;
 mod expiry_clock;
 mod group_steps;
+pub(crate) mod health;
 mod index_build;
 mod move_shard;
 pub(crate) mod nodes;
@@ -61,6 +62,7 @@ pub(crate) struct Controller {
     expiry_pace: Pace,
     expiry_counts: ExpiryCounts,
     balancer: Mutex<balancing::Memory>,
+    health_memory: Mutex<health::HealthMemory>,
     reconciling: tokio::sync::Mutex<()>,
 }
 
@@ -86,6 +88,7 @@ impl Controller {
             expiry_pace: Pace::new(expire::DOCUMENTS_PER_S),
             expiry_counts: ExpiryCounts::default(),
             balancer: Mutex::default(),
+            health_memory: Mutex::default(),
             reconciling: tokio::sync::Mutex::new(()),
         })
     }

@@ -219,6 +219,7 @@ fn role(membership: &Membership, replica: ReplicaId, leads: bool) -> &'static st
     }
 }
 
-fn number(value: u64) -> i64 {
+/// A count as BSON has it.
+pub(super) fn number(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

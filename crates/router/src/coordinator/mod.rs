@@ -13,6 +13,7 @@
 //!
 //! Always holds: a write has an identity before its first attempt, because it may be sent twice.
 
+pub(crate) mod advice;
 pub(crate) mod aggregate;
 mod catalog_views;
 mod explain;
@@ -359,6 +360,12 @@ impl Coordinator {
             self.routed_document(cx, namespace, Operation::Explain(command.clone(), verbosity)).await;
         match explained {
             Err(error) if is_view(&error) => Box::pin(self.explain_view(cx, command, verbosity)).await,
+            Ok(mut explanation) => {
+                if let Some(index) = self.suggest_index(cx, &command, &explanation).await {
+                    explanation.insert("suggestedIndex", index);
+                }
+                Ok(explanation)
+            }
             other => other,
         }
     }

@@ -33,6 +33,11 @@ impl ShardService {
         }
     }
 
+    /// For how long the disk has been nearly full, if it is.
+    pub(crate) fn disk_full_for(&self) -> Option<Duration> {
+        self.low_disk_space.load().as_ref().map(|low| self.cluster.clock.monotonic().since(low.since))
+    }
+
     /// Checks that this node may create and change indexes and collections. Fails with `OutOfDiskSpace` (14031).
     pub(crate) fn check_disk_space(&self) -> Result<()> {
         self.low_disk_space.load().as_ref().map_or(Ok(()), |low_disk_space| Err(out_of_space(low_disk_space)))

@@ -24,7 +24,8 @@ use router::command::{
     WriteCommand, WriteReply, WriteStatement,
 };
 use router::peer::{
-    Behind, Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
+    Behind, Executed, NodeReport, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest,
+    PrimaryReport, RemoteOperation,
 };
 use router::read_time::ReadTime;
 use router::transaction::{UniqueEntries, Written};
@@ -409,6 +410,12 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let operation = operation.expect("one of them reconciles");
     let operation = RemoteOperation { at: Some(read_time()), written: Some(written()), ..operation };
     requests.push(PeerRequest::Operation(Box::new(operation)));
+    requests.push(PeerRequest::Health);
+    let history = ClientRequest::ListHistory { age_ms: 1, step_ms: 2_000, points: 300 };
+    let log =
+        ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
+    let surveys = [ClientRequest::ListLongest, ClientRequest::ListSlowQueries, history, log];
+    requests.extend(surveys.map(PeerRequest::ClientOperations));
     requests
 }
 
@@ -589,6 +596,19 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),
             written: Some(written()),
+        }))),
+        Ok(PeerReply::Health(Box::new(NodeReport {
+            process: everything(),
+            primaries: vec![PrimaryReport {
+                shard: ShardId(2),
+                term: 3,
+                voters: vec![NodeId(1), NodeId(2)],
+                up_to_date: vec![NodeId(1)],
+                documents: 4,
+                bytes: 5,
+            }],
+            receiving: vec![(ShardId(3), 6)],
+            disk_full_s: Some(7),
         }))),
     ]);
     answers

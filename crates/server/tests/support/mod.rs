@@ -2,9 +2,10 @@
 //! the protocol.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
-use bson::Document;
-use server::Options;
+use bson::{Bson, Document, bson, doc};
+use server::{Options, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -13,6 +14,7 @@ pub(crate) fn options(data: &Path) -> Options {
     Options {
         data: Some(data.to_owned()),
         listen: Some("127.0.0.1:0".to_owned()),
+        admin: Some("off".to_owned()),
         cache_bytes: Some(8 << 20),
         disk_reserve_bytes: Some(0),
         ..Options::default()
@@ -45,4 +47,34 @@ pub(crate) async fn reply(stream: &mut TcpStream) -> Document {
     let mut reply = vec![0; usize::try_from(length).expect("a length") - 4];
     stream.read_exact(&mut reply).await.expect("the whole reply");
     bson::deserialize_from_slice(&reply[17..]).expect("valid BSON")
+}
+
+/// The documents of an array.
+pub(crate) fn parts<'d>(document: &'d Document, name: &str) -> Vec<&'d Document> {
+    document.get_array(name).into_iter().flatten().filter_map(Bson::as_document).collect()
+}
+
+/// Repeats a command on `admin` until its reply is as wanted.
+pub(crate) async fn await_reply(
+    server: &Server,
+    command: Document,
+    is_wanted: &dyn Fn(&Document) -> bool,
+) -> Document {
+    let mut client = TcpStream::connect(server.address()).await.expect("connects");
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        let reply = ask(&mut client, "admin", command.clone()).await;
+        if is_wanted(&reply) {
+            return reply;
+        }
+        assert!(Instant::now() < deadline, "the last reply to {command} was {reply}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// A read of the collection `c` that takes the cube of each document's `n` in steps.
+pub(crate) fn endless_read() -> Document {
+    let repeat =
+        |inner, _| bson!({ "$reduce": { "input": { "$range": [0, "$n"] }, "initialValue": 0, "in": inner } });
+    doc! { "find": "c", "filter": { "$expr": (0..3).fold(bson!("$$this"), repeat) } }
 }

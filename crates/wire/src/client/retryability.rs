@@ -23,7 +23,7 @@ impl Retryability {
         let name = command.iter().next().map_or("", |(name, _)| name);
         match name {
             "buildInfo" | "collStats" | "count" | "dbStats" | "distinct" | "find" | "hello"
-            | "listCollections" | "listDatabases" | "listIndexes" | "ping" | "psdbStatus"
+            | "listCollections" | "listDatabases" | "listIndexes" | "ping" | "psdbHealth" | "psdbStatus"
             | "serverStatus" => Retryability::Read,
             "aggregate" if !any(command, "pipeline", writes_to_collection) => Retryability::Read,
             "insert" | "findAndModify" => Retryability::Write,

@@ -83,9 +83,14 @@ mod ping;
 mod plan_cache;
 mod profile;
 mod psdb_balancer;
+mod psdb_health;
+pub(crate) mod psdb_log;
+mod psdb_metrics;
 mod psdb_move;
 mod psdb_node;
+mod psdb_operations;
 mod psdb_reshard;
+mod psdb_slow_queries;
 mod psdb_status;
 mod query_settings;
 mod refresh_sessions;
@@ -182,7 +187,7 @@ pub(crate) enum LatencyKind {
     Write,
     /// For all other commands.
     Command,
-    /// None, because the client decides how long the command waits.
+    /// None, because the client decides how long the command waits, or because it only watches the cluster.
     None,
 }
 
@@ -319,9 +324,14 @@ pub(crate) static TABLE: &[&Spec] = &[
     &plan_cache::SET_FILTER,
     &profile::SPEC,
     &psdb_balancer::SPEC,
+    &psdb_health::SPEC,
+    &psdb_log::SPEC,
+    &psdb_metrics::SPEC,
     &psdb_move::SPEC,
     &psdb_node::SPEC,
+    &psdb_operations::SPEC,
     &psdb_reshard::SPEC,
+    &psdb_slow_queries::SPEC,
     &psdb_status::SPEC,
     &refresh_sessions::SPEC,
     &query_settings::REMOVE,

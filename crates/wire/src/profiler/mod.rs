@@ -10,7 +10,7 @@
 
 mod config;
 mod entries;
-mod shape;
+pub(crate) mod shape;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -79,6 +79,11 @@ impl Profiler {
             || self.concerns_all.load(Ordering::Relaxed)
     }
 
+    /// From this duration on, in milliseconds, an operation is slow.
+    pub(crate) fn slow_ms(&self) -> u64 {
+        self.slow_us.load(Ordering::Relaxed) / 1_000
+    }
+
     /// The entries of a database, oldest first.
     pub(crate) fn entries(&self, database: &str) -> Vec<Document> {
         self.entries.lock().of(database)
@@ -114,6 +119,7 @@ impl Profiler {
         };
         if is_selected {
             log(ended);
+            state.slow_queries.record(ended, state.clock.monotonic());
         }
         if of_database.level == 2 || (of_database.level == 1 && is_selected) {
             let entry = entry.unwrap_or_else(|| describe(state, ended));

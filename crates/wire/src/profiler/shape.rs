@@ -1,7 +1,7 @@
-//! The shape of a command: its fields without their values, for the log.
+//! The shape of a command: its fields without their values, for the log and for grouping slow queries.
 //!
-//! `{ find: "orders", filter: { qty: { $gt: ? } }, limit: ? }`. Of an array, only the first element is shown. Documents
-//! to insert are only counted.
+//! `{ find: "orders", filter: { qty: { $gt: ? } }, limit: ? }`. Of an array, only the first element is shown, except for
+//! stages and clauses. Documents to insert are only counted.
 
 use std::fmt::Write;
 
@@ -14,7 +14,7 @@ use crate::operations::{HIDDEN, is_secret};
 const BYTES_MAX: usize = 1024;
 
 /// The shape of a command.
-pub(super) fn of(name: &str, request: &Request) -> String {
+pub(crate) fn of(name: &str, request: &Request) -> String {
     if is_secret(name) {
         return format!("{{ {name}: ? }}");
     }
@@ -31,7 +31,7 @@ pub(super) fn of(name: &str, request: &Request) -> String {
             Value::Array(documents) if name == "documents" => {
                 field(&mut text, name, |text| push(text, format_args!("[{}]", documents.len())));
             }
-            value => field(&mut text, name, |text| add(text, &value)),
+            value => field(&mut text, name, |text| add_named(text, name, &value)),
         }
     }
     for sequence in &request.sequences {
@@ -65,6 +65,21 @@ fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
     text.write_fmt(part).expect("writing to a string does not fail");
 }
 
+fn add_named(text: &mut String, name: &str, value: &Value<'_>) {
+    let ("pipeline" | "$and" | "$or" | "$nor", Value::Array(parts)) = (name, value) else {
+        return add(text, value);
+    };
+    text.push('[');
+    for (position, part) in parts.iter().enumerate() {
+        if text.len() > BYTES_MAX {
+            break;
+        }
+        text.push_str(if position > 0 { ", " } else { "" });
+        add(text, &part);
+    }
+    text.push(']');
+}
+
 fn add(text: &mut String, value: &Value<'_>) {
     match value {
         Value::Document(document) => add_document(text, *document),
@@ -86,7 +101,7 @@ fn add_document(text: &mut String, document: DocRef<'_>) {
         return;
     }
     text.push_str("{ ");
-    document.iter().for_each(|(name, value)| field(text, name, |text| add(text, &value)));
+    document.iter().for_each(|(name, value)| field(text, name, |text| add_named(text, name, &value)));
     text.push_str(" }");
 }
 

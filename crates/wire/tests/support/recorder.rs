@@ -671,6 +671,18 @@ impl Backend for Recorder {
         self.record(&OperationContext::default(), format!("change_trust {change:?}"))
     }
 
+    async fn health(&self, _: &OperationContext, _: bool) -> Result<Document> {
+        Ok(Document::new())
+    }
+
+    async fn survey(&self, _: Option<&str>, _: router::ClientRequest) -> Result<router::Survey> {
+        Ok(router::Survey::default())
+    }
+
+    async fn advise(&self, _: &OperationContext, _: Namespace, _: ReadSpec) -> Option<Document> {
+        None
+    }
+
     async fn cluster_status(&self) -> Document {
         bson::doc! {
             "cluster": "test",

@@ -91,6 +91,10 @@ impl Facts for FixedFacts {
         bson::doc! { "net": { "port": 27_017 } }
     }
 
+    fn log_entries(&self, _: tracing::Level, _: i64) -> Vec<Arc<wire::LogEntry>> {
+        Vec::new()
+    }
+
     fn recent_log(&self) -> Vec<String> {
         vec!["first line".to_owned()]
     }

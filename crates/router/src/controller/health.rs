@@ -1,0 +1,276 @@
+//! The health of the cluster: whether the data is safe, what is wrong, and what is being moved.
+//!
+//! Each node reports the shards that it leads ([`report`]). The asked node compares the reports with its copy of the catalog,
+//! which gives a [`Picture`]. [`verdict`] puts it into words, and [`tasks`] finds the moves, reshards and drains in it.
+//!
+//! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
+//! node can see: a node that it cannot reach counts as down.
+
+pub(crate) mod report;
+mod tasks;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{MonoTime, NodeId, Result, ShardId};
+use bson::{DateTime, Document, doc};
+use catalog::balance::ZONE_LABEL;
+use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
+
+use self::report::{CommitMarks, NodeReport, PrimaryReport};
+use super::Controller;
+use super::status::number;
+use crate::OperationContext;
+use crate::config_database::number_of_hash;
+use crate::peer::{PeerReply, PeerRequest};
+use crate::survey::{self, ANSWER_TIMEOUT};
+
+/// The advised pause between two requests, for each shard of the cluster.
+const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);
+/// With more shards, the reply is made on the query threads.
+const SERVED_SHARDS_MAX: usize = 256;
+/// After this many advised pauses without a request, a problem or a task may be another one of the same name.
+const MISSED_REFRESHES_MAX: u32 = 5;
+
+/// What a node remembers between requests.
+#[derive(Default)]
+pub(super) struct HealthMemory {
+    marks: CommitMarks,
+    sightings: Sightings,
+}
+
+/// When this node first saw each current problem and task, and how much of the task was done then.
+#[derive(Default)]
+struct Sightings {
+    now: MonoTime,
+    previous: BTreeMap<String, (MonoTime, u64)>,
+    current: BTreeMap<String, (MonoTime, u64)>,
+}
+
+impl Sightings {
+    /// Begins another look at the cluster. What the last one has not seen is forgotten.
+    fn begin(&mut self, now: MonoTime, refresh: Duration) {
+        self.previous = std::mem::take(&mut self.current);
+        if now.since(self.now) > refresh * MISSED_REFRESHES_MAX {
+            self.previous.clear();
+        }
+        self.now = now;
+    }
+
+    /// Returns the time and the progress since `name` was first seen. A task that has gone back has begun again.
+    fn see(&mut self, name: &str, done: u64) -> (Duration, u64) {
+        let first = self.previous.get(name).copied().filter(|(_, before)| *before <= done);
+        let (since, before) = first.unwrap_or((self.now, done));
+        self.current.insert(name.to_owned(), (since, before));
+        (self.now.since(since), done - before)
+    }
+}
+
+/// The cluster as this node sees it.
+struct Picture<'c> {
+    catalog: &'c Catalog,
+    wall_ms: i64,
+    /// In the order of their ids.
+    nodes: Vec<SeenNode<'c>>,
+    primaries: BTreeMap<ShardId, (NodeId, PrimaryReport)>,
+    /// How many copies each shard should have.
+    copies_wanted: usize,
+}
+
+struct SeenNode<'c> {
+    record: &'c NodeRecord,
+    /// Its report without its primaries, or why there is none.
+    report: std::result::Result<Box<NodeReport>, String>,
+    /// For how long it has not answered.
+    silence: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GroupState {
+    Ok,
+    /// It has fewer up-to-date copies than it should.
+    Degraded,
+    /// A majority of its replicas is up, but none of them leads.
+    Leaderless,
+    /// No majority of its replicas is up.
+    NoQuorum,
+}
+
+impl Controller {
+    /// The reply to `psdbHealth`.
+    pub(crate) async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
+        let catalog = self.cluster.catalog_copy();
+        let nodes = survey::members(&catalog)?;
+        let here = Box::pin(async {
+            let report = tokio::time::timeout(ANSWER_TIMEOUT, self.health_report()).await;
+            report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
+        });
+        let replies = self.cluster.ask_nodes(&nodes, PeerRequest::Health, here).await;
+        let shards: usize = catalog.active().map(|record| record.shard_map.shards.len()).sum();
+        if shards > SERVED_SHARDS_MAX {
+            self.cluster.offload(cx).await;
+        }
+        let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
+        let mut picture = Picture::new(&catalog, self.cluster.clock.wall_ms());
+        let mut reply = {
+            let sightings = &mut self.health_memory.lock().sightings;
+            sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
+            for (record, reply) in nodes.iter().zip(replies) {
+                let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
+                picture.add(record, reply, outage, sightings);
+            }
+            let mut reply = verdict::of(&picture, sightings);
+            reply.insert("tasks", tasks::of(&picture, sightings));
+            reply
+        };
+        reply.extend(picture.describe(with_shards));
+        reply.extend(doc! {
+            "answeredBy": picture.name(self.cluster.node),
+            "shardCount": number(shards as u64),
+            "refreshMs": refresh_ms,
+        });
+        Ok(reply)
+    }
+}
+
+impl<'c> Picture<'c> {
+    fn new(catalog: &'c Catalog, wall_ms: i64) -> Picture<'c> {
+        let storing = catalog.nodes().filter(|node| node.is_in_use()).count();
+        let copies_wanted = storing.min(catalog.cluster().replication_factor as usize);
+        Picture { catalog, wall_ms, nodes: Vec::new(), primaries: BTreeMap::new(), copies_wanted }
+    }
+
+    /// Adds the reply of the next node. If two nodes claim to lead a shard, the later term counts.
+    fn add(
+        &mut self,
+        record: &'c NodeRecord,
+        reply: survey::NodeReply,
+        outage: Option<Duration>,
+        sightings: &mut Sightings,
+    ) {
+        let Ok(PeerReply::Health(mut report)) = reply else {
+            let silence = outage.or_else(|| Some(sightings.see(&record.id.to_string(), 0).0));
+            return self.nodes.push(SeenNode { record, report: Err(survey::reason(reply)), silence });
+        };
+        for primary in std::mem::take(&mut report.primaries) {
+            if self.primary(primary.shard).is_none_or(|other| other.term < primary.term) {
+                self.primaries.insert(primary.shard, (record.id, primary));
+            }
+        }
+        self.nodes.push(SeenNode { record, report: Ok(report), silence: None });
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.nodes.binary_search_by_key(&node, |seen| seen.record.id).ok()
+    }
+
+    fn node(&self, node: NodeId) -> Option<&SeenNode<'c>> {
+        self.nodes.get(self.position(node)?)
+    }
+
+    fn report(&self, node: NodeId) -> Option<&NodeReport> {
+        self.node(node)?.report.as_deref().ok()
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.catalog.node(node).map_or_else(|| node.to_string(), |record| record.facts.name.clone())
+    }
+
+    fn primary(&self, shard: ShardId) -> Option<&PrimaryReport> {
+        self.primaries.get(&shard).map(|(_, primary)| primary)
+    }
+
+    fn ago(&self, duration: Duration) -> DateTime {
+        DateTime::from_millis(self.wall_ms.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(0)))
+    }
+
+    /// The state of a group, and the number of its copies that are up and known to be up to date.
+    fn state(&self, shard: ShardId, placed: &[ReplicaPlacement]) -> (GroupState, usize) {
+        let up = |nodes: &[NodeId]| nodes.iter().filter(|node| self.report(**node).is_some()).count();
+        let has_quorum = |voters: &[NodeId]| 2 * up(voters) > voters.len();
+        let Some(primary) = self.primary(shard) else {
+            let nodes: Vec<NodeId> = placed.iter().map(|replica| replica.node).collect();
+            return (if has_quorum(&nodes) { GroupState::Leaderless } else { GroupState::NoQuorum }, 0);
+        };
+        match up(&primary.up_to_date) {
+            copies if !has_quorum(&primary.voters) => (GroupState::NoQuorum, copies),
+            copies if copies < self.copies_wanted => (GroupState::Degraded, copies),
+            copies => (GroupState::Ok, copies),
+        }
+    }
+
+    fn describe(&self, with_shards: bool) -> Document {
+        let mut held: BTreeMap<NodeId, (i64, i64)> = BTreeMap::new();
+        for shard in self.catalog.active().flat_map(|record| &record.shard_map.shards) {
+            shard.members().for_each(|replica| held.entry(replica.node).or_default().0 += 1);
+            if let Some((node, _)) = self.primaries.get(&shard.shard) {
+                held.entry(*node).or_default().1 += 1;
+            }
+        }
+        let node = |seen: &SeenNode<'_>| {
+            self.describe_node(seen, held.get(&seen.record.id).copied().unwrap_or_default())
+        };
+        let silent = |seen: &SeenNode<'_>| {
+            Some(doc! { "node": &seen.record.facts.name, "reason": seen.report.as_ref().err()? })
+        };
+        let cluster = self.catalog.cluster();
+        let mut described = doc! {
+            "cluster": &cluster.name,
+            "now": self.ago(Duration::ZERO),
+            "replicationFactor": i64::from(cluster.replication_factor),
+            "balancer": cluster.balancer.enabled,
+            "nodes": Vec::from_iter(self.nodes.iter().map(node)),
+            "silent": Vec::from_iter(self.nodes.iter().filter_map(silent)),
+        };
+        if with_shards {
+            let collections = self.catalog.active().map(|record| self.describe_collection(record));
+            described.insert("collections", Vec::from_iter(collections));
+        }
+        described
+    }
+
+    fn describe_node(&self, seen: &SeenNode<'_>, (replicas, primaries): (i64, i64)) -> Document {
+        let NodeRecord { facts, state, dead, .. } = seen.record;
+        let mut described = doc! {
+            "name": &facts.name,
+            "listen": &facts.listen,
+            "zone": facts.labels.get(ZONE_LABEL),
+            "up": seen.report.is_ok(),
+            "draining": *state == NodeState::Draining,
+            "dead": *dead,
+            "storage": facts.storage,
+            "replicas": replicas,
+            "primaries": primaries,
+        };
+        described.extend(match &seen.report {
+            Ok(report) => report.process.clone(),
+            Err(reason) => doc! { "reason": reason, "since": self.ago(seen.silence.unwrap_or_default()) },
+        });
+        described
+    }
+
+    fn describe_collection(&self, record: &CollectionRecord) -> Document {
+        let position = |node: NodeId| self.position(node).map(|position| position as i32);
+        let shard = |shard: &ShardPlacement| {
+            let (state, copies) = self.state(shard.shard, &shard.replicas);
+            let primary = self.primaries.get(&shard.shard);
+            doc! {
+                "shard": number(shard.shard.get()),
+                "first": number_of_hash(shard.hashes.first),
+                "nodes": Vec::from_iter(shard.members().filter_map(|replica| position(replica.node))),
+                "primary": primary.and_then(|(node, _)| position(*node)),
+                "copies": copies as i32,
+                "state": match state {
+                    GroupState::Ok => "ok",
+                    GroupState::Degraded => "degraded",
+                    GroupState::Leaderless | GroupState::NoQuorum => "unavailable",
+                },
+                "documents": primary.map(|(_, primary)| number(primary.documents)),
+                "bytes": primary.map(|(_, primary)| number(primary.bytes)),
+            }
+        };
+        let shards = Vec::from_iter(record.shard_map.shards.iter().map(shard));
+        doc! { "name": record.namespace.to_string(), "key": record.shown_key(), "shards": shards }
+    }
+}

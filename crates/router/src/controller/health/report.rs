@@ -1,0 +1,137 @@
+//! What one node reports for the health of the cluster.
+//!
+//! Only primaries are reported, so the reports of all nodes together have each shard once. Under load, a follower is always a
+//! few entries behind. It counts as up to date if it lacks few entries, and none that was committed several seconds ago.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, ShardId};
+use bson::Document;
+use futures::future::BoxFuture;
+use minicbor::{Decode, Encode};
+use replica::{ReplicaHandle, StateMachine};
+
+use crate::controller::Controller;
+
+/// How far an up-to-date follower may be behind.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// The report of a node.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+#[cbor(map)]
+pub struct NodeReport {
+    /// The description of its process.
+    #[cbor(n(0), with = "document::cbor")]
+    pub process: Document,
+    /// The groups that it leads, including the catalog's.
+    #[n(1)]
+    pub primaries: Vec<PrimaryReport>,
+    /// The shards whose snapshots it is receiving, with the bytes so far.
+    #[n(2)]
+    pub receiving: Vec<(ShardId, u64)>,
+    /// For how many seconds its disk has been too full for writes.
+    #[n(3)]
+    pub disk_full_s: Option<u64>,
+}
+
+/// A group as its leader sees it.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct PrimaryReport {
+    /// The shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// The leader's term.
+    #[n(1)]
+    pub term: u64,
+    /// The nodes whose replicas vote.
+    #[n(2)]
+    pub voters: Vec<NodeId>,
+    /// Those of them that are up to date.
+    #[n(3)]
+    pub up_to_date: Vec<NodeId>,
+    /// The number of documents.
+    #[n(4)]
+    pub documents: u64,
+    /// Their bytes.
+    #[n(5)]
+    pub bytes: u64,
+}
+
+/// The commit indexes of earlier reports. Those in `older` are at least [`LAG_MAX`] old.
+#[derive(Default)]
+pub(super) struct CommitMarks {
+    older: BTreeMap<ShardId, u64>,
+    newer: BTreeMap<ShardId, u64>,
+    rotated: MonoTime,
+}
+
+impl CommitMarks {
+    /// The index that an up-to-date follower has.
+    fn required(&mut self, shard: ShardId, committed: u64, now: MonoTime) -> LogIndex {
+        if now.since(self.rotated) >= LAG_MAX {
+            (self.older, self.rotated) = (std::mem::take(&mut self.newer), now);
+        }
+        self.newer.entry(shard).or_insert(committed);
+        LogIndex(self.older.get(&shard).copied().unwrap_or(1).max(committed.saturating_sub(LAG_ENTRIES_MAX)))
+    }
+}
+
+impl Controller {
+    /// The report of this node.
+    pub(crate) fn health_report(&self) -> BoxFuture<'_, Box<NodeReport>> {
+        Box::pin(async move {
+            let mut primaries = Vec::from_iter(self.primary_report(&self.cluster.catalog_replica()).await);
+            let mut led = self.cluster.host.shards();
+            led.retain(|replica| self.cluster.is_here(replica));
+            // Each owner loop may be busy for a moment, so all are asked at once.
+            let reports =
+                futures::future::join_all(led.iter().map(|replica| self.primary_report(replica))).await;
+            for (replica, report) in led.iter().zip(reports) {
+                tokio::task::consume_budget().await;
+                let (documents, bytes) = self.size_of(replica).await.unwrap_or_default();
+                primaries.extend(report.map(|report| PrimaryReport { documents, bytes, ..report }));
+            }
+            let receiving =
+                self.cluster.host.receiving().into_iter().map(|(shard, _, bytes)| (shard, bytes)).collect();
+            let disk_full_s = self.shards.disk_full_for().map(|duration| duration.as_secs());
+            Box::new(NodeReport { process: (self.describe)(), primaries, receiving, disk_full_s })
+        })
+    }
+
+    /// `None` if the replica does not lead.
+    async fn primary_report<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Option<PrimaryReport> {
+        if !self.cluster.is_here(replica) {
+            return None;
+        }
+        let (shard, now) = (replica.shard(), self.cluster.clock.monotonic());
+        let required = self.health_memory.lock().marks.required(shard, replica.commit_index().get(), now);
+        let (progress, membership) = (replica.progress().await, replica.membership());
+        let node = |voter: &ReplicaId| membership.nodes.get(voter).copied();
+        let is_current = |voter: &&ReplicaId| progress.get(voter).is_some_and(|matched| *matched >= required);
+        (!progress.is_empty()).then(|| PrimaryReport {
+            shard,
+            term: replica.term().get(),
+            voters: membership.voters.iter().filter_map(node).collect(),
+            up_to_date: membership.voters.iter().filter(is_current).filter_map(node).collect(),
+            documents: 0,
+            bytes: 0,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_may_lack_neither_old_nor_many_entries() {
+        let mut marks = CommitMarks::default();
+        for (seconds, committed, required) in [(10, 50, 1), (12, 60, 1), (16, 70, 50), (17, 5_000, 4_000)] {
+            let now = MonoTime(Duration::from_secs(seconds));
+            assert_eq!(marks.required(ShardId(2), committed, now), LogIndex(required));
+        }
+    }
+}

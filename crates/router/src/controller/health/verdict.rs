@@ -1,0 +1,249 @@
+//! The health of the cluster in words: one line, and for each problem what is wrong, since when, and what to do.
+//!
+//! Always holds: problems of one kind are one entry, so the verdict stays short in a large cluster. It is critical if clients
+//! cannot use some of the data, and a warning if the cluster has less redundancy than it should.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use base::NodeId;
+use base::id::CATALOG_SHARD;
+use bson::{Document, doc};
+
+use super::{GroupState, Picture, SeenNode, Sightings};
+
+/// A group without a leader is critical after this time. Elections are much shorter.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// Most names in a sentence.
+const NAMES_MAX: usize = 4;
+
+struct Problem {
+    is_critical: bool,
+    /// A sentence without its full stop.
+    what: String,
+    duration: Duration,
+    advice: String,
+    command: Option<String>,
+}
+
+/// The shards in one state.
+#[derive(Default)]
+struct Affected {
+    shards: usize,
+    collections: Vec<String>,
+    /// The silent nodes that have replicas of them.
+    silent: BTreeSet<NodeId>,
+    fewest_copies: usize,
+}
+
+/// `level`, `summary` and `problems` of `psdbHealth`.
+pub(super) fn of(picture: &Picture<'_>, sightings: &mut Sightings) -> Document {
+    let found = [
+        without_quorum(picture, sightings),
+        silent_nodes(picture),
+        without_primary(picture, sightings),
+        catalog_without_leader(picture, sightings),
+        full_disks(picture),
+        degraded(picture, sightings),
+    ];
+    let (mut problems, warnings): (Vec<_>, Vec<_>) =
+        found.into_iter().flatten().partition(|problem| problem.is_critical);
+    problems.extend(warnings);
+    let level = |problem: &Problem| if problem.is_critical { "critical" } else { "warning" };
+    let describe = |problem: &Problem| {
+        doc! {
+            "level": level(problem),
+            "what": format!("{}.", problem.what),
+            "since": picture.ago(problem.duration),
+            "advice": &problem.advice,
+            "command": problem.command.as_deref(),
+        }
+    };
+    doc! {
+        "level": problems.first().map_or("ok", level),
+        "summary": summary(picture, problems.first()),
+        "problems": Vec::from_iter(problems.iter().map(describe)),
+    }
+}
+
+fn summary(picture: &Picture<'_>, worst: Option<&Problem>) -> String {
+    let nodes = counted(picture.nodes.len(), "node", "nodes");
+    match (worst, picture.copies_wanted) {
+        (Some(worst), _) if worst.is_critical || affected(picture, GroupState::Leaderless).is_some() => {
+            worst.what.clone()
+        }
+        (Some(worst), _) => format!("{}; all data is available", worst.what),
+        (None, 0 | 1) => format!("{nodes}, every shard has 1 copy; it takes 3 to survive the loss of a node"),
+        (None, 2) => {
+            format!("{nodes}, every shard has 2 up-to-date copies; it takes 3 to keep serving without a node")
+        }
+        (None, copies) => format!("{nodes}, every shard has {copies} up-to-date copies"),
+    }
+}
+
+fn without_quorum(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let affected = affected(picture, GroupState::NoQuorum)?;
+    Some(Problem {
+        is_critical: true,
+        what: format!("{} unavailable: too few copies are reachable", affected.subject("is", "are")),
+        // The node that was lost last has taken the majority with it.
+        duration: affected.silences(picture).min().unwrap_or_default().max(sightings.see("no quorum", 0).0),
+        advice: format!(
+            "Bring back {}, and keep the data directories. A shard serves again as soon as a majority of its copies is up.",
+            listed(affected.silent.iter().map(|node| picture.name(*node)).collect())
+        ),
+        command: None,
+    })
+}
+
+fn without_primary(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let affected = affected(picture, GroupState::Leaderless)?;
+    let (duration, _) = sightings.see("no primary", 0);
+    Some(Problem {
+        is_critical: duration > ELECTION_TIME_MAX,
+        what: format!("{} no primary", affected.subject("has", "have")),
+        duration,
+        advice:
+            "An election takes a few seconds. If this lasts, check the log and the network between the nodes."
+                .to_owned(),
+        command: None,
+    })
+}
+
+fn degraded(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let affected = affected(picture, GroupState::Degraded)?;
+    let (subject, fewest, wanted) =
+        (affected.subject("has", "have"), affected.fewest_copies, picture.copies_wanted);
+    let only = if affected.shards > 1 && fewest + 1 < wanted { "as few as" } else { "only" };
+    let advice = match affected.silent.is_empty() {
+        true => "The other copies are catching up. Do not stop a node until they have.",
+        false => "Do not stop another node until the missing copies are back.",
+    };
+    Some(Problem {
+        is_critical: false,
+        what: format!("{subject} {only} {fewest} of {wanted} up-to-date copies"),
+        duration: affected.silences(picture).max().unwrap_or_default().max(sightings.see("degraded", 0).0),
+        advice: advice.to_owned(),
+        command: None,
+    })
+}
+
+fn catalog_without_leader(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let lost = match picture.state(CATALOG_SHARD, &picture.catalog.cluster().catalog).0 {
+        GroupState::Ok | GroupState::Degraded => return None,
+        GroupState::Leaderless => None,
+        GroupState::NoQuorum => picture.nodes.iter().filter_map(|seen| seen.silence).min(),
+    };
+    let duration = sightings.see("catalog", 0).0.max(lost.unwrap_or_default());
+    Some(Problem {
+        is_critical: lost.is_some() || duration > ELECTION_TIME_MAX,
+        what: "The catalog has no leader: collections, indexes and users cannot be changed".to_owned(),
+        duration,
+        advice:
+            "It elects one as soon as a majority of its voters is up. No lost copy is rebuilt until then."
+                .to_owned(),
+        command: None,
+    })
+}
+
+fn silent_nodes(picture: &Picture<'_>) -> Option<Problem> {
+    let silent = Vec::from_iter(picture.nodes.iter().filter(|seen| seen.report.is_err()));
+    let duration = silent.iter().filter_map(|seen| seen.silence).max()?;
+    let is_replaced = |seen: &&&SeenNode<'_>| {
+        seen.record.dead && picture.catalog.replicas_on(seen.record.id).next().is_none()
+    };
+    let replaced = silent.iter().find(is_replaced).map(|seen| &seen.record.facts.name);
+    let remaining =
+        picture.nodes.iter().filter(|seen| seen.report.is_ok() && seen.record.is_in_use()).count();
+    let otherwise = match replaced {
+        Some(name) => format!("{name} has no copies any more: remove it if it will not return."),
+        None if remaining < picture.copies_wanted => {
+            "If a machine is lost, add a node to rebuild its copies on.".to_owned()
+        }
+        None => format!(
+            "The copies of a node are rebuilt on others when it has been silent for {} seconds.",
+            picture.catalog.cluster().balancer.node_dead_after_s
+        ),
+    };
+    let (noun, verb, pronoun) =
+        if silent.len() == 1 { ("Node", "does", "it") } else { ("Nodes", "do", "them") };
+    Some(Problem {
+        is_critical: false,
+        what: format!("{noun} {} {verb} not answer", names(&silent)),
+        duration,
+        advice: format!("Start {pronoun} again, or check the network. {otherwise}"),
+        command: replaced.filter(|name| is_shell_word(name)).map(|name| format!("psdb node remove {name}")),
+    })
+}
+
+fn full_disks(picture: &Picture<'_>) -> Option<Problem> {
+    let full_s = |seen: &SeenNode<'_>| seen.report.as_ref().ok()?.disk_full_s;
+    let duration = Duration::from_secs(picture.nodes.iter().filter_map(full_s).max()?);
+    let full = Vec::from_iter(picture.nodes.iter().filter(|seen| full_s(seen).is_some()));
+    let refuses_writes =
+        picture.primaries.values().any(|(node, _)| picture.node(*node).and_then(full_s).is_some());
+    let consequence = if refuses_writes { ": writes are refused" } else { "" };
+    Some(Problem {
+        is_critical: refuses_writes,
+        what: format!("The disk is nearly full on {}{consequence}", names(&full)),
+        duration,
+        advice: "Free some space, drop collections or indexes, or add a node.".to_owned(),
+        command: None,
+    })
+}
+
+/// The shards in this state, if there are any.
+fn affected(picture: &Picture<'_>, wanted: GroupState) -> Option<Affected> {
+    let mut affected = Affected { fewest_copies: usize::MAX, ..Affected::default() };
+    for record in picture.catalog.active() {
+        let before = affected.shards;
+        for shard in &record.shard_map.shards {
+            let (state, copies) = picture.state(shard.shard, &shard.replicas);
+            if state == wanted {
+                affected.shards += 1;
+                affected.fewest_copies = affected.fewest_copies.min(copies);
+                let nodes = shard.members().map(|replica| replica.node);
+                affected.silent.extend(nodes.filter(|node| picture.report(*node).is_none()));
+            }
+        }
+        if affected.shards > before {
+            affected.collections.push(record.namespace.to_string());
+        }
+    }
+    (affected.shards > 0).then_some(affected)
+}
+
+impl Affected {
+    /// The beginning of a sentence, up to its verb: "3 shards of shop.orders have".
+    fn subject(&self, singular: &str, plural: &str) -> String {
+        let verb = if self.shards == 1 { singular } else { plural };
+        format!("{} of {} {verb}", counted(self.shards, "shard", "shards"), listed(self.collections.clone()))
+    }
+
+    fn silences(&self, picture: &Picture<'_>) -> impl Iterator<Item = Duration> {
+        self.silent.iter().filter_map(|node| picture.node(*node)?.silence)
+    }
+}
+
+/// Whether a name is safe in a command that the operator pastes into a shell.
+fn is_shell_word(name: &str) -> bool {
+    name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.:".contains(letter))
+}
+
+/// A number with its noun.
+pub(super) fn counted(count: usize, singular: &str, plural: &str) -> String {
+    format!("{count} {}", if count == 1 { singular } else { plural })
+}
+
+fn names(nodes: &[&SeenNode<'_>]) -> String {
+    listed(nodes.iter().map(|seen| seen.record.facts.name.clone()).collect())
+}
+
+/// "a, b and c", or "a, b, c and 7 others".
+fn listed(mut names: Vec<String>) -> String {
+    let last = match names.len() > NAMES_MAX {
+        true => format!("{} others", names.split_off(NAMES_MAX - 1).len()),
+        false => names.pop().unwrap_or_default(),
+    };
+    if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) }
+}

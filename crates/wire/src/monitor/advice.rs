@@ -1,0 +1,97 @@
+//! Adds plans and suggested indexes to lists of operations.
+//!
+//! Operations do not record their plans, which would cost every one of them time. A listed operation has an example of its read
+//! instead, which is planned when somebody looks. Always holds: examples are removed before the client gets the list.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{InterruptReason, Namespace};
+use bson::{Document, doc};
+use document::{DocRef, RawDoc, Value};
+use router::OperationContext;
+use router::command::{Hint, ReadSpec};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::message::Sequence;
+use crate::state::WireState;
+
+/// The field of a listed operation with its example.
+pub(crate) const EXAMPLE: &str = "example";
+/// A larger command or statement gives no example.
+const EXAMPLE_BYTES_MAX: usize = 4096;
+/// Only the first operations of a list get advice.
+const ADVISED_MAX: usize = 20;
+/// How long a list waits for advice.
+const ADVICE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How a command finds its documents, as `{pipeline, hint}`. Of several statements, the first one counts.
+pub(crate) fn example(name: &str, body: RawDoc<'_>, sequences: &[Sequence]) -> Option<Document> {
+    let statement = |field| match body.get(field) {
+        Some(statements) => match statements.as_array()?.iter().next()? {
+            Value::Document(DocRef::Raw(statement)) => Some(statement),
+            _ => None,
+        },
+        None => Some(sequences.first()?.documents.first()?.as_raw()),
+    };
+    let (source, filter) = match name {
+        "find" | "aggregate" => (body, "filter"),
+        "count" | "distinct" | "findAndModify" => (body, "query"),
+        "update" => (statement("updates")?, "q"),
+        "delete" => (statement("deletes")?, "q"),
+        _ => return None,
+    };
+    if source.bytes().len() > EXAMPLE_BYTES_MAX || source.get("collation").is_some() {
+        return None;
+    }
+    let field = |name| source.get(name).map(|value| value.to_bson());
+    let stages = [("$match", filter), ("$sort", "sort")].into_iter();
+    let stages = Vec::from_iter(stages.filter_map(|(stage, name)| Some(doc! { stage: field(name)? })));
+    Some(doc! { "pipeline": field("pipeline").unwrap_or(stages.into()), "hint": field("hint") })
+}
+
+/// Removes the example of an operation, and returns its read.
+fn take_read(operation: &mut Document) -> Option<(Namespace, ReadSpec)> {
+    let example = operation.remove(EXAMPLE)?;
+    let example = example.as_document()?;
+    let pipeline = example.get_array("pipeline").ok()?;
+    let first = pipeline.first().and_then(|stage| stage.as_document()?.keys().next());
+    // These stages find their documents in their own way.
+    if first.is_some_and(|stage| matches!(stage.as_str(), "$geoNear" | "$vectorSearch" | "$rankFusion")) {
+        return None;
+    }
+    let hint = DocRef::Tree(example).get("hint").and_then(|hint| Hint::parse(&hint).ok()?);
+    let namespace = Namespace::parse(operation.get_str("ns").ok()?).ok()?;
+    Some((namespace, ReadSpec { hint, ..router::leading_read(pipeline) }))
+}
+
+/// Replaces the examples with `planSummary` and `suggestedIndex`, as far as shards answer in time. Returns how many were asked for.
+pub(crate) async fn add(state: &WireState, operations: &mut [Document]) -> usize {
+    let deadline = Some(state.clock.monotonic() + ADVICE_TIMEOUT);
+    let context =
+        OperationContext { deadline, interrupt: base::Interrupt::new(), ..OperationContext::default() };
+    let mut pending = Vec::new();
+    for operation in operations {
+        let Some((namespace, read)) = take_read(operation).filter(|_| pending.len() < ADVISED_MAX) else {
+            continue;
+        };
+        let (backend, context, (sender, receiver)) =
+            (Arc::clone(&state.backend), context.clone(), oneshot::channel());
+        // Parsing a filter may take long. The list does not wait for query threads that are busy.
+        state.backend.spawn_query(Box::pin(async move {
+            if !sender.is_closed() {
+                drop(sender.send(backend.advise(&context, namespace, read).await));
+            }
+        }));
+        pending.push((operation, receiver));
+    }
+    let (asked, until) = (pending.len(), Instant::now() + ADVICE_TIMEOUT);
+    for (operation, receiver) in pending {
+        if let Ok(Ok(Some(advice))) = timeout_at(until, receiver).await {
+            operation.extend(advice);
+        }
+    }
+    context.interrupt.raise(InterruptReason::DeadlinePassed);
+    asked
+}
