@@ -126,6 +126,7 @@ impl Service for Recorder {
             PeerRequest::CatalogWrite(_)
             | PeerRequest::ClientOperations(_)
             | PeerRequest::Loads
+            | PeerRequest::Health
             | PeerRequest::OpenReadTime(_)
             | PeerRequest::CloseShard { .. } => {
                 panic!("a request that this service cannot do")
