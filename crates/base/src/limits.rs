@@ -114,11 +114,11 @@ pub const SNAPSHOT_BYTES_PER_SECOND_DEFAULT: u64 = 24 * 1024 * 1024;
 /// then: after a fast load it has used 500 MiB before it freed any space.
 pub const DISK_RESERVE_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 
-/// Most simultaneous connections to a node's admin address. A further one replaces the oldest.
+/// Most simultaneous connections to a node's admin address. A further one replaces the oldest without a command.
 pub const ADMIN_CONNECTIONS_MAX: usize = 64;
-/// Largest head of a request to a node's admin address, in bytes. Bodies are never read.
+/// Largest head of a request to a node's admin address, in bytes.
 pub const ADMIN_REQUEST_BYTES_MAX: usize = 16 * 1024;
-/// Longest duration of one connection to a node's admin address, in milliseconds.
+/// Longest duration of one connection to a node's admin address, in milliseconds, unless it runs a command.
 pub const ADMIN_CONNECTION_MS_MAX: u64 = 10_000;
 
 const _: () =

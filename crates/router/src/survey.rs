@@ -1,7 +1,7 @@
 //! Asks all nodes the same question, for the commands that monitor the cluster.
 //!
 //! These commands matter most while nodes are down. Always holds: a survey uses this node's copy of the catalog and needs no
-//! quorum. It does not wait for nodes without a connection, waits for others at most a second, and names those that are silent.
+//! quorum. It does not wait for nodes without a connection, waits only briefly for others, and names those that are silent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::client_operations::listed;
 use crate::cluster::Cluster;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
-/// How long a node may take to answer.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node may take to answer. A busy node is not down, and the connection to one that hangs ends earlier.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest pause between two surveys that clients are advised to make, and the pause for each node that is asked.
 const REFRESH_MIN: Duration = Duration::from_secs(2);
 const REFRESH_PER_NODE: Duration = Duration::from_millis(100);

@@ -240,3 +240,24 @@ async fn a_command_outlasts_idle_connections_and_ends_when_its_browser_leaves() 
     await_running(0).await;
     server.stop().await.expect("stops");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signing_in_needs_no_quorum() {
+    let (_directory, server, browser) = start(|options| options).await;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut others = Vec::new();
+    for name in ["second", "third"] {
+        others.push(crate::monitor::start(directory.path(), name, Some(&server)).await);
+    }
+    await_reply(&server, doc! { "psdbStatus": 1 }, &|status| {
+        crate::cluster::fewest_voters(status) == Some(3)
+    })
+    .await;
+    add_root(&server).await;
+    for other in others {
+        other.stop().await.expect("stops");
+    }
+    let ada = browser.sign_in("ada", "secret").await.expect("signs in");
+    assert_ne!(ada.run("admin", "{psdbHealth: 1}").await.get_str("level").expect("a verdict"), "ok");
+    server.stop().await.expect("stops");
+}

@@ -9,7 +9,8 @@ use wire::literal::parse_document;
 
 use crate::support::{ask, await_reply, endless_read, options, parts, reply, send};
 
-async fn start(directory: &Path, name: &str, other: Option<&Server>) -> Server {
+/// Starts a node with a name, which joins the cluster of `other`.
+pub(crate) async fn start(directory: &Path, name: &str, other: Option<&Server>) -> Server {
     let join = Vec::from_iter(other.map(|other| other.peer_address().to_string()));
     let options = Options { name: Some(name.to_owned()), join, ..options(&directory.join(name)) };
     Server::start(options.resolve().expect("valid options")).await.expect("starts")

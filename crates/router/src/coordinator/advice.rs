@@ -181,7 +181,10 @@ fn missing_index(
 }
 
 fn size(bytes: f64) -> String {
-    let (unit, scale) =
-        [("GB", 1e9), ("MB", 1e6)].into_iter().find(|(_, scale)| bytes >= *scale).unwrap_or(("kB", 1e3));
+    const KIB: f64 = 1024.0;
+    let (unit, scale) = [("GiB", KIB * KIB * KIB), ("MiB", KIB * KIB)]
+        .into_iter()
+        .find(|(_, scale)| bytes >= *scale)
+        .unwrap_or(("KiB", KIB));
     format!("{:.0} {unit}", (bytes / scale).max(1.0))
 }

@@ -15,7 +15,6 @@ mod files;
 mod guard;
 mod sessions;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::ADMIN_CONNECTIONS_MAX;
@@ -27,7 +26,7 @@ use hyper::header::SET_COOKIE;
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use wire::browser::{BrowserRequest, Login};
 
 pub(crate) use self::guard::ClientPort;
@@ -48,7 +47,11 @@ const JSON: &str = "application/json";
 pub(super) struct Console {
     pub(super) clients: ClientPort,
     sessions: Sessions<Login>,
-    commands: Arc<Semaphore>,
+    /// Limits the commands that a browser waits for. One that is slow to end after its browser has left has no permit, so that
+    /// it keeps nobody out. It still counts as a connection of a client.
+    commands: Semaphore,
+    /// Each command has a receiver until it has ended.
+    running: watch::Sender<()>,
     /// The threads that serve clients.
     runtime: Handle,
 }
@@ -95,14 +98,14 @@ impl Drop for CancelOnDrop {
 impl Console {
     /// A console without sessions, whose commands run in the caller's runtime.
     pub(super) fn new(clients: ClientPort) -> Console {
-        let commands = Arc::new(Semaphore::new(COMMANDS_MAX));
-        Console { clients, sessions: Sessions::new(), commands, runtime: Handle::current() }
+        let (commands, running) = (Semaphore::new(COMMANDS_MAX), watch::Sender::new(()));
+        Console { clients, sessions: Sessions::new(), commands, running, runtime: Handle::current() }
     }
 
     /// Waits until no command runs.
     pub(super) async fn wait_idle(&self) {
         // A command that ignores its interrupt must not keep the node from stopping.
-        drop(tokio::time::timeout(STOP_TIMEOUT, self.commands.acquire_many(COMMANDS_MAX as u32)).await);
+        let _ = tokio::time::timeout(STOP_TIMEOUT, self.running.closed()).await;
     }
 
     /// The response to a request for a file of the page.
@@ -216,7 +219,7 @@ impl Console {
         memory: Reservation,
         connection: &AdminConnection,
     ) -> Result<HttpResponse, Refusal> {
-        let permit = self.commands.clone().try_acquire_owned().map_err(|_| {
+        let _permit = self.commands.try_acquire().map_err(|_| {
             let sentence = format!(
                 "The console of this node is running {COMMANDS_MAX} commands. Try again, or use another node."
             );
@@ -224,8 +227,9 @@ impl Console {
         })?;
         let mut cancel = CancelOnDrop(Some(browser.interrupt()));
         connection.busy.send_replace(true);
+        let receiver = self.running.subscribe();
         let running = self.runtime.spawn(async move {
-            let _permit = permit;
+            let _receiver = receiver;
             browser.run(command, memory).await
         });
         let reply = running.await;

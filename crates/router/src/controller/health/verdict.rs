@@ -241,6 +241,7 @@ fn names(nodes: &[&SeenNode<'_>]) -> String {
 
 /// "a, b and c", or "a, b, c and 7 others".
 fn listed(mut names: Vec<String>) -> String {
+    names.sort();
     let last = match names.len() > NAMES_MAX {
         true => format!("{} others", names.split_off(NAMES_MAX - 1).len()),
         false => names.pop().unwrap_or_default(),
