@@ -93,7 +93,9 @@ fn copy(
 ) -> Option<Task> {
     let (id, name) = (shard.shard, &record.namespace);
     let primary = picture.primary(id)?;
-    let received = picture.report(replica.node)?.receiving.iter().find(|(received, _)| *received == id);
+    // A copy to a silent node is listed too, so that the operator can cancel it.
+    let received =
+        picture.report(replica.node).and_then(|report| report.receiving.iter().find(|(of, _)| *of == id));
     if received.is_none() && primary.voters.contains(&replica.node) {
         return None;
     }
