@@ -54,6 +54,12 @@ function createIndex(collection, key, more) {
   return request({ createIndexes: collection, indexes: [{ key, name, ...options(more) }] });
 }
 
+/** An argument shows that the user means to drop something else. */
+function drop(command, rest) {
+  if (rest.length) throw new Error("drop and dropDatabase take no arguments.");
+  return request(command);
+}
+
 /** `db.collection.METHOD(...)`. The first parameter is the name of the collection. */
 export const COLLECTION_METHODS = doc({
   aggregate,
@@ -63,7 +69,7 @@ export const COLLECTION_METHODS = doc({
   deleteMany: remove(0),
   deleteOne: remove(1),
   distinct: (name, key, query) => request({ distinct: name, key, query }, { field: "values" }),
-  drop: (name) => request({ drop: name }),
+  drop: (name, ...rest) => drop({ drop: name }, rest),
   dropIndex: (name, index) => request({ dropIndexes: name, index }),
   estimatedDocumentCount: (name) => count(name),
   find,
@@ -89,7 +95,7 @@ const commandOf = (value) => (typeof value === "string" ? { [value]: 1 } : requi
 export const DATABASE_METHODS = doc({
   adminCommand: (command) => request(commandOf(command), { db: "admin" }),
   createCollection: (name = "", more) => request({ create: name, ...options(more) }),
-  dropDatabase: () => request({ dropDatabase: 1 }),
+  dropDatabase: (...rest) => drop({ dropDatabase: 1 }, rest),
   getCollectionNames: () => request({ listCollections: 1, nameOnly: true, authorizedCollections: true }),
   runCommand: (command) => request(commandOf(command)),
   serverStatus: () => request({ serverStatus: 1 }, { db: "admin" }),

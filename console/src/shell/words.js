@@ -61,7 +61,7 @@ export const WORDS = doc({
   count: (name, filter, ...rest) => call("count", name, filter, flags(rest)),
   delete: (name, filter, ...rest) => call(flags(rest, "multi").multi ? "deleteMany" : "deleteOne", name, filter),
   distinct: (name, field, filter, ...rest) => call("distinct", name, field, filter, flags(rest)),
-  drop: (name, ...rest) => call("drop", name, flags(rest)),
+  drop: (name, ...rest) => call("drop", name, ...rest),
   find,
   index: (name, keys, ...rest) => call("createIndex", name, keys, flags(rest, "unique")),
   insert: (name, ...documents) => call("insert", name, documents.flat()),

@@ -1,0 +1,413 @@
+// The console in Chromium, against three nodes with TLS and users. The tests share the cluster and one page, and run in
+// order. They wait for what the page shows, never for a time. After each one, no page may have had an uncaught error,
+// violated its Content-Security-Policy, or asked another host for anything.
+
+import axe from "axe-core";
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { get } from "node:https";
+import { text } from "node:stream/consumers";
+import { after, test } from "node:test";
+import {
+  button,
+  ENDLESS,
+  launch,
+  openPage,
+  panel,
+  pathOf,
+  query,
+  sees,
+  signIn,
+  startCluster,
+  visit,
+  write,
+} from "./harness.js";
+import { LARGE_CLUSTER } from "./large-cluster.js";
+
+const HEALTHY = "3 nodes, every shard has 3 up-to-date copies";
+const CITIES = "data?db=geo&collection=cities";
+const HOSTILE = "<img src=x onerror=alert(1)>'&#?";
+const ALL_TYPES = `{_id: 1, note: "before", "10": 1, "2": {b: 1, "0": 2}, small: NumberLong(1), large: NumberLong("9007199254740993"),
+  doubles: [1.0, -0.0, 0.1, 1e300, NaN, -Infinity], decimal: NumberDecimal("1.50"), dates: [ISODate("1815-12-10"), ISODate(9007199254740993)],
+  others: [ObjectId(), UUID(), BinData(128, "aGk="), /a.b/i, Timestamp(4294967295, 1), MinKey(), MaxKey(), Code("f", {a: 1}), null, "$note"]}`;
+
+const [cluster, browser] = await Promise.all([startCluster(3, "require"), launch()]);
+after(() => Promise.all([browser.close(), cluster.stop()]));
+const cities = readFileSync(pathOf("data/cities.jsonl"), "utf8").split("\n", 1200);
+const inserts = [0, 200, 400, 600, 800, 1000].map((start) => `insert cities [${cities.slice(start, start + 200)}]`);
+await cluster.psdb("balancer", "stop");
+await cluster.shell("geo", ...inserts, `insert types ${ALL_TYPES}`);
+await cluster.shell(
+  "admin",
+  'db.runCommand({createUser: "reader", pwd: "secret", roles: [{role: "read", db: "geo"}]})',
+  'db.runCommand({createUser: "monitor", pwd: "secret", roles: ["clusterMonitor"]})',
+);
+
+const complaints = [];
+const page = await openPage(browser, cluster.urls[0], complaints);
+const [dialog, result, verdict] = [page.getByRole("dialog"), panel(page, "Result"), panel(page, "Is my data safe?")];
+
+function scenario(name, steps) {
+  test(name, async (context) => {
+    try {
+      await steps(context);
+    } catch (error) {
+      console.error(
+        `"${name}" failed with this on the page:\n${(await page.innerText("body")).slice(0, 3000)}`,
+        complaints,
+      );
+      throw error;
+    }
+    assert.deepEqual(complaints.splice(0), []);
+  });
+}
+
+/** Runs axe-core in both themes, of which the second can only differ in its colours, and tries a phone's width. */
+async function checkAccessibility() {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  for (const [colorScheme, runOnly] of [["light"], ["dark", ["color-contrast", "link-in-text-block"]]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme);
+    const violations = await page.evaluate(async (options) => (await window.axe.run(options)).violations, {
+      runOnly,
+      resultTypes: ["violations"],
+      preload: false,
+    });
+    assert.deepEqual(
+      violations.map(({ id, nodes: [first] }) => `${id}: ${first.html} ${first.failureSummary}`),
+      [],
+    );
+  }
+  const desktop = page.viewportSize();
+  await page.setViewportSize({ width: 375, height: 700 });
+  const width = await page.evaluate(() => document.documentElement.scrollWidth);
+  await page.setViewportSize(desktop);
+  assert.equal(width, 375);
+}
+
+/** Presses the dialog's main button, and waits until that has succeeded. */
+async function confirm(verb) {
+  await button(dialog, verb).last().click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+scenario("the program serves the current files, with a valid certificate and security headers", async () => {
+  for (const file of ["", "app.js", "app.css", "icon.svg"]) {
+    const [response] = await once(get(cluster.urls[0] + file, { ca: readFileSync(cluster.authorities) }), "response");
+    const policy = response.headers["content-security-policy"];
+    for (const directive of ["default-src", "base-uri", "frame-ancestors"])
+      assert.ok(policy.includes(`${directive} 'none'`));
+    assert.doesNotMatch(policy, /unsafe|\*/);
+    assert.equal(response.headers["x-content-type-options"], "nosniff");
+    const current = readFileSync(pathOf(`console/dist/${file || "index.html"}`), "utf8");
+    assert.ok((await text(response)) === current, `the program has an old /${file}; build it again`);
+  }
+});
+
+scenario("signing in over TLS shows that the data is safe", async () => {
+  await signIn(page, { ...cluster, password: "wrong" });
+  await page.getByRole("alert").waitFor();
+  await checkAccessibility();
+  await signIn(page, cluster);
+  await sees(verdict, HEALTHY);
+  const [{ httpOnly, secure, sameSite }] = await page.context().cookies();
+  assert.deepEqual([httpOnly, secure, sameSite], [true, true, "Strict"]);
+  await page.reload();
+  await sees(panel(page, "Memory"), /\d [MG]iB/);
+  await checkAccessibility();
+});
+
+scenario("a find is completed and run with the keyboard", async () => {
+  await visit(page, CITIES);
+  await sees(page, "1,200 documents");
+  await button(result, "Load more").click();
+  await sees(result, "First 1,100 documents");
+  await button(page, "Shape").click();
+  await sees(page.getByRole("row", { name: "location.coordinates" }), "array 100%");
+  await checkAccessibility();
+  await button(page, "Query").click();
+  await write(page, "Statement", "db.cities.find(");
+  await page.keyboard.type("{popul");
+  await page.getByRole("option", { name: "population" }).waitFor();
+  await page.keyboard.type("ation: {$e");
+  await page.getByRole("option", { name: "$elemMatch" }).waitFor();
+  await page.keyboard.type("q: 29774}})");
+  await page.keyboard.press("Control+Enter");
+  await sees(result, /^1 document/);
+  await page.keyboard.press("Tab");
+  await button(page, "Run").and(page.locator(":focus")).waitFor();
+  await checkAccessibility();
+});
+
+scenario("results are a table, JSON, a map and a chart", async () => {
+  await query(page, "find cities {_id: 362} table");
+  await result.getByRole("cell", { name: "29774" }).waitFor();
+  await button(result, "JSON").click();
+  assert.deepEqual(JSON.parse(await result.locator("code").innerText()), [JSON.parse(cities[0])]);
+  await button(result, "Map").click();
+  await result.getByRole("img", { name: "Map of 1 geometry" }).click();
+  await sees(result, '"Asia/Tehran"');
+  await checkAccessibility();
+  await query(page, 'db.cities.aggregate([{$group: {_id: "$location.type", n: {$sum: 1}}}])');
+  await sees(result.getByRole("group", { name: "Chart" }), "1,200");
+});
+
+scenario("explain suggests an index, which the query then uses", async () => {
+  const statement = "db.cities.find({population: 29774})";
+  await query(page, statement, "Explain");
+  await sees(page, "It reads 1,200 documents");
+  await checkAccessibility();
+  await button(page, "Create index").click();
+  await sees(page, "was created");
+  await query(page, statement, "Explain");
+  await sees(page, "Searches the index population_1");
+  await query(page, "db.cities.deleteMany({})", "Explain");
+  await query(page, 'db.cities.aggregate([{$limit: 1}, {$out: "cities"}])', "Explain");
+  assert.match(await cluster.shell("geo", "count cities"), /1,?200/);
+  await button(page, "Indexes").click();
+  await sees(panel(page, "Indexes"), "population_1");
+});
+
+/** Opens the first document of the result, and changes its note up to the diff. */
+async function editNote(note) {
+  await button(result, "Edit").click();
+  await dialog.locator(".cm-line", { hasText: "note:" }).click();
+  await page.keyboard.press("Shift+Home");
+  await page.keyboard.insertText(`note: "${note}",`);
+  await button(dialog, "Review changes").click();
+  await sees(dialog.locator("ins"), note);
+}
+
+scenario("an edit keeps types, order, and the fields that a projection hides", async () => {
+  const before = await cluster.shell("geo", "find types");
+  await visit(page, "data?db=geo&collection=types");
+  await query(page, "db.types.find({}, {note: 1})");
+  await editNote("edited");
+  assert.deepEqual(await dialog.locator("del, ins").allInnerTexts(), ['-  note: "before",', '+  note: "edited",']);
+  await checkAccessibility();
+  await confirm("Save");
+  await sees(result, '"edited"');
+  assert.equal(await cluster.shell("geo", "find types"), before.replace("before", "edited"));
+});
+
+scenario("an edit does not overwrite a change that is made at the last moment", async () => {
+  await editNote("mine");
+  await page.route("**/api/command", async (route) => {
+    if (route.request().postDataJSON().command.update)
+      await cluster.shell("geo", "update types {} {$set: {theirs: 1}}");
+    await route.continue();
+  });
+  await button(dialog, "Save").click();
+  await sees(dialog, "Somebody else has changed this document");
+  await page.unrouteAll({ behavior: "wait" });
+  await page.keyboard.press("Escape");
+  await button(result, "Edit").and(page.locator(":focus")).waitFor();
+  assert.match(await cluster.shell("geo", "find types"), /edited[^]*theirs/);
+});
+
+scenario("a running query is ended, and a slow one gets advice", async () => {
+  await cluster.shell(
+    "geo",
+    "db.runCommand({profile: 0, slowms: 0})",
+    'find cities {timezone: "none"}',
+    "db.runCommand({profile: 0, slowms: 100})",
+  );
+  const outcome = cluster.shell("geo", ENDLESS).catch((error) => error.stderr);
+  await visit(page, "operations");
+  await button(
+    panel(page, "Running now").getByRole("row", { name: /Alvand.*collection scan.*127\.0\.0\.1/ }),
+    "End",
+  ).click();
+  await confirm("End operation");
+  assert.match(await outcome, /interrupted/i);
+  await sees(panel(page, "Slow queries"), "Index {timezone: 1} would help");
+  await checkAccessibility();
+});
+
+scenario("a collection is resharded, and a shard is split and moved", async () => {
+  const shards = panel(page, "Shards").getByRole("row", { name: "geo.cities" });
+  await visit(page, "cluster");
+  await button(panel(page, "Collections").getByRole("row", { name: "geo.cities" }), "Reshard").click();
+  await dialog.getByLabel("Shard key").fill("{name: 1}");
+  await dialog.getByLabel("Shards").fill("2");
+  await sees(dialog, "psdb reshard geo.cities --key '{name: 1}' --shards 2");
+  await confirm("Reshard");
+  await button(shards.nth(1), "Move or split").click();
+  await button(dialog, "Split").click();
+  await confirm("Split");
+  await shards.nth(2).waitFor();
+  await button(shards.first(), "Move or split").click();
+  await sees(dialog, /psdb shard move geo.cities s\d+ --to n\d/);
+  await confirm("Move");
+  await button(panel(page, "Zone c"), "Drain").click();
+  await button(dialog, "Drain").click();
+  await sees(dialog.getByRole("alert"), /replica/);
+  await button(dialog, "Close").click();
+  await checkAccessibility();
+});
+
+scenario("hostile names, documents and log entries stay text", async () => {
+  const name = JSON.stringify(HOSTILE);
+  await cluster.shell(
+    "geo",
+    `db.getCollection(${name}).insertOne({${name}: ${name}, __proto__: {type: "Polygon", coordinates: [${name}]}})`,
+    "db.runCommand({profile: 0, slowms: 0})",
+    `db.getCollection(${name}).find({${name}: 1}).comment(${name})`,
+    "db.runCommand({profile: 0, slowms: 100})",
+  );
+  async function isText(scope) {
+    await sees(scope, "<img src=x");
+    assert.equal(await page.locator("main img").count(), 0);
+  }
+  await visit(page, CITIES);
+  await page.getByRole("link", { name: HOSTILE }).click();
+  await isText(result);
+  for (const format of ["Table", "JSON", "Shape"]) {
+    await button(page, format).click();
+    await isText(page.getByRole("region"));
+  }
+  for (const view of ["cluster", "operations", "log"]) {
+    await visit(page, view);
+    if (view === "log") await page.getByLabel("Search").fill("onerror");
+    await isText(page.getByRole("table"));
+  }
+  await checkAccessibility();
+  await page.getByLabel("Search").fill("listening");
+  await page.getByLabel("Node").selectOption("n2");
+  await page.getByRole("cell", { name: "n1", exact: true }).first().waitFor({ state: "detached" });
+  await page.getByRole("cell", { name: "n2", exact: true }).first().waitFor();
+  await button(page, "Errors").click();
+  await sees(page, "No recent entry matches");
+});
+
+scenario("users get only what their roles allow, on any node", async () => {
+  const other = await openPage(browser, cluster.urls[1], complaints);
+  await signIn(other, { user: "reader", password: "secret" });
+  await visit(other, CITIES);
+  await sees(other, "First 100 documents");
+  assert.deepEqual(await other.getByLabel("Views").getByRole("link").allInnerTexts(), ["Data"]);
+  assert.equal(await button(other, "Edit").count(), 0);
+  await query(other, "db.cities.drop()");
+  await sees(other.getByRole("alert"), /not authorized/i);
+  await button(other, "Sign out").click();
+  await signIn(other, { user: "monitor", password: "secret" });
+  await visit(other, "cluster");
+  await button(panel(other, "Zone a"), "Drain").click();
+  await sees(other, "Your roles do not allow this.");
+  assert.equal(await button(other.getByRole("dialog"), "Drain").count(), 0);
+  await other.context().clearCookies();
+  await button(other, "Sign in").waitFor();
+  await other.context().close();
+});
+
+/** Runs in a stranger's page, and tries to insert a document with a simple request, a request with headers, and a form. */
+async function forge(action) {
+  const body = '{"db": "test", "command": {"insert": "notes", "documents": [{"forged": "="}]}}';
+  for (const options of [
+    { mode: "no-cors" },
+    { headers: { "X-PSDB-Console": "1", "Content-Type": "application/json" } },
+  ]) {
+    await fetch(action, { method: "POST", credentials: "include", body, ...options }).catch(() => {});
+  }
+  const [name, value] = body.split("=");
+  Object.assign(document.querySelector("input"), { name, value });
+  Object.assign(document.forms[0], { action, method: "POST", enctype: "text/plain" });
+}
+
+for (const security of ["allow", "open"]) {
+  scenario(
+    `another page cannot forge a request, without TLS and ${security === "open" ? "without users" : "signed in"}`,
+    async (context) => {
+      const stranger = createServer((_, response) => response.end("<!doctype html><form><input><button>Win</button>"))
+        .listen(0, "127.0.0.1")
+        .unref();
+      const single = await startCluster(1, security);
+      context.after(single.stop);
+      const victim = await openPage(browser, single.urls[0], complaints);
+      if (single.password) await signIn(victim, single);
+      await visit(victim, "data");
+      await query(victim, "insert notes {genuine: true}");
+      const trap = await victim.context().newPage();
+      await trap.goto(`http://127.0.0.1:${stranger.address().port}/`);
+      await trap.evaluate(forge, `${single.urls[0]}api/command`);
+      const [response] = await Promise.all([
+        trap.waitForResponse((each) => each.request().isNavigationRequest()),
+        button(trap, "Win").click(),
+      ]);
+      assert.equal(response.status(), 403);
+      assert.deepEqual((await single.shell("test", "find notes")).match(/genuine|forged/g), ["genuine"]);
+      await victim.context().close();
+    },
+  );
+}
+
+scenario("a hidden tab does not poll", async () => {
+  const tab = await openPage(browser, cluster.urls[0], complaints, {
+    storageState: await page.context().storageState(),
+  });
+  await tab.clock.install();
+  await tab.addInitScript(() => {
+    Object.defineProperty(document, "hidden", { value: true, writable: true });
+    const { fetch } = window;
+    window.requests = 0;
+    window.fetch = (...values) => ++window.requests && fetch(...values);
+  });
+  await tab.reload();
+  await panel(tab, "Latency").waitFor();
+  const requests = await tab.evaluate(() => window.requests);
+  await tab.clock.fastForward("10:00");
+  assert.equal(await tab.evaluate(() => window.requests), requests);
+  await tab.evaluate(() => Object.assign(document, { hidden: false }).dispatchEvent(new Event("visibilitychange")));
+  assert.ok((await tab.evaluate(() => window.requests)) > requests);
+  await tab.context().close();
+});
+
+scenario("100 nodes and 10,000 shards make a page of limited size", async () => {
+  await page.route("**/api/command", (route) =>
+    route.request().postDataJSON().command.psdbHealth ? route.fulfill({ body: LARGE_CLUSTER }) : route.continue(),
+  );
+  await visit(page, "cluster");
+  await sees(page, "1–25 of 10,000");
+  assert.equal(await page.locator("article").count(), 100);
+  assert.ok((await page.locator("*").count()) < 3000);
+  assert.match(await panel(page, "Under way").innerText(), /128 MiB of 512 MiB\s+8 MiB\/s\s+48 s/);
+  await page.locator("article a").first().click();
+  await sees(page, "1–25 of 300");
+  assert.equal(await page.locator("article .tile").count(), 300);
+  assert.equal(await page.locator("article .moving").count(), 1);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
+scenario("nodes die and come back", async () => {
+  await visit(page, "overview");
+  await sees(verdict, HEALTHY);
+  await cluster.call("kill", 3);
+  await sees(verdict, /n3.*Since \d/);
+  await cluster.call("kill", 2);
+  await sees(page.getByRole("banner"), "Critical");
+  await button(page, "Sign out").click();
+  await signIn(page, cluster);
+  await sees(verdict, /n2.*Since \d/);
+  await checkAccessibility();
+  await visit(page, "cluster");
+  await sees(panel(page, "Zone b"), "No answer since");
+  await sees(panel(page, "Shards"), "unavailable");
+  await visit(page, "log");
+  await sees(page, "which did not answer");
+  await visit(page, "overview");
+  for (const node of [2, 3]) await cluster.call("start", node);
+  await sees(verdict, HEALTHY);
+});
+
+scenario("the page says when its own node dies, and leads to the others", async () => {
+  await cluster.call("kill", 1);
+  await sees(verdict, "Last known");
+  const address = await page
+    .getByRole("alert")
+    .getByRole("link")
+    .first()
+    .evaluate((link) => link.href);
+  assert.ok(cluster.urls.slice(1).some((url) => address.startsWith(url)));
+});

@@ -1,0 +1,53 @@
+// Takes the pictures in `docs/console`, of six real nodes under load. It takes two minutes, so that the charts have lines.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { button, ENDLESS, launch, openPage, panel, pathOf, query, sees, startCluster, visit } from "./harness.js";
+
+const [cluster, browser] = await Promise.all([startCluster(6, "open"), launch()]);
+const page = await openPage(browser, cluster.urls[0]);
+const take = (name) => page.screenshot({ path: pathOf(`docs/console/${name}.png`) });
+
+await cluster.psdb("import", "geo.cities", "--file", pathOf("data/cities.jsonl"));
+await cluster.psdb("reshard", "geo.cities", "--shards", "12");
+await cluster.psdb("reshard", "shop.orders", "--shards", "8");
+await cluster.call("load", 40);
+
+await page.emulateMedia({ colorScheme: "dark" });
+await visit(page, "data?db=geo&collection=cities");
+await query(page, "db.cities.find({population: {$gt: 300000}}).limit(2000)");
+await button(page, "Map").click();
+await take("data");
+
+await page.emulateMedia({ colorScheme: "light" });
+await cluster.shell(
+  "geo",
+  "db.runCommand({profile: 0, slowms: 10})",
+  'find cities {country: "IS"} sort {population: -1}',
+);
+await cluster.shell("geo", "db.runCommand({profile: 0, slowms: 100})");
+const endless = cluster.shell("geo", ENDLESS).catch(() => {});
+await visit(page, "operations");
+const end = button(panel(page, "Running now").getByRole("row", { name: "Alvand" }), "End");
+await end.waitFor();
+await take("operations");
+await end.click();
+await button(page, "End operation").click();
+await endless;
+
+await sleep(60_000);
+await visit(page, "cluster");
+const reshard = cluster.psdb("reshard", "geo.cities", "--shards", "16");
+await sees(panel(page, "Under way"), /\/s$/);
+await take("cluster");
+await reshard;
+
+await visit(page, "overview");
+await sees(page, "every shard has");
+await page.locator("canvas").last().waitFor();
+await take("overview");
+await cluster.call("kill", 6);
+await sees(page, /n6.*Since/);
+await sleep(10_000);
+await take("node-down");
+
+await Promise.all([browser.close(), cluster.stop()]);

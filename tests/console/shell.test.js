@@ -1,0 +1,72 @@
+// The parts of the console that need no browser: values, statements, and commands to copy.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { print, printLines } from "../../console/src/bson/print.js";
+import { decode, encode } from "../../console/src/bson/value.js";
+import { commandLine } from "../../console/src/format.js";
+import { parseValue } from "../../console/src/shell/literal.js";
+import { COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS } from "../../console/src/shell/methods.js";
+import { parseStatement } from "../../console/src/shell/statement.js";
+
+test("values survive printing and parsing", () => {
+  for (const json of [
+    String.raw`{"b":1,"2":2,"1":{"__proto__":null},"":["\":","\\"]}`,
+    '[{"$numberLong":"-9223372036854775808"},{"$numberLong":"1"},{"$numberDecimal":"1.50E+3"},-2147483648]',
+    '[{"$numberDouble":"-0.0"},{"$numberDouble":"1e300"},{"$numberDouble":"NaN"},{"$numberDouble":"-Infinity"}]',
+    '[{"$date":{"$numberLong":"-1"}},{"$date":{"$numberLong":"9223372036854775807"}}]',
+    '[{"$date":5},{"$binary":{}},{"$numberLong":"1\\"), x"},{"$timestamp":null}]',
+  ]) {
+    assert.equal(encode(parseValue(printLines(decode(json)))), json);
+  }
+});
+
+test("statements become commands", () => {
+  const find = '{find: "a.b", filter: {n: 1.0}, sort: {z: 1, "0": -1}, limit: 5}';
+  for (const [statement, command] of [
+    ["/* x */ db.a.b.find({n: 1.0}).sort({z: 1, 0: -1}).limit(5); // y", find],
+    ["find a.b {n: 1.0} sort {z: 1, 0: -1} limit 5", find],
+    [
+      "db['a b'].deleteOne({n: 9007199254740993})",
+      '{delete: "a b", deletes: [{q: {n: NumberLong("9007199254740993")}, limit: 1}]}',
+    ],
+    ["delete a {n: /}/i} multi", '{delete: "a", deletes: [{q: {n: RegExp("}", "i")}, limit: 0}]}'],
+    ["db.a.explain().count()", '{explain: {count: "a"}, verbosity: "queryPlanner"}'],
+  ]) {
+    assert.equal(print(parseStatement(statement).command), command);
+  }
+});
+
+test("code and dangerous mistakes are refused", () => {
+  for (const [statement, message] of [
+    ["db.a.find({n: alert(1)})", /does not run JavaScript/],
+    ["db.a.constructor('x')", /no method/],
+    ["db.a.find(); db.a.drop()", /more text/],
+    ["drop a {n: 1}", /no arguments/],
+    ["db.a.deleteMany()", /must be a document/],
+    ["db.a.deleteMany({n: 1, n: 2})", /twice/],
+    ["db.a.updateOne({}, {n: 1})", /operators/],
+    ["db.a.drop({n: 1})", /no arguments/],
+    ["db.dropDatabase('other')", /no arguments/],
+    ["db.a.find({d: ISODate('2023-02-30')})", /not a date/],
+  ]) {
+    assert.throws(() => parseStatement(statement), message);
+  }
+});
+
+test("the box has the methods and the words of psdb shell", () => {
+  const source = (file) => readFileSync(new URL(`../../crates/cli/src/shell/${file}`, import.meta.url), "utf8");
+  const theirs = [...source("method.rs").matchAll(/ method\(\s*"(\w+)"/g)].map(([, name]) => name);
+  const ours = [COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS].flatMap((methods) => [...methods.keys()]);
+  assert.deepEqual(new Set([...ours, "getCollection", "getSiblingDB"]), new Set(theirs));
+  const examples = [...source("words.rs").matchAll(/^ {4}\("\w+", (".*")\),$/gm)];
+  assert.ok(examples.length);
+  for (const [, example] of examples) assert.ok(parseStatement(JSON.parse(example)).command);
+});
+
+test("a name in a copied command stays one word", () => {
+  const name = "a.b'; echo $(id) `id` \"\n*";
+  assert.equal(execFileSync("sh", ["-c", commandLine("printf", "%s", name)], { encoding: "utf8" }), name);
+});
