@@ -46,19 +46,37 @@ function Top({ children }) {
   );
 }
 
+const isLoopback = (address) => /^(127\.|localhost|\[::1\])/.test(address);
+
+/** The address of a node's console, if this browser may be able to reach it. */
+function consoleAddress({ admin, listen }) {
+  const address = admin?.replace(/^(0\.0\.0\.0|\[::\])/, listen.replace(/:\d+$/, ""));
+  return isLoopback(address) && !isLoopback(location.host) ? undefined : address;
+}
+
+/** Keeps the addresses of nodes that no longer answer: it may be the page's own node that is cut off. */
+async function loadHealth(shards, signal, previous) {
+  const health = await admin({ psdbHealth: 1, shards }, signal);
+  for (const node of health.nodes) node.admin ??= previous?.nodes.find(({ name }) => name === node.name)?.admin;
+  return health;
+}
+
 /** Says that the page shows an old state, and leads to the consoles of other nodes. */
 function Disconnected({ error, health }) {
-  const others = health?.nodes.filter((node) => node.admin && node.name !== health.answeredBy) ?? [];
+  const others = health?.nodes.filter((node) => consoleAddress(node) && node.name !== health.answeredBy) ?? [];
   return (
     <div class="notice critical" role="alert">
       <strong>{error.message}</strong> {health && `This is the state of ${time(health.now)}.`}
       {others.length > 0 && " Every node shows the whole cluster:"}
-      {others.slice(0, 8).map((node) => (
-        <>
-          {" "}
-          <a href={`//${node.admin}/${location.hash}`}>{node.name}</a>
-        </>
-      ))}
+      {others
+        .toSorted((a, b) => b.up - a.up)
+        .slice(0, 8)
+        .map((node) => (
+          <>
+            {" "}
+            <a href={`//${consoleAddress(node)}/${location.hash}`}>{node.name}</a>
+          </>
+        ))}
     </div>
   );
 }
@@ -76,7 +94,7 @@ function Console({ user, onSignOut }) {
   const view = VIEWS.find(({ name }) => name === route.view) ?? allowed[0];
   const { shards } = view;
   const { data: health, error } = usePoll(
-    (signal) => admin({ psdbHealth: 1, shards }, signal),
+    (signal, previous) => loadHealth(shards, signal, previous),
     [shards],
     !may("listShards"),
   );

@@ -121,7 +121,7 @@ scenario("signing in over TLS shows that the data is safe", async () => {
 
 scenario("a find is completed and run with the keyboard", async () => {
   await visit(page, CITIES);
-  await sees(page, "1,200 documents");
+  await sees(page, /1,200 documents.*1 shard/);
   await button(result, "Load more").click();
   await sees(result, "First 1,100 documents");
   await button(page, "Shape").click();
@@ -163,6 +163,8 @@ scenario("explain suggests an index, which the query then uses", async () => {
   await sees(page, "was created");
   await query(page, statement, "Explain");
   await sees(page, "Searches the index population_1");
+  await query(page, 'db.cities.aggregate([{$group: {_id: "$country"}}])', "Explain");
+  await sees(page, "then pass through $group");
   await query(page, "db.cities.deleteMany({})", "Explain");
   await query(page, 'db.cities.aggregate([{$limit: 1}, {$out: "cities"}])', "Explain");
   assert.match(await cluster.shell("geo", "count cities"), /1,?200/);

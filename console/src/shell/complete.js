@@ -7,7 +7,8 @@ import { COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS } from "./methods.
 import { ACCUMULATORS, EXPRESSIONS, FILTER, STAGES, UPDATE } from "./operators.js";
 import { WORDS } from "./words.js";
 
-const offer = (names, detail) => [...names].map((label) => ({ label, detail }));
+/** Short names come first: `$gt` before `$geoIntersects`. */
+const offer = (names, detail) => [...names].map((label) => ({ label, detail, boost: -label.length }));
 const quoted = (name) => (isIdentifier(name) ? name : JSON.stringify(name));
 
 /** The names of the fields whose values contain the position, the innermost first. */

@@ -147,9 +147,18 @@ export function valueOf(node) {
   }
 }
 
+function parseStart(text) {
+  try {
+    return parseExpressionAt(text, 0, SYNTAX);
+  } catch (error) {
+    check(text.slice(error.pos).trim(), "The text ends too early. Is a bracket not closed?");
+    throw new Error(`${error.message} at: ${text.slice(error.pos, error.pos + 30)}`);
+  }
+}
+
 /** The tree of a text that is one expression. */
 export function parseExpression(text) {
-  const node = parseExpressionAt(text, 0, SYNTAX);
+  const node = parseStart(text);
   const rest = text.slice(node.end);
   const ended = [...tokenizer(rest, SYNTAX)].every((token) => token.type === tokTypes.semi);
   check(ended, `There is more text after the end: ${rest.trim().slice(0, 40)}`);

@@ -166,8 +166,10 @@ export function Table({ label, columns, rows, rowKey, size, empty }) {
             <tbody>
               {page.map((row) => (
                 <tr key={rowKey?.(row)}>
-                  {shown.map(({ cell, kind }) => (
-                    <td class={kind}>{cell(row)}</td>
+                  {shown.map(({ title, cell, kind }) => (
+                    <td class={kind} data-title={title}>
+                      {cell(row)}
+                    </td>
                   ))}
                 </tr>
               ))}

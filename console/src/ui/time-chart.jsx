@@ -6,7 +6,7 @@ import { clock } from "../format.js";
 import { hue, Panel } from "./parts.jsx";
 import { useTheme } from "./theme.jsx";
 
-const HEIGHT = 150;
+const HEIGHT = 140;
 const POWERS_OF_TWO = Array.from({ length: 53 }, (_, power) => 2 ** power);
 
 /** A canvas cannot use the variables of the style sheet, so the colours are read from the elements around it. */

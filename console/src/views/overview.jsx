@@ -21,6 +21,8 @@ const CHARTS = [
   { title: "Memory", series: { memoryBytes: "resident" }, format: bytes, binary: true },
 ];
 
+const COLUMNS = ["time", ...CHARTS.flatMap(({ series }) => Object.keys(series))];
+
 const NODE_COLUMNS = [
   { title: "Node", cell: ({ name }) => <a href={link("cluster", { node: name })}>{name}</a> },
   { title: "State", cell: (node) => <NodeState node={node} /> },
@@ -50,7 +52,7 @@ function Verdict({ health }) {
             <p>
               <strong>{what}</strong>{" "}
               <span class="muted">
-                Since {time(since)} ({duration(Math.max(1000, health.now - since))})
+                Since {time(since)} ({duration(1000 * Math.max(1, Math.round((health.now - since) / 1000)))})
               </span>
             </p>
             <p>{advice}</p>
@@ -62,17 +64,25 @@ function Verdict({ health }) {
   );
 }
 
+/** The points of a reply whose times pass a test. */
+const pointsWhere = (metrics, keep) =>
+  Object.fromEntries(COLUMNS.map((name) => [name, metrics[name].filter((_, index) => keep(metrics.time[index]))]));
+
 /** Asks only for the points that are new, and drops those that have left the period. */
 async function loadMetrics(seconds, node, signal, previous) {
   const last = previous?.time.at(-1);
   const since = last && { $date: { $numberLong: String(last) } };
   const reply = await admin({ psdbMetrics: 1, seconds, node, since }, signal);
-  if (!last) return reply;
-  const [start, end] = [(reply.time.at(-1) ?? last) - seconds * 1000, reply.time[0] ?? Infinity];
-  const stays = (_, index) => previous.time[index] > start && previous.time[index] < end;
-  for (const name of ["time", ...CHARTS.flatMap(({ series }) => Object.keys(series))]) {
-    reply[name] = [...previous[name].filter(stays), ...reply[name]];
+  if (!last) {
+    // The charts of a young cluster begin with its first figures.
+    const first = reply.time[reply.memoryBytes.findIndex(Boolean)] ?? 0;
+    return { ...reply, ...pointsWhere(reply, (at) => at >= first) };
   }
+  // The points so far lack the figures of a node that answers again.
+  if (reply.silent.length < previous.silent.length) return loadMetrics(seconds, node, signal);
+  const [start, end] = [(reply.time.at(-1) ?? last) - seconds * 1000, reply.time[0] ?? Infinity];
+  const kept = pointsWhere(previous, (at) => at > start && at < end);
+  for (const name of COLUMNS) reply[name] = [...kept[name], ...reply[name]];
   return reply;
 }
 

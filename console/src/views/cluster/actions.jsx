@@ -79,7 +79,8 @@ export const NodeDialog = ({ node, onClose }) => (
 export function ShardDialog({ shard, nodes, onClose }) {
   const { collection, name } = shard;
   const targets = nodes
-    .filter((node) => node.up && node.storage && !node.draining && node !== shard.primary)
+    .filter((node) => node.storage && !node.dead && !node.draining && node !== shard.primary)
+    .sort((a, b) => b.up - a.up)
     .map((node) => node.name);
   const [to, setTo] = useState(targets[0]);
   const move = {

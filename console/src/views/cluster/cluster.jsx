@@ -14,6 +14,9 @@ import { Tasks } from "./tasks.jsx";
 
 const URGENCY = { unavailable: 0, degraded: 1, ok: 2 };
 
+/** The colour of a collection. None is reddish, which would look like a fault. */
+const toneOf = (position) => hue([0, 2, 3, 4][position % 4]);
+
 /** All shards, with nodes instead of their indexes. `next` is the lowest hash of the following shard. */
 function shardsOf({ collections = [], nodes } = {}) {
   return collections.flatMap(({ name, shards }, position) =>
@@ -21,7 +24,7 @@ function shardsOf({ collections = [], nodes } = {}) {
       ...shard,
       name: `s${shard.shard}`,
       collection: name,
-      tone: hue(position),
+      tone: toneOf(position),
       next: shards[index + 1]?.first,
       nodes: shard.nodes.map((node) => nodes[node]),
       primary: nodes[shard.primary],
@@ -38,7 +41,7 @@ function Collections({ collections, open }) {
       kind: "text",
       cell: (each) => (
         <>
-          <span class={`swatch ${hue(collections.indexOf(each))}`} /> {each.name}
+          <span class={`swatch ${toneOf(collections.indexOf(each))}`} /> {each.name}
         </>
       ),
     },

@@ -8,6 +8,8 @@ import { Badge, Bar } from "../../ui/parts.jsx";
 import { nodeVerb } from "./actions.jsx";
 
 const TILES_MAX = 600;
+/** More nodes get smaller cards, and those that are down come first. */
+const CARDS_MAX = 12;
 
 /** The level of each state of a shard. */
 export const SHARD_LEVELS = { ok: "ok", degraded: "warning", unavailable: "critical" };
@@ -59,7 +61,7 @@ function Tile({ shard, node, tasks, pointed, onPoint, onShard }) {
   );
 }
 
-function Summary({ node, shards, most }) {
+function Summary({ shards, most }) {
   const parts = Object.entries(SHARD_LEVELS)
     .map(([state, tone]) => {
       const { length } = shards.filter((shard) => shard.state === state);
@@ -70,7 +72,7 @@ function Summary({ node, shards, most }) {
     parts.length > 0 && (
       <>
         <Bar parts={parts} />
-        <a href={link("cluster", { node: node.name })}>{parts.map(({ text }) => text).join(", ")}</a>
+        <span class="muted">{parts.at(-1).text}</span>
       </>
     )
   );
@@ -80,7 +82,9 @@ function NodeCard({ node, onNode, children }) {
   return (
     <article class={node.up ? "node" : "node critical"} aria-label={`Node ${node.name}`}>
       <div class="row">
-        <h3 title={node.listen}>{node.name}</h3>
+        <h3 title={node.listen}>
+          <a href={link("cluster", { node: node.name })}>{node.name}</a>
+        </h3>
         <span class="grow">
           <NodeState node={node} />
         </span>
@@ -107,7 +111,11 @@ export function Picture({ nodes, shards, tasks, onShard, onNode }) {
   for (const shard of shards) for (const node of shard.nodes) held.get(node)?.push(shard);
   const counts = [...held.values()].map(({ length }) => length);
   const tiled = counts.reduce((sum, each) => sum + each, 0) <= TILES_MAX;
-  const zones = [...Map.groupBy(nodes, (node) => (node.zone ? `Zone ${node.zone}` : "Nodes"))].sort(([a], [b]) =>
+  const dense = nodes.length > CARDS_MAX;
+  const ordered = nodes.toSorted(
+    (a, b) => (dense && a.up - b.up) || a.name.localeCompare(b.name, "en", { numeric: true }),
+  );
+  const zones = [...Map.groupBy(ordered, (node) => (node.zone ? `Zone ${node.zone}` : "Nodes"))].sort(([a], [b]) =>
     a.localeCompare(b),
   );
   const replicas = (node) =>
@@ -118,10 +126,10 @@ export function Picture({ nodes, shards, tasks, onShard, onNode }) {
         ))}
       </div>
     ) : (
-      <Summary node={node} shards={held.get(node)} most={Math.max(...counts)} />
+      <Summary shards={held.get(node)} most={Math.max(...counts)} />
     );
   return (
-    <div class={nodes.length > 12 ? "zones dense" : "zones"}>
+    <div class={dense ? "zones dense" : "zones"}>
       {zones.map(([zone, members]) => (
         <section key={zone} class="zone" aria-label={zone}>
           <h2>

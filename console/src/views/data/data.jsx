@@ -10,7 +10,7 @@ import { useLoad } from "../../hooks.js";
 import { link } from "../../route.js";
 import { Choice, Failure, Loaded, Paged, Panel, Search, Table } from "../../ui/parts.jsx";
 import { Query } from "./query.jsx";
-import { loadShape, Shape } from "./shape.jsx";
+import { loadPaths, Shape } from "./shape.jsx";
 
 const COLLECTIONS_PER_PAGE = 15;
 const isInternal = ({ name }) => ["admin", "config", "local"].includes(name);
@@ -26,6 +26,12 @@ async function loadCollections(db, signal) {
 }
 
 const loadStats = async (db, name, signal) => toPlain(await run(db, { collStats: name }, signal));
+
+/** Either part may be missing: views have no figures, and some users may not read documents. */
+const loadFacts = async (...collection) => ({
+  stats: await loadStats(...collection).catch(() => undefined),
+  fields: await loadPaths(...collection).catch(() => undefined),
+});
 
 /**
  * Asks for one collection after the other. A browser has six connections to a node, and collections without a primary
@@ -101,11 +107,11 @@ function Indexes({ db, collection, sizes }) {
 /** The query box, with the figures of a collection if there is one. */
 function Workspace({ db, collection, collections, version, onChange }) {
   const [tab, setTab] = useState("Query");
-  const { data: stats } = useLoad(async (signal) => collection && loadStats(db, collection, signal), [version]);
-  const shape = useLoad(async (signal) => collection && loadShape(db, collection, signal), [version]);
+  const { stats, fields = [] } =
+    useLoad(async (signal) => collection && loadFacts(db, collection, signal), [version]).data ?? {};
   const names = {
     collections: collections.map(({ name }) => name),
-    fields: shape.data?.fields.map(({ path }) => path) ?? [],
+    fields,
   };
   return (
     <div class="stack">
@@ -127,7 +133,7 @@ function Workspace({ db, collection, collections, version, onChange }) {
       <div class="stack" hidden={tab !== "Query"}>
         <Query db={db} collection={collection} names={names} onChange={onChange} />
       </div>
-      {tab === "Shape" && <Loaded from={shape}>{(data) => <Shape {...data} />}</Loaded>}
+      {tab === "Shape" && <Shape db={db} collection={collection} />}
       {tab === "Indexes" && <Indexes db={db} collection={collection} sizes={stats?.indexSizes} />}
     </div>
   );

@@ -36,10 +36,19 @@ const work = (stats) =>
   `It reads ${count(stats.totalDocsExamined, "document")} and ${count(stats.totalKeysExamined, "index key")} ` +
   `to return ${count(stats.nReturned, "document")}, in ${duration(stats.executionTimeMillis)}.`;
 
+/** The part of a reply that has a plan, if any. A pipeline on one shard has it in its first stage. */
+export const planOf = (reply) => (reply.has("queryPlanner") ? reply : reply.get("stages")?.[0]?.get("$cursor"));
+
 /** Shows a result of the query box that has a plan. Shards with the same plan are described once. */
 export function Explanation({ result: { db, command, reply }, onChange }) {
-  const { queryPlanner, executionStats, suggestedIndex } = toPlain(reply, ["filter", "key", "sortPattern"]);
+  const {
+    queryPlanner,
+    executionStats,
+    suggestedIndex,
+    stages = [],
+  } = toPlain(new Map([...planOf(reply), ...reply]), ["filter", "key", "sortPattern"]);
   const plans = (queryPlanner.winningPlan.shards ?? [queryPlanner]).map(({ winningPlan }) => steps(winningPlan));
+  const later = stages.slice(1).map((stage) => Object.keys(stage)[0]);
   const [collection] = (command.get("explain") instanceof Map ? command.get("explain") : command).values();
   return (
     <Panel title="How it runs">
@@ -55,6 +64,7 @@ export function Explanation({ result: { db, command, reply }, onChange }) {
         </div>
       ))}
       {plans.length > 1 && <p>The client's node merges the results of the shards.</p>}
+      {later.length > 0 && <p>These documents then pass through {later.join(", ")}.</p>}
       {suggestedIndex && (
         <div class="notice hue-0">
           <IndexAdvice db={db} collection={collection} index={suggestedIndex} onCreated={onChange} />

@@ -11,7 +11,7 @@ import { explained } from "../../shell/methods.js";
 import { parseStatement } from "../../shell/statement.js";
 import { Editor } from "../../ui/editor.jsx";
 import { Copyable, Failure, Panel, Select } from "../../ui/parts.jsx";
-import { Explanation } from "./explain.jsx";
+import { Explanation, planOf } from "./explain.jsx";
 import { Results } from "./results.jsx";
 
 /** A statement with a limit up to this gets all of its documents at once. */
@@ -95,6 +95,7 @@ const Help = () => (
 export function Query({ db, collection, names, onChange }) {
   const opening = collection ? `db${collectionPath(collection)}.find({})` : "";
   const [text, setText] = useState(opening);
+  const [preferred, setPreferred] = useState("Tree");
   const { task, result, replace, submit } = useStatements(db, onChange);
   useLayoutEffect(() => {
     submit(opening);
@@ -103,7 +104,7 @@ export function Query({ db, collection, names, onChange }) {
     remember(db, statement);
     submit(statement, explain);
   }
-  const Outcome = result?.help ? Help : result?.reply.has("queryPlanner") ? Explanation : Results;
+  const Outcome = result?.help ? Help : result && planOf(result.reply) ? Explanation : Results;
   return (
     <>
       <Editor label="Statement" value={text} names={names} onChange={setText} onSubmit={start} />
@@ -125,6 +126,8 @@ export function Query({ db, collection, names, onChange }) {
         <Outcome
           key={result.started}
           result={result}
+          preferred={preferred}
+          onPrefer={setPreferred}
           onMore={() => task.busy || submit("it")}
           onSaved={replace}
           onChange={onChange}

@@ -84,12 +84,29 @@ const Json = ({ documents }) => (
   </Paged>
 );
 
-/** Shows a result of the query box. `onSaved(old, saved)` is called when the user has edited a document. */
-export function Results({ result: { db, command, documents, cursor, ms, format: wanted }, onMore, onSaved }) {
+function Extent({ reply, documents, cursor, ms, onMore }) {
+  const loaded = `${cursor ? "First " : ""}${count(documents.length, "document")}`;
+  return (
+    <>
+      <span role="status">
+        <strong>{reply.has("cursor") ? loaded : "Done"}</strong>{" "}
+        <span class="muted">in {duration(Math.round(ms))}</span>
+      </span>
+      <span class="grow">{cursor && <button onClick={onMore}>Load more</button>}</span>
+    </>
+  );
+}
+
+/**
+ * Shows a result of the query box, in the `preferred` format unless its statement suggests another one.
+ * `onSaved(old, saved)` is called when the user has edited a document.
+ */
+export function Results({ result, preferred, onPrefer, onMore, onSaved }) {
+  const { db, command, documents } = result;
   const may = useMay();
   const features = useMemo(() => featuresOf(documents), [documents]);
   const measures = useMemo(() => measuresOf(command, documents), [documents]);
-  const [chosen, setFormat] = useState(wanted ?? "Chart");
+  const [chosen, setFormat] = useState(result.format ?? (measures.length ? "Chart" : preferred));
   const [edited, setEdited] = useState();
   const formats = {
     Tree,
@@ -107,15 +124,16 @@ export function Results({ result: { db, command, documents, cursor, ms, format: 
   return (
     <section class="panel stack" aria-label="Result">
       <div class="row">
-        <span role="status">
-          <strong>
-            {cursor && "First "}
-            {count(documents.length, "document")}
-          </strong>{" "}
-          <span class="muted">in {duration(Math.round(ms))}</span>
-        </span>
-        <span class="grow">{cursor && <button onClick={onMore}>Load more</button>}</span>
-        <Choice label="Format" options={Object.keys(formats)} value={format} onChange={setFormat} />
+        <Extent {...result} onMore={onMore} />
+        <Choice
+          label="Format"
+          options={Object.keys(formats)}
+          value={format}
+          onChange={(name) => {
+            setFormat(name);
+            onPrefer(name);
+          }}
+        />
       </div>
       {documents.length ? (
         <Format {...{ documents, features, measures, actions, details }} />

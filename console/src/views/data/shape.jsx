@@ -4,7 +4,8 @@ import { batchOf, closeCursor, run } from "../../api.js";
 import { preview } from "../../bson/print.js";
 import { isDocument, typeOf } from "../../bson/value.js";
 import { count, number } from "../../format.js";
-import { Bar, hue, Panel, Table } from "../../ui/parts.jsx";
+import { useLoad } from "../../hooks.js";
+import { Bar, hue, Loaded, Panel, Table } from "../../ui/parts.jsx";
 
 const SAMPLE_SIZE = 200;
 /** `$sample` reads all of its input, so the input is limited. */
@@ -20,8 +21,14 @@ function collect(value, prefix, found) {
   return found;
 }
 
+/** The paths in the first few documents, for completion. This is much cheaper than a sample. */
+export async function loadPaths(db, collection, signal) {
+  const { documents } = batchOf(await run(db, { find: collection, limit: 50, singleBatch: true }, signal));
+  return [...collect(documents, "", new Map()).keys()];
+}
+
 /** `{sampled, fields}`. Each field has its `path`, and one of its `values` from each document that has it. */
-export async function loadShape(db, collection, signal) {
+async function loadShape(db, collection, signal) {
   const pipeline = [{ $limit: POPULATION_MAX }, { $sample: { size: SAMPLE_SIZE } }];
   const { documents, cursor } = batchOf(
     await run(db, { aggregate: collection, pipeline, cursor: { batchSize: SAMPLE_SIZE + 1 } }, signal),
@@ -35,8 +42,7 @@ export async function loadShape(db, collection, signal) {
   return { sampled: documents.length, fields: fields.sort((a, b) => a.path.localeCompare(b.path)) };
 }
 
-/** Shows the result of `loadShape`. */
-export function Shape({ sampled, fields }) {
+function Fields({ sampled, fields }) {
   const types = (values) =>
     [...Map.groupBy(values, typeOf)]
       .sort(([, a], [, b]) => b.length - a.length)
@@ -64,4 +70,10 @@ export function Shape({ sampled, fields }) {
       <Table label="Fields" columns={columns} rows={fields} size={50} empty="The collection has no documents." />
     </Panel>
   );
+}
+
+/** Takes a sample of a collection, and shows its fields. */
+export function Shape({ db, collection }) {
+  const shape = useLoad((signal) => loadShape(db, collection, signal), []);
+  return <Loaded from={shape}>{(data) => <Fields {...data} />}</Loaded>;
 }
