@@ -398,6 +398,9 @@ scenario("nodes die and come back", async () => {
   await sees(panel(page, "Shards"), "unavailable");
   await visit(page, "log");
   await sees(page, "which did not answer");
+  await visit(page, "data");
+  await query(page, "db.version()");
+  await sees(result, "Done");
   await visit(page, "overview");
   for (const node of [2, 3]) await cluster.call("start", node);
   await sees(verdict, HEALTHY);

@@ -113,6 +113,7 @@ async function costOfOnePage(pids, recording, agent) {
 }
 
 const [cluster, browser] = await Promise.all([startCluster(3, "require"), launch()]);
+await cluster.shell("shop", 'db.createCollection("orders")');
 await cluster.psdb("reshard", "shop.orders", "--shards", "12");
 await cluster.call("load", OPERATIONS_PER_NODE_AND_SECOND);
 const page = await openPage(browser, cluster.urls[0]);

@@ -9,8 +9,9 @@ const take = (name) => page.screenshot({ path: pathOf(`docs/console/${name}.png`
 
 await cluster.psdb("import", "geo.cities", "--file", pathOf("data/cities.jsonl"));
 await cluster.psdb("reshard", "geo.cities", "--shards", "12");
+await cluster.shell("shop", 'db.createCollection("orders")');
 await cluster.psdb("reshard", "shop.orders", "--shards", "8");
-await cluster.call("load", 40);
+await cluster.call("load", 20);
 
 await page.emulateMedia({ colorScheme: "dark" });
 await visit(page, "data?db=geo&collection=cities");
@@ -21,33 +22,36 @@ await take("data");
 await page.emulateMedia({ colorScheme: "light" });
 await cluster.shell(
   "geo",
-  "db.runCommand({profile: 0, slowms: 10})",
+  "db.runCommand({profile: 0, slowms: 1})",
   'find cities {country: "IS"} sort {population: -1}',
 );
 await cluster.shell("geo", "db.runCommand({profile: 0, slowms: 100})");
 const endless = cluster.shell("geo", ENDLESS).catch(() => {});
 await visit(page, "operations");
-const end = button(panel(page, "Running now").getByRole("row", { name: "Alvand" }), "End");
+const end = button(panel(page, "Running now").getByRole("row", { name: /Alvand.*scan/ }), "End");
 await end.waitFor();
+await sees(page, "would help");
 await take("operations");
 await end.click();
 await button(page, "End operation").click();
 await endless;
 
-await sleep(60_000);
-await visit(page, "cluster");
-const reshard = cluster.psdb("reshard", "geo.cities", "--shards", "16");
-await sees(panel(page, "Under way"), /\/s$/);
-await take("cluster");
-await reshard;
-
 await visit(page, "overview");
+await sleep(60_000);
 await sees(page, "every shard has");
-await page.locator("canvas").last().waitFor();
 await take("overview");
 await cluster.call("kill", 6);
-await sees(page, /n6.*Since/);
 await sleep(10_000);
 await take("node-down");
+await cluster.call("start", 6);
+await sees(page, "every shard has");
+
+await visit(page, "cluster");
+await sees(page, "Zone a");
+// A fast machine may finish before the page has a rate to show.
+const reshard = cluster.psdb("reshard", "geo.cities", "--key", "{name: 1}", "--shards", "6");
+await Promise.race([reshard, sees(panel(page, "Under way"), /\/s$/)]);
+await take("cluster");
+await reshard;
 
 await Promise.all([browser.close(), cluster.stop()]);

@@ -145,7 +145,9 @@ function SlowQueries() {
 /** The view "Operations". */
 export const Operations = () => (
   <>
-    <Running />
+    <div class="running">
+      <Running />
+    </div>
     <SlowQueries />
   </>
 );

@@ -50,7 +50,7 @@ function Verdict({ health }) {
         {health.problems.map(({ what, since, advice, command }) => (
           <div class="problem">
             <p>
-              <strong>{what}</strong>{" "}
+              {what !== `${health.summary}.` && <strong>{what}</strong>}{" "}
               <span class="muted">
                 Since {time(since)} ({duration(1000 * Math.max(1, Math.round((health.now - since) / 1000)))})
               </span>
@@ -111,7 +111,7 @@ export function Overview({ health }) {
                 label="Nodes"
                 columns={NODE_COLUMNS}
                 rows={health.nodes.toSorted((a, b) => a.up - b.up)}
-                size={5}
+                size={6}
               />
             </Panel>
           </div>

@@ -1,7 +1,7 @@
 // The cluster: the picture of its nodes, the work under way, its collections and shards, and the balancer.
 
 import { useMemo, useState } from "preact/hooks";
-import { admin } from "../../api.js";
+import { admin, splitNamespace } from "../../api.js";
 import { print } from "../../bson/print.js";
 import { bytes, number } from "../../format.js";
 import { useLoad } from "../../hooks.js";
@@ -32,6 +32,8 @@ function shardsOf({ collections = [], nodes } = {}) {
   );
 }
 
+const dataLink = (db, collection) => link("data", { db, collection });
+
 function Collections({ collections, open }) {
   // A sum is unknown if the figure of one shard is.
   const total = ({ shards }, field) => shards.reduce((sum, shard) => sum + (shard[field] ?? NaN), 0);
@@ -41,7 +43,8 @@ function Collections({ collections, open }) {
       kind: "text",
       cell: (each) => (
         <>
-          <span class={`swatch ${toneOf(collections.indexOf(each))}`} /> {each.name}
+          <span class={`swatch ${toneOf(collections.indexOf(each))}`} />{" "}
+          <a href={dataLink(...splitNamespace(each.name))}>{each.name}</a>
         </>
       ),
     },

@@ -1,7 +1,7 @@
 // Moves, reshards and drains that are under way, with their progress, rate and time left.
 
 import { bytes, duration, number } from "../../format.js";
-import { Panel, Table } from "../../ui/parts.jsx";
+import { Badge, Panel, Table } from "../../ui/parts.jsx";
 
 const amount = (value, unit) => (unit === "bytes" ? bytes(value) : `${number(value)} ${unit}`);
 
@@ -11,7 +11,7 @@ const COLUMNS = [
     kind: "text",
     cell: ({ title, phase }) => (
       <>
-        {title} <span class="muted">{phase}</span>
+        {title} {phase && <Badge level="unknown">{phase}</Badge>}
       </>
     ),
   },

@@ -145,16 +145,22 @@ function useFirst(value) {
   return (first.current ??= value);
 }
 
-function Database({ db, chosen, databases, version, onChange }) {
+function Database({ db, chosen, databases, outage, version, onChange }) {
   const { data, error } = useLoad((signal) => loadCollections(db, signal), [version]);
   const first = useFirst(data && (data[0]?.name ?? ""));
   const [collection, collections] = [chosen || first || undefined, data ?? []];
   return (
     <>
+      {outage && (
+        <p class="notice critical">
+          Lists and queries wait if they need a part of the cluster that is unavailable. You can also open a collection
+          from the view <a href={link("cluster")}>Cluster</a>.
+        </p>
+      )}
       <Failure error={error} />
       <div class="data">
         <Browser {...{ databases, collections, db, version }} current={collection} />
-        {(chosen || data || error) && (
+        {(chosen || data || error || outage) && (
           <Workspace key={collection} {...{ db, collection, collections, version, onChange }} />
         )}
       </div>
@@ -163,13 +169,15 @@ function Database({ db, chosen, databases, version, onChange }) {
 }
 
 /** The view "Data". */
-export function Data({ parameters }) {
+export function Data({ health, parameters }) {
   const [version, setVersion] = useState(0);
   // Sizes need an answer from every shard, and names do not.
   const named = useLoad((signal) => loadDatabases(true, signal), [version]);
-  const sized = useLoad((signal) => loadDatabases(false, signal), [version]);
+  const sized = useLoad(async (signal) => named.data && loadDatabases(false, signal), [named.data]);
   const first = useFirst(named.data && (named.data.find((each) => !isInternal(each))?.name ?? "test"));
-  const db = parameters.db || first;
+  // Without a leader of the catalog nothing can be listed, but shards with a primary still answer queries.
+  const outage = health?.level === "critical";
+  const db = parameters.db || first || (outage && "test");
   const onChange = () => setVersion((before) => before + 1);
   if (!db) return <Loaded from={named} />;
   return (
@@ -177,7 +185,7 @@ export function Data({ parameters }) {
       key={db}
       chosen={parameters.collection}
       databases={sized.data ?? named.data ?? []}
-      {...{ db, version, onChange }}
+      {...{ db, outage, version, onChange }}
     />
   );
 }
