@@ -8,6 +8,7 @@ import { useEvent, useLoad, usePoll } from "./hooks.js";
 import { Privileges, useMay } from "./privileges.js";
 import { link, useRoute } from "./route.js";
 import { clearHistory } from "./shell/history.js";
+import { LateFailure } from "./ui/dialog.jsx";
 import { Badge, Empty, Failure, Loaded } from "./ui/parts.jsx";
 import { ThemeButton } from "./ui/theme.jsx";
 import { Cluster } from "./views/cluster/cluster.jsx";
@@ -119,6 +120,7 @@ function Console({ user, onSignOut }) {
       <main class="stack">
         <h1 class="unseen">{view.title}</h1>
         {error && <Disconnected error={error} health={health} />}
+        <LateFailure />
         <Guarded key={view.name}>
           {allowed.includes(view) ? (
             <view.View health={health && { ...health, level }} parameters={route.parameters} />

@@ -1,7 +1,7 @@
 // Dialogs. A button that changes the cluster first shows what will happen, and the command that does the same.
 
-import { useLayoutEffect, useRef } from "preact/hooks";
-import { useTask } from "../hooks.js";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEvent, useTask } from "../hooks.js";
 import { Copyable, Failure } from "./parts.jsx";
 
 /** A modal dialog. The browser keeps the focus in it, and returns the focus when it closes. */
@@ -32,7 +32,10 @@ export function Action({ about, command, verb, allowed, perform, onDone, childre
     event.preventDefault();
     if (!allowed || task.busy) return;
     task.start(async (signal) => {
-      await perform();
+      await perform().catch((error) => {
+        if (signal.aborted) dispatchEvent(new CustomEvent("latefailure", { detail: `${command}: ${error.message}` }));
+        throw error;
+      });
       if (!signal.aborted) onDone();
     });
   }
@@ -54,5 +57,19 @@ export function Action({ about, command, verb, allowed, perform, onDone, childre
         )}
       </div>
     </form>
+  );
+}
+
+/** Reports an `Action` that has failed after the user closed it. */
+export function LateFailure() {
+  const [message, setMessage] = useState();
+  useEvent(window, "latefailure", ({ detail }) => setMessage(detail));
+  return (
+    message && (
+      <div class="notice critical row" role="alert">
+        <span class="grow">{message}</span>
+        <button onClick={() => setMessage()}>Dismiss</button>
+      </div>
+    )
   );
 }

@@ -30,7 +30,11 @@ const COLUMNS = [
 
 /** Shows nothing without tasks. With `onTask`, each task has a button. */
 export function Tasks({ tasks, onTask }) {
-  const cell = (task) => <button onClick={() => onTask(task)}>{task.kind === "reshard" ? "Control" : "Cancel"}</button>;
+  // A copy that replaces no other one cannot be cancelled.
+  const cell = (task) =>
+    (task.kind !== "move" || (task.from && task.collection)) && (
+      <button onClick={() => onTask(task)}>{task.kind === "reshard" ? "Control" : "Cancel"}</button>
+    );
   const columns = [...COLUMNS, onTask && { title: "Actions", kind: "actions", cell }];
   return (
     tasks.length > 0 && (
