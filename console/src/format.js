@@ -37,3 +37,6 @@ export function time(ms) {
 /** A command for a POSIX shell. Names come from strangers, so each word is quoted unless it is harmless. */
 export const commandLine = (...words) =>
   words.map((word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)).join(" ");
+
+/** Orders things by their `name`, with n2 before n10. */
+export const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });

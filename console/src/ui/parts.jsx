@@ -1,7 +1,7 @@
 // The small components from which all views are made.
 
 import { useId, useRef, useState } from "preact/hooks";
-import { count, number } from "../format.js";
+import { byName, count, number } from "../format.js";
 
 /** A box with a heading, and `tools` beside it. */
 export function Panel({ title, tools, children }) {
@@ -32,7 +32,7 @@ export const Failure = ({ error }) =>
 
 /** Shows the outcome of `useLoad` or `usePoll`. Its child is a function of the data. */
 export function Loaded({ from: { data, error }, children }) {
-  const silent = data?.silent?.map(({ node }) => node) ?? [];
+  const silent = data?.silent?.map(({ node }) => node).sort() ?? [];
   return (
     <>
       <Failure error={error} />
@@ -75,7 +75,12 @@ export function Select({ label, all, options, value, onChange }) {
 
 /** Chooses one node or all of them. */
 export const NodeSelect = ({ health, ...props }) => (
-  <Select label="Node" all="All nodes" options={health?.nodes.map((node) => node.name) ?? []} {...props} />
+  <Select
+    label="Node"
+    all="All nodes"
+    options={health?.nodes.toSorted(byName).map((node) => node.name) ?? []}
+    {...props}
+  />
 );
 
 /** A box for a text by which a list is filtered. */

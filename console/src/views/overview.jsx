@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { admin } from "../api.js";
-import { bytes, count, duration, number, time } from "../format.js";
+import { byName, bytes, count, duration, number, time } from "../format.js";
 import { usePoll } from "../hooks.js";
 import { link } from "../route.js";
 import { Choice, Copyable, Empty, Loaded, NodeSelect, Panel, Table } from "../ui/parts.jsx";
@@ -110,7 +110,7 @@ export function Overview({ health }) {
               <Table
                 label="Nodes"
                 columns={NODE_COLUMNS}
-                rows={health.nodes.toSorted((a, b) => a.up - b.up)}
+                rows={health.nodes.toSorted((a, b) => a.up - b.up || byName(a, b))}
                 size={6}
               />
             </Panel>

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { admin, splitNamespace } from "../../api.js";
 import { print } from "../../bson/print.js";
 import { unwrap } from "../../bson/value.js";
-import { commandLine } from "../../format.js";
+import { byName, commandLine } from "../../format.js";
 import { useMay } from "../../privileges.js";
 import { Action, Dialog } from "../../ui/dialog.jsx";
 import { Choice, Select } from "../../ui/parts.jsx";
@@ -80,7 +80,7 @@ export function ShardDialog({ shard, nodes, onClose }) {
   const { collection, name } = shard;
   const targets = nodes
     .filter((node) => node.storage && !node.dead && !node.draining && node !== shard.primary)
-    .sort((a, b) => b.up - a.up)
+    .sort((a, b) => b.up - a.up || byName(a, b))
     .map((node) => node.name);
   const [to, setTo] = useState(targets[0]);
   const move = {

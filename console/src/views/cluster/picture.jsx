@@ -2,7 +2,7 @@
 // are too many for a tile each, a node shows one bar, until the user chooses a node or a collection.
 
 import { useState } from "preact/hooks";
-import { bytes, count, number, time } from "../../format.js";
+import { byName, bytes, count, number, time } from "../../format.js";
 import { link } from "../../route.js";
 import { Badge, Bar } from "../../ui/parts.jsx";
 import { nodeVerb } from "./actions.jsx";
@@ -112,9 +112,7 @@ export function Picture({ nodes, shards, tasks, onShard, onNode }) {
   const counts = [...held.values()].map(({ length }) => length);
   const tiled = counts.reduce((sum, each) => sum + each, 0) <= TILES_MAX;
   const dense = nodes.length > CARDS_MAX;
-  const ordered = nodes.toSorted(
-    (a, b) => (dense && a.up - b.up) || a.name.localeCompare(b.name, "en", { numeric: true }),
-  );
+  const ordered = nodes.toSorted((a, b) => (dense && a.up - b.up) || byName(a, b));
   const zones = [...Map.groupBy(ordered, (node) => (node.zone ? `Zone ${node.zone}` : "Nodes"))].sort(([a], [b]) =>
     a.localeCompare(b),
   );

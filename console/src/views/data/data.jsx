@@ -5,7 +5,7 @@ import { useRef, useState } from "preact/hooks";
 import { admin, readAll, run } from "../../api.js";
 import { print } from "../../bson/print.js";
 import { toPlain } from "../../bson/value.js";
-import { bytes, count } from "../../format.js";
+import { byName, bytes, count } from "../../format.js";
 import { useLoad } from "../../hooks.js";
 import { link } from "../../route.js";
 import { Choice, Failure, Loaded, Paged, Panel, Search, Table } from "../../ui/parts.jsx";
@@ -22,7 +22,7 @@ async function loadDatabases(nameOnly, signal) {
 
 async function loadCollections(db, signal) {
   const listed = await readAll(db, { listCollections: 1, nameOnly: true, authorizedCollections: true }, signal);
-  return toPlain(listed).sort((a, b) => a.name.localeCompare(b.name));
+  return toPlain(listed).sort(byName);
 }
 
 const loadStats = async (db, name, signal) => toPlain(await run(db, { collStats: name }, signal));
