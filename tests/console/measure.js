@@ -5,22 +5,25 @@
 // One page costs less CPU time than a node's use varies from second to second. So the requests with which the real page
 // polls are recorded for each view, and replayed as if many pages were open. Short periods with and without them
 // alternate, which cancels slow changes of the machine. The difference, divided by the number of pages, is the cost of
-// one page. Each replayed request has a full TLS handshake.
+// one page. Each replayed request has a full TLS handshake. On a machine without spare CPU time the pages displace the
+// load, and the difference is too small. Such a measurement is marked, and does not pass.
 
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { Agent, request } from "node:https";
+import { cpus } from "node:os";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { launch, openPage, sees, signIn, startCluster, visit } from "./harness.js";
 
 const VIEWS = ["overview", "cluster", "data", "operations", "log"];
-const OPERATIONS_PER_NODE_AND_SECOND = 200;
+const OPERATIONS_PER_NODE_AND_SECOND = Number(process.argv[2] ?? 200);
 const LOADS = 9;
 const PAGES = 20;
 const PAIRS = 10;
 const FIRST_PAINT_MS_MAX = 300;
 const CPU_PERCENT_MAX = 1;
+const IDLE_SHARE_MIN = 0.15;
 
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
@@ -102,6 +105,9 @@ async function cpuPercent(pids, { polls, periodMs }, pages, agent) {
   return pids.map((pid, node) => (100 * nanoseconds(pid, node)) / (periodMs * 1e6));
 }
 
+/** The milliseconds for which the average core has been idle. */
+const idleMs = () => sum(cpus().map(({ times }) => times.idle)) / cpus().length;
+
 async function costOfOnePage(pids, recording, agent) {
   const differences = pids.map(() => []);
   for (let pair = 0; pair < PAIRS; pair++) {
@@ -135,11 +141,14 @@ console.log(`Percent of a core for one page, on its own node and on the two othe
 const pids = await Promise.all([1, 2, 3].map((node) => cluster.call("pid", node)));
 const agent = new Agent({ ca: readFileSync(cluster.authorities), maxCachedSessions: 0 });
 for (const recording of recordings) {
+  const [idle, started] = [idleMs(), performance.now()];
   const costs = await costOfOnePage(pids, recording, agent);
+  const saturated = idleMs() - idle < IDLE_SHARE_MIN * (performance.now() - started);
   console.log(
     recording.view.padEnd(12),
     ...costs.map(({ mean, error }) => `${mean.toFixed(3)} ± ${error.toFixed(3)}`.padStart(16)),
+    saturated ? "  not valid: the machine was too busy" : "",
   );
-  if (costs.some(({ mean }) => mean >= CPU_PERCENT_MAX)) process.exitCode = 1;
+  if (saturated || costs.some(({ mean }) => mean >= CPU_PERCENT_MAX)) process.exitCode = 1;
 }
 await cluster.stop();
