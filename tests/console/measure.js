@@ -23,7 +23,7 @@ const PAGES = 20;
 const PAIRS = 10;
 const FIRST_PAINT_MS_MAX = 300;
 const CPU_PERCENT_MAX = 1;
-const IDLE_SHARE_MIN = 0.15;
+const BUSY_SHARE_MAX = 0.85;
 
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
@@ -62,7 +62,7 @@ async function recordPolls(page, view) {
   const responses = new Map();
   const record = (response) => responses.set(Object.keys(response.request().postDataJSON().command)[0], response);
   page.on("response", record);
-  await sleep(3000);
+  await sleep(7000);
   page.off("response", record);
   const [periodMs] = Object.values((await responses.get("psdbHealth").json()).refreshMs).map(Number);
   const sent = [...responses.values()].map((response) => response.request());
@@ -105,8 +105,8 @@ async function cpuPercent(pids, { polls, periodMs }, pages, agent) {
   return pids.map((pid, node) => (100 * nanoseconds(pid, node)) / (periodMs * 1e6));
 }
 
-/** The milliseconds for which the average core has been idle. */
-const idleMs = () => sum(cpus().map(({ times }) => times.idle)) / cpus().length;
+/** The milliseconds for which the average core has been busy. */
+const busyMs = () => sum(cpus().map(({ times }) => times.user + times.nice + times.sys)) / cpus().length;
 
 async function costOfOnePage(pids, recording, agent) {
   const differences = pids.map(() => []);
@@ -141,9 +141,9 @@ console.log(`Percent of a core for one page, on its own node and on the two othe
 const pids = await Promise.all([1, 2, 3].map((node) => cluster.call("pid", node)));
 const agent = new Agent({ ca: readFileSync(cluster.authorities), maxCachedSessions: 0 });
 for (const recording of recordings) {
-  const [idle, started] = [idleMs(), performance.now()];
+  const [busy, started] = [busyMs(), performance.now()];
   const costs = await costOfOnePage(pids, recording, agent);
-  const saturated = idleMs() - idle < IDLE_SHARE_MIN * (performance.now() - started);
+  const saturated = busyMs() - busy > BUSY_SHARE_MAX * (performance.now() - started);
   console.log(
     recording.view.padEnd(12),
     ...costs.map(({ mean, error }) => `${mean.toFixed(3)} ± ${error.toFixed(3)}`.padStart(16)),
