@@ -30,9 +30,10 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
         };
         let last = way.last().map_or(from, |step| step.to);
         let why = format!(
-            "{} has {} primaries and {} has {}",
+            "{} has {} {} and {} has {}",
             model.name(last),
             model.nodes[last].primaries,
+            if model.nodes[last].primaries == 1 { "primary" } else { "primaries" },
             model.name(from),
             model.nodes[from].primaries
         );
