@@ -3,6 +3,8 @@
 // violated its Content-Security-Policy, or asked another host for anything.
 
 import axe from "axe-core";
+import { CspEvaluator } from "csp_evaluator/dist/evaluator.js";
+import { CspParser } from "csp_evaluator/dist/parser.js";
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -100,6 +102,9 @@ scenario("the program serves the current files, with a valid certificate and sec
     for (const directive of ["default-src", "base-uri", "frame-ancestors"])
       assert.ok(policy.includes(`${directive} 'none'`));
     assert.doesNotMatch(policy, /unsafe|\*/);
+    // The one remark of the evaluator is for servers that also have scripts of users, or JSONP.
+    const findings = new CspEvaluator(new CspParser(policy).csp).evaluate();
+    assert.equal(findings.map(({ directive, value }) => `${directive} ${value}`).join(), "script-src 'self'");
     assert.equal(response.headers["x-content-type-options"], "nosniff");
     const current = readFileSync(pathOf(`console/dist/${file || "index.html"}`), "utf8");
     assert.ok((await text(response)) === current, `the program has an old /${file}; build it again`);
