@@ -41,7 +41,7 @@ fn control_characters_in_names_do_not_reach_the_terminal() {
 
 #[test]
 fn common_mistakes_get_a_hint() {
-    let node = NodeProcess::start(&[]);
+    let node = NodeProcess::start(&["--name", "first"]);
     assert_eq!(node.run(&["insert", "test.orders", "{client: 1}"], "").code, 0);
     let (data, address) = (node.files().path("second"), node.uri().replace("mongodb://", ""));
     let data = data.to_str().expect("UTF-8");

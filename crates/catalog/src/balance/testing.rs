@@ -30,7 +30,7 @@ pub(super) struct Cluster {
 pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
     NodeFacts {
         name: name.to_owned(),
-        listen: name.to_owned(),
+        listen: format!("{name}:27017"),
         peer: name.to_owned(),
         storage: true,
         labels: zone.map(|zone| ("zone".to_owned(), zone.to_owned())).into_iter().collect(),

@@ -28,8 +28,8 @@ const POLL: Duration = Duration::from_millis(50);
 const CHECKS_PER_REQUEST: u32 = 20;
 
 impl Controller {
-    /// The node of this name or client address. Ids are not accepted: they look like common names, so a repeated removal of `n2` would find the
-    /// node with the id 2 when the node of this name is gone. Fails with `NodeNotFound` (74).
+    /// The node of this name or client address. Ids are not accepted: they look like common names, so a repeated removal
+    /// of `n2` would find the node with the id 2 when the node of this name is gone. Fails with `NodeNotFound` (74).
     pub(crate) async fn node_named(&self, name: &str) -> Result<NodeId> {
         let catalog = self.cluster.catalog_now().await?;
         let mut members = catalog.nodes().filter(|node| node.is_member());
@@ -37,10 +37,7 @@ impl Controller {
         found.map(|node| node.id).ok_or_else(|| {
             let mut message = format!("the cluster has no node named '{name}'");
             if let Some(node) = catalog.nodes().find(|node| node.is_member() && node.id.to_string() == name) {
-                message.push_str(&format!(
-                    "; in the log, {name} is the id of the node named '{}'",
-                    node.facts.name
-                ));
+                message.push_str(&format!("; {name} is the id of the node named '{}'", node.facts.name));
             }
             Error::new(Code::NODE_NOT_FOUND, message)
         })
