@@ -111,11 +111,6 @@ pub(super) fn read(document: &DocBuf, ignore_unknown: bool) -> Result<IndexSpec<
         true => Ok(()),
         false => Err(unknown_option(document, name)),
     };
-    if document.bytes().len() > INDEX_SPEC_BYTES_MAX {
-        return Err(index_spec::cannot(format!(
-            "An index specification may have at most {INDEX_SPEC_BYTES_MAX} bytes."
-        )));
-    }
     check_nulls(document.as_doc())?;
     let fields = Fields::read_with(OWNER, INDEX, document.as_raw(), unknown)?;
     let missing = |name: &str| {
@@ -127,6 +122,11 @@ pub(super) fn read(document: &DocBuf, ignore_unknown: bool) -> Result<IndexSpec<
         return Err(Error::new(Code::CANNOT_CREATE_INDEX, format!("The index name '{name}' is not valid")));
     }
     let mut key = key_pattern(DocRef::Raw(RawDoc::new(key.value)))?;
+    if document.bytes().len() > INDEX_SPEC_BYTES_MAX {
+        return Err(index_spec::cannot(format!(
+            "An index specification may have at most {INDEX_SPEC_BYTES_MAX} bytes."
+        )));
+    }
     let text_paths = index_special::join_text_fields(&mut key)?;
     let options = IndexOptions {
         text: index_special::text_fields(&text_paths, &fields)?,
