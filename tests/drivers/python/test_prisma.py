@@ -40,3 +40,10 @@ def test_a_nested_create_writes_all_of_its_records_or_none(db):
 
 def test_a_nested_create_needs_no_collections(db):
     assert create_user(db, "ada@example.org", ["Notes"]) == ("ada@example.org", ["Notes"])
+
+
+def test_its_filters_use_indexes(db):
+    shard(db.User).create_index("email")
+    db.User.insert_many([{"email": f"{number}@example.org"} for number in range(100)])
+    found = db.User.find(matching("email", "7@example.org", "$or")["$match"]).explain()["executionStats"]
+    assert (found["nReturned"], found["totalDocsExamined"]) == (1, 1)

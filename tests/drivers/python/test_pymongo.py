@@ -153,6 +153,12 @@ def test_indexes_are_used_and_unique_ones_enforced(coll):
         coll.find({}).hint("age_1_name_-1").to_list()
 
 
+def test_an_upsert_cannot_have_an_expression(coll):
+    with pytest.raises(WriteError) as refused:
+        coll.update_one({"$expr": {"$eq": ["$a", 1]}}, {"$set": {"b": 1}}, upsert=True)
+    assert (refused.value.code, coll.count_documents({})) == (224, 0)
+
+
 def test_absurdly_large_indexes_and_facets_are_refused(coll):
     names = [f"f{i}" for i in range(10_001)]
     with pytest.raises(OperationFailure, match="at most 65536 bytes"):

@@ -21,6 +21,7 @@ mod date_arithmetic;
 mod date_format;
 mod date_parts;
 mod date_text;
+mod equalities;
 mod exponential;
 pub(crate) mod field;
 mod folding;

@@ -170,7 +170,7 @@ fn top_level(name: &str, operand: &Value<'_>, level: Level, vars: &Variables) ->
         "$expr" | "$sampleRate" | "$text" | "$where" if level == Level::Element => {
             return Err(Error::bad_value(format!("{name} can only be applied to the top-level document")));
         }
-        "$expr" => Node::Expr(Box::new(Expression::parse(operand, vars)?)),
+        "$expr" => expression(operand, vars)?,
         "$sampleRate" => sample(operand)?,
         "$text" if matches!(level, Level::Required | Level::Alternative) => {
             Node::Text(Box::new(TextQuery::parse(operand, vars)?))
@@ -206,6 +206,23 @@ fn top_level(name: &str, operand: &Value<'_>, level: Level, vars: &Variables) ->
 /// Fails with `IndexNotFound` (27) if the collection has no text index. MongoDB checks this before the place of a `$text`.
 fn check_text_index(vars: &Variables) -> Result<()> {
     if vars.text_fields.is_some() { Ok(()) } else { Err(text::no_index()) }
+}
+
+/// Parses `$expr`. The equalities that it requires are added as ordinary conditions, which the planner and the router understand.
+fn expression(operand: &Value<'_>, vars: &Variables) -> Result<Node> {
+    let expression = Expression::parse(operand, vars)?;
+    let mut nodes = Vec::new();
+    for equality in expression.equalities() {
+        vars.hold(size_of::<Node>())?;
+        let copies = equality.values.into_iter().map(|value| vars.copy(&Value::from(value)));
+        let predicate = match <[Bson; 1]>::try_from(copies.collect::<Result<Vec<_>>>()?) {
+            Ok([value]) => Predicate::Eq(value),
+            Err(values) => Predicate::In(InList::new(values, Vec::new(), &vars.collation)),
+        };
+        nodes.push(Node::Field { path: equality.path.clone(), predicate });
+    }
+    nodes.push(Node::Expr(Box::new(expression)));
+    Ok(conjunction(nodes))
 }
 
 fn schema(operand: &Value<'_>, vars: &Variables) -> Result<Node> {

@@ -146,6 +146,10 @@ impl ShardService {
         let op = match statement {
             WriteStatement::Update(statement) => {
                 let update = Arc::new(statement.parse_update(variables)?);
+                if statement.upsert && filter.has_expression() {
+                    let message = "$expr is not allowed in the query predicate for an upsert";
+                    return Err(Error::new(Code::QUERY_FEATURE_NOT_ALLOWED, message));
+                }
                 if let Some(series) =
                     context.place.and_then(|place| place.record.options.time_series.as_ref())
                 {

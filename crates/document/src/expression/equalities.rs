@@ -1,0 +1,67 @@
+//! The equalities of fields that an expression requires, so that a filter with `$expr` can use indexes and the shard key.
+//!
+//! Always holds: if the expression is true for a document, the document matches each of them as an ordinary condition. The reverse
+//! does not hold, because such a condition also matches the elements of arrays.
+
+use bson::Bson;
+
+use super::{Expression, ExpressionNode};
+use crate::path::Path;
+
+/// A field has one of these values.
+pub(crate) struct Equality<'e> {
+    pub(crate) path: &'e Path,
+    pub(crate) values: Vec<&'e Bson>,
+}
+
+impl Expression {
+    /// Equalities that hold whenever the expression is true. There may be others.
+    pub(crate) fn equalities(&self) -> Vec<Equality<'_>> {
+        let ExpressionNode::Call { operator, arguments } = &self.node else { return Vec::new() };
+        let operands = arguments.iter().flatten();
+        let found = match (operator.name, arguments.as_slice()) {
+            ("$and", _) => return operands.flat_map(Expression::equalities).collect(),
+            ("$or", _) => of_alternatives(operands),
+            ("$eq", [Some(left), Some(right)]) => [(left, right), (right, left)]
+                .into_iter()
+                .find_map(|(field, value)| of_field(field, std::slice::from_ref(value.as_constant()?))),
+            ("$in", [Some(field), Some(list)]) => {
+                list.as_constant().and_then(Bson::as_array).and_then(|values| of_field(field, values))
+            }
+            _ => None,
+        };
+        found.into_iter().collect()
+    }
+}
+
+/// The values of a field that every alternative has an equality on.
+fn of_alternatives<'e>(mut alternatives: impl Iterator<Item = &'e Expression>) -> Option<Equality<'e>> {
+    let mut all = alternatives.next()?.equalities().into_iter().next()?;
+    for alternative in alternatives {
+        let same = alternative.equalities().into_iter().find(|other| other.path == all.path)?;
+        all.values.extend(same.values);
+    }
+    Some(all)
+}
+
+fn of_field<'e>(field: &'e Expression, values: &'e [Bson]) -> Option<Equality<'e>> {
+    let ExpressionNode::Field(path) = &field.node else { return None };
+    values.iter().all(is_plain).then(|| Equality { path, values: values.iter().collect() })
+}
+
+/// Whether a path that has this value passes through no array, and filters give the value no special meaning.
+fn is_plain(value: &Bson) -> bool {
+    use Bson::{Binary, Boolean, DateTime, Decimal128, Double, Int32, Int64, ObjectId, String};
+    matches!(
+        value,
+        Binary(_)
+            | Boolean(_)
+            | DateTime(_)
+            | Decimal128(_)
+            | Double(_)
+            | Int32(_)
+            | Int64(_)
+            | ObjectId(_)
+            | String(_)
+    )
+}
