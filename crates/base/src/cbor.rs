@@ -33,7 +33,12 @@ pub const COUNTER_MAX: u64 = i64::MAX as u64;
 
 /// Encodes a value. Fails with `BadValue` on a document that BSON cannot encode.
 pub fn encode<T: Encode<()>>(value: &T) -> Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(256);
+    encode_with_capacity(value, 256)
+}
+
+/// Like [`encode`], if the caller can estimate the number of bytes.
+pub fn encode_with_capacity<T: Encode<()>>(value: &T, capacity: usize) -> Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(capacity);
     let encoded = minicbor::encode(value, &mut bytes);
     encoded.map_err(|error: minicbor::encode::Error<Infallible>| Error::bad_value(error.to_string()))?;
     Ok(bytes)

@@ -168,7 +168,9 @@ impl<M: StateMachine> Applier<M> {
         self.context.trace(shared.name.replica, || Event::Applied { first, last, changes });
         shared.applied.raise(last.get());
         shared.readers.notify_waiters();
-        shared.owner.notify_one();
+        if shared.awaits_applied.load(Ordering::SeqCst) {
+            shared.owner.notify_one();
+        }
         self.count(first, last, bytes);
         Ok(())
     }

@@ -148,6 +148,7 @@ impl<M: StateMachine> Owner<M> {
                 ticks.restart();
             }
             ticked = ticking;
+            self.watch_applied(ticking);
             // A channel without senders is always ready, so it must not be polled. Without handles nothing is left to
             // serve.
             let abandoned = self.inbox.is_abandoned();
@@ -208,6 +209,20 @@ impl<M: StateMachine> Owner<M> {
         }
         self.quiesce_if_idle();
         self.compact()
+    }
+
+    /// Decides whether applied entries wake this loop. Usually they only let it free memory, which can wait for its next
+    /// turn, one tick from now at the latest.
+    fn watch_applied(&self, ticking: bool) {
+        let is_awaited = !ticking
+            || (self.role.leader().is_some() && !self.may_evaluate())
+            || !self.memberships.is_applied(self.applied)
+            || self.shared.stopping.load(Ordering::SeqCst);
+        let was_awaited = self.shared.awaits_applied.swap(is_awaited, Ordering::SeqCst);
+        // The apply side raises its index before it reads the flag, so one of the two sees the other's change.
+        if is_awaited && !was_awaited && self.shared.applied.index() > self.applied {
+            self.shared.owner.notify_one();
+        }
     }
 
     fn note_applied(&mut self) {

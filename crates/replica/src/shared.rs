@@ -84,6 +84,8 @@ pub(crate) struct Shared<S> {
     pub(crate) operations: AtomicU64,
     /// Whether entries were applied since the store was last flushed.
     pub(crate) unflushed: AtomicBool,
+    /// Whether the owner loop must be woken when entries were applied.
+    pub(crate) awaits_applied: AtomicBool,
     /// Whether the Raft log should be compacted whatever its size.
     pub(crate) compaction_wanted: AtomicBool,
     /// Whether the owner loop should finish its proposals and end.
@@ -132,6 +134,7 @@ impl<S> Shared<S> {
             sending: Mutex::default(),
             operations: AtomicU64::new(0),
             unflushed: AtomicBool::new(true),
+            awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             being_dropped: AtomicBool::new(false),

@@ -80,39 +80,39 @@ impl Running {
 
 impl Incoming {
     /// Reads frames until the stream ends or the node is stopping.
-    pub(crate) async fn read(self, mut frames: Streaming<Frame>, mut stopped: watch::Receiver<bool>) {
-        let end = loop {
-            let frame = tokio::select! {
-                frame = frames.message() => frame,
-                _ = stopped.wait_for(|stopped| *stopped) => break Some(stopping()),
-            };
-            match frame {
-                Ok(Some(frame)) => {
-                    self.presence.note(self.from);
-                    let heard = tokio::select! {
-                        heard = hear(&self.clock, self.own, self.from, frame.clock) => heard,
-                        _ = stopped.wait_for(|stopped| *stopped) => Err(stopping()),
-                    };
-                    match heard {
-                        Ok(()) => self.take(frame),
-                        Err(status) => break Some(status),
-                    }
-                }
-                Ok(None) => break None,
-                Err(status) => {
-                    tracing::debug!(peer = %self.from, reason = status.message(), "a stream of another node has ended");
-                    break None;
-                }
-            }
+    pub(crate) async fn read(self, frames: Streaming<Frame>, mut stopped: watch::Receiver<bool>) {
+        let end = tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => Some(stopping()),
+            end = self.take_all(frames) => end,
         };
         self.answers.close(end);
+    }
+
+    /// Processes frames until the stream ends. Returns the reason if this node ends it.
+    async fn take_all(&self, mut frames: Streaming<Frame>) -> Option<Status> {
+        loop {
+            let frame = match frames.message().await {
+                Ok(frame) => frame?,
+                Err(status) => {
+                    tracing::debug!(peer = %self.from, reason = status.message(), "a stream of another node has ended");
+                    return None;
+                }
+            };
+            self.presence.note(self.from);
+            if let Err(status) = hear(&self.clock, self.own, self.from, frame.clock).await {
+                return Some(status);
+            }
+            self.take(frame);
+        }
     }
 
     /// Processes the content of a frame.
     fn take(&self, frame: Frame) {
         for group in frame.raft {
-            let messages: Vec<_> =
-                group.messages.into_iter().filter_map(|message| self.raft(message)).collect();
+            // Usually there is one. Room for four would be more than the allocator keeps ready.
+            let mut messages = Vec::with_capacity(1);
+            messages.extend(group.messages.into_iter().filter_map(|message| self.raft(message)));
             if !messages.is_empty() {
                 self.service.receive(self.from, group.shard, messages);
             }

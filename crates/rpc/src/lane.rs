@@ -56,7 +56,6 @@ struct State {
     requests: VecDeque<Numbered>,
     /// Requests that were sent and then cancelled. The next frame tells the other node.
     cancelled: Vec<u64>,
-    /// When the next frame must leave. `Never` while nothing waits.
     due: Due,
     /// The callers that wait for replies, by the number of their request.
     waiting: BTreeMap<u64, oneshot::Sender<Bytes>>,
@@ -73,12 +72,12 @@ struct Closed {
 }
 
 /// When the next frame must leave.
-#[derive(Clone, Copy)]
-enum Due {
-    /// As soon as something is queued.
-    Never,
-    At(Instant),
-    Now,
+#[derive(Default)]
+struct Due {
+    now: bool,
+    /// When non-urgent messages leave. It stays set if an urgent frame takes them along, so that the next ones with the
+    /// same time need not wake the sending task. Every replicated write is followed by one: the news of its commit.
+    by: Option<Instant>,
 }
 
 /// Closes a lane when its connection ends, in whatever way.
@@ -113,7 +112,7 @@ impl Lane {
             raft_bytes: 0,
             requests: VecDeque::new(),
             cancelled: Vec::new(),
-            due: Due::Never,
+            due: Due::default(),
             waiting: BTreeMap::new(),
             sequence: 0,
             closed: None,
@@ -196,7 +195,8 @@ impl Lane {
 
     /// Whether messages wait, and none of them is urgent.
     fn can_wait(&self) -> bool {
-        matches!(self.state.lock().due, Due::At(_))
+        let state = self.state.lock();
+        !state.due.now && !state.raft.is_empty()
     }
 
     /// The failure of a request without a reply.
@@ -212,25 +212,32 @@ impl Lane {
 
     /// The frames to send until the lane is closed. Only one stream may be created from a lane.
     pub(crate) fn frames(self: Arc<Lane>) -> impl Stream<Item = Frame> + Send + 'static {
-        futures::stream::unfold(self, |lane| async move {
+        let timer = Box::pin(sleep_until(Instant::now()));
+        futures::stream::unfold((self, timer), |(lane, mut timer)| async move {
             loop {
                 let taken = lane.state.lock().take();
                 match taken {
                     Taken::Hello(hello) => {
                         let clock = tell(&lane.clock);
-                        break Some((Frame { hello: Some(hello), clock, ..Frame::default() }, lane));
+                        break Some((Frame { hello: Some(hello), clock, ..Frame::default() }, (lane, timer)));
                     }
                     Taken::Some { raft, requests, cancelled } => {
                         lane.counts.add(raft.len(), requests.len());
                         let (raft, clock) = (group(raft), tell(&lane.clock));
                         let frame = Frame { raft, requests, cancelled, clock, ..Frame::default() };
-                        break Some((frame, lane));
+                        break Some((frame, (lane, timer)));
                     }
                     Taken::Nothing => lane.bell.notified().await,
-                    Taken::Later(due) => tokio::select! {
-                        () = lane.bell.notified() => {}
-                        () = sleep_until(due) => {}
-                    },
+                    Taken::Later(due) => {
+                        if timer.deadline() != due {
+                            timer.as_mut().reset(due);
+                        }
+                        tokio::select! {
+                            biased;
+                            () = lane.bell.notified() => {}
+                            () = &mut timer => {}
+                        }
+                    }
                     Taken::End => break None,
                 }
                 if lane.can_wait() {
@@ -270,14 +277,13 @@ impl FrameCounts {
 impl Due {
     /// Applies the urgency of a new message. Returns whether the next frame must leave earlier than before.
     fn raise_urgency(&mut self, urgency: Urgency) -> bool {
-        let sooner = match (*self, urgency) {
-            (Due::Now, _) => return false,
-            (Due::At(due), Urgency::By(time)) if due <= time => return false,
-            (_, Urgency::Now) => Due::Now,
-            (_, Urgency::By(time)) => Due::At(time),
-        };
-        *self = sooner;
-        true
+        let was_due = self.now;
+        match urgency {
+            Urgency::Now => self.now = true,
+            Urgency::By(time) if self.by.is_some_and(|by| by <= time) => return false,
+            Urgency::By(time) => self.by = Some(time),
+        }
+        !was_due
     }
 }
 
@@ -290,18 +296,19 @@ impl State {
         if let Some(hello) = self.hello.take() {
             return Taken::Hello(hello);
         }
-        match self.due {
-            Due::At(due) if Instant::now() < due => return Taken::Later(due),
-            Due::Never => return Taken::Nothing,
-            Due::At(_) | Due::Now => {}
+        match self.due.by {
+            _ if self.due.now => {}
+            Some(by) if Instant::now() < by => return Taken::Later(by),
+            Some(_) => self.due.by = None,
+            None => return Taken::Nothing,
         }
         let (raft, requests) = (self.take_raft(), self.take_requests());
         let cancelled = mem::take(&mut self.cancelled);
         // What did not fit into this frame goes into the next one.
         let is_all = self.raft.is_empty() && self.requests.is_empty();
-        self.due = if is_all { Due::Never } else { Due::Now };
+        self.due.now = !is_all;
         match raft.is_empty() && requests.is_empty() && cancelled.is_empty() {
-            true => Taken::Nothing,
+            true => self.due.by.map_or(Taken::Nothing, Taken::Later),
             false => Taken::Some { raft, requests, cancelled },
         }
     }
@@ -323,7 +330,7 @@ impl State {
     }
 
     fn take_raft(&mut self) -> Vec<(ShardId, Message)> {
-        let (mut messages, mut taken) = (Vec::new(), 0);
+        let (mut messages, mut taken) = (Vec::with_capacity(self.raft.len().min(1)), 0);
         while taken < PEER_FRAME_BYTES
             && let Some((shard, message, bytes)) = self.raft.pop_front()
         {
@@ -370,7 +377,8 @@ fn group(messages: Vec<(ShardId, Message)>) -> Vec<RaftMessages> {
 }
 
 fn encode(message: Message) -> Result<Bytes> {
-    base::cbor::encode(&RaftMessage::try_from(message)?).map(Bytes::from)
+    let bytes = raft_bytes(&message);
+    base::cbor::encode_with_capacity(&RaftMessage::try_from(message)?, bytes).map(Bytes::from)
 }
 
 fn raft_bytes(message: &Message) -> usize {
@@ -461,6 +469,24 @@ mod tests {
         assert_eq!(Instant::now(), soon);
         assert_eq!(counts.frames.load(Ordering::Relaxed), 2);
         assert_eq!(counts.raft_messages.load(Ordering::Relaxed), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_non_urgent_message_leaves_in_time_after_an_abandoned_request() {
+        let lane = Arc::new(lane(Arc::default()));
+        let mut frames = Box::pin(lane.clone().frames());
+        assert!(frames.next().await.expect("a frame").hello.is_some());
+        for _ in 0..2 {
+            let soon = Instant::now() + Duration::from_millis(20);
+            lane.send(ShardId(1), vec![append(1)], Urgency::By(soon));
+            lane.send(ShardId(1), vec![append(1)], Urgency::Now);
+            assert_eq!(frames.next().await.expect("a frame").raft.len(), 1);
+            assert!(lane.request(Bytes::new()).now_or_never().is_none());
+            assert!(frames.next().now_or_never().is_none());
+            lane.send(ShardId(1), vec![append(1)], Urgency::By(soon));
+            assert_eq!(frames.next().await.expect("a frame").raft.len(), 1);
+            assert_eq!(Instant::now(), soon);
+        }
     }
 
     #[tokio::test]

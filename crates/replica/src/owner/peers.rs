@@ -96,7 +96,7 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn send_messages(&mut self, messages: Vec<Message>) {
         let mut by_replica: BTreeMap<ReplicaId, Vec<Message>> = BTreeMap::new();
         for message in messages {
-            let earlier = by_replica.entry(ReplicaId(message.to)).or_default();
+            let earlier = by_replica.entry(ReplicaId(message.to)).or_insert_with(|| Vec::with_capacity(1));
             earlier.pop_if(|earlier| supersedes(&message, earlier));
             earlier.push(message);
         }
