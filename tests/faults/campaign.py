@@ -108,7 +108,7 @@ class Round:
             print("    THE PRIMARY STAYED, although its disk accepted no writes", flush=True)
 
 
-def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly_transactions=False):
+def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly_transactions=False, transactions=True):
     """Starts the client processes and returns them with their history files. Some use pymongo. If `rust_client` is given, the
     others use the Rust driver."""
     programs = [[sys.executable, os.path.join(HERE, "workload.py")]] * CLIENT_PROCESSES
@@ -116,7 +116,8 @@ def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly
         programs[1:] = [[sys.executable, os.path.join(HERE, "transactions.py")]] * CLIENT_PROCESSES
     elif rust_client:
         programs += [[os.path.abspath(rust_client)]] * RUST_CLIENT_PROCESSES
-    programs += [[sys.executable, os.path.join(HERE, "transactions.py")]] * TRANSACTION_PROCESSES
+    if transactions:
+        programs += [[sys.executable, os.path.join(HERE, "transactions.py")]] * TRANSACTION_PROCESSES
     clients = []
     for process, program in enumerate(programs, start=1):
         kind = TRANSACTIONS if program[-1].endswith("transactions.py") else "history"

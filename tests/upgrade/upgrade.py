@@ -28,6 +28,8 @@ PAUSE_S = 3
 RESTART_TIMEOUT_S = 60
 VERSION_TIMEOUT_S = 30
 FIRST_PORT = 27801
+# Clusters of earlier versions refuse transactions.
+TRANSACTIONS_VERSION = 2
 
 
 def upgrade(cluster, new, client):
@@ -41,7 +43,23 @@ def upgrade(cluster, new, client):
         await_up(client, number)
         await_complete(client, cluster.replicas_wanted())
         print(f"n{number} was upgraded in {time.monotonic() - began:.1f} s", flush=True)
+        for router in cluster.numbers():
+            with connect(cluster.uri([router])) as through_one:
+                use_new_collection(through_one.upgrade[f"after-n{number}-through-n{router}"])
     time.sleep(PAUSE_S)
+
+
+def use_new_collection(collection):
+    """Changes the catalog and asks several shards, so that old and new nodes read each other's records and messages."""
+    collection.database.client.admin.command("shardCollection", collection.full_name, key={"k": "hashed"}, numInitialChunks=3)
+    collection.insert_many([{"_id": n, "k": n, "group": n % 3} for n in range(30)])
+    collection.create_index([("k", 1), ("group", -1)], unique=True)
+    assert collection.update_many({"group": 0}, [{"$set": {"at": "$$NOW"}}]).modified_count == 10
+    assert collection.find_one_and_delete({"group": 1}, sort=[("k", -1)])["k"] == 28
+    pipeline = [{"$sort": {"k": 1}}, {"$match": {"k": {"$gte": 3}}}, {"$group": {"_id": "$group", "n": {"$sum": 1}}}, {"$sort": {"_id": 1}}]
+    assert [row["n"] for row in collection.aggregate(pipeline)] == [9, 8, 9]
+    assert sorted(collection.distinct("group")) == [0, 1, 2]
+    collection.drop()
 
 
 def await_up(client, number):
@@ -92,7 +110,8 @@ def run(cluster, options, directory):
     await_complete(client, cluster.replicas_wanted())
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
-    clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None)
+    transactions = status(client)["version"] >= TRANSACTIONS_VERSION
+    clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None, transactions=transactions)
     upgrade(cluster, os.path.abspath(options.new), client)
     is_covered = all(process.poll() is None for process, _ in clients)
     collect(clients, result)

@@ -399,6 +399,7 @@ pub struct Birth {
 
 /// A shard with its hash range and replicas.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "StoredPlacement")]
 pub struct ShardPlacement {
     /// The shard.
     pub shard: ShardId,
@@ -407,14 +408,39 @@ pub struct ShardPlacement {
     /// The placed replicas.
     pub replicas: Vec<ReplicaPlacement>,
     /// Replicas that must leave the group and are still members. Each keeps its data until others have it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<ReplicaPlacement>,
     /// Number of cancelled moves of its replicas.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_zero")]
     pub cancels: u32,
     /// The version of the shard map in which it is or will be first used.
-    #[serde(default = "first_epoch")]
     pub since: Epoch,
+}
+
+/// A [`ShardPlacement`] as any program has stored it. Before clusters had versions, `first` and `last` stood for `hashes`.
+#[derive(Deserialize)]
+struct StoredPlacement {
+    shard: ShardId,
+    hashes: Option<HashRange>,
+    first: Option<(u32, u32)>,
+    last: Option<(u32, u32)>,
+    replicas: Vec<ReplicaPlacement>,
+    #[serde(default)]
+    leaving: Vec<ReplicaPlacement>,
+    #[serde(default)]
+    cancels: u32,
+    #[serde(default = "first_epoch")]
+    since: Epoch,
+}
+
+impl TryFrom<StoredPlacement> for ShardPlacement {
+    type Error = &'static str;
+
+    fn try_from(stored: StoredPlacement) -> Result<ShardPlacement, &'static str> {
+        let StoredPlacement { shard, hashes, first, last, replicas, leaving, cancels, since } = stored;
+        let hashes = hashes.or_else(|| Some([first?, last?].into())).ok_or("a shard has no hash range")?;
+        Ok(ShardPlacement { shard, hashes, replicas, leaving, cancels, since })
+    }
 }
 
 impl ShardPlacement {
@@ -457,6 +483,7 @@ pub struct ReplicaPlacement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexState {
     /// It is being backfilled. Writes maintain it, but reads do not use it.
+    #[serde(alias = "Maintained")]
     Building,
     /// Complete.
     Ready,

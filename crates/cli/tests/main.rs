@@ -3,6 +3,7 @@
 mod access;
 mod administer;
 mod architecture;
+mod earlier_directories;
 mod end_to_end;
 mod first_steps;
 mod hostile;

@@ -149,6 +149,7 @@ pub struct ShardIndex {
     /// Its definition.
     pub spec: IndexSpec,
     /// Its state.
+    #[serde(alias = "status")]
     pub state: IndexState,
     /// For each field of the key, the components of its path at which a document has had an array, sorted. None is ever
     /// removed. The planner combines bounds only where no document can have an array.

@@ -1,0 +1,64 @@
+//! This program opens the data directories of earlier ones.
+//!
+//! `tests/upgrade/record.py` has written the files in `directories/`, and describes them. They are never recorded again:
+//! if this test fails, a format on disk has changed in a way that locks users out of their data. The keys and the password
+//! in them belong to no real cluster.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use base::versions::SUPPORTED;
+use bson::{Bson, Document, doc};
+use flate2::read::GzDecoder;
+use wire::client::{Client, ConnectionString};
+
+use crate::process::{NodeFiles, NodeProcess};
+
+fn documents<'d>(document: &'d Document, field: &str) -> impl Iterator<Item = &'d Document> {
+    document.get_array(field).expect("a list").iter().filter_map(Bson::as_document)
+}
+
+fn unpack(recorded: &Document) -> NodeFiles {
+    let files = NodeFiles::new();
+    for file in documents(recorded, "files") {
+        let path = files.data().join(file.get_str("path").expect("a path"));
+        fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+        let mut created = File::create(path).expect("created");
+        created.write_all(file.get_binary_generic("bytes").expect("bytes")).expect("written");
+        created.set_len(file.get_i32("length").expect("a length").unsigned_abs().into()).expect("extended");
+    }
+    files
+}
+
+async fn check(name: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/directories/{name}.bson.gz"));
+    let compressed = File::open(path).expect("every version has a recorded directory");
+    let recorded = Document::from_reader(GzDecoder::new(compressed)).expect("a document");
+    let node = NodeProcess::start_in(&unpack(&recorded), &[]);
+    let client = Client::new(ConnectionString::parse(&node.uri()).expect("a connection string"));
+    let run = async |command| client.run_command("shop", command).await.expect("the command succeeds");
+    for read in documents(&recorded, "reads") {
+        let command = read.get_document("command").expect("a command");
+        let reply = run(command.clone()).await;
+        let found = reply.get_document("cursor").expect("a cursor").get("firstBatch");
+        assert_eq!(found, read.get("documents"), "{name}: {command}");
+    }
+    node.ok(&["insert", "shop.orders", "{_id: 100, customer: 1, number: 100}"]);
+    let duplicate = node.run(&["insert", "shop.orders", "{_id: 101, customer: 1, number: 1}"], "");
+    assert!(duplicate.stderr.contains("duplicate key"), "{name}: {}", duplicate.stderr);
+    let validated = run(doc! { "validate": "orders" }).await;
+    assert_eq!(validated.get("valid"), Some(&Bson::Boolean(true)), "{name}: {validated}");
+}
+
+#[tokio::test]
+async fn a_directory_from_before_cluster_versions_is_opened() {
+    check("unversioned").await;
+}
+
+#[tokio::test]
+async fn a_directory_of_every_cluster_version_is_opened() {
+    for version in SUPPORTED.min..=SUPPORTED.max {
+        check(&format!("v{version}")).await;
+    }
+}
