@@ -12,4 +12,5 @@ mod process;
 mod refusals;
 mod scripts;
 mod sign_in;
+mod system_variables;
 mod transactions;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
 use bson::{Bson, Document};
 
+use crate::DocBuf;
 use crate::collation::Collation;
 use crate::expression::{Folding, memory_bytes};
 use crate::metadata::{CurrentMetadata, Metadata};
@@ -24,12 +25,12 @@ pub(crate) const BYTES_PER_STEP: usize = 32;
 /// Number of fields of a decoded document that are moved in one step.
 const MOVED_FIELDS_PER_STEP: usize = 8;
 
-/// The context of one command's evaluation. It is the same on every shard and for every retry of the command.
+/// The context of one command's evaluation on one node.
 #[derive(Clone, Debug)]
 pub struct EvalContext {
-    /// `$$NOW`, and the time that `$currentDate` writes.
+    /// The time that `$currentDate` writes, and `$$NOW` unless the variables define it.
     pub now: bson::DateTime,
-    /// `$$CLUSTER_TIME`.
+    /// The timestamp that `$currentDate` writes, and `$$CLUSTER_TIME` unless the variables define it.
     pub cluster_time: base::Timestamp,
     /// The command's `let` variables.
     pub variables: Variables,
@@ -318,6 +319,12 @@ impl Variables {
     /// The names and values.
     pub fn into_values(self) -> BTreeMap<String, Bson> {
         self.values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+
+    /// The values as a document; `None` if there are none. Fails if they are too large for one.
+    pub fn encode(self) -> Result<Option<DocBuf>> {
+        let values: bson::Document = self.into_values().into_iter().collect();
+        (!values.is_empty()).then(|| DocBuf::encode(&values)).transpose()
     }
 
     /// Counts the steps of parsing a part of the command, before it is parsed.

@@ -6,6 +6,7 @@
 mod seek;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use base::{
 };
 use bson::Bson;
 use bytes::Bytes;
+use catalog::access::AccessName;
 use catalog::{CappedLimits, CollectionOptions, IndexOptions, IndexSpec, KeyKind};
 use document::{Collation, DocBuf};
 use minicbor::{Decode, Decoder, Encode};
@@ -78,6 +80,8 @@ pub struct OperationContext {
     pub client_session: Option<SessionId>,
     /// The user, whose cursors it can use and close. `None` if it can use and close those of every user.
     pub user: Option<UserId>,
+    /// The roles of the client's users, with all that these inherit. Views can read them as `$$USER_ROLES`.
+    pub roles: Option<Arc<BTreeSet<AccessName>>>,
     /// The retryable write's number within the session (`txnNumber`).
     pub txn_number: Option<i64>,
     /// Identifies retries of a write for which the client gave no number.
@@ -103,6 +107,12 @@ pub struct OperationContext {
 }
 
 impl OperationContext {
+    /// The database and the name of each role.
+    pub fn role_names(&self) -> impl Iterator<Item = (&str, &str)> {
+        let roles = self.roles.as_deref().into_iter().flatten();
+        roles.map(|role| (role.database.as_str(), role.name.as_str()))
+    }
+
     /// Identifies retries of this write: by the client's session and number, or by the identity that the router
     /// assigned.
     pub(crate) fn retry_identity(&self) -> Option<(SessionId, i64)> {

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use base::limits::WRITE_BATCH_MAX;
 use base::{Code, Error, MonoTime, Namespace, Result, SessionId, Timestamp};
-use bson::{Bson, doc};
+use bson::Bson;
 use bytes::Bytes;
-use catalog::access::{AccessName, EXTERNAL_DATABASE};
-use document::expression::{USER_ROLES, command_variables, refers_to_user_roles};
+use catalog::access::EXTERNAL_DATABASE;
+use document::expression::{command_variables, refers_to_system_variables};
 use document::filter::has_regex;
 use document::value::RawElement;
 use document::{ArrayRef, Collation, DocBuf, DocRef, EvalContext, Kind, RawDoc, Value, Variables};
@@ -338,6 +338,7 @@ impl<'a> Call<'a> {
     fn read_session(&mut self) -> Result<()> {
         let invalid = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
         self.context.user = self.authority.as_ref().and_then(|authority| authority.user());
+        self.context.roles = self.authority.as_ref().map(|authority| Arc::clone(&authority.roles));
         self.context.session =
             self.common("lsid").map(|given| self.session("lsid", given.as_raw())).transpose()?;
         if self.is_in_transaction() {
@@ -400,33 +401,33 @@ impl<'a> Call<'a> {
         self.generic.element(name).map(|element| self.share(element.value))
     }
 
-    /// The evaluated variables of `let`, and `$$USER_ROLES` if the command refers to it.
+    /// The evaluated variables of `let`, and the system variables if the command refers to one.
     pub(crate) fn variables(&self) -> Result<Option<DocBuf>> {
-        let mut documents = self.sequences.iter().flat_map(|sequence| &sequence.documents);
-        let needs_roles = refers_to_user_roles(self.body)
-            || documents.any(|document| refers_to_user_roles(document.bytes()));
-        let given = self.document("let");
-        if given.is_none() && !needs_roles {
-            return Ok(None);
-        }
-        let mut values = Variables::default();
-        if needs_roles {
-            values.insert(USER_ROLES, self.user_roles());
-        }
-        if let Some(given) = given {
-            values = command_variables(given.as_doc(), &self.eval_context().with_variables(values))?;
-        }
-        DocBuf::encode(&values.into_values().into_iter().collect()).map(Some)
+        self.variables_with(self.document("let"))
     }
 
-    /// The roles of the client's users, with all that these inherit, as `{_id: <database>.<role>, role: .., db: ..}`.
-    fn user_roles(&self) -> Bson {
-        let roles = self.authority.iter().flat_map(|authority| &authority.roles);
-        let document = |role: &AccessName| {
-            let (database, name) = (role.database.as_str(), role.name.as_str());
-            Bson::Document(doc! { "_id": format!("{database}.{name}"), "role": name, "db": database })
-        };
-        Bson::Array(roles.map(document).collect())
+    /// The same for a command that has no `let`.
+    pub(crate) fn system_variables(&self) -> Result<Option<DocBuf>> {
+        self.variables_with(None)
+    }
+
+    fn variables_with(&self, given: Option<DocBuf>) -> Result<Option<DocBuf>> {
+        let mut documents = self.sequences.iter().flat_map(|sequence| &sequence.documents);
+        let needs_system = refers_to_system_variables(self.body)
+            || documents.any(|document| refers_to_system_variables(document.bytes()));
+        if given.is_none() && !needs_system {
+            return Ok(None);
+        }
+        let mut context = self.eval_context();
+        let mut values = Variables::default();
+        if needs_system {
+            context.cluster_time = self.state.new_timestamp();
+            values.define_system(&context, self.context.role_names());
+        }
+        if let Some(given) = given {
+            values = command_variables(given.as_doc(), &context.with_variables(values))?;
+        }
+        values.encode()
     }
 
     /// The context for expressions that are evaluated in this crate instead of the router.

@@ -38,6 +38,7 @@ mod select;
 mod set;
 mod string;
 mod string_search;
+mod system;
 mod timestamp;
 mod timezone;
 mod transform;
@@ -62,8 +63,9 @@ pub use operators::operator_names;
 pub use quantile::Fractions;
 pub(crate) use quantile::element_at;
 pub(crate) use select::{Counted, value_count};
+pub use system::refers_to_system_variables;
 pub(crate) use variable::check_name as check_variable_name;
-pub use variable::{USER_ROLES, command_variables, refers_to_user_roles};
+pub use variable::command_variables;
 
 use crate::context::{EvalContext, Variables};
 use crate::path::Path;

@@ -158,6 +158,8 @@ impl<'v> Parser<'v> {
         match name {
             "ROOT" | "CURRENT" => return Ok(path.map_or(ExpressionNode::Root, ExpressionNode::Field)),
             "REMOVE" => return Ok(ExpressionNode::Constant(None)),
+            // Commands define these two. Validators read the clock of the write.
+            "NOW" | "CLUSTER_TIME" if self.variables.contains(name) => {}
             "NOW" if path.is_none() => return Ok(ExpressionNode::Now),
             "CLUSTER_TIME" if path.is_none() => return Ok(ExpressionNode::ClusterTime),
             "NOW" | "CLUSTER_TIME" => return Ok(ExpressionNode::Constant(None)),

@@ -1,9 +1,6 @@
 //! `$let` and `$literal`, and the `let` option of commands.
 
-use std::sync::LazyLock;
-
 use base::{Code, Error, Result};
-use memchr::memmem::Finder;
 
 use super::parse::{Parser, not_an_object};
 use super::{Call, Expression, Operand, Outcome};
@@ -53,15 +50,6 @@ pub(crate) fn apply_let<'a>(call: &Call<'a>) -> Outcome<'a> {
     let body = call.len().saturating_sub(1);
     let values: Vec<_> = (0..body).map(|index| call.peek(index)).collect::<Result<_>>()?;
     Ok(call.get_with(body, &values)?.map(Operand::Owned))
-}
-
-/// The variable with the roles of the client's users. The parser of a command defines it in the command's variables.
-pub const USER_ROLES: &str = "USER_ROLES";
-
-/// Whether an encoded command may refer to [`USER_ROLES`], so that most commands need not define it.
-pub fn refers_to_user_roles(command: &[u8]) -> bool {
-    static NAME: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"$$USER_ROLES"));
-    NAME.find(command).is_some()
 }
 
 /// Evaluates the variables of a command's `let` option. They are expressions that read no document, and each may use

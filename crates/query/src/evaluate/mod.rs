@@ -259,12 +259,12 @@ pub enum ConfigChange {
 /// Inputs of an evaluation that its caller determines, because evaluation reads no clock.
 #[derive(Clone, Debug)]
 pub struct WriteContext {
-    /// The leader's wall clock, for `$$NOW`. It is not compared with anything.
+    /// The leader's wall clock, for `$currentDate`. It is not compared with anything.
     pub now: bson::DateTime,
     /// The time of the entry that the changes go into. It is higher than that of every earlier entry of the shard.
     /// Commands in the same entry share it.
     pub commit_timestamp: Timestamp,
-    /// The value of `$$CLUSTER_TIME`, and of timestamps that `$currentDate` writes. It is higher than that of every
+    /// The timestamp that `$currentDate` writes. It is higher than that of every
     /// earlier command.
     pub command_timestamp: Timestamp,
     /// Whether to evaluate requests that the shard must refuse because it does not serve clients or has another version

@@ -29,7 +29,7 @@ use crate::state::ShardState;
 #[derive(Debug)]
 pub struct KeyReservation {
     age: ReservationAge,
-    /// `$$NOW` of the first evaluation.
+    /// The wall clock of the first evaluation.
     now: bson::DateTime,
     keys: BTreeSet<Bytes>,
 }

@@ -26,7 +26,7 @@ pub(crate) struct Authority {
     /// The users as they are now, without those who were dropped.
     pub(crate) users: Vec<Arc<UserRecord>>,
     /// Their roles, with all that these inherit.
-    pub(crate) roles: BTreeSet<AccessName>,
+    pub(crate) roles: Arc<BTreeSet<AccessName>>,
     pub(crate) privileges: Privileges,
     /// Whether the client may run commands without signing in, because there are no users yet.
     is_excepted: bool,
@@ -56,8 +56,8 @@ impl Authority {
             access.users.get(&user.name).filter(|found| found.id == user.id).cloned()
         };
         let users: Vec<Arc<UserRecord>> = signed_in.users.iter().filter_map(current).collect();
-        let roles = roles::with_inherited(access, users.iter().flat_map(|user| &user.roles));
-        let mut privileges = roles::privileges(access, &roles);
+        let roles = Arc::new(roles::with_inherited(access, users.iter().flat_map(|user| &user.roles)));
+        let mut privileges = roles::privileges(access, &*roles);
         let is_excepted = users.is_empty() && authentication::localhost_exception(client, access);
         if is_excepted {
             add_first_steps(&mut privileges);

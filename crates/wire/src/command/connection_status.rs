@@ -25,7 +25,7 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     let mut reply = Reply::new();
     reply.begin_document("authInfo");
     reply.values("authenticatedUsers", &users.collect::<Vec<_>>());
-    reply.values("authenticatedUserRoles", &role_documents(&authority.roles));
+    reply.values("authenticatedUserRoles", &role_documents(&*authority.roles));
     if call.fields.bool("showPrivileges") == Some(true) {
         // Those of a client that may create the first user are not a user's.
         let privileges = if authority.users.is_empty() { Vec::new() } else { authority.privileges.list() };

@@ -55,6 +55,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<CountCommand> {
             .transpose()?
             .filter(|limit| *limit > 0),
         hint: call.hint()?,
+        variables: call.system_variables()?,
         collation: call.collation()?,
         ..ReadSpec::default()
     };

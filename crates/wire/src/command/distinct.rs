@@ -58,6 +58,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<DistinctCommand> {
     let read = ReadSpec {
         filter: call.document("query"),
         hint: call.hint()?,
+        variables: call.system_variables()?,
         collation: call.collation()?,
         allowed_indexes: allowed_indexes(call, &namespace)?,
         ..ReadSpec::default()

@@ -58,7 +58,7 @@ fn pipeline(call: &Call<'_>, collection: &str) -> Result<Vec<Bson>> {
         return Err(Error::type_mismatch("Each element of the 'pipeline' array must be an object"));
     }
     check_target(&stages, PipelineTarget { database: Some(call.database), collection: Some(collection) })?;
-    let parsed = Pipeline::parse(&stages, &Variables::default())?;
+    let parsed = Pipeline::parse(&stages, &Variables::of_view_definition())?;
     if let Some(Stage::Router(last @ (RouterStage::Merge(_) | RouterStage::Out(_)))) = parsed.stages.last() {
         let message = format!("The aggregation stage {} cannot be used in a view definition", last.name());
         return Err(Error::new(Code::OPTION_NOT_SUPPORTED_ON_VIEW, message));

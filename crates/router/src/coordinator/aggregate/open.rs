@@ -6,9 +6,9 @@ use std::sync::Arc;
 use base::limits::BATCH_BYTES_MAX;
 use base::versions::EARLY_FILTERS;
 use base::{Namespace, Result};
-use bson::{Bson, Document};
+use bson::Bson;
 use document::pipeline::{Pipeline, RouterStage, Row, Runner, Stage};
-use document::{DocBuf, EvalContext, Variables};
+use document::{EvalContext, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -59,10 +59,15 @@ impl PipelineScope {
 
     /// The scope of a pipeline within a stage that defines variables.
     pub(super) fn with_variables(&self, variables: Variables) -> Result<PipelineScope> {
-        let values: Document = variables.clone().into_values().into_iter().collect();
-        let values = if values.is_empty() { None } else { Some(DocBuf::encode(&values)?) };
-        let read = ReadSpec { variables: values, ..self.read.clone() };
+        let read = ReadSpec { variables: variables.clone().encode()?, ..self.read.clone() };
         Ok(PipelineScope { database: self.database.clone(), read, variables })
+    }
+
+    /// The scope of a view's pipeline, which may use system variables that the command does not mention.
+    fn for_view(&self, cx: &OperationContext, context: &EvalContext) -> Result<PipelineScope> {
+        let mut variables = self.variables();
+        variables.define_system(context, cx.role_names());
+        self.with_variables(variables)
     }
 
     /// A collection that a stage names. Any name is valid: if no collection can have it, there are no documents.
@@ -140,6 +145,8 @@ impl Coordinator {
         }
         let Some(record) = self.cluster.collection_for(cx, &namespace).await? else {
             if let Some(view) = self.resolve_view(cx, &namespace)? {
+                let scope = &Arc::new(scope.for_view(cx, context)?);
+                let read = read.map(|read| ReadSpec { variables: scope.read.variables.clone(), ..read });
                 let input = PipelineInput { collection: Some(view.collection), read };
                 let pipeline = [view.pipeline, pipeline].concat();
                 return self.open(cx, context, scope, input, pipeline).await;

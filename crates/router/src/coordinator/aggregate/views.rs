@@ -111,6 +111,9 @@ impl Coordinator {
         if let Some(ResolvedView { collection, pipeline }) = self.resolve_view(cx, &command.namespace)? {
             command.namespace = collection;
             command.pipeline.splice(0..0, pipeline);
+            let mut variables = command.read.parse_variables();
+            variables.define_system(&self.cluster.eval_context(cx, variables.clone()), cx.role_names());
+            command.read.variables = variables.encode()?;
         }
         self.explain(cx, ExplainCommand::Aggregate(command), verbosity).await
     }
