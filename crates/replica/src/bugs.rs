@@ -169,6 +169,7 @@ impl Bug {
         matches!(
             self,
             Bug::ReadTimeOpenedLate
+                | Bug::ReadWhileSealed
                 | Bug::CloseWithoutMajority
                 | Bug::VotersChangeIgnored
                 | Bug::AnswerBeforeCommitRecord
@@ -192,7 +193,6 @@ impl Bug {
                 | Bug::TailNotSent
                 | Bug::RetryRecordsNotCopied
                 | Bug::EpochNotChecked
-                | Bug::ReadWhileSealed
                 | Bug::KeepPartOfState
                 | Bug::ReadTimeOfOneClock
                 | Bug::ReadWithoutPrepared

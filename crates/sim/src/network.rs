@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::id::CATALOG_SHARD;
 use base::{HybridClock, NodeId, ReplicaId, ShardId, Timestamp};
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ pub(crate) struct Network {
     conditions: Mutex<NetworkConditions>,
     /// Blocked directions. A direction occurs once for each fault that blocks it.
     blocked: Mutex<Vec<(NodeId, NodeId)>>,
+    /// The node that gets no Raft messages of the catalog, but all others.
+    without_catalog: Mutex<Option<NodeId>>,
     /// Directions with an additional delay, in milliseconds.
     late: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
     /// Replicas that were lost with their node's disk. Their messages are dropped.
@@ -84,6 +87,11 @@ impl Network {
     /// Blocks directions.
     pub(crate) fn block(&self, directions: &BTreeSet<(NodeId, NodeId)>) {
         self.blocked.lock().extend(directions);
+    }
+
+    /// Lets a node's copy of the catalog fall behind, until the next call.
+    pub(crate) fn withhold_catalog_from(&self, node: Option<NodeId>) {
+        *self.without_catalog.lock() = node;
     }
 
     /// Removes one block of each direction.
@@ -178,7 +186,8 @@ impl World {
     ) {
         self.network.sent.messages.fetch_add(frame.messages.len() as u64, Ordering::Relaxed);
         let loss_percent = self.network.conditions.lock().loss_percent;
-        if self.network.is_blocked(from, to) || self.chance(loss_percent) {
+        let is_withheld = shard == CATALOG_SHARD && *self.network.without_catalog.lock() == Some(to);
+        if is_withheld || self.network.is_blocked(from, to) || self.chance(loss_percent) {
             return;
         }
         if self.network.duplicates(self) {

@@ -1,10 +1,11 @@
-//! Scenarios: histories of transactions and snapshots that random faults seldom reach, and that a simpler protocol gets wrong.
+//! Scenarios: histories of transactions, snapshots and reshards that random faults seldom reach, and that a simpler protocol gets wrong.
 //!
 //! The seed chooses the scenario, its variant, and the delays of the network and the disks. Invariant: afterwards, no shard has a
 //! prepared transaction or a commit record.
 
 mod commits;
 mod fixture;
+mod reshards;
 mod snapshots;
 mod statements;
 
@@ -48,7 +49,12 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     statements::documents_move_in_opposite_directions,
     statements::a_unique_key_is_taken_after_the_snapshot,
     statements::a_primary_changes_while_it_has_reserved_a_key,
+    reshards::a_node_reads_that_has_missed_a_split,
+    reshards::a_node_writes_that_has_missed_a_split,
 ];
+
+// Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
+const _: () = assert!(!SCENARIOS.len().is_multiple_of(2) && !SCENARIOS.len().is_multiple_of(5));
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
