@@ -170,6 +170,8 @@ impl Bug {
             self,
             Bug::ReadTimeOpenedLate
                 | Bug::ReadWhileSealed
+                | Bug::ReadWithoutPrepared
+                | Bug::AbortPreparedAlone
                 | Bug::CloseWithoutMajority
                 | Bug::VotersChangeIgnored
                 | Bug::AnswerBeforeCommitRecord
@@ -195,8 +197,6 @@ impl Bug {
                 | Bug::EpochNotChecked
                 | Bug::KeepPartOfState
                 | Bug::ReadTimeOfOneClock
-                | Bug::ReadWithoutPrepared
-                | Bug::AbortPreparedAlone
                 | Bug::VersionsNotCompared
         )
     }
