@@ -116,7 +116,10 @@ impl<M: StateMachine> Applier<M> {
                 Change::Data(data) => {
                     let entry =
                         entry::decode(data).map_err(|fault| fault.context(format!("entry {index}")))?;
-                    batch.ops.extend(entry.batch.ops);
+                    match batch.ops.is_empty() {
+                        true => batch = entry.batch,
+                        false => batch.ops.extend(entry.batch.ops),
+                    }
                 }
                 Change::Membership(stored) => batch.put(MEMBERSHIP_KEY, stored.clone()),
             }

@@ -82,6 +82,14 @@ pub(crate) struct GroupOutput {
     pub(crate) behind: BTreeSet<ReplicaId>,
 }
 
+/// Appends items. A list that is empty, as it usually is, takes over their memory.
+fn append<T>(list: &mut Vec<T>, mut items: Vec<T>) {
+    match list.is_empty() {
+        true => *list = items,
+        false => list.append(&mut items),
+    }
+}
+
 /// Entries and state for the Raft log.
 #[derive(Default)]
 pub(crate) struct Logging {
@@ -332,10 +340,10 @@ impl Group {
             // A sole voter leads before its own vote is durable. It must not lead the same term again after a crash.
             let leaving = ready.take_messages();
             match self.durable_number >= self.vote_number {
-                true => output.messages.extend(leaving),
+                true => append(&mut output.messages, leaving),
                 false => self.held.push_back((self.vote_number, leaving)),
             }
-            output.committed.append(&mut ready.take_committed_entries());
+            append(&mut output.committed, ready.take_committed_entries());
             output.proofs.extend(ready.take_read_states().iter().filter_map(decode_proof));
             if !ready.snapshot().is_empty() {
                 return Err(Fault::corruption(
@@ -398,8 +406,8 @@ impl Group {
     }
 
     fn release_messages(&mut self, number: u64, output: &mut GroupOutput) {
-        while let Some((_, mut messages)) = self.held.pop_front_if(|(waits_for, _)| *waits_for <= number) {
-            output.messages.append(&mut messages);
+        while let Some((_, messages)) = self.held.pop_front_if(|(waits_for, _)| *waits_for <= number) {
+            append(&mut output.messages, messages);
         }
     }
 

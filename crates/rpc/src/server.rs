@@ -165,9 +165,10 @@ impl Node {
         let (security, stopped) = (self.security.clone(), self.stopped.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = incoming.read(frames, stopped) => {}
-                () = security.removed(from) => {}
-            }
+            biased;
+            () = security.removed(from) => {}
+            () = incoming.read(frames, stopped) => {}
+                       }
         });
         Ok(Box::pin(answers.frames()))
     }

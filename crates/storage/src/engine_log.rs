@@ -321,7 +321,7 @@ fn add_writes(
         out.add_entries::<EntryIndexed>(region, &entries)?;
     }
     if let Some(state) = &writes.state {
-        let mut body = Vec::new();
+        let mut body = Vec::with_capacity(256);
         codec::encode_state(state, &mut body);
         out.put(region, STATE_KEY.to_vec(), codec::seal(&body))?;
     }

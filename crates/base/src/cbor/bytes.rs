@@ -33,7 +33,9 @@ impl BytesField for Bytes {
     }
 
     fn read(decoder: &mut Decoder<'_>) -> Result<Bytes, minicbor::decode::Error> {
-        decoder.bytes().map(Bytes::copy_from_slice)
+        decoder
+            .bytes()
+            .map(|bytes| if bytes.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(bytes) })
     }
 }
 

@@ -28,10 +28,10 @@ impl<M: StateMachine> Owner<M> {
         self.trace(|| Event::Logging { number, entries: first.zip(last), vote: term });
         self.log_bytes += runs.iter().flatten().map(|entry| entry.data.len()).sum::<usize>();
         let replica = self.shared.name.replica;
-        let mut writes: Vec<_> = runs
-            .into_iter()
-            .map(|entries| (replica, ReplicaWrites { entries, ..ReplicaWrites::default() }))
-            .collect();
+        let mut writes = Vec::with_capacity(runs.len() + 1);
+        writes.extend(
+            runs.into_iter().map(|entries| (replica, ReplicaWrites { entries, ..ReplicaWrites::default() })),
+        );
         let state = match self.damages_state() {
             true => self.damaged_state(vote),
             false => (vote || with_commit).then(|| self.log_state()),

@@ -93,14 +93,19 @@ impl<M: StateMachine> Owner<M> {
     }
 
     /// Gives messages to the transport, grouped by replica.
-    pub(super) fn send_messages(&mut self, messages: Vec<Message>) {
-        let mut by_replica: BTreeMap<ReplicaId, Vec<Message>> = BTreeMap::new();
-        for message in messages {
-            let earlier = by_replica.entry(ReplicaId(message.to)).or_insert_with(|| Vec::with_capacity(1));
-            earlier.pop_if(|earlier| supersedes(&message, earlier));
-            earlier.push(message);
-        }
-        for (replica, messages) in by_replica {
+    pub(super) fn send_messages(&mut self, mut messages: Vec<Message>) {
+        messages.sort_by_key(|message| message.to);
+        while let Some(first) = messages.first() {
+            let replica = ReplicaId(first.to);
+            let rest = messages.split_off(messages.partition_point(|message| message.to == replica.get()));
+            let mut messages = std::mem::replace(&mut messages, rest);
+            messages.dedup_by(|message, earlier| {
+                let is_superseded = supersedes(message, earlier);
+                if is_superseded {
+                    std::mem::swap(message, earlier);
+                }
+                is_superseded
+            });
             let is_urgent = messages.iter().filter(|message| self.is_urgent(message)).count() > 0;
             messages.iter().for_each(|message| self.trace(|| Event::sent(message, is_urgent)));
             let members = &self.memberships.current().nodes;

@@ -140,19 +140,20 @@ fn numbers(directory: &Path) -> Result<Vec<u64>> {
 
 /// The offset after the last nonzero byte of a file.
 fn data_end(path: &Path, file: &File) -> Result<u64> {
-    const STEP: u64 = 64 << 10;
+    const STEP_MAX: u64 = 64 << 10;
     let length = io("reading", path, file.metadata())?.len();
     // Files are created larger than their data: skip the hole at the end instead of reading it.
     let mut end = rustix::fs::seek(file, SeekFrom::Hole(0)).unwrap_or(length).min(length);
-    let mut buffer = vec![0; STEP as usize];
+    // The last byte is usually in the last block before the hole.
+    let (mut step, mut block) = (4 << 10, Vec::new());
     while end > 0 {
-        let start = end.saturating_sub(STEP);
-        let block = buffer.get_mut(..(end - start) as usize).unwrap_or_default();
-        io("reading", path, file.read_exact_at(block, start))?;
+        let start = end.saturating_sub(step);
+        block.resize((end - start) as usize, 0);
+        io("reading", path, file.read_exact_at(&mut block, start))?;
         if let Some(last) = block.iter().rposition(|&byte| byte != 0) {
             return Ok(start + last as u64 + 1);
         }
-        end = start;
+        (end, step) = (start, STEP_MAX);
     }
     Ok(0)
 }
