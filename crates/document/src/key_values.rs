@@ -1,7 +1,7 @@
 //! The combinations of values that a document has at several paths: the keys of an index, and of a sort by several fields.
 //!
 //! An array on a path stands for each of its elements, and fields in the same array are combined element by element. Always
-//! holds: only one array is expanded at a time, so the number of combinations never exceeds that of the elements.
+//! holds: only one array is expanded at a time, so the elements of different arrays are never combined.
 
 use base::{Code, Error, Result};
 use smallvec::SmallVec;
@@ -111,6 +111,16 @@ fn expand_with_positions<'a>(
             None => field.of_element(element),
         });
         expand(next.collect(), arrays, others, visit)?;
+        // The number can be the name of a field too.
+        let Value::Document(document) = element else { continue };
+        let is_name = |field: &Field<'_, '_>| {
+            field.position().is_some() && document.get(field.next_component()).is_some()
+        };
+        if fields.iter().any(|field| at_array(field) && is_name(field)) {
+            let next =
+                fields.iter().map(|field| if at_array(field) { field.of_element(element) } else { *field });
+            expand(next.collect(), arrays, others, visit)?;
+        }
     }
     Ok(())
 }

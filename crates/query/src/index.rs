@@ -41,11 +41,15 @@ pub fn keys(spec: &IndexSpec, document: DocRef<'_>) -> Result<IndexKeys> {
 /// The keys for which earlier versions may have written entries of `document`, in addition to its [`keys`]. They are removed
 /// with the document's other entries. Empty unless a path can take an element from a position.
 pub(crate) fn former_keys(spec: &IndexSpec, document: DocRef<'_>) -> IndexKeys {
-    let is_position = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
     match spec.key.iter().any(|(path, _)| path.split('.').skip(1).any(is_position)) {
         true => keys_with(spec, document, Others::All).unwrap_or_default(),
         false => IndexKeys::default(),
     }
+}
+
+/// Whether a component of a path can be a position in an array.
+pub(crate) fn is_position(component: &str) -> bool {
+    component.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn keys_with(spec: &IndexSpec, document: DocRef<'_>, others: Others) -> Result<IndexKeys> {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use bson::{Bson, DateTime, Document, doc};
+use bson::{Bson, DateTime, Document, bson, doc};
 use catalog::IndexOptions;
 use document::filter::Filter;
 use document::{DocRef, Variables};
@@ -131,4 +131,41 @@ fn a_ttl_index_selects_documents_by_their_earliest_date() {
     let context = crate::support::context();
     let matches = |document: &&Document| filter.matches(DocRef::Tree(document), &context).expect("matches");
     assert_eq!(ids(&documents.iter().filter(matches).cloned().collect::<Vec<_>>()), [1, 3, 6]);
+}
+
+/// Random cases seldom have a number that is both a position and the name of a field, so this tries all combinations.
+#[test]
+fn an_index_on_positions_finds_what_a_scan_finds() {
+    let elements = [
+        bson!(2),
+        bson!([2]),
+        bson!({ "b": 2 }),
+        bson!({ "0": 2 }),
+        bson!({ "1": 2, "b": 3 }),
+        bson!({ "0": { "b": 2 } }),
+        bson!({ "0": [2, 3] }),
+    ];
+    let pairs = elements.iter().flat_map(|first| elements.iter().map(move |second| vec![first, second]));
+    let arrays = elements.iter().map(|only| vec![only]).chain(pairs);
+    let documents = numbered(&arrays.map(|array| doc! { "a": array }).collect::<Vec<_>>());
+    let paths = ["a", "a.0", "a.1", "a.b", "a.0.b"];
+    let keys = paths.iter().flat_map(|first| paths.map(|second| (*first, second)));
+    for (first, second) in keys {
+        let (mut shard, key) = (Shard::new(), doc! { first: 1, second: 1 });
+        shard.build_index(&key, IndexOptions::default()).expect("an empty shard takes any index");
+        for document in &documents {
+            shard.write(request(vec![insert_op(document)]));
+        }
+        for value in [bson!(2), bson!(null), bson!([2]), bson!({ "$ne": 2 }), bson!({ "$exists": false })] {
+            for filter in [doc! { first: &value }, doc! { second: &value }, doc! { first: 2, second: &value }]
+            {
+                let find = |hint: Document| {
+                    ids(&shard
+                        .find(&filter, &Options { hint: Some(hint.into()), ..Options::default() })
+                        .expect("runs"))
+                };
+                assert_eq!(find(key.clone()), find(doc! { "$natural": 1 }), "index {key}, filter {filter}");
+            }
+        }
+    }
 }

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use base::IndexId;
-use bson::Document;
+use bson::{Bson, Document};
 use catalog::KeyKind;
 use document::filter::Predicate;
 use document::sort::{SortDirection, SortSpec};
@@ -235,6 +235,7 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>) -> Vec<Bounds>
                 has_all_combinations
                     || chosen.iter().all(|earlier| may_combine(index, earlier, field, *group))
             })
+            .filter(|(_, bounds)| !may_lack_nulls(index, field, path) || !bounds.include(&Bson::Null))
             .filter_map(|(group, bounds)| match kind {
                 KeyKind::Hashed => Some((group, bounds.hashed()?)),
                 _ => Some((group, bounds)),
@@ -249,6 +250,14 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>) -> Vec<Bounds>
         }
     }
     all
+}
+
+/// Whether documents can match `null` at this path without such an entry. `{"a.0": null}` matches `{a: [{b: 1}]}`, whose
+/// element has no field `0`. If another field of the index is in the same array, the entries have only the element itself.
+fn may_lack_nulls(index: &ShardIndex, field: usize, path: &str) -> bool {
+    let has_position =
+        |array: &u16| path.split('.').nth(usize::from(*array) + 1).is_some_and(index::is_position);
+    index.spec.key.len() > 1 && arrays_of(index, field).iter().any(has_position)
 }
 
 /// The possible bounds of a field. Bounds from conditions of one group are intersected where no array prevents it, and
