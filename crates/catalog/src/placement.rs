@@ -225,10 +225,13 @@ fn voters_wanted(shard: ShardId, replicas: usize) -> usize {
 /// The nodes for `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
 /// replicas, and each shard has its replicas in different zones if there are enough. The first node of a shard
 /// campaigns first, and these first places are also evenly distributed. The number of nodes is odd, so that all of them
-/// vote. It is zero if no node accepts replicas.
+/// vote. Draining nodes are used if all others are dead. It is zero if no node that stores shards is alive.
 pub fn for_new_shards(catalog: &Catalog, count: usize) -> Vec<Vec<NodeId>> {
     let mut model = Model::new(catalog);
-    let nodes = catalog.nodes().filter(|node| node.takes_replicas()).count();
+    let nodes = match catalog.nodes().filter(|node| node.takes_replicas()).count() {
+        0 => model.accept_on_draining_nodes(),
+        nodes => nodes,
+    };
     let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
     let replicas = voters_wanted(ShardId(u64::MAX), nodes.min(factor));
     (0..count).map(|_| model.place_shard(replicas)).collect()

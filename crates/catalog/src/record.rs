@@ -54,7 +54,7 @@ pub enum NodeState {
     /// It has replicas.
     #[default]
     InUse,
-    /// Its replicas are moving to other nodes, and it gets no new ones.
+    /// Its replicas are moving to other nodes, and it gets new ones only if no other node can.
     Draining,
     /// It was removed from the cluster. Its id is never reused.
     Removed,

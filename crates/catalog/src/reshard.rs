@@ -176,7 +176,8 @@ impl Catalog {
     ) -> Result<Vec<ShardPlacement>> {
         let nodes = placement::for_new_shards(self, ranges.len());
         if nodes.iter().any(Vec::is_empty) {
-            let message = "no node of this cluster holds data: each has the role of a router only";
+            let message =
+                "no node of this cluster can hold data: each is dead, or has the role of a router only";
             return Err(Error::new(Code::OPERATION_FAILED, message));
         }
         let shards = ranges.iter().zip(nodes).map(|(hashes, nodes)| {

@@ -374,3 +374,13 @@ fn invalid_settings_are_refused_and_old_records_get_the_default_ones() {
     let read: crate::ClusterRecord = bson::deserialize_from_document(old).expect("reads");
     assert_eq!(read.balancer, BalancerSettings::default());
 }
+
+#[test]
+fn a_draining_node_gets_new_shards_only_while_all_others_are_dead() {
+    let mut cluster = Cluster::new(3, &[None, None]);
+    let placed = |cluster: &Cluster| crate::placement::for_new_shards(&cluster.catalog, 1);
+    cluster.run(&Command::DrainNode { node: NodeId(1) });
+    assert_eq!(placed(&cluster), [[NodeId(2)]]);
+    cluster.run(&Command::MarkDead { node: NodeId(2) });
+    assert_eq!(placed(&cluster), [[NodeId(1)]]);
+}

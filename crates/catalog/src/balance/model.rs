@@ -270,6 +270,14 @@ impl<'a> Model<'a> {
         Some(self.nodes[to].record.id)
     }
 
+    /// Lets all live nodes that store shards accept replicas, even if they are draining. Returns their number.
+    pub(crate) fn accept_on_draining_nodes(&mut self) -> usize {
+        for node in &mut self.nodes {
+            node.accepts_replicas = node.record.facts.storage && node.record.is_member() && !node.record.dead;
+        }
+        self.nodes.iter().filter(|node| node.accepts_replicas).count()
+    }
+
     /// Selects at most `count` nodes for a new shard, and adds its replicas there. They are in different zones, with
     /// the fewest replicas, and with the fewest shards in common, so that the load of a lost node is spread over many
     /// others. The first replica campaigns first, so its node is the one with the fewest first replicas.
