@@ -233,7 +233,7 @@ fn tasks(cluster: &Document) -> Vec<Task> {
     let drain = |node: &Document| {
         let (total, left) = (execute::number(node, "drainTotal"), execute::number(node, "drainLeft"));
         let title = format!("{} is being drained", text(node, "name"));
-        Task { title, done: total - left, total, unit: "replicas" }
+        Task { title, done: (total - left).max(0), total, unit: "replicas" }
     };
     let mut tasks: Vec<Task> = documents(cluster, "reshards").map(cut).collect();
     for node in documents(cluster, "nodes") {
