@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: ACCESS_CONTROL };
+pub const SUPPORTED: Versions = Versions { min: 1, max: TRANSACTIONS_RECORD };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -36,6 +36,9 @@ pub const SNAPSHOT_READS: u32 = 2;
 
 /// From this version on, shards ask each other for the keys of unique indexes that lack the shard key.
 pub const GLOBAL_UNIQUE_INDEXES: u32 = 2;
+
+/// From this version on, a shard stores its open transactions apart from its state.
+pub const TRANSACTIONS_RECORD: u32 = 3;
 
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

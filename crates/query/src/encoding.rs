@@ -31,6 +31,8 @@ pub const TAG_PREPARED: u8 = b'x';
 
 /// Key of the shard's state.
 pub const STATE_KEY: &[u8] = b"mstate";
+/// Key of the shard's open transactions, if its state does not contain them.
+pub const TRANSACTIONS_KEY: &[u8] = b"mtransactions";
 /// Key of the count of documents and of their bytes.
 pub const COUNT_KEY: &[u8] = b"mcount";
 /// Prefix of the notes of a reshard's target about documents with the same `_id` in several sources.

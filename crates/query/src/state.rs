@@ -1,9 +1,12 @@
-//! The replicated state of a shard that evaluation depends on: hash range, epoch, seal, options of the collection and
-//! indexes.
+//! The replicated state of a shard that evaluation depends on: hash range, epoch, seal, options of the collection,
+//! indexes and open transactions.
 //!
-//! It is stored in the shard's keyspace under `encoding::STATE_KEY`, and only entries of the shard's Raft log change
-//! it. The catalog decides on the changes and their order, but a leader never evaluates writes with its node's copy of
-//! the catalog.
+//! It is stored in the shard's keyspace (`stored`), and only entries of the shard's Raft log change it. The catalog decides on
+//! the changes and their order, but a leader never evaluates writes with its node's copy of the catalog.
+
+mod stored;
+
+use std::sync::Arc;
 
 use base::{CollectionId, Epoch, IndexId, ReshardId, ShardId, Term, Timestamp};
 use bytes::Bytes;
@@ -12,13 +15,11 @@ use document::collation::SORT_KEYS;
 use document::{HashRange, ShardKey};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
-use storage::{Fault, KvBatch, Result};
 
-use crate::encoding;
-use crate::evaluate::Reader;
+use self::stored::{serde_key, serde_list};
 use crate::transaction::{Committed, Prepared};
 
-/// The replicated state of one shard.
+/// The replicated state of one shard. Its copies share the long lists, because each commit on several shards makes some.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardState {
     /// The collection that the shard is a part of.
@@ -42,8 +43,8 @@ pub struct ShardState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub receiving: Vec<Source>,
     /// The shards whose retry records were copied to this one.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub origins: Vec<Origin>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "serde_list")]
+    pub origins: Arc<Vec<Origin>>,
     /// The transactions on several shards that this one has prepared, and that their anchors may not have decided.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prepared: Vec<Prepared>,
@@ -51,11 +52,15 @@ pub struct ShardState {
     /// written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub committed: Vec<Committed>,
+    /// Whether `prepared` and `committed` are stored in a record of their own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transactions_apart: bool,
     /// The options of the collection since `epoch`.
     #[serde(default, skip_serializing_if = "CollectionOptions::is_empty")]
     pub options: CollectionOptions,
     /// Its indexes except the one on `_id`, in the order of their ids.
-    pub indexes: Vec<ShardIndex>,
+    #[serde(with = "serde_list")]
+    pub indexes: Arc<Vec<ShardIndex>>,
 }
 
 /// A source shard of a reshard, as a target knows it.
@@ -195,11 +200,12 @@ impl ShardState {
             sealed: false,
             noting: None,
             receiving: Vec::new(),
-            origins: Vec::new(),
+            origins: Arc::default(),
             prepared: Vec::new(),
             committed: Vec::new(),
+            transactions_apart: false,
             options: CollectionOptions::default(),
-            indexes: Vec::new(),
+            indexes: Arc::default(),
         }
     }
 
@@ -216,6 +222,20 @@ impl ShardState {
     /// Whether the shard takes part in transactions on several shards whose outcome some shard does not know yet.
     pub fn has_open_transactions(&self) -> bool {
         !self.prepared.is_empty() || !self.committed.is_empty()
+    }
+
+    /// The same state without open transactions.
+    pub fn without_transactions(&self) -> ShardState {
+        ShardState {
+            prepared: Vec::new(),
+            committed: Vec::new(),
+            shard_key: self.shard_key.clone(),
+            receiving: self.receiving.clone(),
+            origins: Arc::clone(&self.origins),
+            options: self.options.clone(),
+            indexes: Arc::clone(&self.indexes),
+            ..*self
+        }
     }
 
     /// Whether the shard owns every possible document, so that no hash has to be checked.
@@ -242,119 +262,28 @@ impl ShardState {
     /// those with other sort keys are dropped from the shard, which then builds them again. Returns whether anything has
     /// changed.
     pub(crate) fn adopt_sort_keys(&mut self) -> bool {
-        let mut changed = false;
-        for index in self.indexes.iter_mut().filter(|index| !index.spec.options.collation().is_simple()) {
-            if index.sort_keys == 0 {
-                index.sort_keys = SORT_KEYS;
-                changed = true;
-            } else if !index.has_known_keys() && index.state != IndexState::Dropping {
-                index.state = IndexState::Dropping;
-                changed = true;
+        let is_outdated = |index: &ShardIndex| {
+            let has_other_keys = !index.has_known_keys() && index.is_maintained();
+            !index.spec.options.collation().is_simple() && (index.sort_keys == 0 || has_other_keys)
+        };
+        if !self.indexes.iter().any(is_outdated) {
+            return false;
+        }
+        for index in Arc::make_mut(&mut self.indexes).iter_mut().filter(|index| is_outdated(index)) {
+            match index.sort_keys {
+                0 => index.sort_keys = SORT_KEYS,
+                _ => index.state = IndexState::Dropping,
             }
         }
-        changed
+        true
     }
 
     /// The index with this id, to change it.
     pub(crate) fn index_mut(&mut self, id: IndexId) -> Option<&mut ShardIndex> {
-        self.indexes.iter_mut().find(|index| index.spec.id == id)
-    }
-
-    /// The first batch of a new shard, which contains only its state.
-    pub fn initial_batch(&self) -> KvBatch {
-        let mut batch = KvBatch::default();
-        batch.put(encoding::STATE_KEY, self.encode());
-        batch
-    }
-
-    /// The stored form.
-    pub fn encode(&self) -> bytes::Bytes {
-        let body = document::record::to_vec(self);
-        encoding::encode_record(&body)
-    }
-
-    /// Decodes the stored form. Returns a fault if it is damaged.
-    pub fn decode(value: &[u8]) -> Result<ShardState> {
-        let body = encoding::decode_record(encoding::STATE_KEY, value)?;
-        document::record::from_slice(body)
-            .map_err(|error| Fault::corruption(format!("the shard's state cannot be decoded: {error}")))
-    }
-
-    /// Reads the state from a shard's keyspace. `None` if nothing was applied to the keyspace yet.
-    pub fn load(reader: &dyn Reader) -> Result<Option<ShardState>> {
-        reader.get(encoding::STATE_KEY)?.map(|value| ShardState::decode(&value)).transpose()
+        Arc::make_mut(&mut self.indexes).iter_mut().find(|index| index.spec.id == id)
     }
 }
 
 fn is_zero(version: &u32) -> bool {
     *version == 0
-}
-
-mod serde_key {
-    //! A key as BSON binary.
-
-    use bytes::Bytes;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(key: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-        let subtype = bson::spec::BinarySubtype::Generic;
-        bson::Binary { subtype, bytes: key.to_vec() }.serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        bson::Binary::deserialize(deserializer).map(|binary| binary.bytes.into())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use catalog::{IndexOptions, KeyKind};
-
-    use super::*;
-    use crate::transaction::{ShardAddress, TransactionId};
-
-    #[test]
-    fn a_state_can_be_stored_and_loaded() {
-        let spec = IndexSpec {
-            id: IndexId(3),
-            name: "a_-1".to_owned(),
-            key: vec![("a.b".to_owned(), KeyKind::Descending)],
-            options: IndexOptions::unique(true),
-        };
-        let mut state = ShardState::new(CollectionId(9), Epoch(4));
-        state.indexes.push(ShardIndex::new(spec, IndexState::Building));
-        state.indexes[0].multikey[0] = vec![0, 1];
-        state.hash_range = HashRange { first: 5, last: u64::MAX - 1 };
-        state.shard_key = ShardKey::new(["customer", "place.zip"]);
-        state.noting = Some(ReshardId(3));
-        let scanned = Bytes::from_static(b"d\x01");
-        let reached =
-            Reached { scanned, all_scanned: true, followed: Timestamp::from_u64(u64::MAX), complete: false };
-        state.receiving.push(Source {
-            shard: ShardId(7),
-            driver: Driver { term: Term(4), run: 8 },
-            number: 9,
-            reached,
-        });
-        let id = TransactionId { session: base::SessionId([7; 16]), number: 3 };
-        let anchor =
-            ShardAddress { collection: CollectionId(8), hashes: HashRange::WHOLE, shard: ShardId(6) };
-        state.prepared.push(Prepared {
-            id,
-            since: Timestamp::default(),
-            anchor,
-            time: Timestamp::from_u64(u64::MAX),
-        });
-        state.committed.push(Committed { id, time: Timestamp::from_u64(u64::MAX), others: vec![anchor] });
-        let shard_key = ShardKey::on_id();
-        state.origins.push(Origin {
-            shard: ShardId(6),
-            range: HashRange::WHOLE,
-            shard_key,
-            counts: true,
-            counted: Vec::new(),
-        });
-        assert_eq!(ShardState::decode(&state.encode()).expect("intact"), state);
-        assert!(ShardState::decode(&state.encode()[..10]).is_err());
-    }
 }

@@ -60,26 +60,49 @@ pub struct ShardAddress {
 }
 
 /// A transaction that a shard has prepared. Its documents are under [`encoding::prepared_key`], and nobody else can write them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cbor(array)]
 pub struct Prepared {
     /// The transaction.
+    #[n(0)]
     pub id: TransactionId,
     /// The time of its snapshot.
+    #[n(1)]
     pub since: Timestamp,
     /// The shard that decides whether it is committed.
+    #[n(2)]
     pub anchor: ShardAddress,
     /// The time of the entry that prepared it.
+    #[n(3)]
     pub time: Timestamp,
 }
 
+/// Returns the value of a key of the shard.
+pub(crate) type Read<'a> = dyn Fn(&[u8]) -> Result<Option<Bytes>> + 'a;
+
+impl Prepared {
+    /// What the transaction will write. Returns a fault if the shard does not have it.
+    pub(crate) fn waiting(&self, read: &Read<'_>) -> Result<(Vec<DocumentChange>, Option<Retried>)> {
+        let key = encoding::prepared_key(self.since, self.id);
+        match read(&key)?.map(|value| PreparedRecord::decode(&key, &value)).transpose()? {
+            Some(PreparedRecord::Waiting(changes, retried)) => Ok((changes, retried)),
+            _ => Err(encoding::damaged(&key, "is not a transaction that waits for its decision")),
+        }
+    }
+}
+
 /// A transaction that its anchor has committed, as long as another shard may not know that.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[cbor(array)]
 pub struct Committed {
     /// The transaction.
+    #[n(0)]
     pub id: TransactionId,
     /// The time of the entry that committed it, which is the time of all its documents.
+    #[n(1)]
     pub time: Timestamp,
     /// The other shards that it has written to.
+    #[n(2)]
     pub others: Vec<ShardAddress>,
 }
 

@@ -347,10 +347,10 @@ fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
         interrupt: Some(base::Interrupt::new()),
         moves_documents: true,
     };
-    let commands = [ShardCommand::Write(request(vec![op]))];
-    let (batch, mut replies) =
-        query::evaluate::evaluate_apart(&cx, &shard.view(), &commands).expect("no fault");
+    let command = ShardCommand::Write(request(vec![op]));
+    let (batch, reply) =
+        query::evaluate::evaluate_apart(&cx, &shard.view(), shard.state(), &command).expect("no fault");
     assert!(batch.ops.len() < 20, "{} keys were changed", batch.ops.len());
-    let Some(Ok(ShardReply::Write(mut results))) = replies.pop() else { panic!("a write has results") };
+    let Ok(ShardReply::Write(mut results)) = reply else { panic!("a write has results") };
     assert_eq!(results.remove(0).outcome.map_err(|error| error.code), Err(Code(257)));
 }

@@ -115,7 +115,7 @@ impl Shard {
         if !entry.is_empty() {
             self.apply(&entry);
         }
-        let stored = ShardState::load(&self.view()).expect("intact").expect("present");
+        let stored = ShardState::load(|key| self.view().get(key)).expect("intact");
         assert_eq!(&stored, self.state(), "the evaluator's state is the stored one");
         (entry, replies)
     }

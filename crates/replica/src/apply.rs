@@ -145,9 +145,9 @@ impl<M: StateMachine> Applier<M> {
     }
 
     fn keep_state_before(&self, next: Timestamp) -> storage::Result<()> {
-        let state = self.context.options.store.view(self.shared.name)?;
+        let view = self.context.options.store.view(self.shared.name)?;
         let applied = self.shared.applied_time.time();
-        self.context.read_times.keep(self.shared.name.shard, applied, next, &state);
+        self.context.read_times.keep(self.shared.name.shard, applied, next, &(view, self.shared.state()));
         Ok(())
     }
 

@@ -4,8 +4,6 @@
 //! every replica that has applied the entries until then can answer. Always holds: a view at a time contains exactly the
 //! entries up to that time, or there is none.
 
-use std::sync::Arc;
-
 use base::{Code, Error, LogIndex, NodeId, ReplicaId, Timestamp};
 use tokio::sync::oneshot;
 
@@ -47,17 +45,15 @@ impl<M: StateMachine> ReplicaHandle<M> {
     }
 
     /// The state that was kept for a read time, because later entries are applied. Keeps the time open for longer.
-    pub fn kept_at(&self, time: Timestamp) -> base::Result<Option<ReadView<M::State>>> {
+    pub fn kept_at(&self, time: Timestamp) -> Option<ReadView<M::State>> {
         self.context.read_times.renew(time, self.context.options.clock.monotonic());
-        let Some(view) = self.context.read_times.kept(self.shard(), time) else { return Ok(None) };
-        let state = M::load_state(view.as_ref()).map_err(|fault| self.report(fault))?;
-        Ok(Some((view, Arc::new(state))))
+        self.context.read_times.kept(self.shard(), time)
     }
 
     /// The state at a time. The shard must be closed at it, and this replica must have applied the index until then.
     /// `None` if later entries are applied and the state was not kept.
     pub async fn read_at(&self, time: Timestamp) -> base::Result<Option<ReadView<M::State>>> {
-        if let Some(kept) = self.kept_at(time)? {
+        if let Some(kept) = self.kept_at(time) {
             return Ok(Some(kept));
         }
         let current = self.read_behind().await?;
@@ -65,7 +61,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
             return Ok(Some(current));
         }
         // A later entry may have been applied meanwhile.
-        self.kept_at(time)
+        Ok(self.kept_at(time))
     }
 }
 

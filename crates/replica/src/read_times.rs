@@ -7,15 +7,19 @@
 //!
 //! Always holds: a kept view contains exactly the entries of its shard up to the read time.
 
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::{READ_TIME_BYTES_MAX, READ_TIME_IDLE_MS_MAX, READ_TIMES_MAX};
 use base::{HybridClock, MonoTime, ShardId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
-use storage::View;
+
+use crate::ReadView;
+
+/// A view of a replica with its published state, whose type depends on the replica's state machine.
+type Kept = ReadView<dyn Any + Send + Sync>;
 
 /// See the module's comment.
 #[derive(Default)]
@@ -32,7 +36,7 @@ struct OpenTime {
     /// The bytes that the node has applied since it was opened.
     bytes_applied: u64,
     /// The states of the shards that have applied later entries.
-    kept: BTreeMap<ShardId, Arc<dyn View>>,
+    kept: BTreeMap<ShardId, Kept>,
 }
 
 impl ReadTimes {
@@ -86,15 +90,16 @@ impl ReadTimes {
     }
 
     /// Keeps the state of a shard for the read times between its last applied entry and the next one.
-    pub(crate) fn keep(&self, shard: ShardId, applied: Timestamp, next: Timestamp, state: &Arc<dyn View>) {
+    pub(crate) fn keep(&self, shard: ShardId, applied: Timestamp, next: Timestamp, state: &Kept) {
         for (_, open) in self.open.lock().range_mut(applied..next) {
-            open.kept.entry(shard).or_insert_with(|| Arc::clone(state));
+            open.kept.entry(shard).or_insert_with(|| state.clone());
         }
     }
 
     /// The state that was kept of a shard. `None` if the shard has applied no later entry, or if the state is lost.
-    pub(crate) fn kept(&self, shard: ShardId, time: Timestamp) -> Option<Arc<dyn View>> {
-        self.open.lock().get(&time)?.kept.get(&shard).cloned()
+    pub(crate) fn kept<S: Any + Send + Sync>(&self, shard: ShardId, time: Timestamp) -> Option<ReadView<S>> {
+        let (view, state) = self.open.lock().get(&time)?.kept.get(&shard).cloned()?;
+        Some((view, state.downcast().expect("all replicas of a shard have the same state machine")))
     }
 
     /// Closes read times that nobody has used for long, or that keep too much. `bytes_applied` were applied since the last

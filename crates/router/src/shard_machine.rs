@@ -6,12 +6,12 @@
 
 use base::Timestamp;
 use bytes::Bytes;
-use query::encoding::{STATE_KEY, TAG_RETRY, check_value};
+use query::encoding::{TAG_RETRY, check_value};
 use query::evaluate::{Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::state::ShardState;
 use replica::overlay::OverlayReader;
 use replica::{CatalogMachine, EvaluateContext, HostOf, ReplicaHandle, StateMachine};
-use storage::{Direction, Fault, KeyRange, KvBatch, View};
+use storage::{Direction, KeyRange, KvBatch, View};
 
 /// All replicas of a node.
 pub type Host = HostOf<ShardMachine, CatalogMachine>;
@@ -66,18 +66,18 @@ impl StateMachine for ShardMachine {
     }
 
     fn load_state(view: &dyn View) -> storage::Result<ShardState> {
-        let stored = view.get(STATE_KEY)?;
-        require(stored.map(|stored| ShardState::decode(&stored)).transpose()?)
+        ShardState::load(|key| view.get(key))
     }
 
-    fn next_state(_previous: &ShardState, batch: &KvBatch) -> storage::Result<Option<ShardState>> {
-        written_state(batch)
+    fn next_state(previous: &ShardState, batch: &KvBatch) -> storage::Result<Option<ShardState>> {
+        previous.after(|key| batch.last_write(key))
     }
 
     fn check(batch: &KvBatch) -> storage::Result<()> {
-        written_state(batch)?;
-        let mut values = batch.ops.iter().filter_map(|op| Some((op.key(), op.value()?)));
-        values.try_for_each(|(key, value)| check_value(key, value))
+        batch.ops.iter().try_for_each(|op| {
+            ShardState::check_record(op.key(), op.value())?;
+            op.value().map_or(Ok(()), |value| check_value(op.key(), value))
+        })
     }
 
     fn is_retry_record(key: &[u8]) -> bool {
@@ -100,14 +100,4 @@ impl Reader for ShardReader<'_> {
     ) -> Box<dyn Iterator<Item = storage::Result<(Bytes, Bytes)>> + 'a> {
         self.0.scan(range, direction)
     }
-}
-
-/// The state that a batch writes, if it writes one.
-fn written_state(batch: &KvBatch) -> storage::Result<Option<ShardState>> {
-    let written = batch.ops.iter().rev().find(|op| op.key() == STATE_KEY);
-    written.map(|op| require(op.value().map(|stored| ShardState::decode(stored)).transpose()?)).transpose()
-}
-
-fn require(state: Option<ShardState>) -> storage::Result<ShardState> {
-    state.ok_or_else(|| Fault::corruption("a shard's keyspace has no shard state"))
 }

@@ -95,7 +95,7 @@ pub(crate) fn initial_state() -> ShardState {
         ShardIndex::new(spec, IndexState::Ready)
     };
     let mut state = ShardState::new(CollectionId(1), EPOCH);
-    state.indexes = vec![index(1, "tag", false), index(2, "seat", true)];
+    state.indexes = vec![index(1, "tag", false), index(2, "seat", true)].into();
     state
 }
 

@@ -60,6 +60,11 @@ impl KvBatch {
         self.ops.is_empty()
     }
 
+    /// The value that the batch leaves a key with, which is `None` if it deletes it. `None` if it does not write the key.
+    pub fn last_write(&self, key: &[u8]) -> Option<Option<&Bytes>> {
+        self.ops.iter().rev().find(|op| op.key() == key).map(KvOp::value)
+    }
+
     /// Bytes of all keys and values.
     pub fn size_bytes(&self) -> usize {
         self.ops.iter().map(|op| op.key().len() + op.value().map_or(0, Bytes::len)).sum()

@@ -2,6 +2,8 @@
 //!
 //! Always holds: a change that was already made has no effect, so the caller may retry it.
 
+use std::sync::Arc;
+
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
@@ -30,8 +32,9 @@ fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
                 if !state.prepared.is_empty() {
                     return Err(busy());
                 }
-                state.indexes.push(ShardIndex::new(spec.clone(), IndexState::Building));
-                state.indexes.sort_by_key(|index| index.spec.id);
+                let indexes = Arc::make_mut(&mut state.indexes);
+                indexes.push(ShardIndex::new(spec.clone(), IndexState::Building));
+                indexes.sort_by_key(|index| index.spec.id);
                 state.adopt_sort_keys();
             }
         }
@@ -154,23 +157,14 @@ pub(super) fn purge(
     let entries = batch.ops.len() as u64;
     let mut new = state.clone();
     if done {
-        new.indexes.retain(|kept| kept.spec.id != index);
+        Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);
     }
     Ok(with_state(state, new, batch, ShardReply::Purged { entries, done }))
 }
 
-/// Adds `new` to the batch if it differs from `old`.
-pub(super) fn with_state(
-    old: &ShardState,
-    new: ShardState,
-    mut batch: KvBatch,
-    reply: ShardReply,
-) -> Evaluation {
-    if new == *old {
-        return Evaluation::new(batch, Ok(reply));
-    }
-    batch.put(encoding::STATE_KEY, new.encode());
-    Evaluation { new_state: Some(new), ..Evaluation::new(batch, Ok(reply)) }
+/// An evaluation that changes the state, if `new` differs from `old`.
+pub(super) fn with_state(old: &ShardState, new: ShardState, batch: KvBatch, reply: ShardReply) -> Evaluation {
+    Evaluation { new_state: (new != *old).then_some(new), ..Evaluation::new(batch, Ok(reply)) }
 }
 
 fn other_reshard(reshard: ReshardId) -> Error {

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use base::{SessionId, ShardId};
-use storage::{Direction, Fault, KvBatch, Result};
+use storage::{Direction, KvBatch, Result};
 
 use super::locks::Locks;
 use super::notes::Changed;
@@ -98,14 +98,17 @@ impl Kept {
 impl Evaluator {
     /// Loads the state from the shard's keyspace. Returns a fault if there is none.
     pub fn load(reader: &dyn Reader) -> Result<Evaluator> {
-        let state = ShardState::load(reader)?;
-        let mut state =
-            state.ok_or_else(|| Fault::corruption("the keyspace of a shard does not contain its state"))?;
+        Evaluator::new(ShardState::load(|key| reader.get(key))?, reader)
+    }
+
+    /// The evaluator of a view whose state is known.
+    pub(super) fn new(mut state: ShardState, reader: &dyn Reader) -> Result<Evaluator> {
         let state_changed = state.adopt_sort_keys();
         let count = Count::decode(reader.get(encoding::COUNT_KEY)?.as_deref())?;
         let (changed, records, check) =
             (Changed::default(), Records::default(), DocumentCheck::new(&state.options));
-        let locks = Locks::load(&state, &|key| reader.get(key))?;
+        let mut locks = Locks::default();
+        locks.update(&state, &|key| reader.get(key))?;
         Ok(Evaluator { state, state_changed, count, count_changed: false, changed, records, check, locks })
     }
 
@@ -147,7 +150,7 @@ impl Evaluator {
         let new_keys = NewKeys::new(reserved);
         let derived =
             Derived { count: self.count, check: &self.check, locks: &self.locks, new_keys: &new_keys };
-        let Evaluation { batch, reply, new_state, counted, record } =
+        let Evaluation { mut batch, reply, new_state, counted, record } =
             evaluate(&self.state, &mut self.records, &derived, cx, reader, command)?;
         if reply.is_err() {
             return Ok((KvBatch::default(), reply));
@@ -160,19 +163,7 @@ impl Evaluator {
             self.changed.add(&batch, cx.commit_timestamp);
         }
         if let Some(state) = new_state {
-            if state.options != self.state.options {
-                self.check = DocumentCheck::new(&state.options);
-            }
-            if state.prepared != self.state.prepared
-                || !state.prepared.is_empty() && state.indexes != self.state.indexes
-            {
-                let written = |key: &[u8]| batch.ops.iter().rev().find(|op| op.key() == key);
-                self.locks = Locks::load(&state, &|key| match written(key) {
-                    Some(op) => Ok(op.value().cloned()),
-                    None => reader.get(key),
-                })?;
-            }
-            self.state = state;
+            self.change_state(state, reader, &mut batch)?;
         }
         if counted.documents != 0 || counted.bytes != 0 {
             self.count = self.count.moved(counted)?;
@@ -187,11 +178,28 @@ impl Evaluator {
         Ok((batch, reply))
     }
 
+    /// Adopts the state after a batch, and adds it to the batch.
+    fn change_state(&mut self, state: ShardState, reader: &dyn Reader, batch: &mut KvBatch) -> Result<()> {
+        if state.options != self.state.options {
+            self.check = DocumentCheck::new(&state.options);
+        }
+        if state.indexes != self.state.indexes {
+            self.locks = Locks::default();
+        }
+        self.locks.update(&state, &|key| match batch.last_write(key) {
+            Some(value) => Ok(value.cloned()),
+            None => reader.get(key),
+        })?;
+        state.write_changes(&self.state, batch);
+        self.state = state;
+        Ok(())
+    }
+
     /// Adds the changed counters and the change note to an entry, once for all commands that were evaluated since the
     /// last call.
     pub fn complete(&mut self, batch: &mut KvBatch) {
         if std::mem::take(&mut self.state_changed) {
-            batch.put(encoding::STATE_KEY, self.state.encode());
+            self.state.write(batch);
         }
         if std::mem::take(&mut self.count_changed) {
             batch.put(encoding::COUNT_KEY, self.count.encode());

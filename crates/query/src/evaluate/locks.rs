@@ -9,38 +9,33 @@ use bytes::Bytes;
 use storage::Result;
 
 use super::maintain::unique_key;
-use crate::encoding;
 use crate::index;
 use crate::state::ShardState;
-use crate::transaction::{DocumentChange, PreparedRecord};
+use crate::transaction::{DocumentChange, Prepared, Read, TransactionId};
 
 /// The locks of a shard without prepared transactions.
-pub(super) static NO_LOCKS: Locks = Locks { documents: BTreeSet::new(), unique: BTreeSet::new() };
+pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new() };
 
 /// See the module's comment.
 #[derive(Default)]
 pub(super) struct Locks {
-    /// The keys of the documents that the transactions write.
+    held: Vec<(TransactionId, Held)>,
+}
+
+/// The locks of one transaction.
+#[derive(Default)]
+struct Held {
+    /// The keys of the documents that it writes.
     documents: BTreeSet<Bytes>,
     /// The keys that the new documents will have in unique indexes: the prefix of the index, and the encoded fields.
     unique: BTreeSet<Vec<u8>>,
 }
 
-impl Locks {
-    /// The locks of the shard's prepared transactions. `read` returns the value of a key, with all proposed changes.
-    pub(super) fn load(state: &ShardState, read: &dyn Fn(&[u8]) -> Result<Option<Bytes>>) -> Result<Locks> {
-        let mut locks = Locks::default();
-        for prepared in &state.prepared {
-            let key = encoding::prepared_key(prepared.since, prepared.id);
-            let record = read(&key)?.map(|value| PreparedRecord::decode(&key, &value)).transpose()?;
-            match record {
-                Some(PreparedRecord::Waiting(changes, _)) => {
-                    changes.iter().for_each(|change| locks.add(state, change));
-                }
-                _ => return Err(encoding::damaged(&key, "is not a transaction that waits for its decision")),
-            }
-        }
-        Ok(locks)
+impl Held {
+    fn read(state: &ShardState, prepared: &Prepared, read: &Read<'_>) -> Result<Held> {
+        let mut held = Held::default();
+        prepared.waiting(read)?.0.iter().for_each(|change| held.add(state, change));
+        Ok(held)
     }
 
     fn add(&mut self, state: &ShardState, change: &DocumentChange) {
@@ -53,11 +48,27 @@ impl Locks {
             self.unique.extend(keys.keys.iter().map(|fields| unique_key(&index.spec, fields)));
         }
     }
+}
+
+impl Locks {
+    /// Releases the locks of the transactions that have ended, and takes those of the new ones. `read` includes all proposed
+    /// changes.
+    pub(super) fn update(&mut self, state: &ShardState, read: &Read<'_>) -> Result<()> {
+        // Transactions keep their order in the state, and new ones are added at the end.
+        let mut known = std::mem::take(&mut self.held).into_iter();
+        for prepared in &state.prepared {
+            self.held.push(match known.find(|(id, _)| *id == prepared.id) {
+                Some(known) => known,
+                None => (prepared.id, Held::read(state, prepared, read)?),
+            });
+        }
+        Ok(())
+    }
 
     /// Fails with `LockBusy` (46) if a prepared transaction writes the document.
     #[inline]
     pub(super) fn check_document(&self, key: &[u8]) -> base::Result<()> {
-        match !self.documents.is_empty() && self.documents.contains(key) {
+        match self.held.iter().any(|(_, held)| held.documents.contains(key)) {
             true => Err(busy()),
             false => Ok(()),
         }
@@ -66,7 +77,7 @@ impl Locks {
     /// Fails with `LockBusy` (46) if a document that a prepared transaction writes will have this key in a unique index.
     #[inline]
     pub(super) fn check_unique(&self, entry: &[u8]) -> base::Result<()> {
-        match !self.unique.is_empty() && self.unique.contains(entry) {
+        match self.held.iter().any(|(_, held)| held.unique.contains(entry)) {
             true => Err(busy()),
             false => Ok(()),
         }

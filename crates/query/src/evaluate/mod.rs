@@ -47,7 +47,7 @@ pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::Batch;
 pub use retry::sum as sum_outcomes;
-pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart};
+pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
 
@@ -278,11 +278,11 @@ pub struct WriteContext {
 
 /// The result of an evaluation.
 struct Evaluation {
-    /// The changes, without those of the counters. Empty if there is nothing to propose.
+    /// The changes, without those of the state and the counters.
     batch: KvBatch,
     /// The reply to send after the batch is committed.
     reply: base::Result<ShardReply>,
-    /// The new state of the shard, if it changed. The batch contains it too.
+    /// The new state of the shard, if it changed.
     new_state: Option<ShardState>,
     /// The change of the counters by this batch.
     counted: CountChange,

@@ -7,6 +7,8 @@
 //! there are two. The newer version stays, and the other one is noted as *displaced* until its source deletes it. If it never does,
 //! the reshard fails, because it would lose a document.
 
+use std::sync::Arc;
+
 use base::{Code, Error, Namespace, ShardId, Timestamp};
 use bytes::Bytes;
 use document::DocBuf;
@@ -94,11 +96,12 @@ fn without_source(state: &ShardState, batch: &Batch) -> Evaluation {
 
 fn begin(state: &ShardState, batch: &Batch) -> Evaluation {
     let mut new = state.clone();
+    let origins = Arc::make_mut(&mut new.origins);
     for origin in &batch.origins {
-        match new.origins.iter_mut().find(|known| known.shard == origin.shard) {
+        match origins.iter_mut().find(|known| known.shard == origin.shard) {
             // Several sources may have the records of this shard, after it was split. One of them has the counts.
             Some(known) => known.counts |= origin.counts,
-            None => new.origins.push(origin.clone()),
+            None => origins.push(origin.clone()),
         }
     }
     let source = new.source_mut(batch.source).expect("the caller has checked the source");

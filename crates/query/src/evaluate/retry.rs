@@ -5,6 +5,7 @@
 //! that it describes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::limits::SESSION_IDLE_MS_MAX;
 use base::{SessionId, ShardId, Timestamp};
@@ -54,7 +55,7 @@ pub(super) fn expire(state: &ShardState, reader: &dyn Reader, until: Timestamp) 
     done &= forget_transactions(reader, until, &mut expiry.batch)?;
     let mut new = state.clone();
     if done && !expiry.taken_left {
-        new.origins.clear();
+        new.origins = Arc::default();
     }
     Ok(with_state(state, new, expiry.batch, ShardReply::Expired { sessions, done }))
 }

@@ -237,21 +237,13 @@ impl<'r> Scratch<'r> {
     /// Completes the evaluation with this new state.
     pub(super) fn finish_with(mut self, old: &ShardState, new: ShardState, reply: ShardReply) -> Evaluation {
         self.arrays.clear();
-        let mut evaluation = self.finish(old, reply);
-        if new != *old {
-            evaluation.batch.put(encoding::STATE_KEY, new.encode());
-            evaluation.new_state = Some(new);
-        }
-        evaluation
+        Evaluation { new_state: (new != *old).then_some(new), ..self.finish(old, reply) }
     }
 
-    /// Completes the evaluation. If documents had arrays at new path components, the batch includes the changed state.
-    pub(super) fn finish(mut self, state: &ShardState, reply: ShardReply) -> Evaluation {
+    /// Completes the evaluation. If documents had arrays at new path components, it changes the state.
+    pub(super) fn finish(self, state: &ShardState, reply: ShardReply) -> Evaluation {
         let counted = self.counted();
         let new_state = (!self.arrays.is_empty()).then(|| self.state_with_arrays(state));
-        if let Some(state) = &new_state {
-            self.batch.put(encoding::STATE_KEY, state.encode());
-        }
         Evaluation { new_state, counted, ..Evaluation::new(self.batch, Ok(reply)) }
     }
 

@@ -25,7 +25,7 @@ use super::{
     Derived, Evaluation, Evaluator, Outcome, Reader, ShardCommand, ShardReply, Stop, TakenRecords,
     WriteContext, split,
 };
-use crate::encoding;
+use crate::encoding::{self, Count};
 use crate::state::ShardState;
 use crate::transaction::{
     Committed, Decision, DocumentChange, Prepared, PreparedRecord, Retried, RetriedOutcome, ShardAddress,
@@ -56,6 +56,8 @@ pub struct TransactionCommand {
     /// For `Prepare` and `Commit`: what the transaction has changed here. `None` if the shard has lost the snapshot. Then the
     /// transaction is aborted, unless it was committed before.
     pub changes: Option<TransactionChanges>,
+    /// Whether the cluster's version allows the shard to store its open transactions apart from its state.
+    pub stores_apart: bool,
 }
 
 /// What a transaction has changed in a shard.
@@ -76,24 +78,41 @@ pub fn conflict() -> Error {
     Error::new(Code::WRITE_CONFLICT, message)
 }
 
-/// Evaluates commands on a view that is not the shard's current state. Returns the changes of this view, and the replies.
+/// Evaluates a command on a view that is not the shard's current one, and that has this state. Returns the changes of the view,
+/// and the reply.
 pub fn evaluate_apart(
     cx: &WriteContext,
     view: &Arc<dyn View>,
-    commands: &[ShardCommand],
-) -> Result<(KvBatch, Vec<Checked<ShardReply>>)> {
-    let mut evaluator = Evaluator::load(view)?;
-    let (mut changes, mut replies) = (KvBatch::default(), Vec::with_capacity(commands.len()));
-    for command in commands {
-        if let ShardCommand::Reserved(reserved) = command {
-            evaluator.adopt(&reserved.reservation);
-        }
-        let (batch, reply) = evaluator.evaluate(cx, view, command)?;
-        changes.ops.extend(batch.ops);
-        replies.push(reply);
+    state: &ShardState,
+    command: &ShardCommand,
+) -> Result<(KvBatch, Checked<ShardReply>)> {
+    let mut evaluator = Evaluator::new(state.clone(), view)?;
+    if let ShardCommand::Reserved(reserved) = command {
+        evaluator.adopt(&reserved.reservation);
     }
+    let (mut changes, reply) = evaluator.evaluate(cx, view, command)?;
     evaluator.complete(&mut changes);
-    Ok((changes, replies))
+    Ok((changes, reply))
+}
+
+/// What a view of the past lacks: the documents of transactions that were only prepared in it, but `committed` at these times.
+/// Returns the changes of the view, and its state without open transactions.
+pub fn resolve_apart(
+    view: &Arc<dyn View>,
+    state: &ShardState,
+    committed: &[(Prepared, Timestamp)],
+) -> Result<Checked<(KvBatch, ShardState)>> {
+    let (state, mut scratch) = (state.without_transactions(), scratch(state, view));
+    for (prepared, commit) in committed {
+        let (changes, _) = prepared.waiting(&|key| Reader::get(view, key))?;
+        if let Err(error) = split(put_prepared(&state, &mut scratch, &changes, *commit))? {
+            return Ok(Err(error));
+        }
+    }
+    let Evaluation { mut batch, new_state, counted, .. } = scratch.finish(&state, ShardReply::Done);
+    let count = Count::decode(Reader::get(view, encoding::COUNT_KEY)?.as_deref())?;
+    batch.put(encoding::COUNT_KEY, count.moved(counted)?.encode());
+    Ok(Ok((batch, new_state.unwrap_or(state))))
 }
 
 pub(super) fn evaluate(
@@ -105,7 +124,7 @@ pub(super) fn evaluate(
     command: &TransactionCommand,
 ) -> std::result::Result<Evaluation, Fault> {
     let shard = Shard { state, records, locks: derived.locks, new_keys: derived.new_keys, cx, reader };
-    match &command.step {
+    let mut evaluation = match &command.step {
         TransactionStep::Commit(others) => shard.decide(command, Some(others)),
         TransactionStep::Decide => shard.decide(command, None),
         TransactionStep::Prepare(anchor) => shard.prepare(command, *anchor),
@@ -115,7 +134,11 @@ pub(super) fn evaluate(
             new.committed.retain(|known| known.id != command.id);
             Ok(with_state(state, new, KvBatch::default(), ShardReply::Done))
         }
+    }?;
+    if let Some(new) = &mut evaluation.new_state {
+        new.transactions_apart |= command.stores_apart;
     }
+    Ok(evaluation)
 }
 
 /// What a step is evaluated with.
@@ -129,12 +152,8 @@ struct Shard<'a> {
 }
 
 impl Shard<'_> {
-    /// A transaction changes each document once, so only the checks of unique indexes read what it has written.
     fn scratch(&self) -> Scratch<'_> {
-        Scratch::new(
-            self.reader,
-            self.state.indexes.iter().any(|index| index.spec.options.refuses_duplicates()),
-        )
+        scratch(self.state, self.reader)
     }
 
     /// Commits the transaction if its changes came with the command, and aborts it otherwise. Does nothing if it was decided
@@ -291,22 +310,10 @@ impl Shard<'_> {
             return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)));
         };
         let key = encoding::prepared_key(prepared.since, id);
-        let record = PreparedRecord::read(self.reader, prepared.since, id)?;
-        let Some(PreparedRecord::Waiting(changes, retried)) = record else {
-            return Err(encoding::damaged(&key, "is not a transaction that waits for its decision"));
-        };
+        let (changes, retried) = prepared.waiting(&|key| self.reader.get(key))?;
         let (mut scratch, mut record) = (self.scratch(), None);
         if let Some(commit) = committed {
-            // The shard has checked everything when it prepared the transaction, and has kept others away since.
-            let namespace = Namespace::new("a", "b").expect("the names are valid");
-            let maintainer = Maintainer {
-                state: self.state,
-                namespace: &namespace,
-                commit,
-                unique: None,
-                locks: &NO_LOCKS,
-            };
-            if let Err(error) = split(put(&maintainer, &mut scratch, &changes))? {
+            if let Err(error) = split(put_prepared(self.state, &mut scratch, &changes, commit))? {
                 return Ok(Evaluation::refused(error));
             }
             if let Some(retried) = &retried {
@@ -357,6 +364,27 @@ impl Shard<'_> {
         }
         Ok(Some((retried.session, remembered.own, remembered.all_taken)))
     }
+}
+
+/// A transaction changes each document once, so only the checks of unique indexes read what it has written.
+fn scratch<'r>(state: &ShardState, reader: &'r dyn Reader) -> Scratch<'r> {
+    Scratch::new(reader, state.indexes.iter().any(|index| index.spec.options.refuses_duplicates()))
+}
+
+/// Writes the documents of a prepared transaction. The shard has checked everything when it prepared it, and has kept other
+/// writers away since.
+fn put_prepared(
+    state: &ShardState,
+    scratch: &mut Scratch<'_>,
+    changes: &[DocumentChange],
+    commit: Timestamp,
+) -> std::result::Result<(), Stop> {
+    let namespace = Namespace::new("a", "b").expect("the names are valid");
+    put(
+        &Maintainer { state, namespace: &namespace, commit, unique: None, locks: &NO_LOCKS },
+        scratch,
+        changes,
+    )
 }
 
 /// Replaces the documents. If there is a unique index, it removes all old versions before it adds the new ones, so that

@@ -32,7 +32,7 @@ impl Cluster {
         at: &ReadTime,
     ) -> Result<ReadView<M::State>> {
         if at.silent.is_empty()
-            && let Some(kept) = replica.kept_at(at.time)?
+            && let Some(kept) = replica.kept_at(at.time)
         {
             return Ok(kept);
         }

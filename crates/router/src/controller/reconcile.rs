@@ -297,7 +297,7 @@ fn first_state(record: &CollectionRecord, placement: &ShardPlacement) -> ShardSt
         };
         state.receiving = birth.sources.iter().map(source).collect();
         let index = |spec: &IndexSpec| ShardIndex::new(spec.clone(), IndexState::Ready);
-        state.indexes = birth.indexes.iter().map(index).collect();
+        state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
         state.options = birth.options.clone();
     }
     state

@@ -7,9 +7,8 @@ use base::{Code, Error, LogIndex, Result};
 use bytes::Bytes;
 use catalog::ShardPlacement;
 use query::Failure;
-use query::encoding::STATE_KEY;
 use query::execute::{FindExecutor, Progress, Slice};
-use query::layered::{Changes, EmptyView, LayeredView};
+use query::layered::{EmptyView, LayeredView};
 use query::plan::plan;
 use query::read::ReadRequest;
 use query::state::ShardState;
@@ -127,22 +126,13 @@ impl ShardService {
         at: &ReadTime,
     ) -> Result<ReadView<ShardState>> {
         let (view, state) = self.snapshot(cx, place, at).await?;
-        match at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) {
-            Some(written) => self.layered(place, view, written),
-            None => Ok((view, state)),
-        }
-    }
-
-    /// A view with changes on top. They may include the shard's state, from which the planner knows the indexes.
-    pub(super) fn layered(
-        &self,
-        place: &Place,
-        view: Arc<dyn View>,
-        changes: Arc<Changes>,
-    ) -> Result<ReadView<ShardState>> {
-        let view: Arc<dyn View> = Arc::new(LayeredView::new(view, changes));
-        let state = self.cluster.step(ShardState::load(&view).map_err(Failure::from))?;
-        Ok((view, Arc::new(state.ok_or_else(|| gone(place))?)))
+        let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) else {
+            return Ok((view, state));
+        };
+        // The planner must know if the transaction has written the first arrays to an index.
+        let changed = state.after(|key| written.get(key).map(Option::as_ref));
+        let state = self.cluster.step(changed.map_err(Failure::from))?.map_or(state, Arc::new);
+        Ok((Arc::new(LayeredView::new(view, written)), state))
     }
 
     /// A view of this node's replica at a time.
@@ -154,10 +144,7 @@ impl ShardService {
     ) -> Result<ReadView<ShardState>> {
         let replica = self.cluster.shard_of(place)?;
         if at.writes.as_ref().is_some_and(|writes| writes.is_new(place.record.id)) {
-            let state = replica.read().await?.1;
-            let state = ShardState { prepared: Vec::new(), committed: Vec::new(), ..state.as_ref().clone() };
-            let changes = Changes::from([(STATE_KEY.into(), Some(state.encode()))]);
-            return self.layered(place, Arc::new(EmptyView), Arc::new(changes));
+            return Ok((Arc::new(EmptyView), Arc::new(replica.read().await?.1.without_transactions())));
         }
         let (view, state) = self.cluster.read_at(cx, &replica, at).await?;
         if !state.serves() {

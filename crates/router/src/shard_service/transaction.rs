@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::TRANSACTIONS_RECORD;
 use base::{Code, Error, Interrupt, LogIndex, MonoTime, Result, Timestamp};
 use bytes::Bytes;
 use document::HashRange;
@@ -10,8 +11,9 @@ use query::Failure;
 use query::encoding::TAG_DOCUMENT;
 use query::evaluate::{
     ShardCommand, ShardReply, StatementResult, TransactionChanges, TransactionCommand, WriteRequest,
-    conflict, evaluate_apart,
+    conflict, evaluate_apart, resolve_apart,
 };
+use query::layered::LayeredView;
 use query::state::ShardState;
 use query::transaction::{
     Decision, DocumentChange, Prepared, PreparedRecord, ShardAddress, TransactionId, TransactionStep, version,
@@ -45,8 +47,8 @@ impl ShardService {
         writes: &WriteBuffer,
     ) -> Result<Vec<StatementResult>> {
         check_collection(place)?;
-        let (view, state) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
-        let request = WriteRequest { epoch: state.epoch, session: None, fence: None, ..request };
+        let view = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
+        let request = WriteRequest { epoch: view.1.epoch, session: None, fence: None, ..request };
         let (mut batch, mut results) = self.evaluate_writes(cx, place, &view, request.clone(), None).await?;
         if results.iter().any(exceeded_step_limit) {
             // Nothing is kept of the first attempt.
@@ -56,7 +58,7 @@ impl ShardService {
             cx.check(self.cluster.clock.monotonic())?;
         }
         if !writes.is_new(place.record.id) {
-            self.check_unchanged(place, view.as_ref(), writes, &batch).await?;
+            self.check_unchanged(place, view.0.as_ref(), writes, &batch).await?;
         }
         // While the view shares the earlier changes, adding to them would copy them all.
         drop(view);
@@ -69,15 +71,15 @@ impl ShardService {
         &self,
         cx: &OperationContext,
         place: &Place,
-        view: &Arc<dyn View>,
+        (view, state): &ReadView<ShardState>,
         request: WriteRequest,
         interrupt: Option<Interrupt>,
     ) -> Result<(KvBatch, Vec<StatementResult>)> {
         let (context, mut command) = (self.context_apart(interrupt), ShardCommand::Write(request));
         loop {
-            let (batch, mut replies) =
-                self.cluster.step(evaluate_apart(&context, view, &[command]).map_err(Failure::from))?;
-            let mut reserved = match replies.pop().expect("one command has one reply")? {
+            let (batch, reply) =
+                self.cluster.step(evaluate_apart(&context, view, state, &command).map_err(Failure::from))?;
+            let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,
                 other => unreachable!("a shard replied to a write with {other:?}"),
@@ -148,6 +150,7 @@ impl ShardService {
             id: TransactionId { session, number },
             step,
             changes,
+            stores_apart: self.cluster.catalog_copy().cluster().version >= TRANSACTIONS_RECORD,
         };
         let shard = self.cluster.shard_of(place)?;
         if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
@@ -283,25 +286,15 @@ impl ShardService {
         state: &ShardState,
     ) -> Result<ReadView<ShardState>> {
         let replica = self.cluster.shard_of(place)?;
-        let mut commands = Vec::with_capacity(state.prepared.len());
+        let mut committed = Vec::new();
         for prepared in &state.prepared {
-            let committed = self.await_outcome(cx, &replica, at, prepared).await?;
-            let committed = committed.filter(|time| *time <= at.time);
-            commands.push(ShardCommand::Transaction(Box::new(TransactionCommand {
-                namespace: place.record.namespace.clone(),
-                epoch: state.epoch,
-                id: prepared.id,
-                step: TransactionStep::Resolve(committed),
-                changes: None,
-            })));
+            let time = self.await_outcome(cx, &replica, at, prepared).await?;
+            committed.extend(time.filter(|time| *time <= at.time).map(|time| (*prepared, time)));
         }
-        let evaluated = evaluate_apart(&self.context_apart(None), &view, &commands);
-        let (batch, replies) = self.cluster.step(evaluated.map_err(Failure::from))?;
-        for reply in replies {
-            reply?;
-        }
+        let (batch, state) =
+            self.cluster.step(resolve_apart(&view, state, &committed).map_err(Failure::from))??;
         let changes = batch.ops.into_iter().map(|op| (op.key().clone(), op.value().cloned()));
-        self.layered(place, view, Arc::new(changes.collect()))
+        Ok((Arc::new(LayeredView::new(view, Arc::new(changes.collect()))), Arc::new(state)))
     }
 
     /// When a transaction was committed that the shard has prepared. `None` if it was aborted.

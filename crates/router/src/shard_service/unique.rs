@@ -133,10 +133,9 @@ impl ShardService {
             // It does not count as load, which a split would not reduce.
             None => self.cluster.shard_of(place)?.write_internal(command).await?,
             Some(_) => {
-                let (view, _) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
-                let evaluated = evaluate_apart(&self.context_apart(None), &view, &[command]);
-                let (_, mut replies) = self.cluster.step(evaluated.map_err(Failure::from))?;
-                replies.pop().expect("one command has one reply")?
+                let (view, state) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
+                let evaluated = evaluate_apart(&self.context_apart(None), &view, &state, &command);
+                self.cluster.step(evaluated.map_err(Failure::from))?.1?
             }
         };
         match reply {

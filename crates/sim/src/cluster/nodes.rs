@@ -29,6 +29,8 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What the newer program supports. It does the same as the older one, and only says something else.
 pub(super) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max + 1 };
+/// What the program of the previous release supports.
+const OLDER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max - 1 };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
@@ -39,7 +41,7 @@ pub(crate) fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
     let is_newer = world.node(node).is_upgraded.swap(true, Ordering::SeqCst);
     process.spawn(Box::pin(async move {
         // If the process ends before the cluster is created, the node's next process continues.
-        if node == FIRST_NODE && found_cluster(&host, founding).await.is_err() {
+        if node == FIRST_NODE && found_cluster(&host, || founding(&world)).await.is_err() {
             return;
         }
         while host.catalog().is_none() {
@@ -127,8 +129,11 @@ pub(super) async fn join_with(world: &Arc<World>, machine: u32, facts: NodeFacts
     node
 }
 
-fn founding() -> Command {
-    Command::Found { name: "sim".to_owned(), replication_factor: 3, node: facts(FIRST_NODE.get()) }
+/// A quarter of the clusters of each kind have the previous version, until their first node is upgraded.
+fn founding(world: &World) -> Command {
+    let versions = if (world.options.seed / 20).is_multiple_of(4) { OLDER } else { SUPPORTED };
+    let node = NodeFacts { versions, ..facts(FIRST_NODE.get()) };
+    Command::Found { name: "sim".to_owned(), replication_factor: 3, node }
 }
 
 pub(crate) fn facts(machine: u32) -> NodeFacts {

@@ -117,7 +117,7 @@ impl StateMachine for KvMachine {
     }
 
     fn next_state(_previous: &Option<Bytes>, batch: &KvBatch) -> storage::Result<Option<Option<Bytes>>> {
-        Ok(batch.ops.iter().rev().find(|op| op.key() == STATE_KEY).map(|op| op.value().cloned()))
+        Ok(batch.last_write(STATE_KEY).map(Option::<&Bytes>::cloned))
     }
 }
 
