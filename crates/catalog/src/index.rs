@@ -281,12 +281,15 @@ impl IndexSpec {
     }
 
     /// Whether each shard can enforce the index's uniqueness on its own: the index is not unique, or has every field of
-    /// the shard key. The index on `_id` is only unique within each shard. Strings that are equal under a collation may
-    /// be in different shards, because the shard is determined by their bytes.
+    /// the shard key. Strings that are equal under a collation may be in different shards, because the shard is determined by
+    /// their bytes. Unless `_id` is the shard key, it is only unique within each shard.
     pub fn is_unique_by_shard(&self, shard_key: &[String]) -> bool {
+        if self.name == ID_INDEX {
+            return !self.is_collated_id_index() || shard_key != ["_id"];
+        }
         let has = |field: &String| self.key.iter().any(|(path, _)| path == field);
-        let is_determined = shard_key.iter().all(has) && self.options.collation().is_simple();
-        !self.options.refuses_duplicates() || self.name == ID_INDEX || is_determined
+        !self.options.refuses_duplicates()
+            || shard_key.iter().all(has) && self.options.collation().is_simple()
     }
 }
 

@@ -169,7 +169,9 @@ impl Maintainer<'_> {
                 && let Some(new_keys) = self.unique
             {
                 self.check_unique(scratch, &index.spec, fields, document_key, document)?;
-                if self.state.is_global(&index.spec) && !new_keys.add(unique_key(&index.spec, fields)) {
+                if self.may_be_elsewhere(&index.spec, document)
+                    && !new_keys.add(unique_key(&index.spec, fields))
+                {
                     return Err(self.duplicate_in(&index.spec, fields, document).into());
                 }
             }
@@ -183,6 +185,13 @@ impl Maintainer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Whether another shard may have a key of the document in a unique index.
+    fn may_be_elsewhere(&self, spec: &IndexSpec, document: &DocBuf) -> bool {
+        let has_equals = |id: document::Value<'_>| spec.options.collation().affects(&id.to_bson());
+        self.state.is_global(spec)
+            && (!spec.is_collated_id_index() || document.as_doc().get("_id").is_some_and(has_equals))
     }
 
     fn check_unique(

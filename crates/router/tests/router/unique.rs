@@ -132,3 +132,18 @@ async fn a_transaction_conflicts_if_its_key_was_taken_since_its_snapshot() {
         assert_eq!(refused.code, Code::WRITE_CONFLICT);
     }
 }
+
+#[tokio::test]
+async fn ids_that_are_equal_under_the_collation_are_refused_in_every_shard() {
+    let node = Node::new().await;
+    let ignores_case = encode(&doc! { "locale": "en", "strength": 2 });
+    let collation = document::Collation::parse(ignores_case.as_doc()).expect("valid");
+    let options = catalog::CollectionOptions { collation, ..Default::default() };
+    let create = router::command::CreateCommand { namespace: crate::support::things(), options };
+    node.router.create(&node.cx, create).await.expect("creates");
+    node.shard_by(doc! { "_id": 1 }, 4).await;
+    assert_eq!(node.insert(('a'..='p').map(|id| doc! { "_id": id.to_string() })).await.n, 16);
+    for id in 'A'..='P' {
+        assert_eq!(codes(&node.insert([doc! { "_id": id.to_string() }]).await), [Code::DUPLICATE_KEY]);
+    }
+}
