@@ -97,7 +97,8 @@ pub(super) fn backfill(
         state,
         namespace,
         commit: Timestamp::default(),
-        unique: Some(derived.new_keys),
+        // `prepareUnique` only refuses new duplicates.
+        unique: index.spec.options.unique.then_some(derived.new_keys),
         locks: derived.locks,
     };
     let mut scratch = Scratch::new(reader, true);

@@ -147,3 +147,16 @@ async fn ids_that_are_equal_under_the_collation_are_refused_in_every_shard() {
         assert_eq!(codes(&node.insert([doc! { "_id": id.to_string() }]).await), [Code::DUPLICATE_KEY]);
     }
 }
+
+#[tokio::test]
+async fn an_index_with_prepare_unique_is_built_over_duplicates_and_refuses_new_ones() {
+    let node = Node::new().await;
+    node.insert([user(1, 7), user(2, 7)]).await;
+    let mut index =
+        catalog::IndexSpec::new(vec![("mail".to_owned(), document::sort::SortDirection::Ascending)], false);
+    index.options.prepare_unique = true;
+    let create =
+        router::command::CreateIndexesCommand { namespace: crate::support::things(), indexes: vec![index] };
+    node.router.create_indexes(&node.cx, create).await.expect("is built");
+    assert_eq!(codes(&node.insert([user(3, 7)]).await), [Code::DUPLICATE_KEY]);
+}
