@@ -288,3 +288,11 @@ def test_max_time_stops_a_long_scan(coll):
     with pytest.raises(OperationFailure) as expired:
         list(coll.find({"$expr": {"$eq": [{"$strLenCP": "$pad"}, 1]}}).max_time_ms(1))
     assert expired.value.code == 50
+
+
+def test_out_replaces_a_collection_that_was_split(client, db):
+    db.numbers.aggregate([{"$out": "copy"}])
+    db.numbers.insert_many([{"_id": n} for n in range(20)])
+    client.admin.command("split", db.copy.full_name, find={"_id": 1})
+    db.numbers.aggregate([{"$out": "copy"}])
+    assert db.copy.count_documents({}) == 20

@@ -56,7 +56,7 @@ impl Coordinator {
     /// Writes all rows of the input. Errors:
     ///
     /// - `CommandNotSupportedOnView` (166): the target is a view.
-    /// - 17152, 28769: it is capped or sharded.
+    /// - 17152, 28769: it is capped, or a client has given it a shard key.
     /// - 7268700, 7406103: it is no time series, or one with other fields.
     pub(super) async fn run_out(
         &self,
@@ -175,7 +175,8 @@ fn check_target(record: &CollectionRecord, time_series: Option<&TimeSeries>) -> 
         }
         _ => {}
     }
-    if record.is_sharded() {
+    // The result has the default shard key. It must not matter whether the balancer has split the target.
+    if !record.key_pattern.is_empty() {
         let message = format!("{into} is sharded, so $out cannot replace it: use $merge");
         return Err(Error::new(Code(28_769), message));
     }
