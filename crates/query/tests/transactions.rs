@@ -38,7 +38,13 @@ fn changes(shard: &Shard, documents: &[(i32, Option<Document>)]) -> TransactionC
         DocumentChange { key, version, document }
     };
     let since = Timestamp::from_millis(1_700_000_000_000);
-    TransactionChanges { since, documents: Arc::new(documents.iter().map(change).collect()), retried: None }
+    let options = shard.state().options.clone();
+    TransactionChanges {
+        since,
+        options,
+        documents: Arc::new(documents.iter().map(change).collect()),
+        retried: None,
+    }
 }
 
 fn step(

@@ -130,3 +130,29 @@ def test_an_ordered_insert_may_have_more_index_entries_than_a_transaction(sharde
     sharded.create_index("tags")
     sharded.insert_many([{"tags": list(range(510))} for _ in range(100)])
     assert sharded.count_documents({"tags": 7}) == 100
+
+
+def test_an_index_that_a_new_collection_gets_meanwhile_hides_no_write(db, session):
+    db.fresh.insert_one({"_id": 1, "mail": "a"}, session=session)
+    db.fresh.create_index("mail")
+    assert db.fresh.update_one({"mail": "a"}, {"$set": {"seen": True}}, session=session).modified_count == 1
+    session.commit_transaction()
+    assert list(db.fresh.find({"mail": "a"}).hint("mail_1")) == [{"_id": 1, "mail": "a", "seen": True}]
+
+
+def test_a_validator_that_is_newer_than_the_snapshot_is_not_bypassed(db, session):
+    db.things.insert_one({"_id": 1, "n": 1})
+    db.others.find_one(session=session)
+    db.command("collMod", "things", validator={"n": {"$gte": 0}})
+    db.things.insert_one({"_id": 2, "n": -1}, session=session)
+    assert code_of(session.commit_transaction) == 112
+    assert db.things.count_documents({}) == 1
+
+
+@pytest.mark.parametrize("remove", [lambda things: things.drop(), lambda things: things.rename("moved")], ids=["drop", "rename"])
+def test_a_transaction_does_not_create_a_removed_collection_again(db, session, remove):
+    db.things.insert_one({"_id": 1})
+    db.things.find_one(session=session)
+    remove(db.things)
+    assert code_of(db.things.insert_one, {"_id": 2}, session=session) == 246
+    assert "things" not in db.list_collection_names()

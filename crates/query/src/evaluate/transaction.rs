@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
+use catalog::CollectionOptions;
 use storage::{Fault, KvBatch, Result, View};
 
 use super::configure::with_state;
@@ -65,6 +66,8 @@ pub struct TransactionCommand {
 pub struct TransactionChanges {
     /// The time of its snapshot.
     pub since: Timestamp,
+    /// The options of the collection, by which its documents were validated.
+    pub options: CollectionOptions,
     /// The changed documents.
     pub documents: Arc<Vec<DocumentChange>>,
     /// If the transaction executes a command of its own: how to recognise a retry of it.
@@ -213,9 +216,16 @@ impl Shard<'_> {
         Ok(Evaluation { record, ..evaluation })
     }
 
-    /// Fails if the shard does not serve the transaction any more.
+    /// Fails if the shard does not serve the transaction any more, or has other options now.
     fn check(&self, command: &TransactionCommand, changes: &TransactionChanges) -> Checked<()> {
         check_route(self.state, &command.namespace, command.epoch)?;
+        if changes.options != self.state.options {
+            let message = format!(
+                "The options of {} were changed during the transaction. Try again.",
+                command.namespace
+            );
+            return Err(Error::new(Code::WRITE_CONFLICT, message));
+        }
         if self.cx.commit_timestamp.millis() - changes.since.millis() > SNAPSHOT_AGE_MS_MAX {
             let message = "The transaction has taken too long and was aborted";
             return Err(Error::new(Code::NO_SUCH_TRANSACTION, message));

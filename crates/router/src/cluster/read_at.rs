@@ -145,7 +145,9 @@ impl Cluster {
             let is_new = |record: &&Arc<CollectionRecord>| {
                 at.writes.as_ref().is_some_and(|writes| writes.is_new(record.id))
             };
-            return Ok(catalog.find(namespace).filter(is_new).cloned());
+            let record = catalog.find(namespace).filter(is_new);
+            record.map(|record| self.check_not_resharded(at, record)).transpose()?;
+            return Ok(record.cloned());
         };
         let now = catalog.collection(then.id).filter(|record| record.state == CollectionState::Active);
         match now {
@@ -175,8 +177,30 @@ impl Cluster {
             }
             None => {
                 writes.add_new(record.id);
-                Ok(())
+                self.check_not_resharded(at, record)
             }
+        }
+    }
+
+    /// Fails with `SnapshotUnavailable` (246) if a transaction has written to a shard of a new collection that others have
+    /// replaced. They would seem to be empty.
+    fn check_not_resharded(&self, at: &ReadTime, record: &CollectionRecord) -> Result<()> {
+        let written = at.writes.iter().flat_map(|writes| writes.shards());
+        let mut written = written.filter(|address| address.collection == record.id);
+        match written.all(|address| record.shard_map.shards.iter().any(|now| now.shard == address.shard)) {
+            true => Ok(()),
+            false => Err(self.not_kept(at.time, &format!("{} was resharded since", record.namespace))),
+        }
+    }
+
+    /// Fails with `SnapshotUnavailable` (246) if the collection that had this name in a transaction's snapshot was dropped or
+    /// renamed since. The transaction must not create it again.
+    pub(crate) async fn check_not_gone(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
+        match (cx.at.chosen(), self.collection_for(cx, namespace).await?) {
+            (Some(at), Some(record)) if record.namespace != *namespace => {
+                Err(self.not_kept(at.time, &format!("{namespace} was renamed since")))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -30,6 +30,9 @@ impl Coordinator {
         let is_write = operation.is_write();
         let mut attempts = if is_write { Attempts::new() } else { Attempts::of_read() };
         loop {
+            if create && cx.at.writes().is_some() {
+                Box::pin(self.cluster.check_not_gone(cx, namespace)).await?;
+            }
             let record = match create && tried.is_none() {
                 true => Some(self.controller.collection_or_create(namespace).await?),
                 false => self.cluster.collection_for(cx, namespace).await?,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use catalog::ShardPlacement;
 use query::Failure;
 use query::execute::{FindExecutor, Progress, Slice};
-use query::layered::{EmptyView, LayeredView};
+use query::layered::{Changes, EmptyView, LayeredView};
 use query::plan::plan;
 use query::read::ReadRequest;
 use query::state::ShardState;
@@ -129,10 +129,14 @@ impl ShardService {
         let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) else {
             return Ok((view, state));
         };
-        // The planner must know if the transaction has written the first arrays to an index.
-        let changed = state.after(|key| written.get(key).map(Option::as_ref));
-        let state = self.cluster.step(changed.map_err(Failure::from))?.map_or(state, Arc::new);
+        let state = self.state_with(state, &written)?;
         Ok((Arc::new(LayeredView::new(view, written)), state))
+    }
+
+    /// The state of a shard for a transaction that has written this, which may include the first arrays of an index.
+    pub(super) fn state_with(&self, state: Arc<ShardState>, written: &Changes) -> Result<Arc<ShardState>> {
+        let changed = state.after(|key| written.get(key).map(Option::as_ref));
+        Ok(self.cluster.step(changed.map_err(Failure::from))?.map_or(state, Arc::new))
     }
 
     /// A view of this node's replica at a time.

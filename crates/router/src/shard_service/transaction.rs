@@ -59,6 +59,9 @@ impl ShardService {
         }
         if !writes.is_new(place.record.id) {
             self.check_unchanged(place, view.0.as_ref(), writes, &batch).await?;
+        } else if !batch.is_empty() && writes.changes_of(place.shard).is_none() {
+            // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
+            batch.ops.splice(..0, view.1.initial_batch().ops);
         }
         // While the view shares the earlier changes, adding to them would copy them all.
         drop(view);
@@ -173,8 +176,8 @@ impl ShardService {
     ) -> Result<Option<TransactionChanges>> {
         let Some(writes) = &at.writes else { return Ok(None) };
         let Some(written) = writes.changes_of(place.shard) else { return Ok(None) };
-        let snapshot = match self.snapshot(cx, place, at).await {
-            Ok((snapshot, _)) => snapshot,
+        let (snapshot, state) = match self.snapshot(cx, place, at).await {
+            Ok(snapshot) => snapshot,
             Err(error) if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) => {
                 return Ok(None);
             }
@@ -191,7 +194,8 @@ impl ShardService {
         let documents = Arc::new(self.cluster.step(documents.map_err(Failure::from))?);
         let since =
             if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
-        Ok(Some(TransactionChanges { since, documents, retried: writes.retried() }))
+        let options = self.state_with(state, &written)?.options.clone();
+        Ok(Some(TransactionChanges { since, options, documents, retried: writes.retried() }))
     }
 }
 
