@@ -4,7 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from bson import Int64
-from pymongo.errors import OperationFailure
+from pymongo import InsertOne
+from pymongo.errors import ClientBulkWriteException, OperationFailure
 
 
 @pytest.fixture
@@ -156,3 +157,13 @@ def test_a_transaction_does_not_create_a_removed_collection_again(db, session, r
     remove(db.things)
     assert code_of(db.things.insert_one, {"_id": 2}, session=session) == 246
     assert "things" not in db.list_collection_names()
+
+
+@pytest.mark.parametrize("ordered", [True, False])
+def test_a_bulk_write_of_several_collections_starts_a_transaction(client, db, session, ordered):
+    inserts = [InsertOne({"_id": 1}, namespace=each.full_name) for each in (db.things, db.others)]
+    assert client.bulk_write(inserts, ordered=ordered, session=session).inserted_count == 2
+    with pytest.raises(ClientBulkWriteException) as failure:
+        client.bulk_write(inserts, ordered=ordered, session=session)
+    assert [(error["idx"], error["code"]) for error in failure.value.write_errors] == [(0, 11000)]
+    assert code_of(session.commit_transaction) == 251

@@ -2,7 +2,7 @@
 //!
 //! Ordered operations are executed one run after the other, up to the first that fails. A run consists of consecutive
 //! operations on the same collection. Without an order, there is one run for each collection, and several are executed
-//! at a time.
+//! at a time. In a transaction, operations are always ordered, because the first error aborts it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,9 @@ use base::{Error, Namespace, Result};
 use bson::Bson;
 use futures::StreamExt;
 use futures::stream;
+use router::OperationContext;
 use router::command::{WriteCommand, WriteReply, WriteStatement};
+use router::read_time::ReadAt;
 
 use super::SPEC;
 use super::operation::Operation;
@@ -59,13 +61,17 @@ pub(super) async fn execute(
 ) -> Result<Executed> {
     let outcomes = vec![None; operations.len()];
     let mut executed = Executed { outcomes, retried_statement_ids: Vec::new() };
-    let batch = Batch { call, namespaces, statement_ids, ordered };
+    let ordered = ordered || call.is_in_transaction();
+    let mut batch = Batch { call, context: call.context.clone(), namespaces, statement_ids, ordered };
     if ordered {
         let (runs, failure) = consecutive(operations);
         for run in runs {
             let (positions, done) = batch.write(run).await;
             if executed.add(&positions, done?) {
                 return Ok(executed);
+            }
+            if let ReadAt::Transaction(statement) = &mut batch.context.at {
+                statement.starts = false;
             }
         }
         if let Some((at, error)) = failure {
@@ -128,6 +134,8 @@ impl Run {
 /// What all runs of a command have in common.
 struct Batch<'b, 'c> {
     call: &'b Call<'c>,
+    /// The context of the next run. Only the first one starts a transaction.
+    context: OperationContext,
     namespaces: &'b [Namespace],
     statement_ids: &'b [i32],
     ordered: bool,
@@ -150,7 +158,7 @@ impl Batch<'_, '_> {
         };
         let backend = &self.call.state.backend;
         let written = match config_writes::check(&SPEC, &namespace.database) {
-            Ok(()) => backend.write(&self.call.context, command).await,
+            Ok(()) => backend.write(&self.context, command).await,
             Err(error) => Err(error),
         };
         let reply = match written {
