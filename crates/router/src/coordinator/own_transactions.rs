@@ -108,13 +108,29 @@ impl Coordinator {
             {
                 return Ok(reply);
             }
-            tokio::time::sleep(Duration::from_millis(self.cluster.entropy.below(CONFLICT_PAUSE_MS_MAX) + 1))
-                .await;
+            self.pause_after_conflict().await;
         }
     }
 
+    pub(super) async fn pause_after_conflict(&self) {
+        tokio::time::sleep(Duration::from_millis(self.cluster.entropy.below(CONFLICT_PAUSE_MS_MAX) + 1))
+            .await;
+    }
+
+    /// The context of a command in a new transaction of its own, and the transaction's view.
+    pub(super) fn own_transaction(
+        &self,
+        cx: &OperationContext,
+        snapshot: &ReadTime,
+    ) -> (OperationContext, Arc<ReadTime>) {
+        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()));
+        let at = Arc::new(snapshot.with_writes(Some(writes)));
+        let reads = ReadPreference::default();
+        (OperationContext { at: ReadAt::Time(Arc::clone(&at)), txn_number: None, reads, ..cx.clone() }, at)
+    }
+
     /// A snapshot for a transaction of a command. `None` if there is none right now, which must not make the command fail.
-    async fn snapshot_for_write(&self, cx: &OperationContext) -> Result<Option<Arc<ReadTime>>> {
+    pub(super) async fn snapshot_for_write(&self, cx: &OperationContext) -> Result<Option<Arc<ReadTime>>> {
         match self.choose_time(cx).await {
             Err(error) if aborts_transaction(&error) => Ok(None),
             chosen => chosen.map(Some),
@@ -224,20 +240,14 @@ impl Coordinator {
         statements: Vec<i32>,
     ) -> Result<Option<OperationReply>> {
         let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
-        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()));
-        let at = Arc::new(snapshot.with_writes(Some(Arc::clone(&writes))));
+        let (own, at) = self.own_transaction(cx, snapshot);
+        let writes = at.writes.as_ref().expect("a transaction has writes");
         let inserts = matches!(&operation, Operation::Write(command)
             if matches!(command.statements.first(), Some(WriteStatement::Insert(_))));
         if inserts && let Some(record) = self.cluster.catalog_copy().find(namespace) {
             // Inserts need no snapshot of the shards, because the commit checks their keys against the current documents.
             writes.add_new(record.id);
         }
-        let own = OperationContext {
-            at: ReadAt::Time(Arc::clone(&at)),
-            txn_number: None,
-            reads: ReadPreference::default(),
-            ..cx.clone()
-        };
         let executed = async {
             let reply = Box::pin(self.route(&own, namespace, false, None, operation)).await?;
             self.insert_moved(&own, namespace).await?;

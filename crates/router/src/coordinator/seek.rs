@@ -4,10 +4,13 @@
 //! (`query::evaluate::probe`). Then it sends the statement to the shard with the best match, which rechecks the
 //! document. Always holds: of all attempts at a statement, at most one is executed, in one shard. That shard
 //! recognises later attempts and returns the recorded result.
+//!
+//! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
+//! snapshot tells that nothing matches.
 
 use std::sync::Arc;
 
-use base::{Code, Result};
+use base::{Code, Result, versions};
 use bson::Bson;
 use catalog::CollectionRecord;
 use query::evaluate::Ballot;
@@ -15,6 +18,7 @@ use query::evaluate::Ballot;
 use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, place_of, places_of_read, shard_key};
+use crate::cluster::retry::aborts_transaction;
 use crate::command::{
     FindAndModifyCommand, Found, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement,
 };
@@ -120,6 +124,10 @@ impl Coordinator {
                 tokio::task::yield_now().await;
                 continue;
             }
+            if best.is_none() && !Box::pin(self.nothing_matches(cx, &places, &seek(ballot))).await? {
+                ballot = self.next_ballot(Some(ballot));
+                continue;
+            }
             let (place, found) = match best {
                 Some(Best { place, found, .. }) => (place, found),
                 None => {
@@ -146,6 +154,31 @@ impl Coordinator {
                 done => return done,
             }
         }
+    }
+
+    /// Confirms that a search has not missed a moving document. False if it has, or if there is no snapshot right now.
+    async fn nothing_matches(
+        &self,
+        cx: &OperationContext,
+        places: &[Place],
+        seek: &Operation,
+    ) -> Result<bool> {
+        let may_move = places.first().is_some_and(|place| place.record.shard_key != ["_id"])
+            && self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS;
+        if !may_move || cx.at.writes().is_some() {
+            return Ok(true);
+        }
+        if let Some(snapshot) = self.snapshot_for_write(cx).await? {
+            let is_none =
+                |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
+            match self.client.ask_all(&self.own_transaction(cx, &snapshot).0, places.to_vec(), seek).await {
+                Ok(replies) => return Ok(replies.iter().all(is_none)),
+                Err(error) if aborts_transaction(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.pause_after_conflict().await;
+        Ok(false)
     }
 
     /// Inserts the document of an upsert after a multi-document update has matched nothing. `alone` is the command

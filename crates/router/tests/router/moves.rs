@@ -3,7 +3,7 @@
 use base::{Code, SessionId};
 use bson::doc;
 use futures::future::join_all;
-use router::command::{FindAndModifyCommand, WriteCommand};
+use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand};
 use router::{Backend, OperationContext};
 
 use crate::support::{Node, set, set_all, things, updating};
@@ -88,4 +88,18 @@ async fn a_reshard_fails_if_it_would_put_documents_with_the_same_id_into_one_sha
     let refused = node.reshard_by(doc! { "team": 1 }, 1).await.expect_err("one would replace the others");
     assert_eq!(refused.code, Code::DUPLICATE_KEY);
     assert_eq!(node.all(doc! { "_id": 0 }).await.len(), 4);
+}
+
+#[tokio::test]
+async fn an_upsert_without_the_shard_key_finds_a_document_that_is_moving() {
+    let node = one_document().await;
+    let client = async |first: i32| {
+        for team in first..first + 50 {
+            let update = doc! { "$set": { "team": team }, "$inc": { "moves": 1 } };
+            let reply = node.update(UpdateStatement { upsert: true, ..set(doc! { "_id": 0 }, update) }).await;
+            assert_eq!((reply.n_modified, reply.upserted.len(), reply.write_errors.len()), (1, 0, 0));
+        }
+    };
+    join_all([100, 200, 300, 400].map(client)).await;
+    assert_eq!(node.all(doc! { "moves": 200 }).await.len(), 1);
 }
