@@ -40,6 +40,9 @@ pub const GLOBAL_UNIQUE_INDEXES: u32 = 2;
 /// From this version on, a shard stores its open transactions apart from its state.
 pub const TRANSACTIONS_RECORD: u32 = 3;
 
+/// From this version on, an upsert may insert its document into another shard than that of its filter.
+pub const MOVED_UPSERTS: u32 = 3;
+
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(array)]

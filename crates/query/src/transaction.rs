@@ -198,6 +198,10 @@ pub enum RetriedOutcome {
     /// It updated the document, and returned this one.
     #[n(1)]
     Updated(#[n(0)] Option<DocBuf>),
+    /// It inserted a document because none matched: a document with only its `_id`, and the one that it returned. From cluster
+    /// version 3 on.
+    #[n(2)]
+    Upserted(#[n(0)] DocBuf, #[n(1)] Option<DocBuf>),
 }
 
 /// The time of the version of a document in a view.

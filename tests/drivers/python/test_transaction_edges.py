@@ -167,3 +167,11 @@ def test_a_bulk_write_of_several_collections_starts_a_transaction(client, db, se
         client.bulk_write(inserts, ordered=ordered, session=session)
     assert [(error["idx"], error["code"]) for error in failure.value.write_errors] == [(0, 11000)]
     assert code_of(session.commit_transaction) == 251
+
+
+def test_an_invalid_document_moves_if_the_validator_is_moderate(client, db):
+    client.admin.command("shardCollection", db.things.full_name, key={"team": 1}, numInitialChunks=4)
+    db.things.insert_one({"_id": 1, "team": 0})
+    db.command("collMod", "things", validator={"name": {"$exists": True}}, validationLevel="moderate")
+    for team in range(10):
+        assert db.things.update_one({"team": team}, {"$inc": {"team": 1}}).modified_count == 1

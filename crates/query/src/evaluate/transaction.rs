@@ -367,6 +367,10 @@ impl Shard<'_> {
             RetriedOutcome::Updated(document) => {
                 Outcome::Updated { matched: 1, modified: 1, upserted: None, document: document.clone() }
             }
+            RetriedOutcome::Upserted(id, document) => {
+                let upserted = id.as_doc().get("_id").map(|id| id.to_bson());
+                Outcome::Updated { matched: 0, modified: 0, upserted, document: document.clone() }
+            }
         };
         retried.statements.iter().for_each(|statement| remembered.own.add(*statement, &outcome));
         for (key, page) in remembered.own.store(retried.session, self.cx.commit_timestamp) {

@@ -261,7 +261,8 @@ impl Writer<'_> {
                     Some(validated) => validated.clone().map(drop)?,
                     None => self.check.check(None, document.as_doc(), &self.eval)?,
                 }
-                self.insert(scratch, document)?;
+                self.check_owned(document)?;
+                self.insert(scratch, document, false)?;
                 Ok(Outcome::Inserted)
             }
             WriteOp::Update { candidates, filter, update, upsert, multi, return_document } => {
@@ -274,7 +275,7 @@ impl Writer<'_> {
                     return Ok(Outcome::LostCandidate);
                 }
                 match upsert {
-                    Some(id) => self.upsert(scratch, filter, update, id, *return_document),
+                    Some(id) => self.upsert(scratch, filter, update, id, *multi, *return_document),
                     None => Ok(found),
                 }
             }
@@ -291,12 +292,18 @@ impl Writer<'_> {
         }
     }
 
-    fn insert(&self, scratch: &mut Scratch<'_>, document: &DocBuf) -> Result<(), Stop> {
+    /// Inserts a document, or hands it to the caller if it `leaves` for another shard.
+    fn insert(&self, scratch: &mut Scratch<'_>, document: &DocBuf, leaves: bool) -> Result<(), Stop> {
         let id = document.as_doc().get("_id");
         let id = id.ok_or_else(|| Error::new(Code::INVALID_ID_FIELD, "The document has no '_id' value"))?;
         check_id(&id)?;
-        self.check_owned(document)?;
-        self.maintainer.insert(scratch, &encoding::document_key(&id), document)?;
+        let key = encoding::document_key(&id);
+        self.maintainer.insert(scratch, &key, document)?;
+        if leaves {
+            // It is removed like any document that moves. So this shard takes part in the transaction, and recognises a retry.
+            self.moved.borrow_mut().push(document.clone());
+            return self.maintainer.remove(scratch, &key, document);
+        }
         match self.maintainer.state.options.capped {
             Some(limits) => self.maintainer.remove_oldest(scratch, limits, self.count),
             None => Ok(()),
@@ -380,7 +387,7 @@ impl Writer<'_> {
         !state.owns_everything() && state.shard_key.paths().iter().any(|path| update.touches(path))
     }
 
-    /// Whether an updated document belongs to another shard. Fails with `WouldChangeOwningShard` (283) if it cannot be moved.
+    /// Whether an updated or upserted document belongs to another shard. Fails with `WouldChangeOwningShard` (283) if it cannot be moved.
     fn leaves(&self, document: &DocBuf, is_multi: bool) -> base::Result<bool> {
         let state = self.maintainer.state;
         if state.hash_range.contains(state.shard_key.hash(document.as_doc())?) {
@@ -413,8 +420,7 @@ impl Writer<'_> {
             return Ok(());
         }
         let message = format!(
-            "The shard key of the new document belongs to another shard of {}. An upsert must insert a document with \
-             the shard key that its filter specifies",
+            "The shard key of the new document belongs to another shard of {}",
             self.maintainer.namespace
         );
         Err(Error::new(Code::ILLEGAL_OPERATION, message))
@@ -426,6 +432,7 @@ impl Writer<'_> {
         filter: &Filter,
         update: &Update,
         id: &Bson,
+        is_multi: bool,
         return_document: ReturnDocument,
     ) -> Result<Outcome, Stop> {
         let document = match self.prepared.and_then(|prepared| prepared.inserted.clone()) {
@@ -437,7 +444,8 @@ impl Writer<'_> {
             }
         };
         check_size_for_update(&document)?;
-        match self.insert(scratch, &document) {
+        let leaves = !self.maintainer.state.owns_everything() && self.leaves(&document, is_multi)?;
+        match self.insert(scratch, &document, leaves) {
             Ok(()) => {}
             // A matching document may have been inserted after the candidates were determined.
             Err(Stop::Duplicate { document_key, error }) => {

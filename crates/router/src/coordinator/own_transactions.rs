@@ -1,6 +1,7 @@
 //! Commands that are executed as transactions of their own, because they write to several shards and must do so together.
 //!
-//! - An update that changes the shard key of a document moves it to another shard.
+//! - An update that changes the shard key of a document moves it to another shard. So does an upsert whose document has another
+//!   shard key than its filter.
 //! - An ordered insert writes no document behind the first error, on whichever shard that is.
 //!
 //! Always holds: every shard that such a transaction has written to records the outcome of the command, so a retry is recognised.
@@ -9,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Namespace, Result, versions};
+use bson::{Bson, doc};
 use catalog::CollectionRecord;
+use document::DocBuf;
 use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
 use super::Coordinator;
@@ -264,8 +267,13 @@ impl Coordinator {
             _ if inserts => RetriedOutcome::Inserted,
             // In the snapshot, the statement moves nothing.
             _ if writes.shards().len() < 2 => return Ok(None),
-            OperationReply::FindAndModify(done) => RetriedOutcome::Updated(done.value.clone()),
-            _ => RetriedOutcome::Updated(None),
+            OperationReply::FindAndModify(done) => {
+                self.outcome_of_move(done.upserted.as_ref(), done.value.clone())?
+            }
+            OperationReply::Write(done) => {
+                self.outcome_of_move(done.upserted.first().map(|(_, id)| id), None)?
+            }
+            other => return Err(unexpected(other)),
         };
         let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
         writes.set_retried(Retried { session, number, statements, outcome });
@@ -276,6 +284,17 @@ impl Coordinator {
         }
     }
 
+    /// What a retry of a statement that has moved a document is answered with.
+    fn outcome_of_move(&self, upserted: Option<&Bson>, returned: Option<DocBuf>) -> Result<RetriedOutcome> {
+        let Some(id) = upserted else { return Ok(RetriedOutcome::Updated(returned)) };
+        if self.cluster.catalog_copy().cluster().version < versions::MOVED_UPSERTS {
+            let message = "An upsert whose document has another shard key than its filter needs all nodes to run this release: \
+                           upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        Ok(RetriedOutcome::Upserted(DocBuf::encode(&doc! { "_id": id })?, returned))
+    }
+
     /// Inserts the documents that the last statement of a transaction has moved where they belong now.
     pub(super) async fn insert_moved(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
         let moved = cx.at.writes().map(|writes| writes.take_moved()).unwrap_or_default();
@@ -284,7 +303,9 @@ impl Coordinator {
         }
         let statements = moved.into_iter().map(WriteStatement::Insert).collect();
         let command = WriteCommand::new(namespace.clone(), statements);
-        let reply = Box::pin(self.route_write(cx, command)).await?;
+        // They were validated as updates, which a validator with the level `moderate` may allow.
+        let cx = OperationContext { bypasses_validator: true, ..cx.clone() };
+        let reply = Box::pin(self.route_write(&cx, command)).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 }

@@ -152,7 +152,7 @@ impl Coordinator {
     ) -> Result<OperationReply> {
         let mut reply = WriteReply::default();
         let done = match command.ordered {
-            _ if may_move_early(cx, record, command) => {
+            _ if may_move(cx, record, command) => {
                 Box::pin(self.run_with_moves(cx, record, command, &mut reply)).await
             }
             true => match Box::pin(self.insert_in_order(cx, record, command, &mut reply)).await {
@@ -179,13 +179,18 @@ impl Coordinator {
         command: &WriteCommand,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        for destination in destinations(record, command) {
-            self.run_in_order(cx, command, [destination].into_iter(), reply).await?;
+        for (at, destination) in destinations(record, command) {
+            let mut done = WriteReply::default();
+            self.run_in_order(cx, command, [(at, destination)].into_iter(), &mut done).await?;
+            match self.insert_moved(cx, &command.namespace).await {
+                Ok(()) => merge(reply, done, &[]),
+                Err(error) if ends_command(&error) => return Err(error),
+                Err(error) => reply.write_errors.push((at, error)),
+            }
             if !reply.write_errors.is_empty() {
                 // The transaction is aborted.
                 break;
             }
-            self.insert_moved(cx, &command.namespace).await?;
         }
         Ok(())
     }
@@ -365,12 +370,11 @@ impl Coordinator {
     }
 }
 
-/// Whether a statement of a transaction may move a document to another shard, and others follow it in the command.
-fn may_move_early(cx: &OperationContext, record: &CollectionRecord, command: &WriteCommand) -> bool {
-    let mut early = command.statements.iter().rev().skip(1);
+/// Whether a statement of a transaction may move a document to another shard.
+fn may_move(cx: &OperationContext, record: &CollectionRecord, command: &WriteCommand) -> bool {
     cx.at.writes().is_some()
         && record.shard_key != ["_id"]
-        && early.any(|statement| matches!(statement, WriteStatement::Update(_)))
+        && command.statements.iter().any(|statement| matches!(statement, WriteStatement::Update(_)))
 }
 
 fn destinations(

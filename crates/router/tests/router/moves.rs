@@ -103,3 +103,20 @@ async fn an_upsert_without_the_shard_key_finds_a_document_that_is_moving() {
     join_all([100, 200, 300, 400].map(client)).await;
     assert_eq!(node.all(doc! { "moves": 200 }).await.len(), 1);
 }
+
+#[tokio::test]
+async fn an_upsert_may_insert_another_shard_key_than_its_filter_has_and_does_so_once() {
+    let node = one_document().await;
+    for team in 1..10 {
+        let update = set(doc! { "team": team }, doc! { "$set": { "team": -team } });
+        let command = WriteCommand::new(things(), vec![updating(UpdateStatement { upsert: true, ..update })]);
+        let mut ids = Vec::new();
+        for _ in 0..2 {
+            let reply = node.router.write(&retryable(team), command.clone()).await.expect("inserts");
+            ids.extend(reply.upserted.into_iter().map(|(_, id)| id));
+        }
+        assert_eq!(ids, [ids[0].clone(), ids[0].clone()]);
+        assert_eq!(node.all(doc! { "team": -team }).await, [doc! { "_id": &ids[0], "team": -team }]);
+    }
+    assert_eq!(node.all(doc! {}).await.len(), 10);
+}
