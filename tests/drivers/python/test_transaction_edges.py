@@ -175,3 +175,16 @@ def test_an_invalid_document_moves_if_the_validator_is_moderate(client, db):
     db.command("collMod", "things", validator={"name": {"$exists": True}}, validationLevel="moderate")
     for team in range(10):
         assert db.things.update_one({"team": team}, {"$inc": {"team": 1}}).modified_count == 1
+
+
+def test_each_statement_of_a_long_transaction_sees_the_writes_that_it_depends_on(sharded, session):
+    sharded.create_index("mail", unique=True)
+    sharded.create_index("group")
+    sharded.insert_many([{"_id": n, "mail": n, "group": n % 2} for n in range(400)], session=session)
+    for n in range(0, 400, 20):
+        assert sharded.update_one({"_id": n}, {"$set": {"group": 2, "mail": -n - 1}}, session=session).modified_count == 1
+        assert sharded.find_one({"_id": n}, session=session)["group"] == 2
+        assert sharded.delete_one({"_id": n + 1}, session=session).deleted_count == 1
+        sharded.insert_one({"_id": n + 1, "mail": n, "group": 3}, session=session)
+    assert [sharded.count_documents({"group": group}, session=session) for group in range(4)] == [180, 180, 20, 20]
+    assert code_of(sharded.update_one, {"_id": 2}, {"$set": {"mail": 3}}, session=session) == 11000

@@ -180,6 +180,14 @@ pub fn has_index_filter(state: &ShardState, request: &ReadRequest) -> bool {
     request.allowed_indexes.is_empty() && allowed::index_filter(state, request).is_some()
 }
 
+/// The key of the only document that a read of this filter looks at, unless it has a hint.
+pub fn only_document(filter: &Filter) -> Option<bytes::Bytes> {
+    match by_id(filter)? {
+        Access::Document { key, .. } => Some(key),
+        _ => None,
+    }
+}
+
 /// The document of a filter that only compares `_id` with one value.
 fn by_id(filter: &Filter) -> Option<Access> {
     let Node::Field { path, predicate: Predicate::Eq(id) } = filter.root() else { return None };

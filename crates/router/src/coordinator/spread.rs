@@ -155,6 +155,9 @@ impl Coordinator {
             _ if may_move(cx, record, command) => {
                 Box::pin(self.run_with_moves(cx, record, command, &mut reply)).await
             }
+            true if are_independent(cx, record, command) => {
+                Box::pin(self.run_independent(cx, record, command, &mut reply)).await
+            }
             true => match Box::pin(self.insert_in_order(cx, record, command, &mut reply)).await {
                 Ok(true) => Ok(()),
                 Ok(false) => self.run_statements_in_order(cx, record, command, &mut reply).await,
@@ -169,6 +172,26 @@ impl Coordinator {
         reply.retried_statement_ids.sort_unstable();
         reply.retried_statement_ids.dedup();
         Ok(OperationReply::Write(reply))
+    }
+
+    /// Executes ordered statements of a transaction on all shards at once. If one fails, they are repeated in order, which tells
+    /// the first error.
+    async fn run_independent(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        command: &WriteCommand,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let writes = cx.at.writes().expect("the statements belong to a transaction");
+        let savepoint = writes.savepoint();
+        self.run_at_once(cx, command, destinations(record, command), reply).await?;
+        if reply.write_errors.is_empty() {
+            return Ok(());
+        }
+        writes.roll_back(savepoint);
+        *reply = WriteReply::default();
+        self.run_statements_in_order(cx, record, command, reply).await
     }
 
     /// Executes the statements of a transaction one by one, so that each finds the documents that earlier ones have moved.
@@ -375,6 +398,16 @@ fn may_move(cx: &OperationContext, record: &CollectionRecord, command: &WriteCom
     cx.at.writes().is_some()
         && record.shard_key != ["_id"]
         && command.statements.iter().any(|statement| matches!(statement, WriteStatement::Update(_)))
+}
+
+/// Whether the statements belong to a transaction, and their order matters only within each shard as long as none fails.
+fn are_independent(cx: &OperationContext, record: &Arc<CollectionRecord>, command: &WriteCommand) -> bool {
+    let shares_keys = || record.global_indexes().next().is_some();
+    let is_independent = |statement: &WriteStatement| match statement {
+        WriteStatement::Insert(_) => true,
+        _ => !shares_keys() && matches!(destination(record, statement), Ok(Destination::One(_))),
+    };
+    cx.at.writes().is_some() && command.statements.len() > 1 && command.statements.iter().all(is_independent)
 }
 
 fn destinations(

@@ -209,7 +209,7 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = place.revision();
-        let written = cx.at.writes().map(|writes| writes.message_for(&place.record, place.shard));
+        let written = cx.at.writes().map(|writes| writes.message_for(&place.record, place.shard, &operation));
         RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
     }
 

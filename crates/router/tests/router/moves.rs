@@ -4,9 +4,10 @@ use base::{Code, SessionId};
 use bson::doc;
 use futures::future::join_all;
 use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand};
+use router::read_time::{ReadAt, TransactionStatement};
 use router::{Backend, OperationContext};
 
-use crate::support::{Node, set, set_all, things, updating};
+use crate::support::{Node, insertion, set, set_all, things, updating};
 
 async fn one_document() -> Node {
     let node = Node::new().await;
@@ -119,4 +120,22 @@ async fn an_upsert_may_insert_another_shard_key_than_its_filter_has_and_does_so_
         assert_eq!(node.all(doc! { "team": -team }).await, [doc! { "_id": &ids[0], "team": -team }]);
     }
     assert_eq!(node.all(doc! {}).await.len(), 10);
+}
+
+#[tokio::test]
+async fn an_ordered_insert_of_a_transaction_ends_at_its_first_error() {
+    let node = one_document().await;
+    node.create_index("mail", true).await.expect("is built");
+    for (session, duplicate) in (1..).zip(2..12) {
+        let mail = |id: i32| if id == duplicate { 1 } else { id };
+        let documents =
+            (1..20).map(|id| insertion(&doc! { "_id": id, "team": id + duplicate, "mail": mail(id) }));
+        let at = ReadAt::Transaction(TransactionStatement { number: 1, starts: true });
+        let cx = OperationContext { session: Some(SessionId([session; 16])), at, ..Default::default() };
+        let reply =
+            node.router.write(&cx, WriteCommand::new(things(), documents.collect())).await.expect("writes");
+        let failed: Vec<_> = reply.write_errors.iter().map(|(at, _)| *at as u64).collect();
+        let before = u64::from(duplicate.unsigned_abs()) - 1;
+        assert_eq!((reply.n, failed), (before, vec![before]));
+    }
 }
