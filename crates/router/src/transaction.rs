@@ -167,8 +167,10 @@ struct Buffered {
     is_new_here: bool,
     keys: usize,
     bytes: usize,
-    /// Whether `memory` includes a copy of the current changes.
+    /// Whether `cursor_bytes` includes a copy of the current changes.
     is_copy_reserved: bool,
+    /// The memory that cursors may keep: copies of the map of changes, and values that were replaced since. Zero without cursors.
+    cursor_bytes: usize,
     /// What was written since the buffer was received from another node, which gets it with the reply.
     latest: Option<Written>,
     moved: Vec<DocBuf>,
@@ -178,6 +180,12 @@ struct Buffered {
     /// What the current statement has changed, in order. `None` before its first savepoint.
     undo: Option<Vec<Undo>>,
     memory: Reservation,
+}
+
+impl Buffered {
+    fn memory_bytes(&self) -> usize {
+        self.bytes + self.keys * KEY_OVERHEAD_BYTES + self.cursor_bytes
+    }
 }
 
 /// A key of a shard that a statement has written, and the change that it had before, if any.
@@ -212,6 +220,7 @@ impl WriteBuffer {
             keys: 0,
             bytes: 0,
             is_copy_reserved: false,
+            cursor_bytes: 0,
             latest: None,
             moved: Vec::new(),
             retried: None,
@@ -246,13 +255,10 @@ impl WriteBuffer {
         let state = &mut *self.state.lock();
         state.moved.truncate(savepoint.moved);
         let undone = state.undo.as_mut().map(|undo| undo.split_off(savepoint.changes));
-        let mut freed = 0;
         for (shard, key, before) in undone.into_iter().flatten().rev() {
             let writes = state.shards.get_mut(&shard).expect("the statement has written to the shard");
             let changes = Arc::make_mut(&mut writes.changes);
-            let discarded = pair_bytes(&key, &changes.remove(&key).flatten());
-            freed += discarded + KEY_OVERHEAD_BYTES;
-            state.bytes -= discarded;
+            state.bytes -= pair_bytes(&key, &changes.remove(&key).flatten());
             match before {
                 Some(value) => {
                     state.bytes += pair_bytes(&key, &value);
@@ -261,7 +267,7 @@ impl WriteBuffer {
                 None => state.keys -= 1,
             }
         }
-        state.memory.set_allocated(state.memory.used().saturating_sub(freed));
+        state.memory.set_allocated(state.memory_bytes());
         state.shards.retain(|_, writes| !writes.changes.is_empty());
     }
 
@@ -291,6 +297,7 @@ impl WriteBuffer {
             keys: state.keys,
             bytes: state.bytes,
             is_copy_reserved: false,
+            cursor_bytes: 0,
             latest: None,
             moved: Vec::new(),
             retried: None,
@@ -305,10 +312,10 @@ impl WriteBuffer {
     /// Reserves the memory of a cursor that stays open: the next write copies the map of changes that it shares.
     pub(crate) fn reserve_for_cursor(&self) -> Result<()> {
         let mut state = self.state.lock();
-        match std::mem::replace(&mut state.is_copy_reserved, true) {
-            true => Ok(()),
-            false => state.memory.grow(state.keys * KEY_OVERHEAD_BYTES),
+        if !std::mem::replace(&mut state.is_copy_reserved, true) {
+            state.cursor_bytes += state.keys * KEY_OVERHEAD_BYTES;
         }
+        state.memory.set(state.memory_bytes())
     }
 
     /// The number of documents that a client's transaction has written.
@@ -418,10 +425,10 @@ impl WriteBuffer {
         }
         let state = &mut *self.state.lock();
         let added: usize = pairs.iter().map(|(key, value)| pair_bytes(key, value)).sum();
+        state.memory.grow(added + pairs.len() * KEY_OVERHEAD_BYTES)?;
         state.bytes += added;
         state.keys += pairs.len();
         state.is_copy_reserved = false;
-        state.memory.grow(added + pairs.len() * KEY_OVERHEAD_BYTES)?;
         if let Some(latest) = &mut state.latest {
             latest.shard = Some(shard);
             latest.pairs.extend(pairs.iter().cloned());
@@ -433,15 +440,18 @@ impl WriteBuffer {
         let changes = Arc::make_mut(&mut writes.changes);
         for (key, value) in pairs {
             let before = changes.insert(key.clone(), value);
-            // The memory of a replaced value stays reserved, because a cursor may still have it.
             if let Some(replaced) = &before {
                 state.keys -= 1;
                 state.bytes -= pair_bytes(&key, replaced);
+                if state.cursor_bytes > 0 {
+                    state.cursor_bytes += pair_bytes(&key, replaced);
+                }
             }
             if let Some(undo) = &mut state.undo {
                 undo.push((shard.shard, key, before));
             }
         }
+        state.memory.set_allocated(state.memory_bytes());
         check_size(state.keys, state.bytes)
     }
 }
@@ -461,6 +471,18 @@ mod tests {
             shard: ShardId(shard),
         };
         buffer.add(shard, vec![(key.into(), value.map(Bytes::from))]).expect("a small write");
+    }
+
+    #[test]
+    fn a_replaced_value_takes_no_memory_unless_a_cursor_may_have_it() {
+        let buffer = WriteBuffer::new(Reservation::default());
+        let used_after_a_write = || {
+            write(&buffer, 1, "key", Some("value"));
+            buffer.state.lock().memory.used()
+        };
+        assert_eq!(used_after_a_write(), used_after_a_write());
+        buffer.reserve_for_cursor().expect("little memory");
+        assert!(used_after_a_write() < used_after_a_write());
     }
 
     #[test]
