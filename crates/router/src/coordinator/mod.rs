@@ -416,11 +416,13 @@ impl Coordinator {
         }
     }
 
-    /// The context with an identity for a write, unless the client has identified it.
+    /// The context with an identity for a write, unless the client has identified it. Then the write ends an older
+    /// transaction of its session.
     fn identified(&self, cx: &OperationContext) -> OperationContext {
         let mut cx = cx.clone();
-        if cx.txn_number.is_none() || cx.session.is_none() {
-            cx.identity = Some(self.cluster.next_request());
+        match cx.session.zip(cx.txn_number) {
+            Some((session, number)) => self.supersede_transaction(session, number),
+            None => cx.identity = Some(self.cluster.next_request()),
         }
         cx
     }

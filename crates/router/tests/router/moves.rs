@@ -139,3 +139,13 @@ async fn an_ordered_insert_of_a_transaction_ends_at_its_first_error() {
         assert_eq!((reply.n, failed), (before, vec![before]));
     }
 }
+
+#[tokio::test]
+async fn a_later_retryable_write_of_its_session_aborts_a_transaction() {
+    let node = one_document().await;
+    let (cx, _) = node.begin(1, vec![insertion(&doc! { "_id": 1 })]).await;
+    let later = WriteCommand::new(things(), vec![insertion(&doc! { "_id": 2, "team": 2 })]);
+    node.router.write(&retryable(2), later).await.expect("writes");
+    let refused = node.router.commit_transaction(&cx, None).await.expect_err("is aborted");
+    assert_eq!(refused.code, Code::NO_SUCH_TRANSACTION);
+}

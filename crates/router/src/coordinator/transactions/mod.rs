@@ -84,6 +84,11 @@ impl Coordinator {
         self.transactions.metrics(self.cluster.clock.monotonic())
     }
 
+    /// Aborts the open transaction of a session that has gone on to a retryable write.
+    pub(super) fn supersede_transaction(&self, session: SessionId, number: i64) {
+        self.transactions.supersede(session, number);
+    }
+
     /// Aborts the transactions of ended sessions.
     pub(crate) fn end_transactions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
         self.transactions.end_sessions(ended);

@@ -354,6 +354,16 @@ impl Transactions {
         }
     }
 
+    /// Aborts the open transaction of a session that has sent a retryable write with a higher number.
+    pub(super) fn supersede(&self, session: SessionId, number: i64) {
+        if self.started.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        if let Some(known) = self.sessions.lock().get_mut(&session).filter(|known| known.number < number) {
+            self.abort_if_open(known);
+        }
+    }
+
     /// Aborts the transactions of ended sessions.
     pub(super) fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
         self.sessions.lock().retain(|session, known| {
@@ -379,7 +389,11 @@ impl Transactions {
 
     /// The open transactions.
     pub(super) fn list(&self, now: MonoTime) -> Vec<OpenTransaction> {
-        self.sessions.lock().values().filter_map(|known| known.describe(now)).collect()
+        let describe = |known: &mut Transaction| {
+            self.abort_if_old(known, now);
+            known.describe(now)
+        };
+        self.sessions.lock().values_mut().filter_map(describe).collect()
     }
 
     pub(super) fn metrics(&self, now: MonoTime) -> TransactionMetrics {
