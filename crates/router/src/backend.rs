@@ -17,8 +17,8 @@ use crate::config_database::PROFILE_COLLECTION;
 use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
 use crate::read_time::ReadAt;
 use crate::{
-    ClientRequest, ExpiryMetrics, NodeProgress, Router, SearchIndexChange, ShardRequest, ShardSelector,
-    Survey,
+    ClientRequest, CursorMetrics, ExpiryMetrics, NodeProgress, QueryMetrics, Router, SearchIndexChange,
+    ShardRequest, ShardSelector, Survey,
 };
 use async_trait::async_trait;
 use base::{Namespace, NodeId, Result, SessionId, Timestamp, UserId};
@@ -222,6 +222,10 @@ pub trait Backend: Send + Sync + 'static {
     fn copies_max(&self) -> usize;
     /// The number of open cursors of all connections.
     fn open_cursors(&self) -> usize;
+    /// What has happened to the cursors of all connections.
+    fn cursor_metrics(&self) -> CursorMetrics;
+    /// What the operations on this node's replicas have done.
+    fn query_metrics(&self) -> QueryMetrics;
     /// What this node has deleted because of TTL indexes.
     fn expiry_metrics(&self) -> ExpiryMetrics;
     /// What the transactions of this node's clients have done.
@@ -624,6 +628,14 @@ impl Backend for Router {
 
     fn open_cursors(&self) -> usize {
         self.coordinator.cursors().len()
+    }
+
+    fn cursor_metrics(&self) -> CursorMetrics {
+        self.coordinator.cursors().metrics()
+    }
+
+    fn query_metrics(&self) -> QueryMetrics {
+        self.shards.counters.read()
     }
 
     fn expiry_metrics(&self) -> ExpiryMetrics {

@@ -65,6 +65,19 @@ impl Use {
     }
 }
 
+/// The cursors of a node, for `serverStatus`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CursorMetrics {
+    /// Cursors that are open now.
+    pub open: u64,
+    /// Those of them that a `getMore` is using.
+    pub in_use: u64,
+    /// Cursors that were opened since the start.
+    pub opened: u64,
+    /// Cursors that were closed because they were idle for too long.
+    pub timed_out: u64,
+}
+
 /// The open cursors of a node.
 pub(crate) struct Registry<C> {
     slots: Mutex<Slots<C>>,
@@ -78,12 +91,15 @@ struct Slots<C> {
     by_id: BTreeMap<CursorId, Slot<C>>,
     /// The number of open cursors of each connection.
     by_connection: BTreeMap<u64, usize>,
+    opened: u64,
+    timed_out: u64,
 }
 
 impl<C> Slots<C> {
     fn insert(&mut self, id: CursorId, slot: Slot<C>) {
         *self.by_connection.entry(slot.connection()).or_default() += 1;
         self.by_id.insert(id, slot);
+        self.opened += 1;
     }
 
     fn remove(&mut self, id: CursorId) -> Option<Slot<C>> {
@@ -106,7 +122,7 @@ impl<C> Slots<C> {
 impl<C> Registry<C> {
     /// A registry without cursors.
     pub(crate) fn new(cursors_max: usize, per_connection_max: usize) -> Registry<C> {
-        let slots = Slots { by_id: BTreeMap::new(), by_connection: BTreeMap::new() };
+        let slots = Slots { by_id: BTreeMap::new(), by_connection: BTreeMap::new(), opened: 0, timed_out: 0 };
         Registry { slots: Mutex::new(slots), cursors_max, per_connection_max }
     }
 
@@ -313,7 +329,25 @@ impl<C> Registry<C> {
     /// Closes cursors that have been idle for too long.
     pub(crate) fn expire(&self, now: MonoTime) {
         let idle_max = Duration::from_millis(CURSOR_IDLE_MS_MAX);
-        self.remove(|slot| matches!(slot, Slot::Idle { since, .. } | Slot::Ended { since, .. } if now.since(*since) > idle_max));
+        let mut timed_out = 0;
+        self.remove(|slot| {
+            let (Slot::Idle { since, .. } | Slot::Ended { since, .. }) = slot else { return false };
+            let is_expired = now.since(*since) > idle_max;
+            timed_out += u64::from(is_expired && matches!(slot, Slot::Idle { .. }));
+            is_expired
+        });
+        self.slots.lock().timed_out += timed_out;
+    }
+
+    /// The current metrics.
+    pub(crate) fn metrics(&self) -> CursorMetrics {
+        let slots = self.slots.lock();
+        CursorMetrics {
+            open: slots.by_id.len() as u64,
+            in_use: slots.by_id.values().filter(|slot| matches!(slot, Slot::InUse(_))).count() as u64,
+            opened: slots.opened,
+            timed_out: slots.timed_out,
+        }
     }
 
     /// The number of open cursors.
@@ -520,8 +554,10 @@ mod tests {
         registry.insert(open(), &entropy, MonoTime::default()).expect("registered");
         registry.expire(MonoTime(Duration::from_millis(CURSOR_IDLE_MS_MAX)));
         assert_eq!(registry.len(), 1);
+        let used = registry.insert(open(), &entropy, MonoTime::default()).expect("registered");
+        registry.take(used, "a.b", &of(OWN)).expect("idle");
         registry.expire(MonoTime(Duration::from_millis(CURSOR_IDLE_MS_MAX + 1)));
-        assert_eq!(registry.len(), 0);
+        assert_eq!(registry.metrics(), CursorMetrics { open: 1, in_use: 1, opened: 2, timed_out: 1 });
     }
 
     #[test]

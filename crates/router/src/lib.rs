@@ -57,8 +57,10 @@ pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
 pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
+pub use cursor::CursorMetrics;
 pub use search_index::{SearchIndexChange, SearchIndexSelector};
 pub use shard_machine::{Host, ShardHandle, ShardMachine};
+pub use shard_service::metrics::QueryMetrics;
 pub use survey::{NodeAnswer, Survey, refresh_ms};
 
 /// The parts that a router needs.

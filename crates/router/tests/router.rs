@@ -12,6 +12,8 @@ mod config;
 mod indexes;
 #[path = "router/memory.rs"]
 mod memory;
+#[path = "router/metrics.rs"]
+mod metrics;
 #[path = "router/moves.rs"]
 mod moves;
 #[path = "router/options.rs"]

@@ -120,6 +120,8 @@ pub struct FindExecutor {
     skipped: u64,
     passed: u64,
     counters: Counters,
+    /// The index entries and the documents that [`FindExecutor::take_examined`] has reported.
+    reported: (u64, u64),
     /// The document whose evaluation exceeded the step limit. It is evaluated again.
     unfinished: Option<Box<Found>>,
     /// A document that did not fit into the last slice.
@@ -176,6 +178,7 @@ impl FindExecutor {
             skipped: 0,
             passed: 0,
             counters: Counters::default(),
+            reported: (0, 0),
             unfinished: None,
             held: None,
             last: None,
@@ -294,6 +297,13 @@ impl FindExecutor {
     /// The execution statistics.
     pub fn counters(&self) -> Counters {
         self.counters
+    }
+
+    /// The numbers of index entries and of documents that were examined since the last call.
+    pub fn take_examined(&mut self) -> (u64, u64) {
+        let Counters { keys_examined, docs_examined, .. } = self.counters;
+        let (keys, documents) = std::mem::replace(&mut self.reported, (keys_examined, docs_examined));
+        (keys_examined - keys, docs_examined - documents)
     }
 
     /// The plan of the read.

@@ -19,6 +19,7 @@ mod explain_change;
 mod find_and_modify;
 mod index_options;
 mod index_uses;
+pub(crate) mod metrics;
 mod prepare;
 mod read;
 mod scan;
@@ -65,6 +66,8 @@ pub(crate) struct ShardService {
     /// Why the node refuses writes. `None` if the disk has enough space.
     low_disk_space: ArcSwapOption<disk_space::LowDiskSpace>,
     index_uses: index_uses::IndexUses,
+    /// The work of the operations on this node's replicas.
+    pub(crate) counters: metrics::QueryCounters,
 }
 
 impl ShardService {
@@ -73,7 +76,8 @@ impl ShardService {
         // The coordinator limits the cursors of its clients. Each of them has at most one here for each shard.
         let cursors = Registry::new(usize::MAX, usize::MAX);
         let index_uses = index_uses::IndexUses::new(Arc::clone(&cluster.clock));
-        ShardService { cluster, others, cursors, low_disk_space: ArcSwapOption::empty(), index_uses }
+        let (low_disk_space, counters) = (ArcSwapOption::empty(), metrics::QueryCounters::default());
+        ShardService { cluster, others, cursors, low_disk_space, index_uses, counters }
     }
 
     /// Closes the cursors of a dropped collection. Their read views would keep its files on the disk.

@@ -30,7 +30,9 @@ impl ShardService {
         let Some(mut executor) = self.start_read(cx, place, request).await? else { return Ok(0) };
         let mut total = 0;
         loop {
-            let (counted, progress) = self.cluster.step(executor.count_batch(Slice::EXAMINED_DEFAULT))?;
+            let outcome = executor.count_batch(Slice::EXAMINED_DEFAULT);
+            self.counters.count_slice(&mut executor);
+            let (counted, progress) = self.cluster.step(outcome)?;
             total += counted;
             if progress == Progress::Done {
                 return Ok(total);
@@ -55,7 +57,9 @@ impl ShardService {
         let mut documents = Vec::new();
         loop {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
-            let progress = self.cluster.step(executor.next_batch(&slice, &mut documents))?;
+            let outcome = executor.next_batch(&slice, &mut documents);
+            self.counters.count_slice(&mut executor);
+            let progress = self.cluster.step(outcome)?;
             documents.drain(..).try_for_each(|document| distinct.add(document.as_doc(), &context))?;
             memory.set(distinct.memory_bytes())?;
             if progress == Progress::Done {

@@ -242,7 +242,9 @@ impl ShardService {
                 break true;
             }
             let given = reply.documents.len();
-            let progress = self.cluster.step(scan.advance(&slice, reply))?;
+            let outcome = scan.advance(&slice, reply);
+            self.counters.count_slice(&mut scan.executor);
+            let progress = self.cluster.step(outcome)?;
             bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
             match progress {
                 Progress::Done => break false,

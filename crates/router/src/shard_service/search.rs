@@ -45,7 +45,9 @@ impl ShardService {
         context.found.set(0)?;
         loop {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
-            let progress = self.cluster.step(executor.next_located_batch(&slice, &mut found))?;
+            let outcome = executor.next_located_batch(&slice, &mut found);
+            self.counters.count_slice(&mut executor);
+            let progress = self.cluster.step(outcome)?;
             context.found.grow(found.iter().map(|located| size_of::<Bytes>() + located.key.len()).sum())?;
             keys.extend(found.drain(..).map(|located| located.key));
             if progress == Progress::Done {
@@ -77,6 +79,7 @@ impl ShardService {
     ) -> Result<Box<FindExecutor>> {
         let executor = self.executor(view, state, request)?;
         self.index_uses.count(place.shard, &executor.plan().access);
+        self.counters.count_plan(executor.plan());
         if let Some(steps) = self.cluster.steps_allowed(cx) {
             executor.pause_after(steps);
         }

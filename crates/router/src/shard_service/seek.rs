@@ -49,7 +49,9 @@ impl ShardService {
         let mut found = Vec::new();
         loop {
             let slice = query::execute::Slice::examining(query::execute::Slice::EXAMINED_DEFAULT);
-            let progress = self.cluster.step(executor.next_ranked_batch(&slice, &mut found))?;
+            let outcome = executor.next_ranked_batch(&slice, &mut found);
+            self.counters.count_slice(&mut executor);
+            let progress = self.cluster.step(outcome)?;
             if let Some(ranked) = found.pop() {
                 return Ok(Some((ranked.sort_key, ranked.document_key)));
             }

@@ -24,7 +24,7 @@ pub(crate) fn document_keys(filter: &Filter) -> Option<Vec<Bytes>> {
 fn node_ids(node: &Node) -> Option<Vec<&Bson>> {
     match node {
         Node::And(nodes) => nodes.iter().find_map(node_ids),
-        Node::Field { path, predicate } if path.parts().len() == 1 && path.to_string() == "_id" => {
+        Node::Field { path, predicate } if path.parts().len() == 1 && path.first() == "_id" => {
             match predicate {
                 Predicate::Eq(value) if names_one_document(value) => Some(vec![value]),
                 Predicate::In(list)

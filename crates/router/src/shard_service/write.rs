@@ -19,6 +19,7 @@ use query::evaluate::{
 use query::read::{ReadRequest, ReadSpec};
 
 use super::ShardService;
+use super::metrics::lookups;
 use super::target;
 use super::time_series;
 use crate::OperationContext;
@@ -223,7 +224,11 @@ impl ShardService {
                 let index = *indexes
                     .get(result.statement)
                     .expect("a shard replies for the statements that it received");
-                let stmt_id = statements.get(result.statement).map(|statement| statement.stmt_id);
+                let statement = statements.get(result.statement);
+                if let Some(keys) = statement.and_then(|statement| lookups(&statement.op)) {
+                    self.counters.count_lookups(keys, &result);
+                }
+                let stmt_id = statement.map(|statement| statement.stmt_id);
                 if context.collect(reply, index, stmt_id, result) {
                     progress = Progress::after_error(context.ordered);
                 }
@@ -296,7 +301,9 @@ impl ShardService {
         Prepared { statement_id, op, search, .. }: Prepared,
     ) -> Result<StatementResult> {
         let Some(search) = search else {
-            return self.send_one(context, Statement { stmt_id: statement_id, op }).await;
+            let keys = lookups(&op).unwrap_or(0);
+            let sent = self.send_one(context, Statement { stmt_id: statement_id, op }).await;
+            return sent.inspect(|result| self.counters.count_lookups(keys, result));
         };
         if let Some(found) = &context.cx.found {
             return self.send_located(context, found, statement_id, op).await;
@@ -325,6 +332,7 @@ impl ShardService {
             if !matches!(result.outcome, Ok(Outcome::LostCandidate)) {
                 return Ok(result);
             }
+            self.counters.count_write_conflict();
         }
     }
 
@@ -447,6 +455,7 @@ impl ShardService {
         match written {
             // The coordinator has searched all shards for the document, and must repeat the search.
             Ok(ShardReply::Write(results)) if context.cx.found.is_some() && results.iter().any(is_lost) => {
+                self.counters.count_write_conflict();
                 let message = "the document was changed, or another attempt at this write is under way";
                 Err(Error::new(Code::WRITE_CONFLICT, message))
             }

@@ -52,6 +52,7 @@ mod fsync_unlock;
 mod full_namespace;
 mod get_cmd_line_opts;
 mod get_default_rw_concern;
+mod get_diagnostic_data;
 mod get_log;
 mod get_more;
 mod get_parameter;
@@ -289,6 +290,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &cluster_parameters::GET,
     &get_cmd_line_opts::SPEC,
     &get_default_rw_concern::SPEC,
+    &get_diagnostic_data::SPEC,
     &get_log::SPEC,
     &get_more::SPEC,
     &get_parameter::SPEC,

@@ -25,17 +25,23 @@ pub(crate) const SPEC: Spec = Spec {
 const MIB: u64 = 1024 * 1024;
 
 fn run(call: &Call<'_>) -> Result<Reply> {
-    let state = call.state;
+    let mut document = status(call.state);
+    select_sections(call, &mut document);
+    Ok(Reply::from_document(&document).ok())
+}
+
+/// All sections.
+pub(super) fn status(state: &WireState) -> Document {
     let uptime: Duration = state.clock.monotonic().since(state.started);
     let (resident_bytes, virtual_bytes) = state.facts.memory();
     let metrics = &state.metrics;
-    let ttl = state.backend.expiry_metrics();
-    let mut document = doc! {
+    doc! {
         "host": state.facts.host_name(),
         "version": MONGODB_VERSION,
         "process": "psdb",
         "pid": i64::from(std::process::id()),
-        "uptime": uptime.as_secs_f64(),
+        // Tools decode it as an integer, and fail if it has a fraction.
+        "uptime": uptime.as_secs_f64().floor(),
         "uptimeMillis": i64::try_from(uptime.as_millis()).unwrap_or(i64::MAX),
         "uptimeEstimate": long(uptime.as_secs()),
         "localTime": bson::DateTime::from_millis(state.clock.wall_ms()),
@@ -63,6 +69,10 @@ fn run(call: &Call<'_>) -> Result<Reply> {
             "getmore": count(&metrics.operations.get_more),
             "command": count(&metrics.operations.command),
         },
+        // Secondaries apply keys and values, never operations.
+        "opcountersRepl": {
+            "insert": 0_i64, "query": 0_i64, "update": 0_i64, "delete": 0_i64, "getmore": 0_i64, "command": 0_i64,
+        },
         "mem": {
             "bits": i32::try_from(usize::BITS).unwrap_or(64),
             "resident": long(resident_bytes / MIB),
@@ -70,23 +80,42 @@ fn run(call: &Call<'_>) -> Result<Reply> {
             "supported": true,
             "requests": long(state.settings.memory.reserved() as u64 / MIB),
         },
-        "metrics": {
-            "commands": commands(state),
-            "cursor": { "open": { "total": long(state.open_cursors() as u64) } },
-            "document": {
-                "deleted": count(&metrics.documents.deleted),
-                "inserted": count(&metrics.documents.inserted),
-                "returned": count(&metrics.documents.returned),
-                "updated": count(&metrics.documents.updated),
-            },
-            "ttl": { "deletedDocuments": long(ttl.deleted_documents), "passes": long(ttl.passes) },
-        },
+        "metrics": work(state),
         "transactions": transactions(state),
         "storageEngine": { "name": "fjall", "persistent": true, "supportsCommittedReads": true },
         "psdb": state.facts.status(),
-    };
-    select_sections(call, &mut document);
-    Ok(Reply::from_document(&document).ok())
+    }
+}
+
+/// The section `metrics`.
+fn work(state: &WireState) -> Document {
+    let (cursors, queries) = (state.backend.cursor_metrics(), state.backend.query_metrics());
+    let (documents, ttl) = (&state.metrics.documents, state.backend.expiry_metrics());
+    doc! {
+        "commands": commands(state),
+        "cursor": {
+            "timedOut": long(cursors.timed_out),
+            "totalOpened": long(cursors.opened),
+            // Idle cursors always expire.
+            "open": { "noTimeout": 0_i64, "pinned": long(cursors.in_use), "total": long(cursors.open) },
+        },
+        "document": {
+            "deleted": count(&documents.deleted),
+            "inserted": count(&documents.inserted),
+            "returned": count(&documents.returned),
+            "updated": count(&documents.updated),
+        },
+        "operation": {
+            "scanAndOrder": long(queries.sorts),
+            "writeConflicts": long(queries.write_conflicts + state.transaction_metrics().conflicts),
+        },
+        "queryExecutor": {
+            "scanned": long(queries.keys_examined),
+            "scannedObjects": long(queries.docs_examined),
+            "collectionScans": { "total": long(queries.collection_scans) },
+        },
+        "ttl": { "deletedDocuments": long(ttl.deleted_documents), "passes": long(ttl.passes) },
+    }
 }
 
 /// Removes the sections that the client does not want: those with `section: 0`, and with `none: 1` all others than those with
@@ -145,6 +174,8 @@ fn connections(state: &WireState) -> Document {
 pub(crate) fn transactions(state: &WireState) -> Document {
     let metrics = state.transaction_metrics();
     doc! {
+        "currentActive": long(metrics.active),
+        "currentInactive": long(metrics.open - metrics.active),
         "currentOpen": long(metrics.open),
         "totalStarted": long(metrics.started),
         "totalCommitted": long(metrics.committed),

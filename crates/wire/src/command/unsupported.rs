@@ -23,7 +23,7 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
     ("the store compacts its files automatically", &["autoCompact"]),
     (
         "use serverStatus, getLog or the metrics of the node over HTTP",
-        &["getDiagnosticData", "netstat", "setProfilingFilterGlobally", "shardingState"],
+        &["netstat", "setProfilingFilterGlobally", "shardingState"],
     ),
     ("use the configuration of the node", &["rotateCertificates", "setUserWriteBlockMode"]),
     ("send SIGTERM to the process", &["shutdown"]),

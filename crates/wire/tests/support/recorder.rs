@@ -20,8 +20,8 @@ use router::Backend;
 use router::command::*;
 use router::read_time::ReadAt;
 use router::{
-    ClientRequest, ExpiryMetrics, NodeProgress, OpenTransaction, SearchIndexChange, ShardRequest,
-    ShardSelector, TransactionMetrics,
+    ClientRequest, CursorMetrics, ExpiryMetrics, NodeProgress, OpenTransaction, QueryMetrics,
+    SearchIndexChange, ShardRequest, ShardSelector, TransactionMetrics,
 };
 
 use super::{show, show_buf, show_bufs};
@@ -711,6 +711,20 @@ impl Backend for Recorder {
 
     fn expiry_metrics(&self) -> ExpiryMetrics {
         ExpiryMetrics { deleted_documents: 3, passes: 2 }
+    }
+
+    fn cursor_metrics(&self) -> CursorMetrics {
+        CursorMetrics { open: 0, in_use: 0, opened: 7, timed_out: 1 }
+    }
+
+    fn query_metrics(&self) -> QueryMetrics {
+        QueryMetrics {
+            keys_examined: 10,
+            docs_examined: 20,
+            collection_scans: 3,
+            sorts: 2,
+            write_conflicts: 1,
+        }
     }
 
     fn open_cursors(&self) -> usize {

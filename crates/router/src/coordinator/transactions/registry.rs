@@ -44,6 +44,8 @@ pub(in crate::coordinator) struct Transactions {
 pub struct TransactionMetrics {
     /// Transactions that are open now.
     pub open: u64,
+    /// Those of them that are running a statement or their commit.
+    pub active: u64,
     /// The time since the oldest of them has begun.
     pub oldest: Duration,
     /// Bytes of their writes.
@@ -386,6 +388,7 @@ impl Transactions {
         let open = self.list(now);
         TransactionMetrics {
             open: open.len() as u64,
+            active: open.iter().filter(|open| open.is_running || open.is_committing).count() as u64,
             oldest: open.iter().map(|open| open.age).max().unwrap_or_default(),
             open_bytes: open.iter().map(|open| open.bytes).sum(),
             open_documents: open.iter().map(|open| open.documents).sum(),
