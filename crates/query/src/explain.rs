@@ -5,14 +5,13 @@
 use base::Namespace;
 use bson::{Bson, Document, doc};
 use document::display::show_bson;
-use document::filter::Filter;
 use document::sort::SortDirection;
 use document::{Collation, DocBuf};
 use storage::Direction;
 
 use crate::execute::Counters;
-use crate::plan::{self, Access, Bounds, Gap, IndexAccess, Interval, Plan};
-use crate::read::ReadSpec;
+use crate::plan::{self, Access, Bounds, IndexAccess, Interval, Plan};
+use crate::read::{ReadRequest, ReadSpec};
 use crate::state::ShardState;
 
 /// The parts of the read that `explain` shows, as the client wrote them.
@@ -60,11 +59,11 @@ pub fn query_planner(plan: &Plan, namespace: &Namespace, read: &ReadSpec) -> Doc
     planner
 }
 
-/// The indexes that the planner could not use for a filter, and why. MongoDB does not show them.
-pub fn unusable_indexes(state: &ShardState, filter: &Filter) -> Vec<Bson> {
+/// The indexes that the planner could not use for a read with this plan, and why. MongoDB does not show them.
+pub fn unusable_indexes(state: &ShardState, request: &ReadRequest, plan: &Plan) -> Vec<Bson> {
     let describe =
-        |(name, gap): (&str, Gap)| Bson::Document(doc! { "indexName": name, "reason": gap.reason() });
-    plan::unusable(state, filter).into_iter().map(describe).collect()
+        |(name, reason): (&str, &str)| Bson::Document(doc! { "indexName": name, "reason": reason });
+    plan::unusable(state, request, plan).into_iter().map(describe).collect()
 }
 
 /// The `executionStats` section, for a read that has ended.

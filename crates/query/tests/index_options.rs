@@ -9,6 +9,7 @@ use document::filter::Filter;
 use document::{DocRef, Variables};
 use proptest::prelude::*;
 use query::execute::{expired, expiry_filter};
+use query::plan::{Access, Plan};
 
 use crate::properties::{can_sort, document, filter, key_pattern, numbered};
 use crate::shard::{Options, Shard, describe, index_options, insert_op, request};
@@ -91,8 +92,9 @@ proptest! {
         let sort = sort.filter(|sort| can_sort(&expected, sort));
         let expected = ids(&expected);
         let name = shard.state().indexes[0].spec.name.clone();
-        let is_unusable = !query::plan::unusable(shard.state(), &parsed).is_empty();
-        let hint = (!is_unusable).then_some(Bson::String(name));
+        let hinted = Options { hint: Some(Bson::String(name)), ..Options::default() };
+        let misses_none = |plan: Plan| !matches!(plan.access, Access::Index(access) if access.gap.is_some());
+        let hint = hinted.hint.clone().filter(|_| shard.plan(&parsed, &hinted).is_ok_and(misses_none));
         for hint in [None, hint] {
             let options = Options { sort: sort.clone(), hint, ..Options::default() };
             let plan = shard.plan(&parsed, &options).expect("plans");

@@ -67,9 +67,11 @@ fn plans_agree_with_the_scripts() {
             }
             ("find", [filter, rest @ ..]) => find(&shard, filter, rest),
             ("explain", [filter, rest @ ..]) => explain(&shard, filter, rest),
-            ("unusable", [filter]) => {
-                let unusable =
-                    unusable_indexes(shard.state(), &parse_filter(&shard, filter, &Options::default())?);
+            ("unusable", [filter, rest @ ..]) => {
+                let options = options(rest)?;
+                let filter = Arc::new(parse_filter(&shard, filter, &options)?);
+                let plan = shard.plan(&filter, &options)?;
+                let unusable = unusable_indexes(shard.state(), &Shard::request(filter, &options)?, &plan);
                 Ok(lines(unusable.iter().map(show)))
             }
             _ => Err(format!("unknown command {name}").into()),

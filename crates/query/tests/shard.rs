@@ -183,7 +183,7 @@ impl Shard {
     }
 
     /// The read that `filter` and `options` describe.
-    fn request(filter: Arc<Filter>, options: &Options) -> base::Result<ReadRequest> {
+    pub(crate) fn request(filter: Arc<Filter>, options: &Options) -> base::Result<ReadRequest> {
         let encode = |document: &Document| DocBuf::encode(document).expect("encodes");
         let hint = options.hint.as_ref().map(|hint| Hint::parse(&Value::from(hint))).transpose()?.flatten();
         let spec = ReadSpec {

@@ -42,7 +42,7 @@ pub struct IndexAccess {
     /// Whether the scan may reach a document more than once.
     pub(crate) repeats: bool,
     /// Why the scan may miss matching documents. `None` if it misses none.
-    pub(super) gap: Option<Gap>,
+    pub gap: Option<Gap>,
     /// The parts of the scan, if it searches for the nearest documents. Otherwise, it visits `ranges`.
     pub(crate) rings: Vec<Ring>,
     /// The bounds of the fields that `ranges` does not cover. They are checked for each entry.
@@ -113,6 +113,11 @@ impl IndexAccess {
     /// Whether the scan is limited to a part of the index.
     pub fn is_bounded(&self) -> bool {
         self.bounds.first().is_some_and(|bounds| !bounds.is_full())
+    }
+
+    /// Whether the scan misses no document, and reads only a part of the index or provides the sort.
+    pub(super) fn is_useful(&self) -> bool {
+        self.gap.is_none() && (self.is_bounded() || self.provides_sort)
     }
 
     /// Whether the scan reads the documents themselves.

@@ -16,6 +16,7 @@ mod range;
 mod rings;
 mod special;
 mod suggestion;
+mod unusable;
 mod wildcard;
 
 use base::{Code, Error, IndexId};
@@ -34,6 +35,7 @@ pub use allowed::{filters, shape_of};
 pub use bounds::{Bounds, Interval};
 pub use coverage::Gap;
 pub use suggestion::IndexableFields;
+pub(crate) use unusable::unusable;
 
 use crate::encoding;
 use crate::failure::Failure;
@@ -258,16 +260,6 @@ fn ready(state: &ShardState) -> impl Iterator<Item = &ShardIndex> {
     state.indexes.iter().filter(|index| is_readable(index) && index.spec.id != IndexId(0))
 }
 
-/// The indexes that the planner cannot use for this filter, with the reasons. For `explain`.
-pub fn unusable<'s>(state: &'s ShardState, filter: &Filter) -> Vec<(&'s str, Gap)> {
-    let conditions = Conditions::of(filter);
-    let gap_of = |index: &ShardIndex| match index.spec.options.hidden {
-        true => Some(Gap::Hidden),
-        false => IndexAccess::new(index, &conditions, None).gap,
-    };
-    ready(state).filter_map(|index| Some((index.spec.name.as_str(), gap_of(index)?))).collect()
-}
-
 /// Whether reads can use the index.
 fn is_readable(index: &ShardIndex) -> bool {
     index.state == IndexState::Ready && index.has_known_keys()
@@ -293,7 +285,7 @@ fn choose_by_cost(
     let mut accesses: Vec<IndexAccess> = indexes
         .iter()
         .map(|index| IndexAccess::new(index, &conditions, sort))
-        .filter(|access| access.gap.is_none() && (access.is_bounded() || access.provides_sort))
+        .filter(IndexAccess::is_useful)
         .collect();
     accesses.sort_by(access::by_shape);
     let ors = (0..).zip(&conditions.ors);

@@ -93,11 +93,16 @@ impl ShardService {
             Some(place) => self.view(cx, place).await?,
             None => None,
         };
-        let unusable =
-            shard.as_ref().map(|(_, state)| unusable_indexes(state, &request.filter)).unwrap_or_default();
         let is_filtered = shard.as_ref().is_some_and(|(_, state)| has_index_filter(state, &request));
+        let (executor, unusable) = match shard {
+            Some((view, state)) => {
+                let executor = self.executor(view, &state, request.clone())?;
+                let unusable = unusable_indexes(&state, &request, executor.plan());
+                (Some(executor), unusable)
+            }
+            None => (None, Vec::new()),
+        };
         let hashes = hashes(&request, &unusable);
-        let executor = shard.map(|(view, state)| self.executor(view, &state, request)).transpose()?;
         let explanation = |plan: &Plan| {
             let mut planner = query_planner(plan, namespace, read);
             planner.insert("indexFilterSet", is_filtered);

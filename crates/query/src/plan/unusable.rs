@@ -1,0 +1,119 @@
+//! Why a read cannot use an index that has one of its fields. For `explain`.
+//!
+//! Always holds: an index is listed only if it has a field of the filter or of the sort, and the planner cannot use it,
+//! neither for the whole filter nor for a branch of an `$or`. An index that is usable but costs more is not listed.
+
+use catalog::KeyKind;
+use document::filter::Node;
+use document::sort::SortSpec;
+
+use super::conditions::Conditions;
+use super::{Access, Gap, IndexAccess, Plan, UNION_BRANCHES_MAX, collation, readable, ready, union_of};
+use crate::read::ReadRequest;
+use crate::state::{ShardIndex, ShardState};
+
+const COLLATION: &str = "the index has another collation than the read";
+const HASHED: &str = "the index is hashed, so it supports equalities, but no ranges and no order";
+const UNBOUNDED: &str = "no condition of the filter limits the first field of the index";
+const UNORDERED: &str =
+    "the index does not provide the order of the sort, and no condition of the filter limits its first field";
+const OTHER_BRANCH: &str = "another branch of the $or has no usable index";
+const MANY_BRANCHES: &str = "the $or has too many branches to scan an index for each";
+
+/// The names of the indexes that a read with this plan cannot use, each with the reason in a sentence.
+pub(crate) fn unusable<'s>(
+    state: &'s ShardState,
+    request: &ReadRequest,
+    plan: &Plan,
+) -> Vec<(&'s str, &'static str)> {
+    let usable = readable(state);
+    // A hint overrides every reason. Clients know only one index on `_id`.
+    let others = ready(state).filter(|index| !uses(plan, index) && !index.spec.is_collated_id_index());
+    others.filter_map(|index| Some((index.spec.name.as_str(), reason(index, request, &usable)?))).collect()
+}
+
+fn uses(plan: &Plan, index: &ShardIndex) -> bool {
+    let is_same = |access: &IndexAccess| access.index.spec.id == index.spec.id;
+    match &plan.access {
+        Access::Index(access) => is_same(access),
+        Access::Union { accesses, .. } => accesses.iter().any(is_same),
+        Access::Nothing | Access::Document { .. } | Access::Collection { .. } => false,
+    }
+}
+
+/// `None` if the index is usable, or has nothing to do with the read. `indexes` are all that the planner knows.
+fn reason(index: &ShardIndex, request: &ReadRequest, indexes: &[ShardIndex]) -> Option<&'static str> {
+    let root = request.filter.root();
+    let sort = request.sort.as_deref().filter(|sort| has_sort_field(index, sort));
+    let whole = Conditions::of_node(root, request.collation());
+    let collated = Conditions::of_node(root, index.spec.options.collation());
+    let of_branch = |branches: &[Node], branch: &Node| {
+        let conditions = Conditions::of_branch(branch, &whole);
+        has_filter_field(index, &conditions).then(|| {
+            obstacle(index, &conditions, &Conditions::of_branch(branch, &collated), None).or_else(|| {
+                let why = if branches.len() > UNION_BRANCHES_MAX { MANY_BRANCHES } else { OTHER_BRANCH };
+                union_of(indexes, branches, &whole, None).is_none().then_some(why)
+            })
+        })
+    };
+    // One item for each part of the read that has a field of the index: `None` if the index is usable for it.
+    let mut obstacles: Vec<Option<&'static str>> = Vec::new();
+    for branches in &whole.ors {
+        obstacles.extend(branches.iter().filter_map(|branch| of_branch(branches, branch)));
+    }
+    if sort.is_some() || has_filter_field(index, &whole) {
+        obstacles.push(obstacle(index, &whole, &collated, sort));
+    }
+    let first = *obstacles.first()?;
+    if index.spec.options.hidden {
+        return Some(Gap::Hidden.reason());
+    }
+    first.filter(|_| obstacles.iter().all(Option::is_some))
+}
+
+/// Why the index is of no use for these conditions and this sort. `collated` are the same conditions with the collation of
+/// the index.
+fn obstacle(
+    index: &ShardIndex,
+    conditions: &Conditions<'_>,
+    collated: &Conditions<'_>,
+    sort: Option<&SortSpec>,
+) -> Option<&'static str> {
+    let access = IndexAccess::new(index, conditions, sort);
+    if access.is_useful() {
+        return None;
+    }
+    if IndexAccess::new(index, collated, sort).is_useful() {
+        return Some(COLLATION);
+    }
+    Some(match access.gap {
+        Some(gap) => gap.reason(),
+        None if needs_order_of_hashes(index, collated, sort) => HASHED,
+        None if sort.is_some() => UNORDERED,
+        None => UNBOUNDED,
+    })
+}
+
+/// Whether the first field of the index is hashed, and the read has a range on it or sorts by it.
+fn needs_order_of_hashes(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> bool {
+    let Some((path, KeyKind::Hashed)) = index.spec.key.first() else { return false };
+    let on_field = conditions.all.iter().filter(|condition| condition.path == *path);
+    let own = &conditions.collation;
+    let mut bounds = on_field.filter_map(|condition| collation::bounds(condition.predicate, own, own));
+    bounds.any(|bounds| !bounds.are_points())
+        || sort.is_some_and(|sort| sort.keys.iter().any(|(field, _)| field.to_string() == *path))
+}
+
+fn has_filter_field(index: &ShardIndex, conditions: &Conditions<'_>) -> bool {
+    (conditions.text.is_some() && index.spec.options.text.is_some())
+        || conditions.all.iter().any(|condition| has_field(index, &condition.path))
+}
+
+fn has_sort_field(index: &ShardIndex, sort: &SortSpec) -> bool {
+    sort.keys.iter().any(|(path, _)| has_field(index, &path.to_string()))
+}
+
+fn has_field(index: &ShardIndex, path: &str) -> bool {
+    index.spec.key.iter().any(|(field, _)| field == path)
+        || index.spec.wildcard().is_some_and(|(_, scope)| scope.has(path))
+}
