@@ -102,7 +102,7 @@ pub struct OperationContext {
     pub inputs: Option<Arc<Vec<Namespace>>>,
     /// Cancels the operation: when the client disconnects, the deadline passes, or the operation is killed.
     pub interrupt: Interrupt,
-    /// Moves the operation to the query threads.
+    /// Moves the operation to the query threads, and collects the statistics of its plans.
     pub offload: Offload,
 }
 

@@ -18,6 +18,7 @@ use base::{
 };
 use parking_lot::Mutex;
 
+use crate::PlanStatistics;
 use crate::command::{CursorId, OperationContext};
 
 /// An open cursor, and what is checked before it is used.
@@ -30,6 +31,8 @@ pub(crate) struct OpenCursor<C> {
     pub(crate) user: Option<UserId>,
     /// The collections from which it reads in addition to its own, if the rights to them are checked.
     pub(crate) inputs: Option<Arc<Vec<Namespace>>>,
+    /// The plans of a client's cursor, which each `getMore` reports.
+    pub(crate) plans: Option<PlanStatistics>,
     pub(crate) cursor: C,
 }
 
@@ -278,6 +281,7 @@ impl<C> Registry<C> {
                         session: *session,
                         user: *user,
                         inputs: None,
+                        plans: None,
                         cursor: (),
                     };
                     closed.push(std::mem::replace(slot, Slot::Ended { by: Box::new(by), since, error }));
@@ -442,7 +446,15 @@ mod tests {
     }
 
     fn opened_by(connection: u64) -> OpenCursor<()> {
-        OpenCursor { namespace: "a.b".into(), connection, session: OWN, user: None, inputs: None, cursor: () }
+        OpenCursor {
+            namespace: "a.b".into(),
+            connection,
+            session: OWN,
+            user: None,
+            inputs: None,
+            plans: None,
+            cursor: (),
+        }
     }
 
     #[test]

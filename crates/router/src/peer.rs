@@ -13,7 +13,6 @@ use document::filter::has_regex;
 use minicbor::{Decode, Decoder, Encode};
 use query::transaction::{Decision, TransactionStep};
 
-use crate::ClientRequest;
 use crate::command::{
     CollectionStats, CountCommand, CursorId, DistinctCommand, ExplainCommand, FindAndModifyCommand,
     FindAndModifyReply, Found, ReadSpec, ScanCommand, ScanReply, ScanSize, SeekCommand, SeekReply, Verbosity,
@@ -22,6 +21,7 @@ use crate::command::{
 pub use crate::controller::health::report::{NodeReport, PrimaryReport};
 use crate::read_time::ReadTime;
 use crate::transaction::Written;
+use crate::{ClientRequest, PlanStatistics};
 
 /// Maximum number of operations in one request. No collection has as many shards.
 const OPERATIONS_MAX: u64 = 16_384;
@@ -283,6 +283,9 @@ pub struct Executed {
     /// What the operation has written in its transaction. Since the cluster's version 2.
     #[n(2)]
     pub written: Option<Written>,
+    /// Its plans and what they have examined. `None` if it has none, or if the node does not report them.
+    #[n(3)]
+    pub plans: Option<PlanStatistics>,
 }
 
 /// The reply to an [`Operation`].

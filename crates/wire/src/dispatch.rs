@@ -76,7 +76,7 @@ pub(crate) async fn run(
         Err(error) => return Outcome::Reply(Reply::from_error(&error, &[])),
     };
     count_command(state, position, spec);
-    let started = control.started;
+    let (started, offload) = (control.started, control.offload.clone());
     let outcome = run_with_fail_point(state, client, spec, request, default_database, control).await;
     let now = state.clock.monotonic();
     let elapsed = now.since(started);
@@ -90,7 +90,8 @@ pub(crate) async fn run(
         count_documents(state, spec, &reply.effects);
     }
     if state.profiler.may_concern(elapsed) {
-        state.profiler.observe(state, &Ended { client, spec, request, reply, elapsed });
+        let plans = offload.plan_statistics();
+        state.profiler.observe(state, &Ended { client, spec, request, reply, elapsed, plans });
     }
     outcome
 }

@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::Cluster;
 use crate::OperationContext;
+use crate::plan_statistics::{PlanRecorder, PlanStatistics};
 
 /// Limit of the steps of a read on the serving threads: about half a millisecond.
 const SERVING_STEPS_MAX: u64 = 10_000;
@@ -27,6 +28,8 @@ const LEAVING: u8 = 1;
 const OFFLOADED: u8 = 2;
 
 /// Lets an operation request to be moved to the query threads. The default value never moves it.
+///
+/// All parts of an operation share it, so it also has the statistics of their plans, which thus need no allocation of their own.
 #[derive(Clone, Debug, Default)]
 pub struct Offload {
     shared: Option<Arc<Shared>>,
@@ -38,9 +41,22 @@ struct Shared {
     place: AtomicU8,
     /// Milliseconds until the operation's deadline, at the time of the request. The maximum means no deadline.
     time_left_ms: AtomicU64,
+    plans: PlanRecorder,
 }
 
 impl Offload {
+    /// The plans of the operation so far. `None` if it has none.
+    pub fn plan_statistics(&self) -> Option<PlanStatistics> {
+        self.shared.as_ref()?.plans.read()
+    }
+
+    /// Adds to the statistics of the operation's plans. The default value has none.
+    pub(crate) fn record(&self, add: impl FnOnce(&PlanRecorder)) {
+        if let Some(shared) = &self.shared {
+            add(&shared.plans);
+        }
+    }
+
     /// Whether the operation runs on a serving thread and can be moved.
     fn is_serving(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.place.load(Ordering::Relaxed) != OFFLOADED)

@@ -22,12 +22,16 @@ impl Coordinator {
         command: GetMoreCommand,
     ) -> Result<CursorReply> {
         let mut open = self.cursors.take(command.cursor, &command.namespace, cx)?;
+        if let Some(earlier) = &open.plans {
+            cx.offload.record(|plans| plans.add_stages_of(earlier));
+        }
         let (size, read_time) = (next_batch(command.batch_size), open.cursor.read_time());
         let mut batch = Vec::new();
         let more = self.continue_cursor(cx, &mut open.cursor, &size, &mut batch).await;
         let filled = more.and_then(|more| self.reserve(&batch).map(|memory| (more, memory)));
         let (more, memory) = filled.inspect_err(|_| self.cursors.finish(command.cursor))?;
         let stays_open = if more {
+            open.plans = cx.offload.plan_statistics();
             self.cursors.put_back(command.cursor, open, self.cluster.clock.monotonic())
         } else {
             self.cursors.finish(command.cursor);
@@ -69,7 +73,8 @@ impl Coordinator {
             cursor.detach();
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
             let (namespace, inputs) = (namespace.clone(), cx.inputs.clone());
-            let open = OpenCursor { namespace, connection, session, user, inputs, cursor };
+            let plans = cx.offload.plan_statistics();
+            let open = OpenCursor { namespace, connection, session, user, inputs, plans, cursor };
             self.cursors.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())
         });
         let cursor = cursor.transpose()?;

@@ -348,6 +348,9 @@ impl ShardClient {
         executed: Executed,
     ) -> Result<OperationReply, PeerFailure> {
         self.note_seen(shard, executed.applied);
+        if let Some(part) = &executed.plans {
+            cx.offload.record(|plans| plans.add(part));
+        }
         if let (Some(writes), Some(Written { shard: Some(shard), pairs, moved, .. })) =
             (cx.at.writes(), executed.written)
         {

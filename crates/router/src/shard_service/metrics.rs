@@ -1,4 +1,4 @@
-//! Counts the work of the operations on this node's replicas, for `serverStatus`.
+//! Counts the work of the operations on this node's replicas, for `serverStatus` and for the statistics of each operation.
 //!
 //! Reads report after each slice, so that a read that fails or is cancelled is counted too.
 
@@ -7,6 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use query::evaluate::{Outcome, StatementResult, WriteOp};
 use query::execute::FindExecutor;
 use query::plan::{Access, Plan};
+
+use crate::OperationContext;
+use crate::plan_statistics::PlanStage;
 
 /// What the operations on this node's replicas have done since it started. A read of several shards counts once for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +38,8 @@ pub(crate) struct QueryCounters {
 
 impl QueryCounters {
     /// Counts a read that starts.
-    pub(crate) fn count_plan(&self, plan: &Plan) {
+    pub(crate) fn count_plan(&self, cx: &OperationContext, plan: &Plan) {
+        cx.offload.record(|plans| plans.add_plan(plan));
         if matches!(plan.access, Access::Collection { .. }) {
             self.collection_scans.fetch_add(1, Ordering::Relaxed);
         }
@@ -45,18 +49,19 @@ impl QueryCounters {
     }
 
     /// Counts what a read has examined in its last slice.
-    pub(crate) fn count_slice(&self, executor: &mut FindExecutor) {
-        self.count_examined(executor.take_examined());
+    pub(crate) fn count_slice(&self, cx: &OperationContext, executor: &mut FindExecutor) {
+        self.count_examined(cx, executor.take_examined());
     }
 
     /// Counts a statement that has looked up `keys` documents by `_id`. Shards only report those that matched.
-    pub(super) fn count_lookups(&self, keys: u64, result: &StatementResult) {
+    pub(super) fn count_lookups(&self, cx: &OperationContext, keys: u64, result: &StatementResult) {
         let documents = match result.outcome {
             Ok(Outcome::Updated { matched, .. }) => matched,
             Ok(Outcome::Deleted { deleted, .. }) => deleted,
             _ => 0,
         };
-        self.count_examined((keys, documents));
+        cx.offload.record(|plans| plans.add_stage(PlanStage::Lookup));
+        self.count_examined(cx, (keys, documents));
     }
 
     /// Counts a write that must search again.
@@ -64,7 +69,8 @@ impl QueryCounters {
         self.write_conflicts.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn count_examined(&self, (keys, documents): (u64, u64)) {
+    fn count_examined(&self, cx: &OperationContext, (keys, documents): (u64, u64)) {
+        cx.offload.record(|plans| plans.add_examined(keys, documents));
         self.keys_examined.fetch_add(keys, Ordering::Relaxed);
         self.docs_examined.fetch_add(documents, Ordering::Relaxed);
     }

@@ -230,7 +230,7 @@ impl ShardService {
             Ok(reply) => {
                 let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
                 let written = cx.at.writes().and_then(|writes| writes.take_latest());
-                Ok(Executed { reply, applied, written })
+                Ok(Executed { reply, applied, written, plans: cx.offload.plan_statistics() })
             }
             Err(error) => Err(match &replica {
                 Some(replica) => refused(replica, self.cluster.node, error),

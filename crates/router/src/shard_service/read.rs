@@ -10,6 +10,7 @@ use super::ShardService;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CountCommand, DistinctCommand};
+use crate::plan_statistics::PlanStage;
 
 impl ShardService {
     /// `count` on this node's replica.
@@ -23,6 +24,7 @@ impl ShardService {
         let Some(place) = place else { return Ok(0) };
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
             let Some((view, _)) = self.view(cx, place).await? else { return Ok(0) };
+            cx.offload.record(|plans| plans.add_stage(PlanStage::StoredCount));
             let all = self.cluster.step(collection_count(view.as_ref()))?.documents;
             let rest = all.saturating_sub(request.skip);
             return Ok(request.limit.map_or(rest, |limit| rest.min(limit)));
@@ -31,7 +33,7 @@ impl ShardService {
         let mut total = 0;
         loop {
             let outcome = executor.count_batch(Slice::EXAMINED_DEFAULT);
-            self.counters.count_slice(&mut executor);
+            self.counters.count_slice(cx, &mut executor);
             let (counted, progress) = self.cluster.step(outcome)?;
             total += counted;
             if progress == Progress::Done {
@@ -58,7 +60,7 @@ impl ShardService {
         loop {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_batch(&slice, &mut documents);
-            self.counters.count_slice(&mut executor);
+            self.counters.count_slice(cx, &mut executor);
             let progress = self.cluster.step(outcome)?;
             documents.drain(..).try_for_each(|document| distinct.add(document.as_doc(), &context))?;
             memory.set(distinct.memory_bytes())?;

@@ -80,7 +80,8 @@ impl ShardService {
         if command.keep && !reply.is_done {
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
             let namespace = command.namespace.full_name();
-            let open = OpenCursor { namespace, connection, session, user, inputs: None, cursor: *scan };
+            let open =
+                OpenCursor { namespace, connection, session, user, inputs: None, plans: None, cursor: *scan };
             let now = self.cluster.clock.monotonic();
             reply.cursor = Some(self.cursors.insert(open, self.cluster.entropy.as_ref(), now)?);
         }
@@ -243,7 +244,7 @@ impl ShardService {
             }
             let given = reply.documents.len();
             let outcome = scan.advance(&slice, reply);
-            self.counters.count_slice(&mut scan.executor);
+            self.counters.count_slice(cx, &mut scan.executor);
             let progress = self.cluster.step(outcome)?;
             bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
             match progress {

@@ -46,7 +46,7 @@ impl ShardService {
         loop {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_located_batch(&slice, &mut found);
-            self.counters.count_slice(&mut executor);
+            self.counters.count_slice(context.cx, &mut executor);
             let progress = self.cluster.step(outcome)?;
             context.found.grow(found.iter().map(|located| size_of::<Bytes>() + located.key.len()).sum())?;
             keys.extend(found.drain(..).map(|located| located.key));
@@ -79,7 +79,7 @@ impl ShardService {
     ) -> Result<Box<FindExecutor>> {
         let executor = self.executor(view, state, request)?;
         self.index_uses.count(place.shard, &executor.plan().access);
-        self.counters.count_plan(executor.plan());
+        self.counters.count_plan(cx, executor.plan());
         if let Some(steps) = self.cluster.steps_allowed(cx) {
             executor.pause_after(steps);
         }

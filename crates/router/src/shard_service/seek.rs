@@ -50,7 +50,7 @@ impl ShardService {
         loop {
             let slice = query::execute::Slice::examining(query::execute::Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_ranked_batch(&slice, &mut found);
-            self.counters.count_slice(&mut executor);
+            self.counters.count_slice(cx, &mut executor);
             let progress = self.cluster.step(outcome)?;
             if let Some(ranked) = found.pop() {
                 return Ok(Some((ranked.sort_key, ranked.document_key)));

@@ -226,7 +226,7 @@ impl ShardService {
                     .expect("a shard replies for the statements that it received");
                 let statement = statements.get(result.statement);
                 if let Some(keys) = statement.and_then(|statement| lookups(&statement.op)) {
-                    self.counters.count_lookups(keys, &result);
+                    self.counters.count_lookups(context.cx, keys, &result);
                 }
                 let stmt_id = statement.map(|statement| statement.stmt_id);
                 if context.collect(reply, index, stmt_id, result) {
@@ -303,7 +303,7 @@ impl ShardService {
         let Some(search) = search else {
             let keys = lookups(&op).unwrap_or(0);
             let sent = self.send_one(context, Statement { stmt_id: statement_id, op }).await;
-            return sent.inspect(|result| self.counters.count_lookups(keys, result));
+            return sent.inspect(|result| self.counters.count_lookups(context.cx, keys, result));
         };
         if let Some(found) = &context.cx.found {
             return self.send_located(context, found, statement_id, op).await;

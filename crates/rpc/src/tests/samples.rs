@@ -29,7 +29,7 @@ use router::peer::{
 };
 use router::read_time::ReadTime;
 use router::transaction::{UniqueEntries, Written};
-use router::{ClientRequest, SessionSelection};
+use router::{ClientRequest, PlanStatistics, SessionSelection};
 use storage::Direction;
 
 use crate::frame::{Frame, Numbered, Ping, Pong, RaftMessages};
@@ -571,7 +571,7 @@ fn operation_replies() -> Vec<OperationReply> {
 }
 
 pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
-    let executed = |reply| Executed { reply, applied: LogIndex(COUNTER_MAX), written: None };
+    let executed = |reply| Executed { reply, applied: LogIndex(COUNTER_MAX), written: None, plans: None };
     let executed: Vec<_> = operation_replies().into_iter().map(executed).collect();
     let failures = [
         PeerFailure::Unreachable("gone".to_owned()),
@@ -596,6 +596,12 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),
             written: Some(written()),
+            plans: Some(PlanStatistics {
+                keys_examined: 1,
+                docs_examined: 2,
+                stages: 20,
+                indexes: vec!["{ a: 1 }".to_owned()],
+            }),
         }))),
         Ok(PeerReply::Health(Box::new(NodeReport {
             process: everything(),

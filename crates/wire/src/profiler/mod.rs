@@ -22,6 +22,7 @@ use catalog::Settings;
 use document::display::show_value;
 use document::{DocRef, EvalContext, RawDoc, Value};
 use parking_lot::{Mutex, RwLock};
+use router::PlanStatistics;
 
 pub(crate) use self::config::{Config, DatabaseConfig, OperationFilter};
 use self::entries::Entries;
@@ -50,6 +51,8 @@ pub(crate) struct Ended<'a> {
     /// The reply, unless the connection was closed.
     pub(crate) reply: Option<&'a Reply>,
     pub(crate) elapsed: Duration,
+    /// Its plans, if it has read a shard.
+    pub(crate) plans: Option<PlanStatistics>,
 }
 
 impl Default for Profiler {
@@ -140,13 +143,14 @@ fn is_sampled(state: &WireState, rate: f64) -> bool {
 
 /// An entry of `system.profile`.
 fn describe(state: &WireState, ended: &Ended<'_>) -> Document {
-    let Ended { client, spec, request, reply, elapsed } = ended;
+    let Ended { client, spec, request, reply, elapsed, plans } = ended;
     let body = request.body.as_raw();
     let mut entry = doc! {
         "op": kind(spec.name),
         "ns": namespace(body),
         "command": shown(spec.name, body),
     };
+    entry.extend(plans.iter().flat_map(plan_fields));
     if let Some(reply) = reply {
         let effects = reply.effects;
         let modified = effects.modified;
@@ -186,14 +190,28 @@ fn describe(state: &WireState, ended: &Ended<'_>) -> Document {
     entry
 }
 
+/// The fields of an entry about its plans. As in MongoDB, `hasSortStage` is never false.
+fn plan_fields(plans: &PlanStatistics) -> Document {
+    let mut fields = doc! {
+        "planSummary": plans.summary(),
+        "keysExamined": long(plans.keys_examined),
+        "docsExamined": long(plans.docs_examined),
+    };
+    if plans.has_sort_stage() {
+        fields.insert("hasSortStage", true);
+    }
+    fields
+}
+
 fn long(number: u64) -> Bson {
     i32::try_from(number).map_or_else(|_| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX)), Bson::Int32)
 }
 
 fn log(ended: &Ended<'_>) {
-    let Ended { client, spec, request, reply, elapsed } = ended;
+    let Ended { client, spec, request, reply, elapsed, plans } = ended;
     let body: RawDoc<'_> = request.body.as_raw();
     let effects = reply.map(|reply| reply.effects).unwrap_or_default();
+    let plans = plans.as_ref();
     tracing::info!(
         millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
         ns = namespace(body),
@@ -201,6 +219,10 @@ fn log(ended: &Ended<'_>) {
         comment = body.get("comment").map(|comment| show_value(&comment)),
         application = client.application.lock().clone(),
         connection = client.id,
+        planSummary = plans.map(PlanStatistics::summary),
+        keysExamined = plans.map(|plans| plans.keys_examined),
+        docsExamined = plans.map(|plans| plans.docs_examined),
+        hasSortStage = plans.is_some_and(PlanStatistics::has_sort_stage).then_some(true),
         returned = effects.returned,
         written = effects.written,
         error = effects.failure.map(|code| code.0),

@@ -25,6 +25,7 @@ use crate::command::{AggregateCommand, ReadSpec, ScanCommand, ScanSize};
 use crate::config_database::is_catalog_view;
 use crate::coordinator::Coordinator;
 use crate::divide::divide;
+use crate::plan_statistics::PlanStage;
 
 /// The collection of a pipeline on a whole database.
 const NO_COLLECTION: &str = "$cmd.aggregate";
@@ -165,6 +166,9 @@ impl Coordinator {
             }
         }
         let divided = divide(parsed);
+        if divided.router.iter().any(|stage| matches!(stage, Stage::Sort { .. })) {
+            cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
+        }
         let read = read.unwrap_or_else(|| scope.read.clone());
         let scan = pipeline_scan(namespace, read, pipeline, !scope.variables.keeps_order);
         let gather = self.gather_pipeline(cx, &record, &divided, scan);

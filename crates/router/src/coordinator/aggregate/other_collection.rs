@@ -112,14 +112,14 @@ impl Coordinator {
         };
         let request = Box::new(ReadRequest::new(Arc::new(filter()?), context.clone()));
         let mut executor = self.shards.executor(Arc::clone(view), state, request)?;
-        self.shards.counters.count_plan(executor.plan());
+        self.shards.counters.count_plan(cx, executor.plan());
         let slice =
             Slice { bytes_max: DOCUMENT_INTERNAL_BYTES_MAX, ..Slice::examining(Slice::EXAMINED_DEFAULT) };
         let (mut found, mut slice_of_found) = (self.no_documents(), Vec::<DocBuf>::new());
         let refused = |limit| too_many_documents(&other.namespace.collection, limit);
         loop {
             let outcome = executor.next_batch(&slice, &mut slice_of_found);
-            self.shards.counters.count_slice(&mut executor);
+            self.shards.counters.count_slice(cx, &mut executor);
             let progress = self.cluster.step(outcome)?;
             for document in slice_of_found.drain(..) {
                 found.add(Row::Raw(document), &refused)?;
