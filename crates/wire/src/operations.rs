@@ -18,7 +18,7 @@ use router::{ClientOperations, ClientRequest, OpenTransaction, OperationId};
 
 use crate::authorization::user_digest;
 use crate::call::Call;
-use crate::command::{self, LatencyKind, bulk_write, psdb_log, server_status};
+use crate::command::{self, LatencyKind, Spec, bulk_write, psdb_log, server_status};
 use crate::monitor::advice::{self, EXAMPLE};
 use crate::state::{Client, Running, WireState};
 
@@ -30,6 +30,22 @@ const SHOWN_BYTES_MAX: usize = 1024;
 const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
 /// Fields that every command has and that are shown elsewhere, or not at all.
 pub(crate) const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
+
+/// The commands whose first field has the database and the collection.
+const WITH_FULL_NAME: &[&str] = &[
+    "abortReshardCollection",
+    "balancerCollectionStatus",
+    "dataSize",
+    "getShardVersion",
+    "mergeChunks",
+    "moveChunk",
+    "psdbMove",
+    "psdbReshard",
+    "renameCollection",
+    "reshardCollection",
+    "shardCollection",
+    "split",
+];
 
 /// Most operations in a list of those that have run longest.
 pub(crate) const LONGEST_MAX: usize = 200;
@@ -252,14 +268,24 @@ pub(crate) fn namespace(body: RawDoc<'_>) -> String {
         Some(Value::String(database)) => database,
         _ => "admin",
     };
-    let target = match body.iter().next() {
-        Some(("getMore", _)) => body.get("collection"),
-        first => first.map(|(_, value)| value),
+    let first = body.iter().next().and_then(|(name, value)| Some((command::find(name)?, value)));
+    let collection = match first {
+        Some((spec, _)) if spec.name == "getMore" => body.get("collection"),
+        Some((spec, Value::String(full_name))) if WITH_FULL_NAME.contains(&spec.name) => {
+            return full_name.to_owned();
+        }
+        Some((spec, value)) if names_collection(spec) => Some(value),
+        _ => None,
     };
-    match target {
+    match collection {
         Some(Value::String(collection)) => format!("{database}.{collection}"),
         _ => format!("{database}.$cmd"),
     }
+}
+
+/// Whether a string in the first field is a collection of the command's database, and not a user, a role or something else.
+fn names_collection(spec: &Spec) -> bool {
+    !spec.admin_only && !["User", "Role", "usersInfo", "rolesInfo"].iter().any(|end| spec.name.ends_with(end))
 }
 
 /// A command as lists of operations show it, without secrets.
@@ -272,4 +298,23 @@ pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
     }
     let fields = body.iter().filter(|(name, _)| !HIDDEN.contains(name));
     fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use document::DocBuf;
+
+    use super::*;
+
+    #[test]
+    fn the_namespace_of_a_command_is_its_collection() {
+        let of = |body: Document| namespace(DocBuf::encode(&body).expect("encodes").as_raw());
+        assert_eq!(of(doc! { "find": "c.d", "$db": "s" }), "s.c.d");
+        assert_eq!(of(doc! { "getMore": 1_i64, "collection": "c", "$db": "s" }), "s.c");
+        assert_eq!(of(doc! { "createUser": "ada", "$db": "s" }), "s.$cmd");
+        assert_eq!(of(doc! { "enableSharding": "s", "$db": "admin" }), "admin.$cmd");
+        for name in WITH_FULL_NAME {
+            assert_eq!(of(doc! { *name: "s.c", "$db": "admin" }), "s.c");
+        }
+    }
 }
