@@ -34,7 +34,7 @@ pub use distinct::Distinct;
 pub use duplicates::duplicates;
 pub use expired::{expired, expiry_filter};
 pub use scope::HashScope;
-pub use validate::{ValidationReport, validate};
+pub use validate::{ValidationReport, count_non_compliant, validate};
 
 /// The steps for fetching a document, in addition to those for its bytes.
 const FETCH_STEPS: usize = 8;

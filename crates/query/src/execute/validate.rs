@@ -7,7 +7,8 @@
 use base::{IndexId, StepCounter};
 use bytes::Bytes;
 use catalog::IndexState;
-use document::DocRef;
+use document::validator::Validator;
+use document::{DocRef, EvalContext};
 use storage::{Direction, Fault, View};
 
 use crate::Failure;
@@ -85,6 +86,21 @@ pub fn validate(
     }
     check_count(&mut report, view, found)?;
     Ok(report)
+}
+
+/// The number of documents that the collection's validator does not accept. Zero if it has none, or if it is switched off.
+/// `cx` has the collection's collation. Damaged documents are left to [`validate`].
+pub fn count_non_compliant(state: &ShardState, view: &dyn View, cx: &EvalContext) -> Result<u64, Failure> {
+    let Some(source) = state.options.validation.active_validator() else { return Ok(0) };
+    let validator = Validator::parse(source.clone(), &cx.variables)?;
+    let mut count = 0;
+    for pair in view.scan(encoding::document_range(), Direction::Forward) {
+        let (key, value) = pair?;
+        cx.steps.take(CHECK_STEPS)?;
+        let Some(bytes) = check_document(&mut ValidationReport::default(), &key, &value) else { continue };
+        count += u64::from(!validator.accepts(DocRef::Raw(document::RawDoc::new(&bytes)), cx)?);
+    }
+    Ok(count)
 }
 
 /// Checks that every document of a capped collection has one place in the order of insertion.

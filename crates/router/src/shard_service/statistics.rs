@@ -3,7 +3,8 @@
 use base::{Code, Error, IndexId, Namespace, Result, StepCounter};
 use bson::{Document, doc};
 use catalog::{CollectionRecord, IndexSpec};
-use query::execute::{ValidationReport, collection_count};
+use document::Variables;
+use query::execute::{ValidationReport, collection_count, count_non_compliant};
 use storage::{Direction, View};
 
 use super::ShardService;
@@ -56,7 +57,10 @@ impl ShardService {
         let (view, state) = self.view(cx, place).await?.ok_or_else(missing)?;
         let steps = StepCounter::new(cx.interrupt.clone());
         let report = self.cluster.step(query::execute::validate(&state, view.as_ref(), &steps))?;
-        Ok(validation_reply(&place.record, &report))
+        let variables = Variables::default().with_collation(state.options.collation.clone());
+        let context = self.cluster.eval_context(cx, variables);
+        let non_compliant = self.cluster.step(count_non_compliant(&state, view.as_ref(), &context))?;
+        Ok(validation_reply(&place.record, &report, non_compliant))
     }
 
     /// Bytes on disk of a collection's shards on this node.
@@ -67,7 +71,10 @@ impl ShardService {
     }
 }
 
-fn validation_reply(record: &CollectionRecord, report: &ValidationReport) -> Document {
+fn validation_reply(record: &CollectionRecord, report: &ValidationReport, non_compliant: u64) -> Document {
+    let warning = (non_compliant > 0).then_some(
+        "Some documents do not match the collection's validator. Find them with {$nor: [<validator>]}.",
+    );
     let keys: Document =
         report.keys_per_index.iter().map(|(name, keys)| (name.clone(), number(*keys))).collect();
     let details: Document = report
@@ -79,14 +86,14 @@ fn validation_reply(record: &CollectionRecord, report: &ValidationReport) -> Doc
         "ns": record.namespace.to_string(),
         "uuid": bson::Binary { subtype: bson::spec::BinarySubtype::Uuid, bytes: record.uuid.to_vec() },
         "nInvalidDocuments": number(report.invalid_documents),
-        "nNonCompliantDocuments": number(0),
+        "nNonCompliantDocuments": number(non_compliant),
         "nrecords": number(report.documents),
         "nIndexes": number(report.keys_per_index.len() as u64),
         "keysPerIndex": keys,
         "indexDetails": details,
         "valid": report.is_valid(),
         "repaired": false,
-        "warnings": [],
+        "warnings": Vec::from_iter(warning),
         "errors": &report.errors,
         "extraIndexEntries": [],
         "missingIndexEntries": [],

@@ -146,6 +146,24 @@ async fn a_new_validator_applies_to_the_next_write() {
 }
 
 #[tokio::test]
+async fn validate_counts_the_documents_that_violate_the_validator() {
+    let node = Node::new().await;
+    node.shard_by(doc! { "_id": "hashed" }, 2).await;
+    node.insert((0..10).map(|id| doc! { "_id": id, "a": id })).await;
+    for (lowest, expected) in [(0, 0), (7, 7)] {
+        let change = |options: &CollectionOptions| {
+            let validation = validated(doc! { "a": { "$gte": lowest } });
+            Ok(CollectionOptions { validation, ..options.clone() })
+        };
+        node.router.change_options(&node.cx, &things(), &change).await.expect("changed");
+        let report = node.router.validate(&node.cx, things()).await.expect("validates");
+        assert_eq!(report.get_i32("nNonCompliantDocuments").ok(), Some(expected));
+        assert_eq!(report.get_array("warnings").expect("present").is_empty(), expected == 0);
+        assert_eq!(report.get_bool("valid").ok(), Some(true));
+    }
+}
+
+#[tokio::test]
 async fn a_time_series_accepts_measurements_and_changes_of_their_source() {
     let node = Node::new().await;
     let series = TimeSeries {
