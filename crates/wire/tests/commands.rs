@@ -52,6 +52,33 @@ fn a_shutdown_closes_idle_connections_and_wakes_waiting_hellos() {
     });
 }
 
+#[test]
+fn diagnostic_data_has_the_counters_of_the_router_and_an_uptime_in_whole_seconds() {
+    let mut runner = Runner::start();
+    let client = runner.client.as_mut().expect("connected");
+    let reply = runner.server.runtime.block_on(async {
+        let command = bson::doc! { "getDiagnosticData": "1", "$db": "admin" };
+        client.send(&frame(1, 2013, &op_msg(0, &command, &[]))).await.expect("sends");
+        client.receive().await.expect("answered")
+    });
+    let value = |path: &str| {
+        let part = |value: Bson, name: &str| value.as_document()?.get(name).cloned();
+        format!("data.serverStatus.{path}").split('.').try_fold(Bson::Document(reply.body.clone()), part)
+    };
+    assert!(matches!(value("uptime"), Some(Bson::Double(seconds)) if seconds.fract() == 0.0));
+    for (path, expected) in [
+        ("metrics.cursor.totalOpened", 7),
+        ("metrics.cursor.timedOut", 1),
+        ("metrics.queryExecutor.scanned", 10),
+        ("metrics.queryExecutor.scannedObjects", 20),
+        ("metrics.operation.writeConflicts", 1),
+        ("opcountersRepl.insert", 0),
+        ("transactions.currentInactive", 0),
+    ] {
+        assert_eq!(value(path), Some(Bson::Int64(expected)), "{path}");
+    }
+}
+
 struct Runner {
     server: TestServer,
     client: Option<Client>,
