@@ -18,11 +18,15 @@ async fn a_node_counts_what_reads_and_writes_examine() {
     assert_eq!(node.router.query_metrics(), QueryMetrics { keys_examined: 1, docs_examined: 6, ..scanned });
 }
 
-/// The context of a new operation of a client.
-async fn new_operation() -> OperationContext {
-    let context = |offload| async move { OperationContext { offload, ..OperationContext::default() } };
-    // An operation on few documents does not ask for the query threads.
-    offload::run(drop, base::Interrupt::new(), context).await.expect("it is not moved")
+/// The context of a new operation of a client. It was moved to the query threads, so it never waits for that again.
+async fn new_operation(node: &Node) -> OperationContext {
+    let router = std::sync::Arc::clone(&node.router);
+    let moved = |offload| async move {
+        let cx = OperationContext { offload, ..OperationContext::default() };
+        router.offload(&cx).await;
+        cx
+    };
+    offload::run(|task| node.router.spawn_query(task), base::Interrupt::new(), moved).await.expect("is moved")
 }
 
 /// The summary, the examined index entries and documents, and whether the operation has sorted.
@@ -37,25 +41,25 @@ async fn an_operation_has_the_plans_of_all_its_shards() {
     node.shard_by(doc! { "_id": "hashed" }, 3).await;
     node.insert((0..10).map(|id| doc! { "_id": id, "a": id })).await;
 
-    let cx = new_operation().await;
+    let cx = new_operation(&node).await;
     let read = ReadSpec { sort: Some(encode(&doc! { "a": 1 })), ..ReadSpec::default() };
     let command = FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) };
     let cursor = node.router.find(&cx, command).await.expect("finds").cursor.expect("there are more");
     assert_eq!(plans(&cx), ("COLLSCAN".to_owned(), 0, 10, true));
 
-    let cx = new_operation().await;
+    let cx = new_operation(&node).await;
     let command = GetMoreCommand { cursor, namespace: "shop.things".to_owned(), batch_size: None };
     node.router.get_more(&cx, command).await.expect("continues");
     assert_eq!(plans(&cx), ("COLLSCAN".to_owned(), 0, 0, true));
 
-    let cx = new_operation().await;
+    let cx = new_operation(&node).await;
     let change = || doc! { "$set": { "b": 1 } };
     let statements = [set(doc! { "_id": 1 }, change()), set_all(doc! { "a": 2 }, change())].map(updating);
     node.router.write(&cx, WriteCommand::new(things(), statements.into())).await.expect("writes");
     assert_eq!(plans(&cx), ("COLLSCAN, EXPRESS_IXSCAN { _id: 1 }".to_owned(), 1, 11, false));
 
     node.create_index("a", false).await.expect("created");
-    let cx = new_operation().await;
+    let cx = new_operation(&node).await;
     let command = CountCommand { namespace: things(), read: matching(doc! { "a": { "$gte": 7 } }) };
     node.router.count(&cx, command).await.expect("counts");
     assert_eq!(plans(&cx), ("IXSCAN { a: 1 }".to_owned(), 3, 0, false));
