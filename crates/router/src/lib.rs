@@ -24,6 +24,7 @@ mod cursor;
 mod divide;
 mod members;
 pub mod peer;
+mod plan_statistics;
 pub mod read_time;
 mod search_index;
 mod serve;
@@ -57,8 +58,11 @@ pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
 pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
+pub use cursor::CursorMetrics;
+pub use plan_statistics::PlanStatistics;
 pub use search_index::{SearchIndexChange, SearchIndexSelector};
 pub use shard_machine::{Host, ShardHandle, ShardMachine};
+pub use shard_service::metrics::QueryMetrics;
 pub use survey::{NodeAnswer, Survey, refresh_ms};
 
 /// The parts that a router needs.

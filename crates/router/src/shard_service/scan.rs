@@ -80,7 +80,8 @@ impl ShardService {
         if command.keep && !reply.is_done {
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
             let namespace = command.namespace.full_name();
-            let open = OpenCursor { namespace, connection, session, user, inputs: None, cursor: *scan };
+            let open =
+                OpenCursor { namespace, connection, session, user, inputs: None, plans: None, cursor: *scan };
             let now = self.cluster.clock.monotonic();
             reply.cursor = Some(self.cursors.insert(open, self.cluster.entropy.as_ref(), now)?);
         }
@@ -242,7 +243,9 @@ impl ShardService {
                 break true;
             }
             let given = reply.documents.len();
-            let progress = self.cluster.step(scan.advance(&slice, reply))?;
+            let outcome = scan.advance(&slice, reply);
+            self.counters.count_slice(cx, &mut scan.executor);
+            let progress = self.cluster.step(outcome)?;
             bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
             match progress {
                 Progress::Done => break false,
