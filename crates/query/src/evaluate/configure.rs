@@ -165,7 +165,7 @@ pub(super) fn purge(
 
 /// An evaluation that changes the state, if `new` differs from `old`.
 pub(super) fn with_state(old: &ShardState, new: ShardState, batch: KvBatch, reply: ShardReply) -> Evaluation {
-    Evaluation { new_state: (new != *old).then_some(new), ..Evaluation::new(batch, Ok(reply)) }
+    Evaluation { new_state: (new != *old).then(|| Box::new(new)), ..Evaluation::new(batch, Ok(reply)) }
 }
 
 fn other_reshard(reshard: ReshardId) -> Error {

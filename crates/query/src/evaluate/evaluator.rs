@@ -163,7 +163,7 @@ impl Evaluator {
             self.changed.add(&batch, cx.commit_timestamp);
         }
         if let Some(state) = new_state {
-            self.change_state(state, reader, &mut batch)?;
+            self.change_state(*state, reader, &mut batch)?;
         }
         if counted.documents != 0 || counted.bytes != 0 {
             self.count = self.count.moved(counted)?;

@@ -282,8 +282,8 @@ struct Evaluation {
     batch: KvBatch,
     /// The reply to send after the batch is committed.
     reply: base::Result<ShardReply>,
-    /// The new state of the shard, if it changed.
-    new_state: Option<ShardState>,
+    /// The new state of the shard, if it changed. It is large, and every write moves this value several times.
+    new_state: Option<Box<ShardState>>,
     /// The change of the counters by this batch.
     counted: CountChange,
     /// The retry record that the batch writes, and the session's records that were copied from other shards.

@@ -237,13 +237,13 @@ impl<'r> Scratch<'r> {
     /// Completes the evaluation with this new state.
     pub(super) fn finish_with(mut self, old: &ShardState, new: ShardState, reply: ShardReply) -> Evaluation {
         self.arrays.clear();
-        Evaluation { new_state: (new != *old).then_some(new), ..self.finish(old, reply) }
+        Evaluation { new_state: (new != *old).then(|| Box::new(new)), ..self.finish(old, reply) }
     }
 
     /// Completes the evaluation. If documents had arrays at new path components, it changes the state.
     pub(super) fn finish(self, state: &ShardState, reply: ShardReply) -> Evaluation {
         let counted = self.counted();
-        let new_state = (!self.arrays.is_empty()).then(|| self.state_with_arrays(state));
+        let new_state = (!self.arrays.is_empty()).then(|| Box::new(self.state_with_arrays(state)));
         Evaluation { new_state, counted, ..Evaluation::new(self.batch, Ok(reply)) }
     }
 

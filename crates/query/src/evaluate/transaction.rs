@@ -115,7 +115,7 @@ pub fn resolve_apart(
     let Evaluation { mut batch, new_state, counted, .. } = scratch.finish(&state, ShardReply::Done);
     let count = Count::decode(Reader::get(view, encoding::COUNT_KEY)?.as_deref())?;
     batch.put(encoding::COUNT_KEY, count.moved(counted)?.encode());
-    Ok(Ok((batch, new_state.unwrap_or(state))))
+    Ok(Ok((batch, new_state.map_or(state, |new| *new))))
 }
 
 pub(super) fn evaluate(
