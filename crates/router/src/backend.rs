@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::buckets::check_not_buckets;
 use crate::command::{
     AggregateCommand, ChangeIndexCommand, ChangedIndex, CollectionInfo, CollectionStats, CountCommand,
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, CreateViewCommand, CursorId, CursorReply,
@@ -369,6 +370,7 @@ impl Backend for Router {
     async fn collection_options(&self, namespace: &Namespace) -> Result<Option<CollectionOptions>> {
         let catalog = self.cluster.catalog_now().await?;
         catalog.check_no_view(namespace)?;
+        check_not_buckets(namespace)?;
         Ok(catalog.find(namespace).map(|record| record.options.clone()))
     }
 

@@ -61,19 +61,6 @@ pub(crate) fn check_not_catalog_view(namespace: &Namespace) -> Result<()> {
     Err(Error::new(Code::COMMAND_NOT_SUPPORTED, message))
 }
 
-/// Fails with `NotImplemented` (238) for a collection in which MongoDB stores a time series in its own format. A dump of a MongoDB
-/// server contains these, and their documents would not be found in the time series.
-pub(crate) fn check_not_buckets(namespace: &Namespace) -> Result<()> {
-    let Some(series) = namespace.collection.strip_prefix("system.buckets.") else {
-        return Ok(());
-    };
-    let message = format!(
-        "PSDB does not store a time series in buckets: copy {}.{series} with mongoexport and mongoimport",
-        namespace.database
-    );
-    Err(Error::new(Code::NOT_IMPLEMENTED, message))
-}
-
 /// The `listCollections` entries of this database.
 pub(crate) fn collections() -> Vec<CollectionInfo> {
     let info = |(position, name): (u8, &&str)| {
@@ -105,14 +92,5 @@ mod tests {
         assert!(numbers.is_sorted(), "{numbers:?}");
         assert_eq!((numbers[0], numbers[3], numbers[5]), (i64::MIN, 0, i64::MAX));
         assert_eq!(numbers.map(hash_of_number), hashes);
-    }
-
-    #[test]
-    fn the_buckets_of_a_time_series_cannot_be_restored() {
-        let check = |name| check_not_buckets(&Namespace::new("shop", name).expect("a valid name"));
-        let refused = check("system.buckets.prices").expect_err("refused");
-        assert_eq!(refused.code, Code::NOT_IMPLEMENTED);
-        assert!(refused.message.contains("copy shop.prices with mongoexport"), "{}", refused.message);
-        assert_eq!(check("prices"), Ok(()));
     }
 }

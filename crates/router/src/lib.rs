@@ -14,6 +14,7 @@
 //! identity, so that it is executed once.
 
 mod backend;
+pub mod buckets;
 mod client_operations;
 mod cluster;
 pub mod command;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use document::{DocBuf, DocRef, RawDoc, Value};
+use router::buckets::series_of;
 
 use crate::call::Call;
 use crate::command::find::not_an_enumerator;
@@ -157,7 +158,7 @@ pub(crate) fn check_provenance(concern: &Fields<'_>) -> Result<()> {
 fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
     match call.spec.name {
         "bulkWrite" => bulk_write::namespaces(call),
-        _ => call.namespace().map(|namespace| vec![namespace]),
+        _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
     }
 }
 

@@ -24,8 +24,6 @@ WORK = pathlib.Path(os.environ["PSDB_WORK"])
 TOOLS = pathlib.Path(__file__).parents[2] / "drivers" / "tools"
 SERVER = "mongodb=8.0"
 SHARDS = 6
-# PSDB refuses time series in the format of a dump.
-TIME_SERIES = ["--excludeCollection=weather", "--excludeCollection=system.buckets.weather"]
 DAY = datetime.datetime(2024, 2, 29, 12)
 
 
@@ -117,7 +115,7 @@ def restored(source, tmp_path_factory):
             subprocess.run(words, cwd=TOOLS, check=True)
     dump = tmp_path_factory.mktemp("dump") / "museum.gz"
     host, port = source.address
-    run([tools / "mongodump", f"--uri=mongodb://{host}:{port}", "--db=museum", "--gzip", f"--archive={dump}", *TIME_SERIES])
+    run([tools / "mongodump", f"--uri=mongodb://{host}:{port}", "--db=museum", "--gzip", f"--archive={dump}"])
     uri = os.environ["PSDB_URI"]
     with pymongo.MongoClient(uri) as client:
         client.drop_database("museum")
@@ -145,7 +143,7 @@ def test_all_collections_have_their_options(source, restored):
         found = {}
         for entry in db.list_collections():
             found[entry["name"]] = (entry["type"], entry["options"])
-        return {name: entry for name, entry in found.items() if name != "weather" and not name.startswith("system.")}
+        return {name: entry for name, entry in found.items() if not name.startswith("system.")}
     expected = options(source.museum)
     assert options(restored) == expected
 
@@ -162,6 +160,27 @@ def test_all_documents_are_equal(source, restored):
     assert len(encoded(restored["people"])) == 5_000
 
 
+def measurements(collection, query=None):
+    """Encoded with sorted fields, because a time series does not keep their order."""
+    return sorted(bson.encode(dict(sorted(found.items()))) for found in collection.find(query))
+
+
+def test_a_time_series_has_the_same_measurements(source, restored):
+    assert measurements(restored["weather"]) == measurements(source.museum["weather"])
+    assert restored["weather"].count_documents({}) == 2_000
+
+
+def test_a_time_series_moves_back_to_mongodb(source, restored, tmp_path):
+    uri = re.sub(r"(mongodb://[^/]*/)[^?]*", r"\1", os.environ["PSDB_URI"])
+    dump = f"--archive={tmp_path / 'weather'}"
+    run([WORK / "tools" / "mongodump", f"--uri={uri}", "--db=museum", "--collection=weather", dump])
+    host, port = source.address
+    run([WORK / "tools" / "mongorestore", f"--uri=mongodb://{host}:{port}", "--nsFrom=museum.*", "--nsTo=returned.*", dump])
+    for query in ({}, {"t": {"$gt": DAY + datetime.timedelta(minutes=1_234)}}, {"at.city": "c1", "degrees": {"$lt": 0}}):
+        expected = measurements(source.museum["weather"], query)
+        assert expected and measurements(source.returned["weather"], query) == expected
+
+
 def test_views_return_the_same(source, restored):
     for view in ("adults", "by_name"):
         assert sorted(encoded(restored[view])) == sorted(encoded(source.museum[view]))
@@ -170,7 +189,7 @@ def test_views_return_the_same(source, restored):
 def test_all_indexes_are_equal(source, restored):
     def indexes(db, name):
         return {index["name"]: index.to_dict() for index in db[name].list_indexes()}
-    for name in source.museum.list_collection_names(filter={"type": "collection"}):
+    for name in source.museum.list_collection_names(filter={"type": {"$ne": "view"}}):
         if not name.startswith("system."):
             expected = indexes(source.museum, name)
             assert indexes(restored, name) == expected, name

@@ -1,5 +1,6 @@
 """Tests the database tools: dump, restore, export and import. Needs PSDB_URI, and the tools in PSDB_TOOLS."""
 
+import datetime
 import os
 import pathlib
 import subprocess
@@ -8,11 +9,12 @@ import bson
 import pymongo
 import pytest
 from bson import Binary, Decimal128, Int64, ObjectId, Regex, Timestamp
-from pymongo.errors import OperationFailure
+from pymongo.errors import BulkWriteError, OperationFailure
 
 from conftest import shard
 
 EMPTY = Timestamp(0, 0)
+DAY = datetime.datetime(2024, 2, 29)
 
 
 def run_tool(name, uri, *arguments):
@@ -64,6 +66,67 @@ def test_a_dump_replaces_changed_data(uri, db, tmp_path, form):
     db["empty"].insert_one({"late": True})
     run_tool("mongorestore", uri, "--drop", f"--nsInclude={db.name}.*", place)
     assert contents(db) == before
+
+
+def time_series(db):
+    return shard(db.create_collection("weather", timeseries={"timeField": "t", "metaField": "at", "granularity": "minutes"}))
+
+
+def bucket(*ids):
+    """An uncompressed bucket with a measurement for each id."""
+    data = {"_id": {str(row): value for row, value in enumerate(ids)}, "t": {str(row): DAY for row in range(len(ids))}}
+    return {"_id": ObjectId(), "control": {"version": 1, "min": {"t": DAY}, "max": {"t": DAY}}, "meta": "here", "data": data}
+
+
+def test_a_dump_restores_a_time_series(uri, db, tmp_path):
+    weather = time_series(db)
+    weather.insert_many({"t": DAY + datetime.timedelta(seconds=n), "at": {"city": n % 4}, "degrees": n / 2} for n in range(3_000))
+    weather.insert_many({"_id": n / 4, "t": datetime.datetime(1960, 1, 1, 1, 1), "deep": {"a": [n, None]}} for n in range(4))
+    weather.create_index([("at.city", 1), ("t", -1)])
+    before = contents(db)
+    ids = [found["_id"] for found in db["system.buckets.weather"].find()]
+    assert len(set(ids)) == db["system.buckets.weather"].estimated_document_count() == 3_004
+    assert db["system.buckets.weather"].count_documents({"meta.city": 1}) == 750
+    run_tool("mongodump", uri, f"--db={db.name}", f"--out={tmp_path}")
+    weather.insert_one({"t": DAY})
+    run_tool("mongorestore", uri, "--drop", f"--nsInclude={db.name}.*", str(tmp_path))
+    assert contents(db) == before
+
+
+@pytest.mark.parametrize("ordered, inserted, errors, ids", [(True, 1, [(1, 11000)], 3), (False, 2, [(1, 11000), (2, 2)], 4)])
+def test_the_reply_to_an_insert_counts_buckets(db, ordered, inserted, errors, ids):
+    weather = time_series(db)
+    with pytest.raises(BulkWriteError) as refused:
+        db["system.buckets.weather"].insert_many([bucket(1, 2), bucket(3, 1), bucket(), bucket(4)], ordered=ordered)
+    assert refused.value.details["nInserted"] == inserted
+    assert [(error["index"], error["code"]) for error in refused.value.details["writeErrors"]] == errors
+    assert weather.count_documents({"at": "here"}) == ids
+
+
+def test_a_retry_inserts_no_measurement_twice(uri, db):
+    weather = time_series(db)
+    buckets = [bucket(*range(start, start + 1_000)) for start in range(0, 12_000, 1_000)]
+    del buckets[0]["data"]["_id"]
+    # A new client, because the driver does not know that the session has used this number.
+    with pymongo.MongoClient(uri) as own, own.start_session() as session:
+        for _ in range(2):
+            options = {"documents": buckets, "ordered": False, "txnNumber": Int64(1)}
+            reply = own[db.name].command("insert", "system.buckets.weather", session=session, **options)
+            assert reply["n"] == 12 and "writeErrors" not in reply
+    assert weather.count_documents({}) == 12_000
+
+
+def test_other_commands_on_buckets_are_refused(db):
+    time_series(db)
+    for name, fields in [
+        ("create", {}), ("create", {"viewOn": "weather"}), ("drop", {}), ("listIndexes", {}), ("collStats", {}),
+        ("delete", {"deletes": [{"q": {}, "limit": 0}]}), ("findAndModify", {"remove": True}), ("find", {"tailable": True}),
+    ]:
+        with pytest.raises(OperationFailure, match="does not store a time series in buckets"):
+            db.command(name, "system.buckets.weather", **fields)
+    for name, fields in [("find", {}), ("count", {}), ("insert", {"documents": [bucket(1)]})]:
+        with pytest.raises(OperationFailure, match="is not a time series"):
+            db.command(name, "system.buckets.other", **fields)
 
 
 def test_exported_documents_are_imported(uri, db, tmp_path):

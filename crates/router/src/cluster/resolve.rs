@@ -12,6 +12,7 @@ use query::read::ReadSpec;
 
 use super::Cluster;
 use crate::ShardHandle;
+use crate::buckets::check_not_buckets;
 use catalog::{Catalog, IndexSpec};
 
 impl Cluster {
@@ -22,8 +23,20 @@ impl Cluster {
         catalog.nodes().filter(|node| node.facts.storage && node.is_member()).count().min(factor)
     }
 
-    /// The collection with this name. A linearizable read of the catalog confirms that it does not exist.
+    /// Like [`Cluster::stored_collection`], but fails with `NotImplemented` (238) for the buckets of a time series.
     pub(crate) async fn collection(&self, namespace: &Namespace) -> Result<Option<Arc<CollectionRecord>>> {
+        if let Some(record) = self.catalog_copy().find(namespace) {
+            return Ok(Some(Arc::clone(record)));
+        }
+        check_not_buckets(namespace)?;
+        Box::pin(self.stored_collection(namespace)).await
+    }
+
+    /// The collection with this name. A linearizable read of the catalog confirms that it does not exist.
+    pub(super) async fn stored_collection(
+        &self,
+        namespace: &Namespace,
+    ) -> Result<Option<Arc<CollectionRecord>>> {
         if let Some(record) = self.catalog_copy().find(namespace) {
             return Ok(Some(Arc::clone(record)));
         }
@@ -38,6 +51,7 @@ impl Cluster {
         let record = catalog.find(namespace).cloned();
         if record.is_none() {
             catalog.check_no_view(namespace)?;
+            check_not_buckets(namespace)?;
         }
         record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}")))
     }

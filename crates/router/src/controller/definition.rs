@@ -17,13 +17,14 @@ use catalog::{
 use super::Controller;
 use super::views::describe_view;
 use crate::OperationContext;
+use crate::buckets::check_not_buckets;
 use crate::cluster::resolve::Place;
 use crate::cluster::resolve::{counted_indexes, live_indexes};
 use crate::cluster::retry::Attempts;
 use crate::command::{
     CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, IndexSelector,
 };
-use crate::config_database::{self, CONFIG_DATABASE, check_not_buckets, check_not_catalog_view};
+use crate::config_database::{self, CONFIG_DATABASE, check_not_catalog_view};
 use crate::peer::Operation;
 
 /// How often a wait for the catalog checks whether the operation was cancelled.
@@ -116,6 +117,7 @@ impl Controller {
     pub(crate) async fn drop_collection(&self, cx: &OperationContext, namespace: Namespace) -> Result<usize> {
         let catalog = self.cluster.catalog_now().await?;
         let Some(record) = catalog.find(&namespace).cloned() else {
+            check_not_buckets(&namespace)?;
             if let Some(view) = catalog.view(&namespace) {
                 return self.drop_view(view).await;
             }
@@ -324,6 +326,7 @@ impl Controller {
     ) -> Result<Vec<IndexSpec>> {
         let catalog = self.cluster.catalog_now().await?;
         catalog.check_no_view(&namespace)?;
+        check_not_buckets(&namespace)?;
         let record = catalog.find(&namespace).ok_or_else(|| {
             Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}"))
         })?;
@@ -349,6 +352,7 @@ impl Controller {
     ) -> Result<usize> {
         let catalog = self.cluster.catalog_now().await?;
         catalog.check_no_view(&namespace)?;
+        check_not_buckets(&namespace)?;
         let record = catalog.find(&namespace);
         let record = record
             .ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns not found {namespace}")))?;

@@ -9,6 +9,7 @@ use catalog::{Catalog, CollectionRecord, Command};
 
 use super::Controller;
 use crate::OperationContext;
+use crate::buckets::check_not_buckets;
 use crate::command::{RenameCommand, RenameTarget};
 use crate::config_database::check_not_catalog_view;
 
@@ -26,6 +27,8 @@ impl Controller {
     ) -> Result<()> {
         check_not_catalog_view(&command.from)?;
         check_not_catalog_view(&command.to)?;
+        check_not_buckets(&command.from)?;
+        check_not_buckets(&command.to)?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
         loop {

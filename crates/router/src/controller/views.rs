@@ -8,6 +8,7 @@ use bson::spec::BinarySubtype;
 use catalog::{CollectionOptions, Command, ViewRecord};
 
 use super::Controller;
+use crate::buckets::check_not_buckets;
 use crate::command::{CollectionInfo, CreateViewCommand, ViewChange, ViewDefinition};
 use crate::config_database::check_not_catalog_view;
 
@@ -17,6 +18,7 @@ impl Controller {
     pub(crate) async fn create_view(&self, command: CreateViewCommand) -> Result<()> {
         let CreateViewCommand { namespace, view_on, pipeline, collation } = command;
         check_not_catalog_view(&namespace)?;
+        check_not_buckets(&namespace)?;
         let bytes = self.cluster.random_uuid().to_vec();
         let uuid = Binary { subtype: BinarySubtype::Uuid, bytes };
         let view = ViewRecord { namespace, uuid, revision: 0, view_on, pipeline, collation };

@@ -39,6 +39,7 @@ use catalog::CollectionRecord;
 use document::DocBuf;
 use futures::future::BoxFuture;
 
+use crate::buckets::is_buckets;
 use crate::cluster::Cluster;
 use crate::cluster::collation::use_default;
 use crate::cluster::resolve::{Place, places_of_read, sole_place};
@@ -244,7 +245,7 @@ impl Coordinator {
     /// batch. Gives the scan the collection's default collation.
     async fn begin_find(&self, cx: &OperationContext, scan: &mut ScanCommand) -> Result<FindStart> {
         let Some(record) = self.cluster.collection_for(cx, &scan.namespace).await? else {
-            if self.cluster.catalog_for(cx).view(&scan.namespace).is_some() {
+            if self.cluster.catalog_for(cx).view(&scan.namespace).is_some() || is_buckets(&scan.namespace) {
                 return Ok(FindStart::View);
             }
             // An invalid command fails whether or not the collection exists.
@@ -291,7 +292,9 @@ impl Coordinator {
         match Box::pin(self.route(cx, &namespace, false, None, Operation::Count(command.clone()))).await {
             Ok(OperationReply::Count(reply)) => Ok(reply),
             Ok(other) => Err(unexpected(&other)),
-            Err(error) if is_view(&error) => Box::pin(self.count_in_view(cx, command)).await,
+            Err(error) if is_view(&error) || is_buckets(&namespace) => {
+                Box::pin(self.count_in_view(cx, command)).await
+            }
             Err(error) => Err(error),
         }
     }
@@ -316,7 +319,9 @@ impl Coordinator {
         match Box::pin(self.route(cx, &namespace, false, None, Operation::Distinct(command.clone()))).await {
             Ok(OperationReply::Values(reply)) => Ok(reply),
             Ok(other) => Err(unexpected(&other)),
-            Err(error) if is_view(&error) => Box::pin(self.distinct_in_view(cx, command)).await,
+            Err(error) if is_view(&error) || is_buckets(&namespace) => {
+                Box::pin(self.distinct_in_view(cx, command)).await
+            }
             Err(error) => Err(error),
         }
     }

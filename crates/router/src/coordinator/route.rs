@@ -7,6 +7,7 @@ use replica::bugs::Bug;
 
 use super::Coordinator;
 use crate::OperationContext;
+use crate::buckets::check_not_buckets;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::{Attempts, is_refusal};
 use crate::peer::{Operation, OperationReply};
@@ -41,6 +42,7 @@ impl Coordinator {
             }
             let Some(record) = record else {
                 self.cluster.catalog_for(cx).check_no_view(namespace)?;
+                check_not_buckets(namespace)?;
                 return self.shards.execute(cx, None, operation).await;
             };
             if create && cx.at.writes().is_some() {

@@ -1,7 +1,7 @@
 //! The built-in roles of MongoDB 8.0.
 //!
 //! The roles in the first half exist in every database and are about that database. The others exist only in `admin`.
-//! Privileges on the collections of time series are left out, because there are none.
+//! Privileges on the buckets of time series are left out, because those on a time series apply to its buckets.
 
 use catalog::AccessName;
 use catalog::access::Resource;

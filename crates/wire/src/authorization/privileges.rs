@@ -1,11 +1,13 @@
 //! Privileges, merged by resource, and the question whether they allow an action.
 //!
 //! A privilege on all databases does not extend to `local` and `config`, and one on all collections of a database does
-//! not extend to its system collections. These need privileges of their own, as in MongoDB.
+//! not extend to its system collections. These need privileges of their own, as in MongoDB. The buckets of a time
+//! series are another form of its measurements, so exactly the privileges on the time series apply to them.
 
 use std::collections::BTreeMap;
 
 use catalog::access::{Privilege, Resource};
+use router::buckets::BUCKETS_PREFIX;
 
 use super::action::{Action, ActionSet};
 
@@ -103,7 +105,11 @@ impl Privileges {
                     || visit(self.anywhere)
             }
             Target::Collection(database, collection) => {
-                let is_normal = !collection.starts_with("system.");
+                let (collection, is_normal) = if collection.starts_with("system.") {
+                    behind_system_name(collection)
+                } else {
+                    (collection, true)
+                };
                 (is_normal && is_normal_database(database) && visit(self.everywhere))
                     || (is_normal && visit(self.granted(database, "")))
                     || visit(self.granted(database, collection))
@@ -131,6 +137,15 @@ impl Privileges {
         let granted = std::iter::once((everywhere, self.everywhere)).chain(collections).chain(whole);
         let granted = granted.filter(|(_, actions)| !actions.is_empty());
         granted.map(|(resource, actions)| Privilege { resource, actions: actions.names() }).collect()
+    }
+}
+
+/// The collection whose privileges apply to a name that begins with `system.`, and whether it is a normal one.
+#[cold]
+fn behind_system_name(name: &str) -> (&str, bool) {
+    match name.strip_prefix(BUCKETS_PREFIX) {
+        Some(series) if !series.is_empty() && !series.starts_with("system.") => (series, true),
+        _ => (name, false),
     }
 }
 
@@ -168,6 +183,9 @@ mod tests {
             ("shop", "users", [true, true, false, false]),
             ("other", "orders", [true, false, true, false]),
             ("shop", "system.js", [false, false, false, false]),
+            ("shop", "system.buckets.orders", [true, true, true, true]),
+            ("shop", "system.buckets.users", [true, true, false, false]),
+            ("shop", "system.buckets.system.js", [false, false, false, false]),
             ("config", "orders", [false, false, true, false]),
         ] {
             let found = [&all, &shop, &orders, &one].map(|from| allowed(from, database, collection));

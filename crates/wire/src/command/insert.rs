@@ -14,7 +14,7 @@ use router::command::{WriteCommand, WriteReply, WriteStatement};
 
 use super::empty_timestamps::{fill_in_time, is_empty_timestamp};
 use super::writes::{check_batch_size, write_reply};
-use super::{LatencyKind, OpCounter, Spec};
+use super::{LatencyKind, OpCounter, Spec, insert_buckets};
 use crate::authorization::{self, Needs};
 use crate::call::Call;
 use crate::fields::{
@@ -57,7 +57,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let outcome = if command.statements.is_empty() {
             WriteReply::default()
         } else {
-            call.state.backend.write(&call.context, command).await?
+            match call.state.backend.write(&call.context, command).await {
+                Ok(outcome) => outcome,
+                Err(error) => return Box::pin(insert_buckets::after_error(call, error)).await,
+            }
         };
         Ok(write_reply(&merge(outcome, ordered, &positions, refusals), false))
     }

@@ -62,6 +62,7 @@ mod host_info;
 mod index_spec;
 mod index_special;
 mod insert;
+mod insert_buckets;
 mod invitation;
 mod kill_all_sessions;
 mod kill_all_sessions_by_pattern;

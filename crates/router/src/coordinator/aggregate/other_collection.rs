@@ -19,6 +19,7 @@ use storage::View;
 
 use super::open::{PipelineInput, PipelineScope};
 use crate::OperationContext;
+use crate::buckets::is_buckets;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::is_stale;
 use crate::config_database::is_catalog_view;
@@ -164,7 +165,7 @@ impl Coordinator {
             return Ok(Access::Elsewhere);
         }
         let Some(record) = self.cluster.collection_for(cx, namespace).await? else {
-            let is_view = self.cluster.catalog_for(cx).view(namespace).is_some();
+            let is_view = self.cluster.catalog_for(cx).view(namespace).is_some() || is_buckets(namespace);
             return Ok(if is_view { Access::Elsewhere } else { Access::Absent });
         };
         let Some(place) = sole_place(&record).filter(|place| self.cluster.leads(place)) else {

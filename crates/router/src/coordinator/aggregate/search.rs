@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use super::open::{PipelineInput, PipelineScope};
 use super::stream::RowStream;
 use crate::OperationContext;
+use crate::buckets::check_not_buckets;
 use crate::coordinator::Coordinator;
 
 impl Coordinator {
@@ -103,6 +104,7 @@ impl Coordinator {
         namespace: &Namespace,
         wanted: Option<&(String, String)>,
     ) -> Result<Vec<bson::Document>> {
+        check_not_buckets(namespace)?;
         let catalog = self.cluster.catalog_now().await?;
         let indexes =
             catalog.find(namespace).map(|record| record.search_indexes.as_slice()).unwrap_or_default();

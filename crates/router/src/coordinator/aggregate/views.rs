@@ -1,4 +1,5 @@
 //! Reads of views: each is an aggregation of the collection under the view, which begins with the stages of the view.
+//! The buckets of a time series are read in the same way.
 
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use query::execute::Distinct;
 
 use super::open::{PipelineInput, PipelineScope};
 use crate::OperationContext;
+use crate::buckets::{self, series_of};
 use crate::command::{
     AggregateCommand, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindCommand, ReadSpec,
     Verbosity,
@@ -26,7 +28,11 @@ impl Coordinator {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Option<ResolvedView>> {
-        self.cluster.catalog_for(cx).resolve_view(namespace)
+        let catalog = self.cluster.catalog_for(cx);
+        match series_of(namespace) {
+            Some(series) => buckets::view(&catalog, series).map(Some),
+            None => catalog.resolve_view(namespace),
+        }
     }
 
     /// `find` on a view.
@@ -58,6 +64,10 @@ impl Coordinator {
         const COUNT: &str = "n";
         self.use_collation_of_view(cx, &command.namespace, &mut command.read)?;
         let mut stages = stages_of(&command.read);
+        if let Some(series) = series_of(&command.namespace).filter(|_| stages.is_empty()) {
+            // Each measurement is one bucket, which need not be built to be counted.
+            command.namespace = buckets::view(&self.cluster.catalog_for(cx), series)?.collection;
+        }
         stages.push(doc! { "$count": COUNT }.into());
         let mut count = 0;
         let keep = |document: Document| {
