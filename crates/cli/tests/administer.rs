@@ -41,6 +41,23 @@ fn a_collection_is_resharded_split_merged_and_listed() {
 }
 
 #[test]
+fn a_view_is_counted_but_neither_measured_nor_hashed() {
+    let node = NodeProcess::start(&[]);
+    node.ok(&["insert", "shop.orders", "{_id: 1}"]);
+    let command = |text: &str| {
+        let finished = node.shell(&["--json"], &format!("use shop\ndb.runCommand({text})\n"));
+        serde_json::from_str::<serde_json::Value>(&finished.stdout).expect("a reply")
+    };
+    command("{create: 'recent', viewOn: 'orders', pipeline: []}");
+    command("{create: 'prices', timeseries: {timeField: 'at'}}");
+    let stats = command("{dbStats: 1}");
+    assert_eq!(["collections", "views", "objects"].map(|name| stats[name].as_i64()), [2, 1, 1].map(Some));
+    let hashes = command("{dbHash: 1}").to_string();
+    assert!(hashes.contains("orders") && !hashes.contains("recent"), "{hashes}");
+    assert!(node.ok(&["status"]).contains("shop"));
+}
+
+#[test]
 fn the_log_of_all_nodes_names_them_and_continues_where_it_ended() {
     let ash = NodeProcess::start(&["--name", "ash"]);
     let command = |text: &str| {

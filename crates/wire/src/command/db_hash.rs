@@ -32,6 +32,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let started = call.state.clock.monotonic();
         let wanted = call.values("collections");
         let mut collections = call.state.backend.list_collections(&call.context, call.database).await?;
+        // A view has no documents of its own.
+        collections.retain(|info| info.view.is_none());
         collections.retain(|info| wanted.is_empty() || wanted.contains(&Bson::String(info.name.clone())));
         collections.sort_by(|a, b| a.name.cmp(&b.name));
         let (mut hashes, mut uuids, mut all) = (Document::new(), Document::new(), Md5::new());

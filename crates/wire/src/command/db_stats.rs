@@ -1,11 +1,12 @@
 //! `dbStats`: the size of a database.
 
-use base::{Code, Namespace, Result};
+use base::{Namespace, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::Spec;
 use super::coll_stats::scale;
+use super::list_collections::is_gone;
 use crate::authorization::{Needs, action};
 use crate::call::Call;
 use crate::fields::{Accepts, Field, field, ignored};
@@ -26,6 +27,7 @@ pub(crate) const SPEC: Spec = Spec {
 #[derive(Default)]
 struct Totals {
     collections: u64,
+    views: u64,
     documents: u64,
     data_bytes: u64,
     storage_bytes: u64,
@@ -40,7 +42,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut reply = Reply::new();
         reply.str("db", call.database);
         reply.count("collections", totals.collections);
-        reply.count("views", 0);
+        reply.count("views", totals.views);
         reply.count("objects", totals.documents);
         reply.f64("avgObjSize", totals.data_bytes as f64 / totals.documents.max(1) as f64);
         reply.f64("dataSize", (totals.data_bytes / scale) as f64);
@@ -60,11 +62,14 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 async fn totals(call: &Call<'_>) -> Result<Totals> {
     let mut totals = Totals::default();
     for collection in call.state.backend.list_collections(&call.context, call.database).await? {
+        if collection.view.is_some() {
+            totals.views += 1;
+            continue;
+        }
         let namespace = Namespace::new(call.database, &collection.name)?;
         let stats = match call.state.backend.collection_stats(&call.context, namespace).await {
             Ok(stats) => stats,
-            // The collection was dropped after it was listed.
-            Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => continue,
+            Err(error) if is_gone(&error) => continue,
             Err(error) => return Err(error),
         };
         totals.collections += 1;

@@ -80,6 +80,11 @@ pub(crate) fn matches(call: &Call<'_>, filter: &Option<Filter>, item: &Document)
     filter.matches(DocRef::Tree(item), &call.eval_context())
 }
 
+/// Whether a listed collection was dropped before a question about it. A view may have its name by then.
+pub(super) fn is_gone(error: &Error) -> bool {
+    matches!(error.code, Code::NAMESPACE_NOT_FOUND | Code::COMMAND_NOT_SUPPORTED_ON_VIEW)
+}
+
 fn names(collection: &CollectionInfo) -> Document {
     doc! { "name": &collection.name, "type": collection.kind() }
 }

@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::Spec;
+use super::list_collections::is_gone;
 use crate::authorization::{Needs, action};
 use crate::call::Call;
 use crate::fields::{Accepts, Field, Fields, field, required};
@@ -75,8 +76,7 @@ async fn errors(call: &Call<'_>, database: Option<&str>) -> Result<Vec<Bson>> {
         for collection in collections.into_iter().filter(|it| it.view.is_none() && is_wanted(&it.name)) {
             let namespace = Namespace { database: database.clone(), collection: collection.name };
             let indexes = match backend.list_indexes(&call.context, namespace.clone()).await {
-                // It was dropped meanwhile.
-                Err(error) if error.code == Code::NAMESPACE_NOT_FOUND => continue,
+                Err(error) if is_gone(&error) => continue,
                 indexes => indexes?,
             };
             let refused = indexes.iter().filter(|index| !is_in_api(index));
