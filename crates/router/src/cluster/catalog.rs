@@ -12,7 +12,7 @@ use replica::CatalogHandle;
 
 use super::Cluster;
 use crate::OperationContext;
-use crate::cluster::retry::Attempts;
+use crate::cluster::retry::{Attempts, unavailable};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// Timeout of a single request to another node.
@@ -52,7 +52,7 @@ impl Cluster {
                     Err(failure) => unanswered(failure),
                 }
             };
-            attempts.again(self, &cx, error).await?;
+            attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
         }
     }
 
@@ -76,7 +76,7 @@ impl Cluster {
                     Err(failure) => unanswered(failure),
                 }
             };
-            attempts.again(self, &cx, error).await?;
+            attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
         }
     }
 

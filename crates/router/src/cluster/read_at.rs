@@ -16,7 +16,7 @@ use super::Cluster;
 use crate::OperationContext;
 use crate::cluster::catalog::unanswered;
 use crate::cluster::leadership::{not_here, refused};
-use crate::cluster::retry::Attempts;
+use crate::cluster::retry::{Attempts, unavailable};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 use crate::read_time::ReadTime;
 
@@ -105,7 +105,10 @@ impl Cluster {
         loop {
             match self.read_at(cx, &self.catalog_replica(), at).await {
                 Ok((_, catalog)) => return Ok(catalog),
-                Err(error) => attempts.again(self, cx, error).await?,
+                Err(error) => attempts
+                    .again(self, cx, error)
+                    .await
+                    .map_err(|error| unavailable(&"the catalog", error))?,
             }
         }
     }

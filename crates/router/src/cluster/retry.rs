@@ -4,6 +4,7 @@
 //! node executes a read, the read is repeated once, on another node. It is not repeated a second time, because it may
 //! be the cause.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use base::{Code, Error, MonoTime, Result};
@@ -152,6 +153,25 @@ fn given_up(error: &Error) -> Error {
     Error::new(Code::OPERATION_FAILED, message)
 }
 
+/// Explains the error with which the retries for `what`, a collection or the catalog, have ended. Keeps the code, by which
+/// drivers decide about their own retries. Returns errors with other causes unchanged.
+#[cold]
+pub(crate) fn unavailable(what: &dyn Display, error: Error) -> Error {
+    const ADVICE: &str = "Run `psdb status` to see which nodes are down";
+    if !is_stale(&error) || error.code == Code::STALE_CONFIG {
+        return error;
+    }
+    let (seconds, cause) = (RETRY_MS_MAX / 1_000, &error.message);
+    let message = match cause.contains(ADVICE) {
+        true => format!("{what} is unavailable, because {cause}"),
+        false => format!(
+            "{what} is unavailable: no primary has answered for {seconds} s, probably because most of its replicas are \
+             unreachable. {ADVICE}. The last attempt failed with: {cause}"
+        ),
+    };
+    Error { message, ..error }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,6 +205,22 @@ mod tests {
         assert_eq!(second.count(MonoTime::default(), refused()), Ok(()));
         let ended = second.count(MonoTime::default(), lost());
         assert_eq!(ended.map_err(|error| error.code), Err(Code::OPERATION_FAILED));
+    }
+
+    #[test]
+    fn the_last_error_names_what_is_unavailable_and_advises_once() {
+        let refused = Error::new(Code::HOST_UNREACHABLE, "n3: Connection refused");
+        let explained = unavailable(&"shop.orders", unavailable(&"the catalog", refused));
+        assert_eq!(explained.code, Code::HOST_UNREACHABLE);
+        assert_eq!(
+            explained.message,
+            "shop.orders is unavailable, because the catalog is unavailable: no primary has answered for 30 s, probably \
+             because most of its replicas are unreachable. Run `psdb status` to see which nodes are down. The last attempt \
+             failed with: n3: Connection refused"
+        );
+        for other in [Error::bad_value("not a filter"), Error::new(Code::STALE_CONFIG, "s2 is sealed")] {
+            assert_eq!(unavailable(&"shop.orders", other.clone()), other);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::views::describe_view;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::cluster::resolve::{counted_indexes, live_indexes};
-use crate::cluster::retry::Attempts;
+use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::{
     CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, IndexSelector,
 };
@@ -395,7 +395,10 @@ impl Controller {
             let places = now.kept_shards().map(|placement| Place::of_placement(now, placement)).collect();
             match self.client.ask_all(cx, places, &Operation::Reconcile).await {
                 Ok(_) => return Ok(()),
-                Err(error) => attempts.again(&self.cluster, cx, error).await?,
+                Err(error) => attempts
+                    .again(&self.cluster, cx, error)
+                    .await
+                    .map_err(|error| unavailable(&record.namespace, error))?,
             }
         }
     }

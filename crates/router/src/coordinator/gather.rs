@@ -24,7 +24,7 @@ use query::execute::HashScope;
 use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of};
-use crate::cluster::retry::{Attempts, graver, is_stale};
+use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
 use crate::command::{CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::divide::Divided;
 use crate::peer::{Operation, OperationReply};
@@ -256,7 +256,7 @@ impl Coordinator {
     async fn ask_parts(&self, cx: &OperationContext, gather: &mut Gather, documents: usize) -> Result<()> {
         let mut attempts = Attempts::of_read_after(gather.losses);
         while gather.needs_more() {
-            self.locate_parts(gather).await?;
+            self.locate_parts(gather).await.map_err(|error| unavailable(&gather.record.namespace, error))?;
             let size = gather.part_size(documents);
             let asked = gather.parts_to_request();
             let operations = asked.iter().filter_map(|at| gather.operation(*at, size)).collect();
@@ -276,7 +276,10 @@ impl Coordinator {
             }
             gather.count_memory()?;
             if let Some(error) = failed {
-                attempts.again(&self.cluster, cx, error).await?;
+                attempts
+                    .again(&self.cluster, cx, error)
+                    .await
+                    .map_err(|error| unavailable(&gather.record.namespace, error))?;
                 gather.losses = attempts.losses();
             }
         }

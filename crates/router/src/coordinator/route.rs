@@ -8,7 +8,7 @@ use replica::bugs::Bug;
 use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::sole_place;
-use crate::cluster::retry::{Attempts, is_refusal};
+use crate::cluster::retry::{Attempts, is_refusal, unavailable};
 use crate::peer::{Operation, OperationReply};
 
 impl Coordinator {
@@ -31,8 +31,17 @@ impl Coordinator {
         let mut attempts = if is_write { Attempts::new() } else { Attempts::of_read() };
         loop {
             let record = match create && tried.is_none() {
-                true => Some(self.controller.collection_or_create(namespace).await?),
-                false => self.cluster.collection_for(cx, namespace).await?,
+                true => Some(
+                    self.controller
+                        .collection_or_create(namespace)
+                        .await
+                        .map_err(|error| unavailable(namespace, error))?,
+                ),
+                false => self
+                    .cluster
+                    .collection_for(cx, namespace)
+                    .await
+                    .map_err(|error| unavailable(namespace, error))?,
             };
             let is_another =
                 tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried));
@@ -64,8 +73,8 @@ impl Coordinator {
                 None if is_refusal(&error) => {}
                 None => tried = Some(record.id),
             }
-            self.note_unserved(&error).await?;
-            attempts.again(&self.cluster, cx, error).await?;
+            self.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
+            attempts.again(&self.cluster, cx, error).await.map_err(|error| unavailable(namespace, error))?;
         }
     }
 

@@ -11,7 +11,7 @@ use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::all_places;
 use crate::cluster::resolve::name_of;
-use crate::cluster::retry::Attempts;
+use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::CollectionStats;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
@@ -79,7 +79,10 @@ impl Coordinator {
                 Ok(stats) => return Ok(stats),
                 Err(error) => {
                     self.note_unserved(&error).await?;
-                    attempts.again(&self.cluster, &cx, error).await?;
+                    attempts
+                        .again(&self.cluster, &cx, error)
+                        .await
+                        .map_err(|error| unavailable(namespace, error))?;
                 }
             }
         }

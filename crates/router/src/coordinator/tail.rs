@@ -16,7 +16,7 @@ use document::DocBuf;
 use super::{Coordinator, Cursor};
 use crate::OperationContext;
 use crate::cluster::resolve::sole_place;
-use crate::cluster::retry::Attempts;
+use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::{CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize};
 use crate::coordinator::gather::{BatchSize, dropped};
 use crate::coordinator::get_more::{first_batch, scan_of};
@@ -130,7 +130,10 @@ impl Coordinator {
                 Ok(other) => return Err(unexpected(&other)),
                 Err(error) => {
                     self.note_unserved(&error).await?;
-                    attempts.again(&self.cluster, cx, error).await?;
+                    attempts
+                        .again(&self.cluster, cx, error)
+                        .await
+                        .map_err(|error| unavailable(&tail.record.namespace, error))?;
                 }
             }
             let catalog = self.cluster.catalog_now().await?;
