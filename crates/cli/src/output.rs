@@ -35,8 +35,18 @@ pub fn table_width() -> usize {
     if std::io::stdout().is_terminal() { width() } else { usize::from(u16::MAX) }
 }
 
-/// Writes one line to standard output.
+/// Writes one line to standard output, with control characters escaped (see [`printable`]).
 pub fn say(line: impl std::fmt::Display) -> Result<(), Failure> {
+    say_verbatim(printable(&line.to_string()))
+}
+
+/// Writes stored data as one line: escaped for a terminal, and unchanged for a program that reads it.
+pub fn say_data(line: impl std::fmt::Display) -> Result<(), Failure> {
+    if std::io::stdout().is_terminal() { say(line) } else { say_verbatim(line) }
+}
+
+/// Writes one line that may have escape sequences of its own. The caller has escaped the names and values in it.
+pub fn say_verbatim(line: impl std::fmt::Display) -> Result<(), Failure> {
     writeln!(std::io::stdout().lock(), "{line}")?;
     Ok(())
 }
@@ -65,7 +75,7 @@ pub fn documents(count: u64) -> String {
 
 /// Writes a document as one line of relaxed Extended JSON.
 pub fn json_line(document: &Document) -> Result<(), Failure> {
-    say(json::document_line(document, json::Form::Relaxed))
+    say_verbatim(json::document_line(document, json::Form::Relaxed))
 }
 
 /// A progress bar on standard error, which is only drawn on a terminal. `{rate}` is the rate as a whole number.

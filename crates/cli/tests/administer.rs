@@ -58,6 +58,17 @@ fn a_view_is_counted_but_neither_measured_nor_hashed() {
 }
 
 #[test]
+fn control_characters_are_escaped_in_names_but_not_in_piped_values() {
+    let node = NodeProcess::start(&[]);
+    let name = "shop.a\u{1b}[31mb";
+    node.ok(&["insert", name, "{_id: 1}"]);
+    let printed = node.ok(&["reshard", name, "--shards", "2"]);
+    assert!(printed.starts_with(r"shop.a\u{1b}[31mb has 2 shards"), "{printed:?}");
+    node.ok(&["put", "colour", "\u{1b}[31m"]);
+    assert_eq!(node.ok(&["get", "colour"]), "\u{1b}[31m\n");
+}
+
+#[test]
 fn the_log_of_all_nodes_names_them_and_continues_where_it_ended() {
     let ash = NodeProcess::start(&["--name", "ash"]);
     let command = |text: &str| {

@@ -26,7 +26,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         .next()
         .await?;
     match found.as_ref().and_then(|document| document.get("value")) {
-        Some(value) => output::say(kv::text(value)),
+        Some(value) => output::say_data(kv::text(value)),
         None => Err(Failure::refused(format!("there is no key {:?}", arguments.key))),
     }
 }

@@ -32,8 +32,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     while let Some(document) = cursor.next().await? {
         let key = document.get_str("_id").unwrap_or_default();
         match document.get("value").filter(|_| arguments.values) {
-            Some(value) => output::say(format!("{key}\t{}", kv::text(value)))?,
-            None => output::say(key)?,
+            Some(value) => output::say_data(format!("{key}\t{}", kv::text(value)))?,
+            None => output::say_data(key)?,
         }
     }
     Ok(())

@@ -47,7 +47,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 .size_checked()
                 .map_or(usize::MAX, |(rows, _)| usize::from(rows).saturating_sub(1));
             let shown = page(&seen, &mut rates, height);
-            output::say(format!("{CLEAR}{}", shown.lines().take(height).collect::<Vec<_>>().join("\n")))?;
+            output::say_verbatim(format!(
+                "{CLEAR}{}",
+                shown.lines().take(height).collect::<Vec<_>>().join("\n")
+            ))?;
         } else {
             output::say(page(&seen, &mut rates, usize::MAX))?;
         }

@@ -36,7 +36,7 @@ pub async fn run(mut session: Session) -> Result<(), Failure> {
     let mut editor = editor(names.clone());
     loop {
         refresh(&session, &names).await;
-        let prompt = DatabasePrompt { database: session.database.clone() };
+        let prompt = DatabasePrompt { database: output::printable(&session.database) };
         match editor.read_line(&prompt)? {
             Signal::Success(line) => match run_until_interrupted(&mut session, &line).await {
                 Ok(Flow::Continue) => {}

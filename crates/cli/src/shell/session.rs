@@ -110,7 +110,7 @@ impl Session {
         if self.view.json {
             return output::say(json::line(value, json::Form::Relaxed));
         }
-        output::say(print::pretty(value, output::width(), output::palette()))
+        output::say_verbatim(print::pretty(value, output::width(), output::palette()))
     }
 }
 
