@@ -49,12 +49,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let (command, outcome) = match (arguments.abort, arguments.pause, arguments.resume) {
         (true, _, _) => (doc! { "abortReshardCollection": namespace }, "keeps its shards"),
         (_, true, _) => (doc! { "psdbReshard": namespace, "pause": true }, "is paused until --resume"),
-        (_, _, true) => (doc! { "psdbReshard": namespace, "resume": true }, "is being resharded again"),
+        (_, _, true) => (doc! { "psdbReshard": namespace, "resume": true }, "is being resharded"),
         _ if arguments.key.is_none() && arguments.shards.is_none() => {
             return show(&client, &arguments).await;
         }
         _ => return reshard(&client, &arguments).await,
     };
+    // These commands also succeed if there is no reshard.
+    running_reshard(&reshard_progress::status(&client).await?, namespace)?;
     client.run_command("admin", command).await?;
     output::say(format!("{namespace} {outcome}"))
 }
@@ -119,12 +121,14 @@ fn shard_count(status: &Document, namespace: &str) -> usize {
         .count()
 }
 
+fn running_reshard<'s>(status: &'s Document, namespace: &str) -> Result<&'s Document, Failure> {
+    reshard_progress::find_reshard(status, namespace)
+        .ok_or_else(|| Failure::refused(format!("{namespace} is not being resharded")))
+}
+
 async fn show(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let status = reshard_progress::status(client).await?;
-    let Some(reshard) = reshard_progress::find_reshard(&status, &arguments.namespace) else {
-        let message = format!("{} is not being resharded", arguments.namespace);
-        return Err(Failure::refused(message));
-    };
+    let reshard = running_reshard(&status, &arguments.namespace)?;
     let progress = reshard_progress::progress(&status, reshard);
     if arguments.json {
         let mut shown = reshard.clone();
