@@ -142,7 +142,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     if any_admin {
         header.push("admin");
     }
-    table::rows(&header, &rows, output::table_width())
+    table::fitted_rows(&header, &rows, &["admin", "version", "up for", "disk free"], output::table_width())
 }
 
 /// The transactions of each node's clients. `None` if there have been none.
@@ -165,14 +165,15 @@ fn transactions_table(cluster: &Document) -> Option<String> {
     let rows: Vec<Vec<String>> = documents(cluster, "nodes").filter_map(row).collect();
     let header =
         ["node", "open transactions", "oldest", "documents", "bytes", "committed", "aborted", "conflicts"];
-    (!rows.is_empty()).then(|| table::rows(&header, &rows, output::table_width()))
+    (!rows.is_empty())
+        .then(|| table::fitted_rows(&header, &rows, &["bytes", "documents"], output::table_width()))
 }
 
 fn shards_table(cluster: &Document) -> String {
     let rows: Vec<Vec<String>> =
         documents(cluster, "shards").map(|shard| shard_row(cluster, shard)).collect();
     let header = ["shard", "collection", "primary", "secondaries (entries behind)", "term", "log index"];
-    table::rows(&header, &rows, output::table_width())
+    table::fitted_rows(&header, &rows, &["log index", "term"], output::table_width())
 }
 
 fn shard_row(cluster: &Document, shard: &Document) -> Vec<String> {

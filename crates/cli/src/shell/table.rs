@@ -46,6 +46,22 @@ pub fn rows(header: &[&str], rows: &[Vec<String>], width: usize) -> String {
     table.to_string()
 }
 
+/// Like [`rows`], but leaves out the `optional` columns, in this order, until no cell has to be wrapped.
+pub fn fitted_rows(header: &[&str], cells: &[Vec<String>], optional: &[&str], width: usize) -> String {
+    let (mut header, mut cells) = (header.to_vec(), cells.to_vec());
+    for name in optional {
+        if rows(&header, &cells, usize::MAX).lines().all(|line| line.chars().count() <= width) {
+            break;
+        }
+        let Some(column) = header.iter().position(|known| known == name) else { continue };
+        header.remove(column);
+        for row in cells.iter_mut().filter(|row| column < row.len()) {
+            row.remove(column);
+        }
+    }
+    rows(&header, &cells, width)
+}
+
 fn empty(header: &[&str], width: usize) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
@@ -72,4 +88,23 @@ fn cell(value: &Bson) -> String {
 
 fn is_number(value: &Bson) -> bool {
     matches!(value, Bson::Int32(_) | Bson::Int64(_) | Bson::Double(_) | Bson::Decimal128(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn optional_columns_are_left_out_before_cells_are_wrapped() {
+        let cells = [["n1", "127.0.0.1:27017", "0.1.0", "127.0.0.1:27217"].map(str::to_owned).to_vec()];
+        let table = |width| {
+            fitted_rows(&["node", "clients", "version", "admin"], &cells, &["admin", "version"], width)
+        };
+        assert!(table(80).contains("127.0.0.1:27217"));
+        let narrow = table(40);
+        assert!(
+            narrow.contains("127.0.0.1:27017") && narrow.contains("version") && !narrow.contains("admin"),
+            "{narrow}"
+        );
+    }
 }
