@@ -369,7 +369,18 @@ fn verbosity(call: Call) -> Result<String, ParseError> {
     Ok(verbosity)
 }
 
+/// Methods of `mongosh` whose replacement cannot be guessed from their names.
+const REPLACEMENTS: &[(&str, &str)] = &[
+    ("currentOp", "db.adminCommand({currentOp: 1})"),
+    ("delete", "deleteOne for the first document that matches, or deleteMany for all"),
+    ("killOp", "db.adminCommand({killOp: 1, op: ID})"),
+    ("update", "updateOne for the first document that matches, or updateMany for all"),
+];
+
 fn unknown(call: &Call, why: &str, known: &[Method]) -> ParseError {
+    if let Some((name, replacement)) = REPLACEMENTS.iter().find(|(name, _)| *name == call.name) {
+        return ParseError::new(call.offset, format!("{name}: {why}; use {replacement}"));
+    }
     let lower = call.name.to_lowercase();
     let same = known.iter().find(|m| m.name.to_lowercase() == lower);
     let similar = same
