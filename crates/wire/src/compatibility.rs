@@ -302,8 +302,8 @@ const UPDATE_OPERATORS: &[Sample] = &[
 
 const STAGES: &str = "\
     $addFields $bucket $bucketAuto $changeStream $collStats $count $currentOp $densify $documents $facet \
-    $fill $geoNear $graphLookup $group $indexStats $limit $listClusterCatalog $listLocalSessions $listSearchIndexes \
-    $listSessions $lookup \
+    $fill $geoNear $graphLookup $group $indexStats $limit $listCatalog $listClusterCatalog $listLocalSessions \
+    $listSampledQueries $listSearchIndexes $listSessions $lookup $queryStats $searchMeta $changeStreamSplitLargeEvent \
     $match $merge $out $planCacheStats $project $rankFusion $redact $replaceRoot $replaceWith $sample $search $set \
     $setWindowFields $shardedDataDistribution $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch";
 

@@ -23,9 +23,17 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
     ("the store compacts its files automatically", &["autoCompact"]),
     (
         "use serverStatus, getLog or the metrics of the node over HTTP",
-        &["getDiagnosticData", "netstat", "setProfilingFilterGlobally", "shardingState"],
+        &["getDiagnosticData", "netstat", "rotateFTDC", "setProfilingFilterGlobally", "shardingState"],
     ),
     ("use the configuration of the node", &["rotateCertificates", "setUserWriteBlockMode"]),
+    ("use buildInfo or hello", &["features"]),
+    ("compute the hash of a GridFS file in the client", &["filemd5"]),
+    (
+        "nodes reconnect to each other automatically; use killOp to end an operation",
+        &["connPoolSync", "dropConnections"],
+    ),
+    ("there are no change streams", &["getChangeStreamState", "setChangeStreamState"]),
+    ("use the profiler or the audit log", &["startRecordingTraffic", "stopRecordingTraffic"]),
     ("send SIGTERM to the process", &["shutdown"]),
     (
         "the catalog places replicas; use `psdb node` and `psdb shard`",
@@ -46,6 +54,7 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
     ("start a node with --join", &["addShard", "addshard"]),
     ("use `psdb node remove`", &["removeShard", "removeshard"]),
     ("use moveChunk", &["abortMoveCollection", "moveCollection", "movePrimary", "moveRange"]),
+    ("use split", &["autoSplitVector", "splitChunk"]),
     ("use mergeChunks", &["mergeAllChunksOnShard"]),
     (
         "use reshardCollection",

@@ -6,6 +6,7 @@ use bson::Bson;
 use super::facet;
 use super::source::{Requirement, requirement};
 use super::sub_pipeline::first_stage;
+use crate::pipeline::stage;
 
 /// What a pipeline runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct PipelineTarget<'a> {
     pub collection: Option<&'a str>,
 }
 
-/// Fails with `InvalidNamespace` (73) if a stage needs another target.
+/// Fails with `InvalidNamespace` (73) if a stage needs another target, and with 40324 if an unknown stage has no collection.
 pub fn check_target(stages: &[Bson], target: PipelineTarget<'_>) -> Result<()> {
     let first = first_stage(stages);
     let refuse = |message: String| Err(Error::new(Code::INVALID_NAMESPACE, message));
@@ -28,6 +29,8 @@ pub fn check_target(stages: &[Bson], target: PipelineTarget<'_>) -> Result<()> {
             refuse(format!("'{name}' can only be run with {{aggregate: 1}}"))
         }
         (None, Some(name)) if requirement(name).is_none_or(|wanted| wanted == Requirement::Collection) => {
+            // A collection would not help a stage that does not exist.
+            stage::find(name)?;
             refuse(format!("{{aggregate: 1}} is not valid for '{name}'; a collection is required."))
         }
         (None, None) => {
@@ -68,5 +71,28 @@ fn check_stage(stage: &Bson, target: PipelineTarget<'_>) -> Result<()> {
             refuse(format!("{name} must be run against the database with {{aggregate: 1}}, not a collection"))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unsupported_stage_on_a_database_names_its_alternative() {
+        let target = PipelineTarget { database: Some("admin"), collection: None };
+        for (name, alternative) in [
+            ("$changeStream", "tailable cursor"),
+            ("$listSampledQueries", "psdbSlowQueries"),
+            ("$queryStats", "psdbSlowQueries"),
+            ("$search", "$text"),
+        ] {
+            let error = check_target(&[bson::bson!({ name: {} })], target).expect_err("unsupported");
+            assert_eq!(error.code, Code(40324));
+            assert!(
+                error.message.contains("does not support") && error.message.contains(alternative),
+                "{error:?}"
+            );
+        }
     }
 }

@@ -215,13 +215,23 @@ pub(super) fn find(name: &str) -> Result<Parse> {
     let index = STAGES.binary_search_by(|(known, _)| (*known).cmp(name)).ok();
     let parse = index.and_then(|index| STAGES.get(index)).map(|(_, parse)| *parse);
     parse.ok_or_else(|| {
-        let advice = match name {
-            "$search" | "$searchMeta" => {
-                ". To search text, create a text index and use $text in a $match stage"
-            }
-            _ => "",
-        };
+        let advice = alternative(name).map(|advice| format!(". PSDB does not support it: {advice}"));
+        let advice = advice.unwrap_or_default();
         Error::new(Code(40324), format!("Unrecognized pipeline stage name: '{name}'{advice}"))
+    })
+}
+
+/// What to use instead of a stage of MongoDB that PSDB does not support.
+fn alternative(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "$changeStream" | "$changeStreamSplitLargeEvent" => {
+            "poll an indexed field with the time of the last change, or write events to a capped collection and read \
+             them with a tailable cursor"
+        }
+        "$listCatalog" => "use $listClusterCatalog, listCollections or listIndexes",
+        "$listSampledQueries" | "$queryStats" => "use the command psdbSlowQueries, or the profiler",
+        "$search" | "$searchMeta" => "create a text index and use $text in a $match stage",
+        _ => return None,
     })
 }
 

@@ -68,9 +68,12 @@ impl Coordinator {
     /// privilege.
     async fn operation_rows(&self, cx: &OperationContext, options: &Document) -> Result<Vec<Document>> {
         let is_set = |name: &str| options.get(name).is_some_and(|value| *value == Bson::Boolean(true));
-        if let Some(name) = ["backtrace", "idleCursors"].into_iter().find(|name| is_set(name)) {
-            let message =
-                format!("$currentOp does not support '{name}': it lists connections and their operations");
+        let unsupported = [
+            ("backtrace", "use psdbOperations for the plans of running operations"),
+            ("idleCursors", "use serverStatus, whose metrics.cursor.open.total counts the cursors of a node"),
+        ];
+        if let Some((name, advice)) = unsupported.into_iter().find(|(name, _)| is_set(name)) {
+            let message = format!("$currentOp does not support '{name}': {advice}");
             return Err(Error::new(Code::NOT_IMPLEMENTED, message));
         }
         let node = is_set("localOps").then_some(self.cluster.node);
