@@ -55,6 +55,22 @@ pub(crate) struct Call<'a> {
     sequences: &'a [Sequence],
 }
 
+/// The field with which a client asks for the summary of a command instead of its execution.
+pub(crate) const HELP: &str = "help";
+
+/// Fails for an undeclared field, unless the command ignores those. Always fails for a request for help, so that the
+/// command does not run. `dispatch` answers it then, and other commands do not pay for a search for the field.
+fn check_undeclared(spec: &Spec, element: RawElement<'_>) -> Result<()> {
+    let is_accepted = match element.name == HELP.as_bytes() {
+        true => !element.decode().is_some_and(|value| is_truthy(&value)),
+        false => spec.any_fields,
+    };
+    match is_accepted {
+        true => Ok(()),
+        false => Err(unknown_field(spec.name, &String::from_utf8_lossy(element.name))),
+    }
+}
+
 impl<'a> Call<'a> {
     /// Checks a request against the specification of its command. Fails first if the client must sign in before it runs
     /// this command.
@@ -109,8 +125,8 @@ impl<'a> Call<'a> {
             let is_common = element.name.starts_with(b"$");
             let (first, second) =
                 if is_common { (&mut generic, &mut fields) } else { (&mut fields, &mut generic) };
-            if !first.add(element)? && !second.add(element)? && !spec.any_fields {
-                return Err(unknown_field(spec.name, &String::from_utf8_lossy(element.name)));
+            if !first.add(element)? && !second.add(element)? {
+                check_undeclared(spec, element)?;
             }
         }
         let database = generic.str("$db").unwrap_or(default_database);

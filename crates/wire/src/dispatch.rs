@@ -11,10 +11,11 @@ use document::RawDoc;
 use router::offload::{self, Offload};
 
 use crate::authorization;
-use crate::call::Call;
+use crate::call::{Call, HELP};
 use crate::collection_uuid;
 use crate::command::{self, LatencyKind, OpCounter, Run, Spec};
 use crate::fail_point::Fault;
+use crate::fields::is_truthy;
 use crate::message::Request;
 use crate::operations::reserve_parsed;
 use crate::profiler::Ended;
@@ -146,7 +147,9 @@ async fn execute(
 ) -> Reply {
     let call = match Call::new(state, client, spec, request, default_database, control) {
         Ok(call) => call,
-        Err(error) => return error_reply(state, spec, &error, false, None),
+        Err(error) => {
+            return help(spec, request).unwrap_or_else(|| error_reply(state, spec, &error, false, None));
+        }
     };
     let retryable = call.context.txn_number.is_some();
     if let Some(error) = fault.as_ref().and_then(|fault| fault.error.as_ref()) {
@@ -175,6 +178,15 @@ async fn execute(
         reply.times(state.backend.operation_time());
     }
     reply
+}
+
+/// The command's summary, if the request asks for it. Like `listCommands`, it needs no authentication.
+#[cold]
+fn help(spec: &Spec, request: &Request) -> Option<Reply> {
+    request.body.as_raw().get(HELP).filter(is_truthy)?;
+    let mut reply = Reply::new();
+    reply.str(HELP, spec.summary);
+    Some(reply.ok())
 }
 
 /// The labels of an error in a transaction. `None` outside of transactions.
