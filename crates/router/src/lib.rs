@@ -56,7 +56,7 @@ pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
-pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
+pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 pub use search_index::{SearchIndexChange, SearchIndexSelector};
 pub use shard_machine::{Host, ShardHandle, ShardMachine};
 pub use survey::{NodeAnswer, Survey, refresh_ms};

@@ -5,7 +5,7 @@
 
 use base::{Code, Error, Result};
 use bson::{Bson, doc};
-use catalog::settings::PARAMETERS;
+use catalog::settings::{LOG_LEVEL, PARAMETERS, Settings};
 use document::{DocRef, Value};
 
 use super::Spec;
@@ -25,6 +25,17 @@ pub(crate) const SPEC: Spec = Spec {
 
 /// The version of the format in which MongoDB stores users. `mongodump` and `mongorestore` check it.
 const USER_FORMAT_VERSION: i32 = 5;
+
+/// The log level in the form that the helpers of `mongosh` use. The log has no components with levels of their own.
+pub(super) const LOG_COMPONENTS: &str = "logComponentVerbosity";
+
+/// A parameter that MongoDB can change while it runs, and that has one value in PSDB.
+pub(super) struct Constant {
+    pub(super) name: &'static str,
+    pub(super) value: Bson,
+    /// What to do instead of changing it.
+    pub(super) advice: &'static str,
+}
 
 /// The fields of `{getParameter: {...}}`.
 const OPTIONS: &[Field] = &[
@@ -86,9 +97,51 @@ fn parameters(call: &Call<'_>) -> Vec<Parameter> {
         at_runtime: true,
         at_startup: false,
     });
-    let mut all: Vec<Parameter> = fixed(call).into_iter().chain(changeable).collect();
+    let constants = constants().map(|Constant { name, value, .. }| Parameter {
+        name,
+        value,
+        at_runtime: false,
+        at_startup: false,
+    });
+    let mut all: Vec<Parameter> = fixed(call).into_iter().chain(constants).chain(changeable).collect();
+    all.push(Parameter {
+        name: LOG_COMPONENTS,
+        value: log_components(&settings),
+        at_runtime: true,
+        at_startup: false,
+    });
     all.sort_by_key(|parameter| parameter.name);
     all
+}
+
+/// The value of [`LOG_COMPONENTS`].
+pub(super) fn log_components(settings: &Settings) -> Bson {
+    Bson::Document(doc! { "verbosity": settings.number(LOG_LEVEL) })
+}
+
+/// The parameters for which `setParameter` accepts only the value that they have.
+pub(super) fn constants() -> [Constant; 4] {
+    let cursor_timeout_ms = i64::try_from(base::limits::CURSOR_IDLE_MS_MAX).unwrap_or(i64::MAX);
+    let lifetime_s = i32::try_from(router::TRANSACTION_LIFETIME.as_secs()).unwrap_or(i32::MAX);
+    let constant = |name, value, advice| Constant { name, value, advice };
+    [
+        constant("allowDiskUseByDefault", Bson::Boolean(true), "set allowDiskUse to false in the command"),
+        constant(
+            "cursorTimeoutMillis",
+            Bson::Int64(cursor_timeout_ms),
+            "use a smaller batchSize to keep a cursor in use",
+        ),
+        constant(
+            "notablescan",
+            Bson::Boolean(false),
+            "use psdbSlowQueries to find queries that need an index",
+        ),
+        constant(
+            "transactionLifetimeLimitSeconds",
+            Bson::Int32(lifetime_s),
+            "divide the work into shorter transactions",
+        ),
+    ]
 }
 
 /// The parameters that `setParameter` cannot change.

@@ -3,16 +3,16 @@
 use base::{Code, Error, Result};
 use bson::Bson;
 use catalog::SettingChange;
-use catalog::settings::Parameter;
+use catalog::settings::{LOG_LEVEL, Parameter};
 use document::Value;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::Spec;
-use super::get_parameter::is_fixed;
+use super::get_parameter::{Constant, LOG_COMPONENTS, constants, is_fixed, log_components};
 use crate::authorization::{Needs, action};
 use crate::call::Call;
-use crate::fields::{integral, is_truthy};
+use crate::fields::{integral, is_truthy, saturating};
 use crate::reply::Reply;
 
 pub(crate) const SPEC: Spec = Spec {
@@ -28,20 +28,62 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut changes = Vec::new();
         let mut first = None;
         for (name, value) in call.body().iter().skip(1).filter(|(name, _)| !call.generic.declares(name)) {
-            let parameter = Parameter::find(name).ok_or_else(|| unknown(call, name))?;
-            changes.push(SettingChange::set(parameter.name(), parse(parameter, &value)?)?);
-            first.get_or_insert(parameter);
+            let (previous, change) = assignment(call, name, &value)?;
+            changes.extend(change);
+            first.get_or_insert(previous);
         }
-        let Some(first) = first else {
+        let Some(previous) = first else {
             return Err(Error::new(Code::INVALID_OPTIONS, "no option found to set: name a parameter"));
         };
-        let previous = call.state.backend.settings().parameter(first);
-        call.state.change_settings(changes).await?;
+        if !changes.is_empty() {
+            call.state.change_settings(changes).await?;
+        }
         let mut reply = Reply::new();
         reply.value("was", &previous);
         Ok(reply.ok())
     }
     .boxed()
+}
+
+/// The current value of a parameter, and the change that gives it `value`, if it needs one.
+fn assignment(call: &Call<'_>, name: &str, value: &Value<'_>) -> Result<(Bson, Option<SettingChange>)> {
+    if let Some(constant) = constants().into_iter().find(|constant| constant.name == name) {
+        check_unchanged(&constant, value)?;
+        return Ok((constant.value, None));
+    }
+    let settings = call.state.backend.settings();
+    if name == LOG_COMPONENTS {
+        let level = parse(&Parameter::Number(LOG_LEVEL), &verbosity(value)?)?;
+        return Ok((log_components(&settings), Some(SettingChange::set(LOG_LEVEL.name, level)?)));
+    }
+    let parameter = Parameter::find(name).ok_or_else(|| unknown(call, name))?;
+    Ok((settings.parameter(parameter), Some(SettingChange::set(name, parse(parameter, value)?)?)))
+}
+
+/// Fails with `InvalidOptions` (72) for another value than the constant has.
+fn check_unchanged(constant: &Constant, given: &Value<'_>) -> Result<()> {
+    let Constant { name, value, advice } = constant;
+    let is_same = match value {
+        Bson::Boolean(flag) => is_truthy(given) == *flag,
+        number => saturating(given) == saturating(&Value::from(number)),
+    };
+    match is_same {
+        true => Ok(()),
+        false => {
+            Err(Error::new(Code::INVALID_OPTIONS, format!("{name} is always {value} in PSDB: {advice}")))
+        }
+    }
+}
+
+/// The level in `{verbosity: level}`. Fails with `BadValue` (2) for anything else, such as the level of a component.
+fn verbosity<'v>(components: &Value<'v>) -> Result<Value<'v>> {
+    let mut fields = components.as_document().into_iter().flat_map(|document| document.iter());
+    match (fields.next(), fields.next()) {
+        (Some(("verbosity", level)), None) => Ok(level),
+        _ => Err(Error::bad_value(format!(
+            "the log of PSDB has one level for all components: set {LOG_COMPONENTS} to {{verbosity: LEVEL}}"
+        ))),
+    }
 }
 
 /// Converts a value to the type of a parameter, as MongoDB does. Fails with `BadValue` (2) if it is out of range.

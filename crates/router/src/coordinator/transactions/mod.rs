@@ -34,7 +34,7 @@ use crate::shard_client::settle::Found;
 use crate::shard_client::unexpected;
 use crate::transaction::WriteBuffer;
 pub(super) use registry::Transactions;
-pub use registry::{OpenTransaction, TransactionMetrics};
+pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 use registry::{Phase, Running};
 
 /// Why a transaction is not known to be committed.

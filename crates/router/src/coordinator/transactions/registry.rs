@@ -18,7 +18,7 @@ use crate::cursor::Registry;
 use crate::read_time::ReadTime;
 
 /// How long a transaction may take.
-const LIFETIME: Duration = Duration::from_secs(60);
+pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
 /// The memory that is counted for each session, also after its transaction has ended.
 const SESSION_BYTES: usize = 256;
 /// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
@@ -290,7 +290,7 @@ impl Transactions {
     }
 
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
-        if now.since(known.begun) > LIFETIME && self.abort_if_open(known) {
+        if now.since(known.begun) > TRANSACTION_LIFETIME && self.abort_if_open(known) {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -371,7 +371,7 @@ impl Transactions {
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, known| {
             self.abort_if_old(known, now);
-            now.since(known.begun) <= 2 * LIFETIME
+            now.since(known.begun) <= 2 * TRANSACTION_LIFETIME
         });
         let open = sessions.values().filter(|known| !known.has_ended()).count();
         self.memory.set_allocated(sessions.len() * SESSION_BYTES + open * OPEN_BYTES);
