@@ -1,5 +1,5 @@
-//! The collections that show the catalog: those of the database `config`, and the users and roles in `admin`. Also the
-//! entries of the profiler, and the numbers that represent hashes in documents of `config`.
+//! The collections that show the catalog: those of the database `config`, `system.views`, and the users and roles in `admin`.
+//! Also the entries of the profiler, and the numbers that represent hashes in documents of `config`.
 //!
 //! `coordinator::catalog_views` executes their reads. Nothing is stored in these collections, and clients cannot write
 //! to them.
@@ -27,8 +27,8 @@ const COLLECTIONS: [&str; 11] = [
     "version",
 ];
 
-/// The collections of `admin` in which MongoDB stores users and roles.
-const ACCESS_COLLECTIONS: [&str; 2] = ["system.roles", "system.users"];
+/// The collection of every database that shows the definitions of its views.
+pub(crate) const VIEWS_COLLECTION: &str = "system.views";
 
 /// The collection of every database that shows what the profiler has recorded.
 pub const PROFILE_COLLECTION: &str = "system.profile";
@@ -39,8 +39,11 @@ const SIGN: u64 = 1 << 63;
 /// Whether a collection shows the catalog or the entries of the profiler.
 pub(crate) fn is_catalog_view(namespace: &Namespace) -> bool {
     namespace.database == CONFIG_DATABASE
-        || namespace.collection == PROFILE_COLLECTION
-        || (namespace.database == "admin" && ACCESS_COLLECTIONS.contains(&namespace.collection.as_str()))
+        || match namespace.collection.as_str() {
+            PROFILE_COLLECTION | VIEWS_COLLECTION => true,
+            "system.roles" | "system.users" => namespace.database == "admin",
+            _ => false,
+        }
 }
 
 /// Fails with `CommandNotSupported` (115) for a collection that shows the catalog: it cannot be created, dropped or
@@ -55,6 +58,9 @@ pub(crate) fn check_not_catalog_view(namespace: &Namespace) -> Result<()> {
         }
         (_, PROFILE_COLLECTION) => {
             "the collection system.profile shows what the profiler has recorded and cannot be written: use the command profile"
+        }
+        (_, VIEWS_COLLECTION) => {
+            "the collection system.views shows the catalog and cannot be written: use create, collMod and drop"
         }
         _ => "this collection shows the catalog and cannot be written: use the commands for users and roles",
     };

@@ -1,23 +1,23 @@
-//! Reads of the collections that show the catalog: the database `config`, in which MongoDB's routers keep theirs, and
-//! the users and roles in `admin`. Also reads of `system.profile`, whose entries are on all nodes.
+//! Reads of the collections that show the catalog: the database `config`, in which MongoDB's routers keep theirs,
+//! `system.views`, and the users and roles in `admin`. Also reads of `system.profile`, whose entries are on all nodes.
 //!
 //! Always holds: each read uses the current catalog.
 
 use base::{Namespace, Result};
 use bson::oid::ObjectId;
 use bson::{Binary, Bson, DateTime, Document, Timestamp, doc, spec::BinarySubtype};
-use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ShardPlacement};
+use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ShardPlacement, ViewRecord};
 use document::filter::Filter;
 use document::path::Path;
 use document::pipeline::Stage;
 use document::sort::SortSpec;
-use document::{DocRef, EvalContext, Variables};
+use document::{Collation, DocRef, EvalContext, Variables};
 use query::execute::Distinct;
 
 use super::Coordinator;
 use crate::cluster::resolve::name_of;
 use crate::command::{AggregateCommand, CountCommand, CursorReply, DistinctCommand, FindCommand, ReadSpec};
-use crate::config_database::{PROFILE_COLLECTION, number_of_hash};
+use crate::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
 use crate::{ClientRequest, OperationContext};
 
 impl Coordinator {
@@ -96,6 +96,10 @@ impl Coordinator {
         Ok(match namespace.collection.as_str() {
             "system.users" => catalog.access().users.values().map(|user| user.to_document()).collect(),
             "system.roles" => catalog.access().roles.values().map(|role| role.to_document()).collect(),
+            VIEWS_COLLECTION => {
+                let views = catalog.views().filter(|view| view.namespace.database == namespace.database);
+                views.map(|view| view_definition(view)).collect()
+            }
             "chunks" => self.chunks(&catalog),
             "collections" => catalog
                 .active()
@@ -295,4 +299,13 @@ fn object_id(number: u64) -> ObjectId {
     let mut bytes = [0; 12];
     bytes[4..].copy_from_slice(&number.to_be_bytes());
     ObjectId::from_bytes(bytes)
+}
+
+/// The document of a view in `system.views`.
+fn view_definition(view: &ViewRecord) -> Document {
+    let mut definition = doc! { "_id": view.namespace.to_string(), "viewOn": &view.view_on, "pipeline": view.pipeline.clone() };
+    if view.collation != Collation::default() {
+        definition.insert("collation", view.collation.to_document());
+    }
+    definition
 }

@@ -29,6 +29,17 @@ async fn node_with_view() -> Node {
 }
 
 #[tokio::test]
+async fn system_views_shows_the_views_of_its_database() {
+    let node = node_with_view().await;
+    let found = node.find(FindCommand::new(named("system.views"), ReadSpec::default())).await;
+    let found: Vec<Document> = found.batch.iter().map(DocBuf::to_document).collect();
+    let stage = doc! { "$match": { "n": { "$gt": 5 } } };
+    assert_eq!(found, [doc! { "_id": named("large").to_string(), "viewOn": "things", "pipeline": [stage] }]);
+    let elsewhere = base::Namespace::new("elsewhere", "system.views").expect("a valid name");
+    assert!(node.find(FindCommand::new(elsewhere, ReadSpec::default())).await.batch.is_empty());
+}
+
+#[tokio::test]
 async fn every_read_of_a_view_applies_its_pipeline() {
     let node = node_with_view().await;
     let read = ReadSpec {
