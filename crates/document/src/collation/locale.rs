@@ -20,9 +20,16 @@ pub(super) type Variant = (&'static str, &'static str);
 const COMPAT: Variant = ("compat", "compat");
 const DICTIONARY: Variant = ("dictionary", "dict");
 const PHONEBOOK: Variant = ("phonebook", "phonebk");
+const PINYIN: Variant = ("pinyin", "pinyin");
+const STROKE: Variant = ("stroke", "stroke");
 const TRADITIONAL: Variant = ("traditional", "trad");
 const UNIHAN: Variant = ("unihan", "unihan");
 const ZHUYIN: Variant = ("zhuyin", "zhuyin");
+/// The Swedish rules in which `v` and `w` are one letter. Unicode has renamed them since MongoDB's version of ICU.
+const SWEDISH_STANDARD: Variant = ("standard", "trad");
+
+/// Variants of every locale. They replace its rules and its default options.
+pub(super) const COMMON_VARIANTS: [Variant; 2] = [("emoji", "emoji"), ("eor", "eor")];
 
 /// The locales with their variants, sorted by name.
 pub(super) static LOCALES: &[(&str, &[Variant])] = &[
@@ -113,7 +120,7 @@ pub(super) static LOCALES: &[(&str, &[Variant])] = &[
     ("sq", &[]),
     ("sr", &[]),
     ("sr_Latn", &[]),
-    ("sv", &[]),
+    ("sv", &[SWEDISH_STANDARD]),
     ("sw", &[]),
     ("ta", &[]),
     ("te", &[]),
@@ -126,8 +133,8 @@ pub(super) static LOCALES: &[(&str, &[Variant])] = &[
     ("vi", &[TRADITIONAL]),
     ("wae", &[]),
     ("yo", &[]),
-    ("zh", &[UNIHAN, ZHUYIN]),
-    ("zh_Hant", &[]),
+    ("zh", &[STROKE, UNIHAN, ZHUYIN]),
+    ("zh_Hant", &[PINYIN, UNIHAN, ZHUYIN]),
     ("zu", &[]),
 ];
 
@@ -159,10 +166,12 @@ impl Locale {
         let Ok(position) = LOCALES.binary_search_by(|(known, _)| (*known).cmp(name)) else { return Ok(None) };
         let Some(&(name, variants)) = LOCALES.get(position) else { return Ok(None) };
         let Some(variant) = variant else { return Ok(Some(Locale { name, variant: None })) };
-        if let Some(known) = variants.iter().find(|(known, _)| *known == variant) {
+        if let Some(known) = variants.iter().chain(&COMMON_VARIANTS).find(|(known, _)| *known == variant) {
             return Ok(Some(Locale { name, variant: Some(*known) }));
         }
-        if VARIANTS_WITHOUT_DATA.contains(&variant) {
+        if VARIANTS_WITHOUT_DATA.contains(&variant)
+            || matches!((name, variant), ("zh" | "zh_Hant", "standard"))
+        {
             let message =
                 format!("the variant '{variant}' of collations is not supported: use the locale '{name}'");
             return Err(Error::new(Code::NOT_IMPLEMENTED, message));
@@ -187,24 +196,29 @@ impl Locale {
         }
     }
 
+    /// The locale whose default options apply.
+    fn defaults(self) -> &'static str {
+        if self.variant.is_some_and(|variant| COMMON_VARIANTS.contains(&variant)) { "en" } else { self.name }
+    }
+
     /// Whether upper case sorts first by default.
     pub(super) fn is_upper_first(self) -> bool {
-        matches!(self.name, "da" | "mt")
+        matches!(self.defaults(), "da" | "mt")
     }
 
     /// Whether spaces and punctuation are ignored by default.
     pub(super) fn is_shifted(self) -> bool {
-        self.name == "th"
+        self.defaults() == "th"
     }
 
     /// Whether accents are compared from the end of a string by default.
     pub(super) fn is_backwards(self) -> bool {
-        self.name == "fr_CA"
+        self.defaults() == "fr_CA"
     }
 
     /// Whether normalization is on by default.
     pub(super) fn is_normalized(self) -> bool {
-        NORMALIZED.contains(&self.name)
+        NORMALIZED.contains(&self.defaults())
     }
 }
 
@@ -225,7 +239,7 @@ mod tests {
         for unknown in ["", "EN", "en-US", "english", "de@collation=pinyin", "de@calendar=buddhist"] {
             assert_eq!(tag(unknown), None, "{unknown}");
         }
-        for known in ["de@collation=search", "haw"] {
+        for known in ["de@collation=search", "zh@collation=standard", "haw"] {
             assert_eq!(Locale::find(known).expect_err("no data").code, Code::NOT_IMPLEMENTED, "{known}");
         }
     }
