@@ -22,7 +22,8 @@ The commands and operators of MongoDB 8.0 that PSDB supports. This page is gener
 `PSDB_UPDATE_DOCS=1 cargo test -p wire`, except for its last section. A test fails if it is out of date.
 
 Unsupported commands, fields, operators and stages result in MongoDB's error for unknown ones, or in an error that names an
-alternative. Fields that are accepted but have no effect are listed below.
+alternative. [Decision 032](decisions/032-deliberate-refusals.md) has the reasons. Fields that are accepted but have no effect are
+listed below.
 
 ";
 
@@ -135,8 +136,8 @@ fn statement_fields(out: &mut String) {
 fn index_options(out: &mut String) {
     out.push_str(
         "\n## Index types\n\nSupported: single field, compound, multikey, ascending and descending, hashed, wildcard, text, \
-         `2dsphere`\nand `2d`; unique, sparse, partial, hidden and TTL indexes. Not supported: clustered indexes, and the \
-         options that are struck\nthrough in `createIndexes.indexes`.\n",
+         `2dsphere`\nand `2d`; unique, sparse, partial, hidden and TTL indexes; clustered collections (`clusteredIndex` of \
+         `create`).\nNot supported: the options that are struck through in `createIndexes.indexes`.\n",
     );
 }
 
