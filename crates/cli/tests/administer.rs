@@ -64,6 +64,8 @@ fn control_characters_are_escaped_in_names_but_not_in_piped_values() {
     node.ok(&["insert", name, "{_id: 1}"]);
     let printed = node.ok(&["reshard", name, "--shards", "2"]);
     assert!(printed.starts_with(r"shop.a\u{1b}[31mb has 2 shards"), "{printed:?}");
+    let shown = node.shell(&[], "db.a.insertOne({r: RegExp(\"\\u001b\")})\ndb.a.find()\n").stdout;
+    assert!(shown.contains(r#"RegExp("\u001b")"#), "{shown:?}");
     node.ok(&["put", "colour", "\u{1b}[31m"]);
     assert_eq!(node.ok(&["get", "colour"]), "\u{1b}[31m\n");
 }

@@ -219,16 +219,16 @@ pub fn scalar_text(value: &Bson) -> String {
             format!("Code({}, {})", quoted(&code.code), document_line(&code.scope))
         }
         Bson::Symbol(symbol) => format!("Symbol({})", quoted(symbol)),
-        other => other.to_string(),
+        other => crate::output::printable(&other.to_string()),
     }
 }
 
-/// Formats a regular expression as `/pattern/options` if that parses to the same value, and otherwise with the
-/// constructor.
+/// Formats a regular expression as `/pattern/options` if that parses to the same value and has no control characters,
+/// and otherwise with the constructor.
 fn regex_text(regex: &Regex) -> String {
     let value = Bson::RegularExpression(regex.clone());
     let slashes = format!("/{}/{}", regex.pattern.as_str().replace('/', "\\/"), regex.options.as_str());
-    if parse(&slashes).as_ref() == Ok(&value) {
+    if !slashes.contains(char::is_control) && parse(&slashes).as_ref() == Ok(&value) {
         return slashes;
     }
     match regex.options.as_str() {
