@@ -41,6 +41,36 @@ fn a_collection_is_resharded_split_merged_and_listed() {
 }
 
 #[test]
+fn a_view_is_counted_but_neither_measured_nor_hashed() {
+    let node = NodeProcess::start(&[]);
+    node.ok(&["insert", "shop.orders", "{_id: 1}"]);
+    let command = |text: &str| {
+        let finished = node.shell(&["--json"], &format!("use shop\ndb.runCommand({text})\n"));
+        serde_json::from_str::<serde_json::Value>(&finished.stdout).expect("a reply")
+    };
+    command("{create: 'recent', viewOn: 'orders', pipeline: []}");
+    command("{create: 'prices', timeseries: {timeField: 'at'}}");
+    let stats = command("{dbStats: 1}");
+    assert_eq!(["collections", "views", "objects"].map(|name| stats[name].as_i64()), [2, 1, 1].map(Some));
+    let hashes = command("{dbHash: 1}").to_string();
+    assert!(hashes.contains("orders") && !hashes.contains("recent"), "{hashes}");
+    assert!(node.ok(&["status"]).contains("shop"));
+}
+
+#[test]
+fn control_characters_are_escaped_in_names_but_not_in_piped_values() {
+    let node = NodeProcess::start(&[]);
+    let name = "shop.a\u{1b}[31mb";
+    node.ok(&["insert", name, "{_id: 1}"]);
+    let printed = node.ok(&["reshard", name, "--shards", "2"]);
+    assert!(printed.starts_with(r"shop.a\u{1b}[31mb has 2 shards"), "{printed:?}");
+    let shown = node.shell(&[], "db.a.insertOne({r: RegExp(\"\\u001b\")})\ndb.a.find()\n").stdout;
+    assert!(shown.contains(r#"RegExp("\u001b")"#), "{shown:?}");
+    node.ok(&["put", "colour", "\u{1b}[31m"]);
+    assert_eq!(node.ok(&["get", "colour"]), "\u{1b}[31m\n");
+}
+
+#[test]
 fn the_log_of_all_nodes_names_them_and_continues_where_it_ended() {
     let ash = NodeProcess::start(&["--name", "ash"]);
     let command = |text: &str| {
@@ -100,6 +130,9 @@ fn refused_operations_on_shards_and_nodes_report_the_reason() {
         (&["shard", "split", "shop.orders", "--find", "{customer: 7}"], "ShardKeyNotFound (61)"),
         (&["reshard", "shop.orders", "--key", "{a: 2}"], "must be 1 or \"hashed\""),
         (&["reshard", "shop.orders", "--shards", "9000"], "InvalidOptions (72)"),
+        (&["reshard", "shop.orders", "--pause"], "shop.orders is not being resharded"),
+        (&["reshard", "shop.orders", "--resume"], "shop.orders is not being resharded"),
+        (&["reshard", "shop.orders", "--abort"], "shop.orders is not being resharded"),
         (&["node", "drain", "n9"], "the cluster has no node named 'n9'"),
         (&["node", "drain", "n1"], "IllegalOperation (20)"),
         (&["node", "remove", "n1"], "send the command to another node"),

@@ -58,7 +58,7 @@ pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
-pub use coordinator::transactions::{OpenTransaction, TransactionMetrics};
+pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 pub use cursor::CursorMetrics;
 pub use plan_statistics::PlanStatistics;
 pub use search_index::{SearchIndexChange, SearchIndexSelector};

@@ -47,7 +47,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 .size_checked()
                 .map_or(usize::MAX, |(rows, _)| usize::from(rows).saturating_sub(1));
             let shown = page(&seen, &mut rates, height);
-            output::say(format!("{CLEAR}{}", shown.lines().take(height).collect::<Vec<_>>().join("\n")))?;
+            output::say_verbatim(format!(
+                "{CLEAR}{}",
+                shown.lines().take(height).collect::<Vec<_>>().join("\n")
+            ))?;
         } else {
             output::say(page(&seen, &mut rates, usize::MAX))?;
         }
@@ -139,7 +142,7 @@ pub(super) fn nodes_table(cluster: &Document) -> String {
     if any_admin {
         header.push("admin");
     }
-    table::rows(&header, &rows, output::table_width())
+    table::fitted_rows(&header, &rows, &["admin", "version", "up for", "disk free"], output::table_width())
 }
 
 /// The transactions of each node's clients. `None` if there have been none.
@@ -162,14 +165,15 @@ fn transactions_table(cluster: &Document) -> Option<String> {
     let rows: Vec<Vec<String>> = documents(cluster, "nodes").filter_map(row).collect();
     let header =
         ["node", "open transactions", "oldest", "documents", "bytes", "committed", "aborted", "conflicts"];
-    (!rows.is_empty()).then(|| table::rows(&header, &rows, output::table_width()))
+    (!rows.is_empty())
+        .then(|| table::fitted_rows(&header, &rows, &["bytes", "documents"], output::table_width()))
 }
 
 fn shards_table(cluster: &Document) -> String {
     let rows: Vec<Vec<String>> =
         documents(cluster, "shards").map(|shard| shard_row(cluster, shard)).collect();
     let header = ["shard", "collection", "primary", "secondaries (entries behind)", "term", "log index"];
-    table::rows(&header, &rows, output::table_width())
+    table::fitted_rows(&header, &rows, &["log index", "term"], output::table_width())
 }
 
 fn shard_row(cluster: &Document, shard: &Document) -> Vec<String> {
