@@ -319,7 +319,7 @@ fn index_keys() -> Vec<Bytes> {
 }
 
 /// What a transaction has written: a document, and the deletion of another one.
-fn written() -> Written {
+fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
     let time = Timestamp { seconds: 5, counter: 6 };
     let document = DocBuf::encode(&doc! { "_id": 1 }).expect("encodes");
     let value = query::encoding::encode_document(document.bytes(), time);
@@ -329,7 +329,7 @@ fn written() -> Written {
         session: SessionId([5; 16]),
         number: 7,
         statements: vec![0, i32::MAX],
-        outcome: RetriedOutcome::Updated(Some(document.clone())),
+        outcome: outcome(document.clone()),
     };
     Written {
         shard: Some(shard_address()),
@@ -408,7 +408,11 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let mut operations = remote_operations().into_iter();
     let operation = operations.find(|remote| matches!(remote.operation, Operation::Reconcile));
     let operation = operation.expect("one of them reconciles");
-    let operation = RemoteOperation { at: Some(read_time()), written: Some(written()), ..operation };
+    let operation = RemoteOperation {
+        at: Some(read_time()),
+        written: Some(written(|document| RetriedOutcome::Updated(Some(document)))),
+        ..operation
+    };
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
     let history = ClientRequest::ListHistory { age_ms: 1, step_ms: 2_000, points: 300 };
@@ -595,7 +599,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),
-            written: Some(written()),
+            written: Some(written(|id| RetriedOutcome::Upserted(id, None))),
             plans: Some(PlanStatistics {
                 keys_examined: 1,
                 docs_examined: 2,
