@@ -20,16 +20,9 @@ pub(super) type Variant = (&'static str, &'static str);
 const COMPAT: Variant = ("compat", "compat");
 const DICTIONARY: Variant = ("dictionary", "dict");
 const PHONEBOOK: Variant = ("phonebook", "phonebk");
-const PINYIN: Variant = ("pinyin", "pinyin");
-const STROKE: Variant = ("stroke", "stroke");
 const TRADITIONAL: Variant = ("traditional", "trad");
 const UNIHAN: Variant = ("unihan", "unihan");
 const ZHUYIN: Variant = ("zhuyin", "zhuyin");
-/// The Swedish rules in which `v` and `w` are one letter. Unicode has renamed them since MongoDB's version of ICU.
-const SWEDISH_STANDARD: Variant = ("standard", "trad");
-
-/// Variants of every locale. They replace its rules and its default options.
-pub(super) const COMMON_VARIANTS: [Variant; 2] = [("emoji", "emoji"), ("eor", "eor")];
 
 /// The locales with their variants, sorted by name.
 pub(super) static LOCALES: &[(&str, &[Variant])] = &[
@@ -120,7 +113,7 @@ pub(super) static LOCALES: &[(&str, &[Variant])] = &[
     ("sq", &[]),
     ("sr", &[]),
     ("sr_Latn", &[]),
-    ("sv", &[SWEDISH_STANDARD]),
+    ("sv", &[]),
     ("sw", &[]),
     ("ta", &[]),
     ("te", &[]),
@@ -133,8 +126,8 @@ pub(super) static LOCALES: &[(&str, &[Variant])] = &[
     ("vi", &[TRADITIONAL]),
     ("wae", &[]),
     ("yo", &[]),
-    ("zh", &[STROKE, UNIHAN, ZHUYIN]),
-    ("zh_Hant", &[PINYIN, UNIHAN, ZHUYIN]),
+    ("zh", &[UNIHAN, ZHUYIN]),
+    ("zh_Hant", &[]),
     ("zu", &[]),
 ];
 
@@ -166,12 +159,10 @@ impl Locale {
         let Ok(position) = LOCALES.binary_search_by(|(known, _)| (*known).cmp(name)) else { return Ok(None) };
         let Some(&(name, variants)) = LOCALES.get(position) else { return Ok(None) };
         let Some(variant) = variant else { return Ok(Some(Locale { name, variant: None })) };
-        if let Some(known) = variants.iter().chain(&COMMON_VARIANTS).find(|(known, _)| *known == variant) {
+        if let Some(known) = variants.iter().find(|(known, _)| *known == variant) {
             return Ok(Some(Locale { name, variant: Some(*known) }));
         }
-        if VARIANTS_WITHOUT_DATA.contains(&variant)
-            || matches!((name, variant), ("zh" | "zh_Hant", "standard"))
-        {
+        if VARIANTS_WITHOUT_DATA.contains(&variant) {
             let message =
                 format!("the variant '{variant}' of collations is not supported: use the locale '{name}'");
             return Err(Error::new(Code::NOT_IMPLEMENTED, message));
@@ -196,29 +187,24 @@ impl Locale {
         }
     }
 
-    /// The locale whose default options apply.
-    fn defaults(self) -> &'static str {
-        if self.variant.is_some_and(|variant| COMMON_VARIANTS.contains(&variant)) { "en" } else { self.name }
-    }
-
     /// Whether upper case sorts first by default.
     pub(super) fn is_upper_first(self) -> bool {
-        matches!(self.defaults(), "da" | "mt")
+        matches!(self.name, "da" | "mt")
     }
 
     /// Whether spaces and punctuation are ignored by default.
     pub(super) fn is_shifted(self) -> bool {
-        self.defaults() == "th"
+        self.name == "th"
     }
 
     /// Whether accents are compared from the end of a string by default.
     pub(super) fn is_backwards(self) -> bool {
-        self.defaults() == "fr_CA"
+        self.name == "fr_CA"
     }
 
     /// Whether normalization is on by default.
     pub(super) fn is_normalized(self) -> bool {
-        NORMALIZED.contains(&self.defaults())
+        NORMALIZED.contains(&self.name)
     }
 }
 
@@ -239,7 +225,7 @@ mod tests {
         for unknown in ["", "EN", "en-US", "english", "de@collation=pinyin", "de@calendar=buddhist"] {
             assert_eq!(tag(unknown), None, "{unknown}");
         }
-        for known in ["de@collation=search", "zh@collation=standard", "haw"] {
+        for known in ["de@collation=search", "haw"] {
             assert_eq!(Locale::find(known).expect_err("no data").code, Code::NOT_IMPLEMENTED, "{known}");
         }
     }

@@ -81,7 +81,7 @@ fn keys_have_the_order_of_comparisons() {
 /// A variant without data would silently have the standard rules of its locale.
 #[test]
 fn every_variant_has_rules_of_its_own() {
-    let text = "Ää Öö Chll w ñ 𠀋 中文字 語 ক্ষৎ ಕಂ ක්ෂ ඥ ơ đ ع ى";
+    let text = "Ää Öö Chll ñ 𠀋 中文字 語 ক্ষৎ ಕಂ ක්ෂ ඥ ơ đ ع ى";
     let is_standard = |locale: &str, variant: &str| {
         let other = collation(doc! { "locale": format!("{locale}@collation={variant}") });
         text.split(' ')
@@ -92,24 +92,4 @@ fn every_variant_has_rules_of_its_own() {
         .flat_map(|(locale, known)| known.iter().map(move |(variant, _)| (*locale, *variant)));
     let without_data: Vec<_> = all.filter(|(locale, variant)| is_standard(locale, variant)).collect();
     assert_eq!(without_data, []);
-}
-
-#[test]
-fn a_common_variant_has_the_same_rules_in_every_locale() {
-    let key = |locale: String| collation(doc! { "locale": locale }).sort_text("Aäŧŋıə😀");
-    for (variant, _) in locale::COMMON_VARIANTS {
-        let english = key(format!("en@collation={variant}"));
-        assert_ne!(english, key("en".to_owned()), "{variant}");
-        for (locale, _) in locale::LOCALES {
-            assert_eq!(key(format!("{locale}@collation={variant}")), english, "{locale}, {variant}");
-        }
-    }
-}
-
-#[test]
-fn the_standard_variant_of_swedish_sorts_w_like_v() {
-    let order = |locale: &str| {
-        collation(doc! { "locale": locale }).compare(&Value::String("wa"), &Value::String("vb"))
-    };
-    assert!(order("sv").is_gt() && order("sv@collation=standard").is_lt());
 }
