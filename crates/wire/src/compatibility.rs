@@ -136,7 +136,7 @@ fn statement_fields(out: &mut String) {
 fn index_options(out: &mut String) {
     out.push_str(
         "\n## Index types\n\nSupported: single field, compound, multikey, ascending and descending, hashed, wildcard, text, \
-         `2dsphere`\nand `2d`; unique, sparse, partial, hidden and TTL indexes; clustered collections (`clusteredIndex` of \
+         `2dsphere`\nand `2d`; unique, sparse, partial, hidden and TTL indexes. A collection can be clustered (`clusteredIndex` of \
          `create`).\nNot supported: the options that are struck through in `createIndexes.indexes`.\n",
     );
 }
