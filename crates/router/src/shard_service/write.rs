@@ -137,7 +137,11 @@ impl ShardService {
         let filter = Arc::new(target.parse_filter(variables)?);
         let is_by_filter = target.hint.is_none() && target.sort.is_none();
         let (candidates, search) = match is_by_filter.then(|| target::document_keys(&filter)).flatten() {
-            Some(keys) => (Candidates { keys, exact: true, more: false }, None),
+            Some(keys) => {
+                // If the coordinator has found the document here and it is gone, it may have moved to another shard.
+                let exact = context.cx.found.as_ref().is_none_or(|found| found.key.is_none());
+                (Candidates { keys, exact, more: false }, None)
+            }
             None => {
                 let context = self.cluster.eval_context(context.cx, variables.clone());
                 (Candidates::default(), Some(Box::new(target.parse_with(Arc::clone(&filter), context)?)))
