@@ -216,6 +216,9 @@ pub trait Backend: Send + Sync + 'static {
     fn fail_transaction(&self, cx: &OperationContext);
     /// What the client needs to commit the transaction of the context through another node.
     fn recovery_token(&self, cx: &OperationContext) -> Document;
+    /// The collections that the committed transaction of the context has written to. Fails with `WriteConcernFailed` (64) if
+    /// another node has executed it.
+    fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>>;
     /// Waits until this many replicas of each of the collection's shards have everything that was written before. Fails with
     /// `MaxTimeMSExpired` (50).
     async fn await_copies(&self, cx: &OperationContext, namespace: &Namespace, copies: usize) -> Result<()>;
@@ -618,6 +621,10 @@ impl Backend for Router {
 
     fn recovery_token(&self, cx: &OperationContext) -> Document {
         self.coordinator.recovery_token(cx)
+    }
+
+    fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
+        self.coordinator.committed_namespaces(cx)
     }
 
     async fn await_copies(&self, cx: &OperationContext, namespace: &Namespace, copies: usize) -> Result<()> {

@@ -271,8 +271,8 @@ async fn with_write_concern_error(call: &Call<'_>, mut reply: Reply, fault: Opti
         reply.labels(&labels);
         return reply;
     }
-    // A transaction is on a majority when it is committed.
-    if !call.spec.writes || call.is_in_transaction() {
+    // Only the commit of a transaction writes anything.
+    if !call.spec.writes || call.is_in_transaction() && !transaction::is_commit(call) {
         return reply;
     }
     let default = match call.write_concern {

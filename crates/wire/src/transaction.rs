@@ -103,6 +103,11 @@ pub(crate) fn is_end(call: &Call<'_>) -> bool {
     ENDS.contains(&call.spec.name)
 }
 
+/// Whether the command commits a transaction.
+pub(crate) fn is_commit(call: &Call<'_>) -> bool {
+    call.spec.name == "commitTransaction"
+}
+
 /// The label of an error in a transaction, from which drivers derive what to repeat: the whole transaction, or only its end.
 pub(crate) fn error_label(command: &str, error: &Error) -> Option<&'static str> {
     let is_end = ENDS.contains(&command);

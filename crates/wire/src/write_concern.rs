@@ -15,6 +15,7 @@ use crate::call::Call;
 use crate::command::find::not_an_enumerator;
 use crate::command::{LatencyKind, bulk_write};
 use crate::fields::{Accepts, Field, Fields, field, ignored, integral};
+use crate::transaction;
 
 /// The largest number in `w`.
 const NODES_MAX: i64 = 50;
@@ -97,17 +98,6 @@ impl WriteConcern {
         }
     }
 
-    /// Fails with `NotImplemented` (238) if a transaction must be on more nodes than a majority.
-    pub(crate) fn check_majority(&self, copies_max: usize) -> Result<()> {
-        match self.nodes {
-            Some(Nodes::Number(copies)) if copies > copies_max / 2 + 1 => {
-                let message = "commitTransaction waits for a majority at most: use {w: \"majority\"}";
-                Err(Error::new(Code::NOT_IMPLEMENTED, message))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Waits until the writes of a command are on as many nodes as required. Fails like [`WriteConcern::check`], and with
     /// `WriteConcernFailed` (64) after `wtimeout`.
     pub(crate) async fn satisfy(&self, call: &Call<'_>) -> Result<()> {
@@ -119,7 +109,7 @@ impl WriteConcern {
             _ => return Ok(()),
         };
         // The catalog has a replica on every node, and does not wait for each of them.
-        if call.spec.latency != LatencyKind::Write {
+        if call.spec.latency != LatencyKind::Write && !transaction::is_commit(call) {
             return Ok(());
         }
         let mut context = call.context.clone();
@@ -158,6 +148,7 @@ pub(crate) fn check_provenance(concern: &Fields<'_>) -> Result<()> {
 fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
     match call.spec.name {
         "bulkWrite" => bulk_write::namespaces(call),
+        _ if transaction::is_commit(call) => call.state.backend.committed_namespaces(&call.context),
         _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
     }
 }

@@ -4,8 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from bson import Int64
-from pymongo import InsertOne
-from pymongo.errors import ClientBulkWriteException, OperationFailure
+from pymongo import InsertOne, WriteConcern
+from pymongo.errors import ClientBulkWriteException, OperationFailure, WriteConcernError
 
 
 @pytest.fixture
@@ -116,6 +116,24 @@ def test_a_commit_that_is_repeated_while_it_runs_succeeds(client, sharded, sessi
     assert sharded.count_documents({}) == 500
 
 
+def test_a_commit_has_a_write_concern_like_any_write(client, sharded):
+    def outcome(write):
+        try:
+            write()
+        except WriteConcernError as error:
+            return error.code
+
+    for nodes in (1, 3, 50):
+        concern = WriteConcern(w=nodes)
+        with client.start_session() as session:
+            session.start_transaction(write_concern=concern)
+            sharded.insert_many([{"nodes": nodes} for _ in range(20)], session=session)
+            plain = outcome(lambda: sharded.with_options(write_concern=concern).insert_one({}))
+            assert outcome(session.commit_transaction) == plain
+        assert sharded.count_documents({"nodes": nodes}) == 20
+    assert plain == 100
+
+
 def test_a_retried_ordered_insert_does_not_restore_deleted_documents(client, db, sharded):
     documents = [{"_id": i} for i in range(50)]
     with client.start_session() as session:
@@ -129,7 +147,7 @@ def test_a_retried_ordered_insert_does_not_restore_deleted_documents(client, db,
 
 def test_an_ordered_insert_may_have_more_index_entries_than_a_transaction(sharded):
     sharded.create_index("tags")
-    sharded.insert_many([{"tags": list(range(510))} for _ in range(100)])
+    sharded.insert_many([{"tags": list(range(2100))} for _ in range(100)])
     assert sharded.count_documents({"tags": 7}) == 100
 
 

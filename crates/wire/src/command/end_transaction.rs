@@ -33,11 +33,7 @@ pub(crate) const ABORT: Spec = Spec {
 
 fn commit<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let token = token(call)?;
-        if let Some(concern) = &call.write_concern {
-            concern.check_majority(call.state.backend.copies_max())?;
-        }
-        call.state.backend.commit_transaction(&call.context, token.as_ref()).await?;
+        call.state.backend.commit_transaction(&call.context, token(call)?.as_ref()).await?;
         Ok(Reply::new().ok())
     }
     .boxed()

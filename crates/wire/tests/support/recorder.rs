@@ -246,6 +246,10 @@ impl Backend for Recorder {
         self.record(cx, format!("abort {token:?}"))
     }
 
+    fn committed_namespaces(&self, _: &OperationContext) -> Result<Vec<Namespace>> {
+        Ok(vec![Namespace::new("shop", "written")?])
+    }
+
     fn recovery_token(&self, _: &OperationContext) -> Document {
         bson::doc! { "collection": 7_i64 }
     }

@@ -528,6 +528,18 @@ impl Coordinator {
         }));
     }
 
+    /// See [`crate::Backend::committed_namespaces`].
+    pub(crate) fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
+        let id = TransactionId { session: session_of(cx)?, number: number_of(cx)? };
+        let collections = self.transactions.written_collections(id).ok_or_else(|| {
+            let message = "The transaction is committed on a majority. Only the node that has executed it can wait for more nodes.";
+            Error::new(Code::WRITE_CONCERN_FAILED, message)
+        })?;
+        let catalog = self.cluster.catalog_copy();
+        let records = collections.into_iter().filter_map(|collection| catalog.collection(collection));
+        Ok(records.map(|record| record.namespace.clone()).collect())
+    }
+
     /// See [`crate::Backend::recovery_token`].
     pub(crate) fn recovery_token(&self, cx: &OperationContext) -> Document {
         let anchor = session_of(cx).and_then(|session| {

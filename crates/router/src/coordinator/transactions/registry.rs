@@ -1,11 +1,11 @@
 //! The transactions that this node's clients have open, and the outcomes of the latest ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{Code, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
+use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
 use parking_lot::Mutex;
 use query::transaction::TransactionId;
 use tokio::sync::OwnedMutexGuard;
@@ -95,6 +95,8 @@ struct Transaction {
     client_session: SessionId,
     connection: u64,
     cursors: Vec<CursorId>,
+    /// The collections that it has written to, from its commit on.
+    written: Vec<CollectionId>,
     begun: MonoTime,
     phase: Phase,
     /// Whether its first statement has failed, and the client does not know that yet.
@@ -239,6 +241,7 @@ impl Transactions {
             client_session: cx.client_session.unwrap_or(id.session),
             connection: cx.connection,
             cursors: Vec::new(),
+            written: Vec::new(),
             begun: now,
             phase: Phase::Starting,
             may_restart: false,
@@ -291,6 +294,12 @@ impl Transactions {
         Ok((known.phase.clone(), Arc::clone(&known.turn)))
     }
 
+    /// The collections that a committed transaction has written to. `None` if this node does not know it.
+    pub(super) fn written_collections(&self, id: TransactionId) -> Option<Vec<CollectionId>> {
+        let sessions = self.sessions.lock();
+        sessions.get(&id.session).filter(|known| known.number == id.number).map(|known| known.written.clone())
+    }
+
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
         if now.since(known.begun) > TRANSACTION_LIFETIME && self.abort_if_open(known) {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
@@ -310,6 +319,10 @@ impl Transactions {
     fn set_phase(&self, known: &mut Transaction, phase: Phase) {
         if known.has_ended() {
             return;
+        }
+        if let Phase::Committing(at) = &phase {
+            let shards = at.writes.iter().flat_map(|writes| writes.shards());
+            known.written = Vec::from_iter(shards.map(|shard| shard.collection).collect::<BTreeSet<_>>());
         }
         let counter = match phase {
             Phase::Committed => Some(&self.committed),
