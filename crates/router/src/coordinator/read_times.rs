@@ -136,9 +136,11 @@ impl Coordinator {
             return None;
         }
         let others = nodes.iter().copied().filter(|node| *node != self.cluster.node);
+        let suspects = &self.expendable_nodes(nodes);
         let ask = |node| async move {
-            let limit = Duration::from_millis(self.answer_ms_max(node));
-            (node, self.cluster.peers.call(node, PeerRequest::OpenReadTime(time), limit).await)
+            let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
+            let request = PeerRequest::OpenReadTime(time);
+            (node, self.cluster.peers.call(node, request, Duration::from_millis(limit_ms)).await)
         };
         let mut silent = Vec::new();
         for (node, answer) in join_all(others.map(ask)).await {
@@ -154,11 +156,14 @@ impl Coordinator {
         Some(silent)
     }
 
-    /// How long a node may take to open a time.
-    fn answer_ms_max(&self, node: NodeId) -> u64 {
+    /// The nodes that a snapshot hardly waits for, because they have not answered lately. If that is true of half of the nodes, it
+    /// waits for all: the snapshot would be of little use without them, and the stall was probably this node's own.
+    fn expendable_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let (now, silent) = (self.cluster.clock.monotonic(), self.read_times.silent.lock());
-        let is_silent = silent.get(&node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
-        if is_silent { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX }
+        let is_silent =
+            |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
+        let suspects: Vec<NodeId> = nodes.iter().copied().filter(is_silent).collect();
+        if 2 * suspects.len() < nodes.len() { suspects } else { Vec::new() }
     }
 
     fn note_silence(&self, node: NodeId, is_silent: bool) {
