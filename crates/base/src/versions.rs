@@ -43,6 +43,9 @@ pub const TRANSACTIONS_RECORD: u32 = 3;
 /// From this version on, an upsert may insert its document into another shard than that of its filter.
 pub const MOVED_UPSERTS: u32 = 3;
 
+/// From this version on, shards limit the index entries of inserts that no snapshot of theirs has evaluated.
+pub const INSERTS_WITHOUT_SNAPSHOT: u32 = 3;
+
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(array)]

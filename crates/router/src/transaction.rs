@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, HybridClock, MonoTime, Reservation, Result, ShardId};
+use base::{CollectionId, Epoch, HybridClock, MonoTime, Reservation, Result, ShardId};
 use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
@@ -156,6 +156,8 @@ impl Drop for Claimed {
 pub struct WriteBuffer {
     state: Mutex<Buffered>,
     claimed: Option<Claimed>,
+    /// For an ordered insert: the revision of its collection, whose name and options its documents were validated by.
+    inserts_revision: Option<Epoch>,
 }
 
 #[derive(Debug)]
@@ -228,7 +230,27 @@ impl WriteBuffer {
             undo: None,
             memory,
         };
-        WriteBuffer { state: Mutex::new(empty), claimed: None }
+        WriteBuffer { state: Mutex::new(empty), claimed: None, inserts_revision: None }
+    }
+
+    /// An empty buffer for a transaction that only inserts into this collection. It sees the shards as empty and without
+    /// indexes, so any node can evaluate its statements. The commit checks their keys against the current documents.
+    pub(crate) fn of_inserts(record: &CollectionRecord, memory: Reservation) -> WriteBuffer {
+        let buffer =
+            WriteBuffer { inserts_revision: Some(record.revision.since), ..WriteBuffer::new(memory) };
+        buffer.add_new(record.id);
+        buffer
+    }
+
+    /// Whether the buffer was made by [`WriteBuffer::of_inserts`].
+    pub(crate) fn only_inserts(&self) -> bool {
+        self.inserts_revision.is_some()
+    }
+
+    /// Whether a collection that the transaction has written to was renamed or has got other options since, and no snapshot
+    /// tells its shards.
+    pub(crate) fn is_outdated_by(&self, record: &CollectionRecord) -> bool {
+        self.inserts_revision.is_some_and(|revision| revision != record.revision.since)
     }
 
     /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document.
@@ -306,7 +328,7 @@ impl WriteBuffer {
             // The cursor shares the memory of the transaction's changes.
             memory: Reservation::default(),
         };
-        WriteBuffer { state: Mutex::new(frozen), claimed: None }
+        WriteBuffer { state: Mutex::new(frozen), claimed: None, inserts_revision: None }
     }
 
     /// Reserves the memory of a cursor that stays open: the next write copies the map of changes that it shares.

@@ -18,6 +18,8 @@ mod metrics;
 mod moves;
 #[path = "router/options.rs"]
 mod options;
+#[path = "router/ordered.rs"]
+mod ordered;
 #[path = "router/pipelines.rs"]
 mod pipelines;
 #[path = "router/searches.rs"]

@@ -217,6 +217,11 @@ impl<'r> Scratch<'r> {
         )
     }
 
+    /// The changes so far, in order.
+    pub(super) fn ops(&self) -> &[KvOp] {
+        &self.batch.ops
+    }
+
     pub(super) fn is_unchanged(&self) -> bool {
         self.batch.is_empty()
     }

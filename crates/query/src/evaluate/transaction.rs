@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
+use bytes::Bytes;
 use catalog::CollectionOptions;
 use storage::{Fault, KvBatch, Result, View};
 
@@ -30,7 +31,7 @@ use crate::encoding::{self, Count};
 use crate::state::ShardState;
 use crate::transaction::{
     Committed, Decision, DocumentChange, Prepared, PreparedRecord, Retried, RetriedOutcome, ShardAddress,
-    TransactionId, TransactionStep,
+    TransactionId, TransactionStep, check_size,
 };
 
 /// The number of the statement under which the outcome is recorded. The transaction has recorded no others.
@@ -418,11 +419,25 @@ fn put(
             }
         }
     }
+    let (mut new_keys, mut new_bytes) = (0, 0);
     for change in changes {
         match (stored(scratch, change)?, &change.document) {
             (Some(old), Some(new)) => maintainer.replace(scratch, &change.key, &old, new, &indexes)?,
             (Some(old), None) => maintainer.remove(scratch, &change.key, &old)?,
-            (None, Some(new)) => maintainer.insert(scratch, &change.key, new)?,
+            (None, Some(new)) => {
+                let before = scratch.ops().len();
+                maintainer.insert(scratch, &change.key, new)?;
+                if change.version.is_none() && maintainer.unique.is_some() {
+                    // Nobody has counted the index entries of an ordered insert before.
+                    let added = &scratch.ops()[before..];
+                    new_keys += added.len();
+                    new_bytes += added
+                        .iter()
+                        .map(|op| op.key().len() + op.value().map_or(0, Bytes::len))
+                        .sum::<usize>();
+                    check_size(new_keys, new_bytes)?;
+                }
+            }
             (None, None) => {}
         }
     }

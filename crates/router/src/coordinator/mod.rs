@@ -20,6 +20,7 @@ mod explain;
 mod gather;
 mod get_more;
 mod index_statistics;
+mod ordered_insert;
 mod own_transactions;
 mod read_times;
 mod route;

@@ -1,17 +1,13 @@
-//! Commands that are executed as transactions of their own, because they write to several shards and must do so together.
+//! Statements that move a document to another shard, each of which is executed as a transaction of its own.
 //!
-//! - An update that changes the shard key of a document moves it to another shard. So does an upsert whose document has another
-//!   shard key than its filter.
-//! - An ordered insert writes no document behind the first error, on whichever shard that is.
-//!
-//! Always holds: every shard that such a transaction has written to records the outcome of the command, so a retry is recognised.
+//! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
+//! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Namespace, Result, versions};
 use bson::{Bson, doc};
-use catalog::CollectionRecord;
 use document::DocBuf;
 use query::transaction::{Retried, RetriedOutcome, TransactionId};
 
@@ -19,7 +15,6 @@ use super::Coordinator;
 use super::spread::{error_of, merge};
 use super::transactions::NotCommitted;
 use crate::OperationContext;
-use crate::cluster::resolve::shard_key;
 use crate::cluster::retry::{aborts_transaction, ends_command, is_stale};
 use crate::command::{
     FindAndModifyCommand, FindAndModifyReply, ReadPreference, WriteCommand, WriteReply, WriteStatement,
@@ -29,19 +24,23 @@ use crate::read_time::{ReadAt, ReadTime};
 use crate::shard_client::unexpected;
 use crate::transaction::WriteBuffer;
 
-/// Most documents of an ordered insert that are written together, and their bytes.
-const TOGETHER_MAX: usize = 20_000;
-const TOGETHER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The longest pause before a document is moved again after a conflict, in milliseconds.
 const CONFLICT_PAUSE_MS_MAX: u64 = 8;
-/// Most of these documents for each shard of the collection. Other writes of a shard wait while it writes its part.
-const TOGETHER_PER_SHARD_MAX: usize = 2_000;
-/// Most documents that are inserted one by one after they have failed together. A longer run is divided first.
-const ONE_BY_ONE_MAX: usize = 32;
 
 /// Whether a statement has failed because it moves a document to another shard.
 pub(super) fn moves_document(error: &Error) -> bool {
     error.code == Code::WOULD_CHANGE_OWNING_SHARD
+}
+
+/// Whether another attempt at a transaction may succeed.
+fn is_transient(error: &Error) -> bool {
+    aborts_transaction(error) || is_stale(error)
+}
+
+/// The context of a command in a transaction of its own, which has this time and these writes.
+pub(super) fn own_context(cx: &OperationContext, time: &ReadTime, writes: WriteBuffer) -> OperationContext {
+    let at = ReadAt::Time(Arc::new(time.with_writes(Some(Arc::new(writes)))));
+    OperationContext { at, txn_number: None, reads: ReadPreference::default(), ..cx.clone() }
 }
 
 impl Coordinator {
@@ -106,7 +105,7 @@ impl Coordinator {
             }
             if let Some(snapshot) = snapshot
                 && let Some(reply) = self
-                    .execute_as_transaction(cx, &snapshot, namespace, operation.clone(), vec![statement_id])
+                    .execute_as_transaction(cx, &snapshot, namespace, operation.clone(), statement_id)
                     .await?
             {
                 return Ok(reply);
@@ -120,16 +119,9 @@ impl Coordinator {
             .await;
     }
 
-    /// The context of a command in a new transaction of its own, and the transaction's view.
-    pub(super) fn own_transaction(
-        &self,
-        cx: &OperationContext,
-        snapshot: &ReadTime,
-    ) -> (OperationContext, Arc<ReadTime>) {
-        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()));
-        let at = Arc::new(snapshot.with_writes(Some(writes)));
-        let reads = ReadPreference::default();
-        (OperationContext { at: ReadAt::Time(Arc::clone(&at)), txn_number: None, reads, ..cx.clone() }, at)
+    /// The context of a command in a new transaction of its own.
+    pub(super) fn own_transaction(&self, cx: &OperationContext, snapshot: &ReadTime) -> OperationContext {
+        own_context(cx, snapshot, WriteBuffer::new(self.cluster.memory.reservation()))
     }
 
     /// A snapshot for a transaction of a command. `None` if there is none right now, which must not make the command fail.
@@ -148,115 +140,23 @@ impl Coordinator {
         }
     }
 
-    /// Inserts the documents of an ordered command in several shards. Returns false if the command is none.
-    pub(super) async fn insert_in_order(
-        &self,
-        cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-        command: &WriteCommand,
-        reply: &mut WriteReply,
-    ) -> Result<bool> {
-        if !self.may_insert_together(cx, record, command) {
-            return Ok(false);
-        }
-        let length_max = TOGETHER_MAX.min(TOGETHER_PER_SHARD_MAX * record.shard_map.shards.len());
-        let (mut start, mut length) = (0, length_max);
-        while start < command.statements.len() && reply.write_errors.is_empty() {
-            let run: Vec<usize> = (start..end_of_run(command, start, length)).collect();
-            let part = command.part(&run);
-            let done = match self.insert_together(cx, &part).await? {
-                Some(done) => {
-                    length = length_max.min(2 * length);
-                    done
-                }
-                None if run.len() > ONE_BY_ONE_MAX => {
-                    length = ONE_BY_ONE_MAX.max(run.len() / 4);
-                    continue;
-                }
-                // One of them has failed, or was inserted before. Alone, each has its own result.
-                None => {
-                    let mut done = WriteReply::default();
-                    self.run_statements_in_order(cx, record, &part, &mut done).await?;
-                    done
-                }
-            };
-            start += run.len();
-            merge(reply, done, &run);
-        }
-        Ok(true)
-    }
-
-    fn may_insert_together(
-        &self,
-        cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-        command: &WriteCommand,
-    ) -> bool {
-        let key = shard_key(record);
-        let mut positions = command.statements.iter().map(|statement| match statement {
-            WriteStatement::Insert(document) => {
-                Some(record.shard_map.owner_position(key.hash(document.as_doc()).ok()?))
-            }
-            WriteStatement::Update(_) | WriteStatement::Delete(_) => None,
-        });
-        let Some(Some(first)) = positions.next() else { return false };
-        let mut is_divided = false;
-        for position in positions {
-            match position {
-                Some(position) => is_divided |= position != first,
-                None => return false,
-            }
-        }
-        is_divided
-            && cx.at.writes().is_none()
-            && record.options.time_series.is_none()
-            && self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS
-    }
-
-    /// Inserts documents in a transaction. `None` if one of them cannot be inserted, or if they are too large together. Then
-    /// none of them is.
-    async fn insert_together(
-        &self,
-        cx: &OperationContext,
-        part: &WriteCommand,
-    ) -> Result<Option<WriteReply>> {
-        let ids = (0..part.statements.len()).map(|at| part.statement_id(at)).collect();
-        let Some(snapshot) = self.snapshot_for_write(cx).await? else { return Ok(None) };
-        let operation = Operation::Write(WriteCommand { ordered: false, ..part.clone() });
-        match self.execute_as_transaction(cx, &snapshot, &part.namespace, operation, ids).await {
-            Ok(Some(OperationReply::Write(done))) if done.write_errors.is_empty() => Ok(Some(done)),
-            Ok(Some(OperationReply::Write(_)) | None) => Ok(None),
-            Ok(Some(other)) => Err(unexpected(&other)),
-            Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Executes inserts, or one statement that moves a document, as a transaction. If a statement has failed, nothing is written.
-    /// `None` if nothing is written because of a conflict or a failover.
+    /// Executes a statement that moves a document as a transaction. If it has failed, nothing is written. `None` if nothing is
+    /// written because of a conflict or a failover.
     async fn execute_as_transaction(
         &self,
         cx: &OperationContext,
         snapshot: &ReadTime,
         namespace: &Namespace,
         operation: Operation,
-        statements: Vec<i32>,
+        statement_id: i32,
     ) -> Result<Option<OperationReply>> {
-        let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
-        let (own, at) = self.own_transaction(cx, snapshot);
-        let writes = at.writes.as_ref().expect("a transaction has writes");
-        let inserts = matches!(&operation, Operation::Write(command)
-            if matches!(command.statements.first(), Some(WriteStatement::Insert(_))));
-        if inserts && let Some(record) = self.cluster.catalog_copy().find(namespace) {
-            // Inserts need no snapshot of the shards, because the commit checks their keys against the current documents.
-            writes.add_new(record.id);
-        }
+        let own = self.own_transaction(cx, snapshot);
+        let writes = own.at.writes().expect("a transaction has writes");
         let executed = async {
             let reply = Box::pin(self.route(&own, namespace, false, None, operation)).await?;
             self.insert_moved(&own, namespace).await?;
             Ok(reply)
         };
-        let is_transient = |error: &Error| aborts_transaction(error) || is_stale(error);
         let reply = match executed.await {
             Ok(reply) => reply,
             Err(error) if is_transient(&error) => return Ok(None),
@@ -264,7 +164,6 @@ impl Coordinator {
         };
         let outcome = match &reply {
             OperationReply::Write(done) if !done.write_errors.is_empty() => return Ok(Some(reply)),
-            _ if inserts => RetriedOutcome::Inserted,
             // In the snapshot, the statement moves nothing.
             _ if writes.shards().len() < 2 => return Ok(None),
             OperationReply::FindAndModify(done) => {
@@ -275,13 +174,26 @@ impl Coordinator {
             }
             other => return Err(unexpected(other)),
         };
-        let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
-        writes.set_retried(Retried { session, number, statements, outcome });
-        match self.commit_shards(&own, id, &at).await {
+        match self.commit_for_command(cx, &own, vec![statement_id], outcome).await {
             Ok(()) => Ok(Some(reply)),
             Err(NotCommitted::Aborted(error)) if is_transient(&error) => Ok(None),
             Err(NotCommitted::Aborted(error) | NotCommitted::Unknown(error)) => Err(error),
         }
+    }
+
+    /// Commits the transaction with the context `own`, which has executed these statements of the command with the context `cx`.
+    pub(super) async fn commit_for_command(
+        &self,
+        cx: &OperationContext,
+        own: &OperationContext,
+        statements: Vec<i32>,
+        outcome: RetriedOutcome,
+    ) -> std::result::Result<(), NotCommitted> {
+        let (at, writes) = own.at.chosen().zip(own.at.writes()).expect("a transaction has a time and writes");
+        let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
+        writes.set_retried(Retried { session, number, statements, outcome });
+        let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
+        self.commit_shards(own, id, at).await
     }
 
     /// What a retry of a statement that has moved a document is answered with.
@@ -308,18 +220,4 @@ impl Coordinator {
         let reply = Box::pin(self.route_write(&cx, command)).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
-}
-
-/// The end of the run of statements from `start` on that are written together.
-fn end_of_run(command: &WriteCommand, start: usize, length: usize) -> usize {
-    let mut bytes = 0;
-    let sizes = command.statements.iter().skip(start).take(length).map(|statement| match statement {
-        WriteStatement::Insert(document) => document.bytes().len(),
-        WriteStatement::Update(_) | WriteStatement::Delete(_) => 0,
-    });
-    let fit = sizes.take_while(|size| {
-        bytes += size;
-        bytes <= TOGETHER_BYTES_MAX
-    });
-    start + fit.count().max(1)
 }

@@ -171,7 +171,7 @@ impl Coordinator {
         if let Some(snapshot) = self.snapshot_for_write(cx).await? {
             let is_none =
                 |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
-            match self.client.ask_all(&self.own_transaction(cx, &snapshot).0, places.to_vec(), seek).await {
+            match self.client.ask_all(&self.own_transaction(cx, &snapshot), places.to_vec(), seek).await {
                 Ok(replies) => return Ok(replies.iter().all(is_none)),
                 Err(error) if aborts_transaction(&error) => {}
                 Err(error) => return Err(error),

@@ -7,6 +7,7 @@
 //! - An error has the index of its statement in the client's command.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::{Code, Error, Result, ShardId};
@@ -158,11 +159,10 @@ impl Coordinator {
             true if are_independent(cx, record, command) => {
                 Box::pin(self.run_independent(cx, record, command, &mut reply)).await
             }
-            true => match Box::pin(self.insert_in_order(cx, record, command, &mut reply)).await {
-                Ok(true) => Ok(()),
-                Ok(false) => self.run_statements_in_order(cx, record, command, &mut reply).await,
-                Err(error) => Err(error),
-            },
+            true if self.may_insert_together(cx, command) => {
+                Box::pin(self.insert_in_order(cx, record, command, &mut reply)).await
+            }
+            true => self.run_in_order(cx, command, destinations(record, command), &mut reply).await,
             false => self.run_at_once(cx, command, destinations(record, command), &mut reply).await,
         };
         done.map_err(|error| not_as_refused(error, &reply))?;
@@ -191,7 +191,7 @@ impl Coordinator {
         }
         writes.roll_back(savepoint);
         *reply = WriteReply::default();
-        self.run_statements_in_order(cx, record, command, reply).await
+        self.run_in_order(cx, command, destinations(record, command), reply).await
     }
 
     /// Executes the statements of a transaction one by one, so that each finds the documents that earlier ones have moved.
@@ -218,15 +218,18 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Executes the statements in order.
+    /// Executes the statements at these positions in order.
     pub(super) async fn run_statements_in_order(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         command: &WriteCommand,
+        positions: Range<usize>,
         reply: &mut WriteReply,
     ) -> Result<()> {
-        self.run_in_order(cx, command, destinations(record, command), reply).await
+        let statements = command.statements.iter().enumerate().take(positions.end).skip(positions.start);
+        let destinations = statements.map(|(at, statement)| (at, destination(record, statement)));
+        self.run_in_order(cx, command, destinations, reply).await
     }
 
     /// Executes the statements in order. Consecutive statements for the same shard share a request.

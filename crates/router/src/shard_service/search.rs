@@ -149,6 +149,11 @@ impl ShardService {
         place: &Place,
         at: &ReadTime,
     ) -> Result<ReadView<ShardState>> {
+        if at.writes.as_ref().is_some_and(|writes| writes.only_inserts()) {
+            let options = place.record.options.clone();
+            let state = ShardState { options, ..ShardState::new(place.record.id, place.since) };
+            return Ok((Arc::new(EmptyView), Arc::new(state)));
+        }
         let replica = self.cluster.shard_of(place)?;
         if at.writes.as_ref().is_some_and(|writes| writes.is_new(place.record.id)) {
             return Ok((Arc::new(EmptyView), Arc::new(replica.read().await?.1.without_transactions())));

@@ -46,7 +46,10 @@ impl ShardService {
         request: WriteRequest,
         writes: &WriteBuffer,
     ) -> Result<Vec<StatementResult>> {
-        check_collection(place)?;
+        if !writes.only_inserts() {
+            check_collection(place)?;
+            self.check_disk_space_for(&self.cluster.shard_of(place)?)?;
+        }
         let view = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
         let request = WriteRequest { epoch: view.1.epoch, session: None, fence: None, ..request };
         let (mut batch, mut results) = self.evaluate_writes(cx, place, &view, request.clone(), None).await?;
@@ -59,7 +62,7 @@ impl ShardService {
         }
         if !writes.is_new(place.record.id) {
             self.check_unchanged(place, view.0.as_ref(), writes, &batch).await?;
-        } else if !batch.is_empty() && writes.changes_of(place.shard).is_none() {
+        } else if !writes.only_inserts() && !batch.is_empty() && writes.changes_of(place.shard).is_none() {
             // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
             batch.ops.splice(..0, view.1.initial_batch().ops);
         }
@@ -156,6 +159,9 @@ impl ShardService {
             stores_apart: self.cluster.catalog_copy().cluster().version >= TRANSACTIONS_RECORD,
         };
         let shard = self.cluster.shard_of(place)?;
+        if command.changes.is_some() {
+            self.check_disk_space_for(&shard)?;
+        }
         if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
             shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;
         }

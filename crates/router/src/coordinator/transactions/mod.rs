@@ -21,7 +21,7 @@ use replica::bugs::Bug;
 
 use super::Coordinator;
 use crate::OperationContext;
-use crate::cluster::resolve::live_indexes;
+use crate::cluster::resolve::{Place, live_indexes};
 use crate::cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
 use crate::command::{
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, FindAndModifyCommand, FindAndModifyReply,
@@ -161,6 +161,8 @@ impl Coordinator {
     ) -> Result<WriteReply> {
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let namespace = command.namespace.clone();
+        // The first error aborts the transaction, so nothing is gained by going on.
+        let command = WriteCommand { ordered: true, ..command };
         match self.change(cx, &namespace, create, Operation::Write(command)).await? {
             (chosen, OperationReply::Write(reply)) => {
                 // An error of one statement aborts the transaction.
@@ -407,6 +409,15 @@ impl Coordinator {
         Err(NotCommitted::Aborted(error))
     }
 
+    /// Finds a shard that the transaction has written to. One that cannot take these writes any more counts as gone.
+    async fn find_written(&self, shard: &ShardAddress, at: &ReadTime) -> Result<Found> {
+        let is_outdated = |place: &Place| at.writes.iter().any(|writes| writes.is_outdated_by(&place.record));
+        Ok(match self.client.find_shard(shard).await? {
+            Found::Same(place) if is_outdated(&place) => Found::Gone,
+            found => found,
+        })
+    }
+
     /// Lets a shard prepare what the transaction has written there. Fails with `NoSuchTransaction` (251) if another shard has
     /// replaced it.
     async fn prepare_shard(
@@ -419,7 +430,7 @@ impl Coordinator {
     ) -> Result<()> {
         let mut attempts = Attempts::new();
         loop {
-            let sent = match self.client.find_shard(shard).await {
+            let sent = match self.find_written(shard, at).await {
                 Ok(Found::Same(place)) => {
                     let step = TransactionStep::Prepare(anchor);
                     self.client.step_transaction(cx, id, &place, step, Some(at)).await
@@ -448,7 +459,7 @@ impl Coordinator {
     ) -> std::result::Result<Decision, NotCommitted> {
         let (mut attempts, mut may_be_executed) = (Attempts::new(), false);
         let error = loop {
-            let error = match self.client.find_shard(anchor).await {
+            let error = match self.find_written(anchor, at).await {
                 Ok(Found::Same(place)) => {
                     let step = TransactionStep::Commit(others.to_vec());
                     match self.client.step_transaction(cx, id, &place, step, Some(at)).await {

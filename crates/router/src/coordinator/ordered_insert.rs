@@ -1,0 +1,173 @@
+//! Ordered inserts into several shards (`docs/decisions/033-ordered-inserts.md`).
+//!
+//! Runs of documents are committed as transactions. These need no snapshot: this node validates the documents, and each shard
+//! checks their keys when it prepares or commits. A run that fails is divided, until its documents are inserted one by one.
+//!
+//! Always holds: the documents that were inserted are the first ones of the command, whatever fails.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use base::{Code, Result, ShardId, versions};
+use catalog::{CollectionRecord, CollectionState};
+use document::DocBuf;
+use query::transaction::RetriedOutcome;
+
+use super::Coordinator;
+use super::own_transactions::own_context;
+use super::spread::merge;
+use super::transactions::NotCommitted;
+use crate::OperationContext;
+use crate::cluster::resolve::{Place, place_of, shard_key};
+use crate::cluster::retry::is_stale;
+use crate::command::{WriteCommand, WriteReply, WriteStatement};
+use crate::read_time::ReadTime;
+use crate::transaction::WriteBuffer;
+
+/// Most documents of a run, and their bytes.
+const RUN_MAX: usize = 20_000;
+const RUN_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Most documents of a run for each shard of the collection. Other writes of a shard wait while it writes its part.
+const RUN_PER_SHARD_MAX: usize = 2_000;
+/// Most documents that are inserted one by one after they have failed together. A longer run is divided first.
+const ONE_BY_ONE_MAX: usize = 32;
+/// Most documents that are validated on the threads that serve connections.
+const SERVING_THREAD_MAX: usize = 2_000;
+
+/// What has become of a run.
+enum Attempt {
+    Inserted(WriteReply),
+    /// Nothing was inserted: the documents have too many index entries for a transaction.
+    TooLarge,
+    /// Nothing was inserted: a document is invalid, was inserted before or is being written by others, or a shard has changed.
+    Refused,
+}
+
+impl Coordinator {
+    /// Whether an ordered command outside of transactions consists of inserts.
+    pub(super) fn may_insert_together(&self, cx: &OperationContext, command: &WriteCommand) -> bool {
+        command.statements.len() > 1
+            && command.statements.iter().all(|statement| inserted(statement).is_some())
+            && cx.at.writes().is_none()
+            && self.cluster.catalog_copy().cluster().version >= versions::INSERTS_WITHOUT_SNAPSHOT
+    }
+
+    /// Inserts the documents of an ordered command, up to the first that fails.
+    pub(super) async fn insert_in_order(
+        &self,
+        cx: &OperationContext,
+        routed: &Arc<CollectionRecord>,
+        command: &WriteCommand,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let mut length_max = RUN_MAX.min(RUN_PER_SHARD_MAX * routed.shard_map.shards.len());
+        let (mut start, mut length) = (0, length_max);
+        while start < command.statements.len() && reply.write_errors.is_empty() {
+            cx.check(self.cluster.clock.monotonic())?;
+            let record = self.with_current_shards(routed);
+            let run = run_from(command, start, length);
+            let attempt = match by_shard(&record, command, run.clone()) {
+                Some(parts) if parts.len() == 1 => None,
+                Some(parts) => Some(self.insert_together(cx, &record, command, parts).await?),
+                None => Some(Attempt::Refused),
+            };
+            match attempt {
+                Some(Attempt::Inserted(done)) => {
+                    merge(reply, done, &[]);
+                    length = length_max.min(2 * length);
+                }
+                Some(failed) if run.len() > ONE_BY_ONE_MAX => {
+                    length = ONE_BY_ONE_MAX.max(run.len() / 4);
+                    if matches!(failed, Attempt::TooLarge) {
+                        length_max = length;
+                    }
+                    continue;
+                }
+                // One shard keeps the order itself. And alone, each document has its own result.
+                _ => self.run_statements_in_order(cx, &record, command, run.clone(), reply).await?,
+            }
+            start = run.end;
+        }
+        Ok(())
+    }
+
+    /// The collection by which a command was routed, with the shards that it has now. A long insert outlasts splits.
+    fn with_current_shards(&self, routed: &Arc<CollectionRecord>) -> Arc<CollectionRecord> {
+        let catalog = self.cluster.catalog_copy();
+        let current = catalog.collection(routed.id).filter(|record| {
+            record.state == CollectionState::Active && record.revision.since == routed.revision.since
+        });
+        Arc::clone(current.unwrap_or(routed))
+    }
+
+    /// Inserts the documents at these positions of the command in one transaction.
+    async fn insert_together(
+        &self,
+        cx: &OperationContext,
+        record: &CollectionRecord,
+        command: &WriteCommand,
+        parts: Vec<(Place, Vec<usize>)>,
+    ) -> Result<Attempt> {
+        let mut positions: Vec<usize> = parts.iter().flat_map(|(_, part)| part).copied().collect();
+        positions.sort_unstable();
+        if positions.len() > SERVING_THREAD_MAX {
+            self.cluster.offload(cx).await;
+        }
+        let writes = WriteBuffer::of_inserts(record, self.cluster.memory.reservation());
+        let own = own_context(cx, &ReadTime::new(self.cluster.clock.tick(), Vec::new()), writes);
+        let mut reply = WriteReply::default();
+        for (place, part) in &parts {
+            match self.shards.write_here(&own, Some(place), &command.part(part)).await {
+                Ok(done) if done.write_errors.is_empty() => merge(&mut reply, done, part),
+                Ok(_) => return Ok(Attempt::Refused),
+                Err(error) if error.code == Code::TRANSACTION_TOO_LARGE => return Ok(Attempt::TooLarge),
+                Err(error) => return Err(error),
+            }
+        }
+        let statements = positions.into_iter().map(|at| command.statement_id(at)).collect();
+        match self.commit_for_command(cx, &own, statements, RetriedOutcome::Inserted).await {
+            Ok(()) => Ok(Attempt::Inserted(reply)),
+            Err(NotCommitted::Aborted(error)) => match error.code {
+                Code::TRANSACTION_TOO_LARGE => Ok(Attempt::TooLarge),
+                // The commit has tried for as long as a command may.
+                _ if is_stale(&error) => Err(error),
+                _ => Ok(Attempt::Refused),
+            },
+            Err(NotCommitted::Unknown(error)) => Err(error),
+        }
+    }
+}
+
+fn inserted(statement: &WriteStatement) -> Option<&DocBuf> {
+    match statement {
+        WriteStatement::Insert(document) => Some(document),
+        WriteStatement::Update(_) | WriteStatement::Delete(_) => None,
+    }
+}
+
+/// The positions from `start` on that are inserted together: at most `length`, and at least one.
+fn run_from(command: &WriteCommand, start: usize, length: usize) -> Range<usize> {
+    let mut bytes = 0;
+    let documents = command.statements.iter().skip(start).take(length).filter_map(inserted);
+    let fit = documents.take_while(|document| {
+        bytes += document.bytes().len();
+        bytes <= RUN_BYTES_MAX
+    });
+    start..start + fit.count().max(1)
+}
+
+/// The positions of a run for each shard. `None` if a document has no valid shard key.
+fn by_shard(
+    record: &Arc<CollectionRecord>,
+    command: &WriteCommand,
+    run: Range<usize>,
+) -> Option<Vec<(Place, Vec<usize>)>> {
+    let key = shard_key(record);
+    let mut parts: BTreeMap<ShardId, (Place, Vec<usize>)> = BTreeMap::new();
+    for at in run {
+        let place = place_of(record, key.hash(inserted(command.statements.get(at)?)?.as_doc()).ok()?);
+        parts.entry(place.shard).or_insert_with(|| (place, Vec::new())).1.push(at);
+    }
+    Some(parts.into_values().collect())
+}
