@@ -4,6 +4,7 @@
 //! Only the code of `router` and `catalog` creates, moves and removes replicas here; the simulator only starts, stops
 //! and destroys nodes. A fixed share of the seeds runs it.
 
+mod batches;
 mod check;
 mod client;
 mod cursors;

@@ -77,10 +77,10 @@ impl Write {
         }
     }
 
-    /// Sets the number of the statement, as drivers do in a batch.
-    fn number(&mut self, stmt_id: i32) {
+    /// Sets the numbers of the statements, as drivers do in a batch.
+    fn number(&mut self, first: i32) {
         if let Write::Write(command) = self {
-            command.statement_ids = vec![stmt_id];
+            command.statement_ids = (first..).take(command.statements.len()).collect();
         }
     }
 
@@ -177,7 +177,7 @@ impl Client {
     }
 
     async fn step(&mut self) {
-        match self.world.choose(49) {
+        match self.world.choose(54) {
             0..=3 => self.write_register().await,
             4..=7 => self.read_register().await,
             8..=9 => self.increment().await,
@@ -196,6 +196,8 @@ impl Client {
             44..=46 => self.move_document().await,
             47 => self.find_mover().await,
             16..=17 | 48 => self.insert().await,
+            49..=51 => self.insert_batch().await,
+            52..=53 => self.upsert_mover().await,
             18 => self.delete().await,
             19..=20 => self.update_many().await,
             21..=22 => self.read_many().await,
@@ -621,7 +623,7 @@ impl Client {
         format!("{kind}-{}", self.world.choose(SHARED))
     }
 
-    fn new_name(&mut self, kind: &str) -> String {
+    pub(super) fn new_name(&mut self, kind: &str) -> String {
         self.named += 1;
         format!("{kind}-{}-{}", self.number, self.named)
     }

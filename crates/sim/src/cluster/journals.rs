@@ -8,7 +8,7 @@ use std::sync::Arc;
 use adya::{Opts, Workload};
 use bson::doc;
 use futures::future::BoxFuture;
-use router::command::{FindCommand, ReadSpec, WriteCommand};
+use router::command::{FindCommand, ReadSpec, WriteCommand, WriteStatement};
 use router::read_time::ReadAt;
 use router::{Backend, OperationContext, Router};
 use serde_json::{Value, json};
@@ -90,6 +90,22 @@ impl Client {
         let (written, _) = self.write(Write::Write(WriteCommand::new(namespace(THINGS), vec![update]))).await;
         self.expect_one(&written.reply, &format!("move {name}"));
         self.world.history.lock().end_increment(&name, at);
+    }
+
+    /// Upserts a moving document without its shard key. That must find it, and not insert another one.
+    pub(super) async fn upsert_mover(&mut self) {
+        let name = self.pick(MOVER);
+        let mut statement =
+            update_statement(self.filter(&name), doc! { "$set": { "seen": self.txn } }, false);
+        if let WriteStatement::Update(update) = &mut statement {
+            update.upsert = true;
+        }
+        let command = WriteCommand::new(namespace(THINGS), vec![statement]);
+        let (written, _) = self.write(Write::Write(command)).await;
+        self.expect_one(&written.reply, &format!("upsert {name}"));
+        if !written.reply.upserted.is_empty() {
+            self.world.violation(format!("an upsert has inserted {name} again"));
+        }
     }
 
     /// Looks for a moving document in a snapshot.

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::SUPPORTED;
 use base::{NodeId, Result, SessionId, ShardId};
 use bson::{Document, doc};
 use catalog::NodeFacts;
@@ -84,6 +85,20 @@ impl Fixture {
         self.await_replicas().await?;
         sleep_ms(100).await;
         Ok(node)
+    }
+
+    /// Raises a cluster of the previous version to the current one.
+    pub(super) async fn upgrade(&self) -> Outcome {
+        let facts = nodes::facts(FIRST_NODE.get());
+        self.call(FIRST_NODE, |router| async move { router.renew_node(facts).await }).await?;
+        let behind = || {
+            let processes = self.world.processes().into_iter();
+            let mut catalogs =
+                processes.filter_map(|(node, process)| Some((node, process.host.catalog_state()?)));
+            let (node, _) = catalogs.find(|(_, catalog)| catalog.cluster().version < SUPPORTED.max)?;
+            Some(format!("{node} has the previous version"))
+        };
+        check::await_none(60, behind).await
     }
 
     /// Waits until all replicas are where the catalog has placed them.

@@ -49,6 +49,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     statements::documents_move_in_opposite_directions,
     statements::a_unique_key_is_taken_after_the_snapshot,
     statements::a_primary_changes_while_it_has_reserved_a_key,
+    statements::a_key_of_an_ordered_insert_is_taken_before_its_commit,
+    statements::a_validator_overtakes_an_ordered_insert,
     reshards::a_node_reads_that_has_missed_a_split,
     reshards::a_node_writes_that_has_missed_a_split,
 ];

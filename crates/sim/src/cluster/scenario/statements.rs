@@ -1,11 +1,13 @@
 //! Scenarios of statements on several shards. Invariants: a statement takes effect at most once, and leaves nothing behind that
 //! keeps others from writing. A key of a unique index is in one shard.
 
+use base::Code;
 use bson::doc;
-use catalog::{IndexSpec, KeyKind};
+use catalog::{CollectionOptions, IndexSpec, KeyKind, Validation};
 use document::{DocRef, ShardKey};
 use futures::join;
-use router::command::{CreateIndexesCommand, WriteStatement};
+use query::transaction::TransactionStep;
+use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
 use router::peer::Operation;
 use router::{Backend, FIRST_NODE, ShardRequest};
 
@@ -13,7 +15,7 @@ use super::Outcome;
 use super::fixture::{
     ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment, insertion, open_after,
 };
-use crate::cluster::client::{namespace, update_statement};
+use crate::cluster::client::{encode, namespace, update_statement};
 use crate::cluster::gates::Effect;
 
 /// A collection with two shards by `side`, and a unique index on `seat`.
@@ -113,4 +115,47 @@ pub(super) async fn a_primary_changes_while_it_has_reserved_a_key(fixture: &Fixt
     });
     expect("the documents with the seat", first?.n + second?.n, 1)?;
     fixture.expect(HALVES, &[0]).await
+}
+
+/// Inserts a document into each shard, in one ordered command. Returns how many were inserted, and the codes of the errors.
+async fn insert_both(fixture: &Fixture, sides: [i32; 2]) -> Outcome<(u64, Vec<Code>)> {
+    let command = WriteCommand::new(namespace(HALVES), sides.map(|side| seated(side, side)).into());
+    let reply = fixture.command(|router, cx| async move { router.write(&cx, command).await }).await?;
+    Ok((reply.n, reply.write_errors.iter().map(|(_, error)| error.code).collect()))
+}
+
+/// The second document is prepared when the first one turns out to be a duplicate.
+pub(super) async fn a_key_of_an_ordered_insert_is_taken_before_its_commit(fixture: &Fixture) -> Outcome {
+    let [left, right] = create_halves(fixture).await?;
+    fixture.upgrade().await?;
+    let gate = fixture.gate_steps(Effect::Hold, |step| matches!(step, TransactionStep::Commit(_)));
+    let (both, other) = join!(insert_both(fixture, [right, left]), async move {
+        gate.reached().await;
+        fixture.write(HALVES, seated(right, -1)).await
+    });
+    expect("the other insert", other?.n, 1)?;
+    expect("the ordered insert", both?, (0, vec![Code::DUPLICATE_KEY]))?;
+    fixture.expect(HALVES, &[0]).await
+}
+
+/// The router has validated the documents by the old options.
+pub(super) async fn a_validator_overtakes_an_ordered_insert(fixture: &Fixture) -> Outcome {
+    let sides = create_halves(fixture).await?;
+    fixture.upgrade().await?;
+    let gate = fixture.gate_steps(Effect::Hold, |step| matches!(step, TransactionStep::Prepare(_)));
+    let validate = |options: &CollectionOptions| {
+        let validation = Validation { validator: Some(encode(&doc! { "n": 1 })), ..Validation::default() };
+        Ok(CollectionOptions { validation, ..options.clone() })
+    };
+    let (both, changed) = join!(insert_both(fixture, sides), async move {
+        gate.reached().await;
+        fixture
+            .command(
+                |router, cx| async move { router.change_options(&cx, &namespace(HALVES), &validate).await },
+            )
+            .await
+    });
+    changed?;
+    expect("the ordered insert", both?, (0, vec![Code::DOCUMENT_VALIDATION_FAILURE]))?;
+    fixture.expect(HALVES, &[]).await
 }
