@@ -7,6 +7,8 @@ are compared with each other take turns, so that other load on the machine affec
 import argparse
 import contextlib
 import dataclasses
+import functools
+import itertools
 import json
 import os
 import statistics
@@ -31,7 +33,8 @@ COMMITS_PER_TURN = 50
 SHARDS = 12
 UNIQUE_SHARDS = (1, 12, 48)
 INSERT_TURNS = 5
-INSERTS_PER_TURN = 20_000
+# The documents in one batch of inserts, and the batches in one turn.
+INSERT_BATCHES = {100: 30, 1_000: 10, 5_000: 3, 20_000: 1}
 # Time for the work that follows a reply, such as applying entries on secondaries.
 SETTLE_S = 0.02
 INSERT_SETTLE_S = 0.3
@@ -166,27 +169,33 @@ def commits(_options, servers):
             yield f"{kind}: {quantity}", f"{median:,.0f} µs{change}"
 
 
-def measure_insert(servers, collection, turn):
-    # The documents are encoded beforehand, to keep the client's share of the time small.
-    keys = range(turn * INSERTS_PER_TURN, (turn + 1) * INSERTS_PER_TURN)
-    documents = [RawBSONDocument(bson.encode({"_id": key, "text": os.urandom(40).hex()})) for key in keys]
-    latency_us, cpu_us = measure(servers, [lambda: collection.insert_many(documents, ordered=True)], INSERT_SETTLE_S)
-    return INSERTS_PER_TURN / latency_us * 1e6, cpu_us / INSERTS_PER_TURN
+def measure_inserts(servers, collection, ordered, size, keys):
+    """Returns the documents per second, and the CPU time per document in microseconds."""
+
+    def batch():
+        # The documents are encoded beforehand, to keep the client's share of the time small.
+        documents = ({"_id": key, "text": os.urandom(40).hex()} for key in itertools.islice(keys, size))
+        return [RawBSONDocument(bson.encode(document)) for document in documents]
+
+    actions = [functools.partial(collection.insert_many, batch(), ordered=ordered) for _ in range(INSERT_BATCHES[size])]
+    latency_us, cpu_us = measure(servers, actions, INSERT_SETTLE_S)
+    return size / latency_us * 1e6, cpu_us / size
 
 
 def inserts(_options, servers):
-    collections = [servers.client.bench.create_collection("unsharded")]
+    kinds = {"one shard": (servers.client.bench.create_collection("unsharded"), True)}
     if servers.has_shards:
-        servers.client.admin.command("shardCollection", "bench.sharded", key={"_id": "hashed"}, numInitialChunks=SHARDS)
-        collections.append(servers.client.bench.sharded)
+        for name, ordered in (("ordered", True), ("unordered", False)):
+            servers.client.admin.command("shardCollection", f"bench.{name}", key={"_id": "hashed"}, numInitialChunks=SHARDS)
+            kinds[f"{SHARDS} shards, {name}"] = (servers.client.bench[name], ordered)
     servers.await_replicas()
-    turns = [[measure_insert(servers, collection, turn) for collection in collections] for turn in range(INSERT_TURNS)]
-    (rate, cpu_us), *sharded = [map(statistics.median, zip(*column)) for column in zip(*turns)]
-    yield "ordered insert, one shard: documents per second", f"{rate:,.0f}"
-    yield "ordered insert, one shard: CPU per document", f"{cpu_us:.1f} µs"
-    for sharded_rate, cpu_us in sharded:
-        yield f"ordered insert, {SHARDS} shards: documents per second", f"{sharded_rate:,.0f} ({sharded_rate / rate:.0%})"
-        yield f"ordered insert, {SHARDS} shards: CPU per document", f"{cpu_us:.1f} µs"
+    keys = itertools.count()
+    for size in INSERT_BATCHES:
+        turns = [[measure_inserts(servers, *kind, size, keys) for kind in kinds.values()] for _ in range(INSERT_TURNS)]
+        medians = [tuple(map(statistics.median, zip(*column))) for column in zip(*turns)]
+        for position, (kind, (rate, cpu_us)) in enumerate(zip(kinds, medians)):
+            share = f" ({rate / medians[0][0]:.0%})" if position else ""
+            yield f"batches of {size:,}, {kind}: per second / CPU", f"{rate:,.0f}{share} / {cpu_us:.1f} µs"
 
 
 def unique_inserts(_options, servers):
