@@ -38,6 +38,10 @@ use crate::fault::FaultKind;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{Fault, KeyspaceName, KvBatch, KvOp, Result, Store, View, codec};
 
+/// The lowest sequence number of a snapshot. When `fjall` 3.1 looks for its oldest snapshot, it takes 0 for "none yet". While a
+/// snapshot of an empty store is open, it would therefore overlook others, and remove what they read.
+const FIRST_SEQUENCE: u64 = 1;
+
 /// Settings of the store on disk.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
@@ -323,7 +327,8 @@ impl Shared {
         let journals = JournalFiles::before_open(&tables)?;
         let db = open_database(&tables, &options, &note, &journals)?;
         journals.check_after_open(&note)?;
-        db.supervisor.seqno.fetch_max(note.unused_sequence());
+        db.supervisor.seqno.fetch_max(note.unused_sequence().max(FIRST_SEQUENCE));
+        db.supervisor.snapshot_tracker.set(FIRST_SEQUENCE);
         let mut trees = Trees::open(path)?;
         let shared = Arc::new(Shared {
             keyspaces: RwLock::new(open_keyspaces(&db, &options, &note, &mut trees)?),
