@@ -65,7 +65,7 @@ impl Coordinator {
         let (mut start, mut length) = (0, length_max);
         while start < command.statements.len() && reply.write_errors.is_empty() {
             cx.check(self.cluster.clock.monotonic())?;
-            let record = self.with_current_shards(routed);
+            let record = self.current_record(routed);
             let run = run_from(command, start, length);
             let attempt = match by_shard(&record, command, run.clone()) {
                 Some(parts) if parts.len() == 1 => None,
@@ -92,12 +92,12 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The collection by which a command was routed, with the shards that it has now. A long insert outlasts splits.
-    fn with_current_shards(&self, routed: &Arc<CollectionRecord>) -> Arc<CollectionRecord> {
+    /// The collection by which a command was routed, with its current shards and options. A long insert outlasts splits.
+    fn current_record(&self, routed: &Arc<CollectionRecord>) -> Arc<CollectionRecord> {
         let catalog = self.cluster.catalog_copy();
-        let current = catalog.collection(routed.id).filter(|record| {
-            record.state == CollectionState::Active && record.revision.since == routed.revision.since
-        });
+        let current = catalog
+            .collection(routed.id)
+            .filter(|record| record.state == CollectionState::Active && record.namespace == routed.namespace);
         Arc::clone(current.unwrap_or(routed))
     }
 

@@ -15,7 +15,7 @@ use super::Coordinator;
 use super::spread::{error_of, merge};
 use super::transactions::NotCommitted;
 use crate::OperationContext;
-use crate::cluster::retry::{aborts_transaction, ends_command, is_stale};
+use crate::cluster::retry::{aborts_transaction, ends_command, is_refusal, is_stale};
 use crate::command::{
     FindAndModifyCommand, FindAndModifyReply, ReadPreference, WriteCommand, WriteReply, WriteStatement,
 };
@@ -193,7 +193,13 @@ impl Coordinator {
         let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
         writes.set_retried(Retried { session, number, statements, outcome });
         let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
-        self.commit_shards(own, id, at).await
+        self.commit_shards(own, id, at).await.map_err(|failure| match failure {
+            // The command may have been executed, which its error must not deny.
+            NotCommitted::Unknown(error) if is_refusal(&error) => {
+                NotCommitted::Unknown(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message))
+            }
+            failure => failure,
+        })
     }
 
     /// What a retry of a statement that has moved a document is answered with.

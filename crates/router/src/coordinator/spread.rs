@@ -156,7 +156,7 @@ impl Coordinator {
             _ if may_move(cx, record, command) => {
                 Box::pin(self.run_with_moves(cx, record, command, &mut reply)).await
             }
-            true if are_independent(cx, record, command) => {
+            _ if are_independent(cx, record, command) => {
                 Box::pin(self.run_independent(cx, record, command, &mut reply)).await
             }
             true if self.may_insert_together(cx, command) => {
@@ -174,7 +174,7 @@ impl Coordinator {
         Ok(OperationReply::Write(reply))
     }
 
-    /// Executes ordered statements of a transaction on all shards at once. If one fails, they are repeated in order, which tells
+    /// Executes statements of a transaction on all shards at once. If one fails, they are repeated in order, which tells
     /// the first error.
     async fn run_independent(
         &self,
@@ -410,7 +410,9 @@ fn are_independent(cx: &OperationContext, record: &Arc<CollectionRecord>, comman
         WriteStatement::Insert(_) => true,
         _ => !shares_keys() && matches!(destination(record, statement), Ok(Destination::One(_))),
     };
-    cx.at.writes().is_some() && command.statements.len() > 1 && command.statements.iter().all(is_independent)
+    cx.at.writes().is_some()
+        && command.statements.len() > 1
+        && (!command.ordered || command.statements.iter().all(is_independent))
 }
 
 fn destinations(

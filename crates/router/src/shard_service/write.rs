@@ -108,7 +108,9 @@ impl ShardService {
         command: &WriteCommand,
     ) -> Result<WriteReply> {
         let context = WriteContext::new(&self.cluster, cx, &command.namespace, place, &command.statements);
-        let context = WriteContext { ordered: command.ordered, counts: command.counts, ..context };
+        // The first error aborts a transaction.
+        let ordered = command.ordered || cx.at.writes().is_some();
+        let context = WriteContext { ordered, counts: command.counts, ..context };
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
             self.parse_statement(&context, ids, statement, ReturnDocument::None)

@@ -161,8 +161,6 @@ impl Coordinator {
     ) -> Result<WriteReply> {
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let namespace = command.namespace.clone();
-        // The first error aborts the transaction, so nothing is gained by going on.
-        let command = WriteCommand { ordered: true, ..command };
         match self.change(cx, &namespace, create, Operation::Write(command)).await? {
             (chosen, OperationReply::Write(reply)) => {
                 // An error of one statement aborts the transaction.
