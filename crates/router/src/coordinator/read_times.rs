@@ -136,7 +136,7 @@ impl Coordinator {
             return None;
         }
         let others = nodes.iter().copied().filter(|node| *node != self.cluster.node);
-        let suspects = &self.expendable_nodes(nodes);
+        let suspects = &self.suspect_nodes(nodes);
         let ask = |node| async move {
             let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
             let request = PeerRequest::OpenReadTime(time);
@@ -156,14 +156,14 @@ impl Coordinator {
         Some(silent)
     }
 
-    /// The nodes that a snapshot hardly waits for, because they have not answered lately. If that is true of half of the nodes, it
-    /// waits for all: the snapshot would be of little use without them, and the stall was probably this node's own.
-    fn expendable_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
+    /// of little use without them, and it was probably this node that stalled.
+    fn suspect_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let (now, silent) = (self.cluster.clock.monotonic(), self.read_times.silent.lock());
         let is_silent =
             |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
         let suspects: Vec<NodeId> = nodes.iter().copied().filter(is_silent).collect();
-        if 2 * suspects.len() < nodes.len() { suspects } else { Vec::new() }
+        if 2 * suspects.len() <= nodes.len() { suspects } else { Vec::new() }
     }
 
     fn note_silence(&self, node: NodeId, is_silent: bool) {
