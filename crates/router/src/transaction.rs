@@ -247,8 +247,7 @@ impl WriteBuffer {
         self.inserts_revision.is_some()
     }
 
-    /// Whether a collection that the transaction has written to was renamed or has got other options since, and no snapshot
-    /// tells its shards.
+    /// Whether the collection of an ordered insert has had its name or its options changed since the documents were validated.
     pub(crate) fn is_outdated_by(&self, record: &CollectionRecord) -> bool {
         self.inserts_revision.is_some_and(|revision| revision != record.revision.since)
     }

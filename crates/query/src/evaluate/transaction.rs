@@ -428,7 +428,7 @@ fn put(
                 let before = scratch.ops().len();
                 maintainer.insert(scratch, &change.key, new)?;
                 if change.version.is_none() && maintainer.unique.is_some() {
-                    // Nobody has counted the index entries of an ordered insert before.
+                    // The router of an ordered insert does not count its index entries.
                     let added = &scratch.ops()[before..];
                     new_keys += added.len();
                     new_bytes += added

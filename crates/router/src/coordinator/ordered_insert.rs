@@ -84,7 +84,7 @@ impl Coordinator {
                     }
                     continue;
                 }
-                // One shard keeps the order itself. And alone, each document has its own result.
+                // A single shard keeps the order itself. A short run that has failed is sent document by document.
                 _ => self.run_statements_in_order(cx, &record, command, run.clone(), reply).await?,
             }
             start = run.end;

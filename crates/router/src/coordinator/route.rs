@@ -96,7 +96,7 @@ impl Coordinator {
 
 fn dropped_meanwhile(namespace: &Namespace) -> Error {
     let message = format!(
-        "collection {namespace} was dropped or renamed during this write: all of the write, a part of it or nothing was executed before"
+        "collection {namespace} was dropped or renamed during this write, which may have been executed in whole or in part"
     );
     Error::new(Code::QUERY_PLAN_KILLED, message)
 }
