@@ -22,7 +22,9 @@ mod peers;
 mod place;
 mod process;
 mod security_options;
+mod surroundings;
 mod system;
+mod warnings;
 
 pub use config::check_config;
 pub use logging::LogFormat;

@@ -1,0 +1,123 @@
+//! The tasks that run for as long as a node serves.
+//!
+//! Invariant: [`super::Server::stop`] aborts them, so each of them may end at any `await`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{BootId, NodeId};
+use catalog::NodeFacts;
+use router::{Host, Router};
+use rpc::Network;
+use tokio::task::JoinHandle;
+use tracing::info;
+
+use super::foundation::Foundation;
+use super::parts::CATALOG_CHECK_INTERVAL;
+use crate::certificates::{self, Certificates};
+use crate::logging::RecentLog;
+use crate::peers::addresses;
+use crate::{audit, surroundings};
+
+/// Interval for removing idle cursors.
+const CURSOR_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// How long it takes until a node uses the settings that a client of another node has changed.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before the next try to update the node's facts in the catalog.
+const UPDATE_FACTS_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Starts the tasks that need nothing of the service for clients.
+pub(super) fn start(
+    ground: &Foundation,
+    router: &Arc<Router>,
+    host: &Host,
+    network: &Network,
+    certificates: Arc<Certificates>,
+    recent: &Arc<RecentLog>,
+) -> Vec<JoinHandle<()>> {
+    let mut tasks = vec![
+        tokio::spawn(router.clone().keep_reconciled()),
+        tokio::spawn(router.clone().keep_balanced()),
+        tokio::spawn(router.clone().keep_expired()),
+        tokio::spawn(sweep_cursors(router.clone())),
+        tokio::spawn(follow_addresses(host.clone(), network.clone(), recent.clone())),
+        tokio::spawn(watch_peers(host.clone(), network.clone())),
+        tokio::spawn(update_facts(router.clone(), ground.facts())),
+        tokio::spawn(certificates.keep(router.clone(), host.clone())),
+    ];
+    tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
+    tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_hangup(log))));
+    if !ground.settings.auth {
+        tasks.push(tokio::spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
+    }
+    tasks
+}
+
+/// Follows the settings that clients of other nodes change.
+pub(super) async fn follow_settings(state: Arc<wire::WireState>) {
+    loop {
+        state.follow_settings();
+        tokio::time::sleep(SETTINGS_INTERVAL).await;
+    }
+}
+
+pub(super) async fn sample_metrics(state: Arc<wire::WireState>) {
+    loop {
+        state.sample_metrics();
+        tokio::time::sleep(wire::SAMPLE_INTERVAL).await;
+    }
+}
+
+async fn sweep_cursors(router: Arc<Router>) {
+    loop {
+        tokio::time::sleep(CURSOR_SWEEP_INTERVAL).await;
+        router.expire_cursors();
+    }
+}
+
+/// Updates the network's addresses of the nodes, and their names in the log, whenever the catalog changes.
+async fn follow_addresses(host: Host, network: Network, log: Arc<RecentLog>) {
+    loop {
+        let Some(catalog) = host.catalog() else { return };
+        let applied = catalog.applied_index();
+        log.name_nodes(&catalog.state());
+        let known = addresses(&catalog.state());
+        // An outdated copy of the catalog may lack the nodes from which it will be updated.
+        if known.len() > 1 {
+            network.set_addresses(known);
+        }
+        if catalog.is_stopped() {
+            // The replica is being replaced from a snapshot, or the node is stopping.
+            tokio::time::sleep(CATALOG_CHECK_INTERVAL).await;
+            continue;
+        }
+        catalog.changed(applied, catalog.leader()).await;
+    }
+}
+
+/// Tells the replicas of this node when another node was lost or restarted. Sleeping groups would not notice it
+/// otherwise.
+async fn watch_peers(host: Host, network: Network) {
+    let mut known: BTreeMap<NodeId, (bool, Option<BootId>)> = BTreeMap::new();
+    loop {
+        network.news().await;
+        for (node, health) in network.health() {
+            let (connected, boot) = known.insert(node, (health.connected, health.boot)).unwrap_or_default();
+            let lost = connected && !health.connected;
+            if lost || boot.is_some() && boot != health.boot {
+                info!(%node, reason = health.reason.as_deref().unwrap_or("it was restarted"), "lost another node");
+                host.peer_lost(node);
+            }
+        }
+    }
+}
+
+/// Updates the facts of this node in the catalog.
+async fn update_facts(router: Arc<Router>, facts: NodeFacts) {
+    while let Err(error) = router.renew_node(facts.clone()).await {
+        tracing::debug!(%error, "cannot update the facts of this node in the catalog yet");
+        // A node with a storage fault is refused every time without delay.
+        tokio::time::sleep(UPDATE_FACTS_RETRY_DELAY).await;
+    }
+}

@@ -1,0 +1,169 @@
+//! The first step of a start: the data directory, the listeners, and the node's place in a cluster.
+//!
+//! Invariant: the node answers greetings of other nodes before it looks for its cluster, because they may wait for it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use base::{BootId, Entropy, HybridClock, MemoryBudget};
+use rpc::{Presence, Security};
+use storage::DataDirectory;
+use tls::{ClientAcceptor, NodeTls};
+use tokio::net::TcpListener;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+use tracing::info;
+use wire::audit::AuditLog;
+
+use crate::admin::{Admin, ClientPort, NodeView};
+use crate::certificates::{self, now_s};
+use crate::files::FileLimits;
+use crate::options::Settings;
+use crate::peers::PeerService;
+use crate::place::{JoiningNode, Place};
+use crate::security_options::ClientTls;
+use crate::warnings::Warnings;
+use crate::{Failure, OsEntropy, SystemClock, audit, surroundings};
+
+/// The parts of a node that exist before it belongs to a cluster.
+pub(super) struct Foundation {
+    pub(super) settings: Settings,
+    /// The memory for clients.
+    pub(super) memory: MemoryBudget,
+    pub(super) files: FileLimits,
+    pub(super) clock: Arc<HybridClock>,
+    pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) directory: Arc<DataDirectory>,
+    pub(super) clients: TcpListener,
+    pub(super) address: SocketAddr,
+    pub(super) peer_address: SocketAddr,
+    pub(super) view: Arc<NodeView>,
+    pub(super) admin: Option<Admin>,
+    pub(super) warnings: Arc<Warnings>,
+    pub(super) audit_log: Option<AuditLog>,
+    pub(super) boot: BootId,
+    pub(super) presence: Arc<Presence>,
+    pub(super) security: Arc<Security>,
+    pub(super) client_tls: Option<Arc<ClientAcceptor>>,
+    pub(super) service: Arc<PeerService>,
+    pub(super) identified: watch::Sender<Option<rpc::Identity>>,
+    pub(super) stop_peers: oneshot::Sender<()>,
+    pub(super) serving_peers: JoinHandle<std::io::Result<()>>,
+}
+
+impl Foundation {
+    /// Opens the data directory, binds the addresses, and creates or joins a cluster.
+    pub(super) async fn prepare(settings: Settings) -> Result<(Foundation, Place), Failure> {
+        let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
+        let audit_log = audit::open(settings.audit_log.as_deref())?;
+        let files = FileLimits::claim()?;
+        let mut directory = DataDirectory::open(&settings.data)?;
+        directory.check_raft_log()?;
+        info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
+        let warnings = Arc::new(Warnings::default());
+        surroundings::check_directory(&settings.data, &warnings);
+        let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
+        let view = Arc::new(NodeView::new(clock.clone()));
+        let clients = bind(settings.listen).await?;
+        let peers = bind(settings.peer_listen).await?;
+        let address = local_address(&clients)?;
+        let peer_address = local_address(&peers)?;
+        let client_tls =
+            settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()?.map(Arc::new);
+        let admin = serve_admin(&settings, &view, client_tls.clone()).await?;
+        let security = security(&settings)?;
+        certificates::load(&directory, &security)?;
+        let service = PeerService::new(settings.clone(), directory.identity().cloned());
+        let presence = Arc::new(Presence::default());
+        let (identified, identity) = watch::channel(None);
+        let (stop_peers, stopped) = oneshot::channel::<()>();
+        // The sender is never used, only dropped.
+        let stop = Box::pin(async { drop(stopped.await) });
+        let serving_peers = tokio::spawn(rpc::serve(
+            peers,
+            identity,
+            clock.clone(),
+            presence.clone(),
+            security.clone(),
+            service.clone(),
+            stop,
+        ));
+        let place = match directory.identity() {
+            Some(identity) => Place::known(identity.clone()),
+            None => {
+                let newcomer = JoiningNode {
+                    settings: &settings,
+                    listen: address.to_string(),
+                    peer: peer_address.to_string(),
+                    entropy: entropy.as_ref(),
+                    security: &security,
+                };
+                let place = newcomer.find_place().await?;
+                if let Some(certificate) = &place.certificate {
+                    // Before the identity: a node with an identity must be able to connect to its cluster.
+                    certificates::join(&directory, &security, certificate)?;
+                }
+                directory.set_identity(place.identity.clone())?;
+                place
+            }
+        };
+        let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+        let ground = Foundation {
+            settings,
+            memory,
+            files,
+            clock,
+            boot: BootId(entropy.next_u64()),
+            entropy,
+            directory: Arc::new(directory),
+            clients,
+            address,
+            peer_address,
+            view,
+            admin,
+            warnings,
+            audit_log,
+            presence,
+            security,
+            client_tls,
+            service,
+            identified,
+            stop_peers,
+            serving_peers,
+        };
+        Ok((ground, place))
+    }
+}
+
+fn security(settings: &Settings) -> Result<Arc<Security>, Failure> {
+    let admission = settings.security.admission.as_ref().map(|files| files.read(now_s())).transpose()?;
+    let tls = NodeTls::new(admission, now_s()).map_err(|error| Failure::Start(error.to_string()))?;
+    Ok(Arc::new(Security::new(tls)))
+}
+
+async fn serve_admin(
+    settings: &Settings,
+    view: &Arc<NodeView>,
+    tls: Option<Arc<ClientAcceptor>>,
+) -> Result<Option<Admin>, Failure> {
+    let Some(address) = settings.admin else { return Ok(None) };
+    let listener = match bind(address).await {
+        // An address that nobody has asked for must not keep the node from starting.
+        Err(_) if !settings.is_admin_given => bind(SocketAddr::new(address.ip(), 0)).await?,
+        bound => bound?,
+    };
+    let clients = ClientPort { address: settings.listen.ip(), tls, needs_sign_in: settings.auth };
+    let admin = Admin::start(listener, view.clone(), clients)?;
+    info!("metrics and health on http://{}", admin.address());
+    Ok(Some(admin))
+}
+
+async fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
+    TcpListener::bind(address)
+        .await
+        .map_err(|error| Failure::Listen(format!("cannot listen on {address}: {error}")))
+}
+
+fn local_address(listener: &TcpListener) -> Result<SocketAddr, Failure> {
+    listener.local_addr().map_err(|error| Failure::Listen(error.to_string()))
+}

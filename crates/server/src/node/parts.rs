@@ -1,0 +1,153 @@
+//! The second step of a start: the network, the replicas and the catalog of a node that knows its identity.
+//!
+//! Invariant: a directory that belongs to another cluster or node is refused before a client is served.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::versions::SUPPORTED;
+use catalog::{Command, NodeFacts};
+use replica::spawn::Spawner;
+use replica::{CompactionPolicy, HostOptions};
+use router::{FIRST_NODE, Host, Router, found_cluster};
+use rpc::{Network, NetworkOptions};
+use storage::Identity;
+use tracing::info;
+
+use super::foundation::Foundation;
+use crate::Failure;
+use crate::admin::Admin;
+use crate::certificates::Certificates;
+use crate::engines::Engines;
+use crate::facts::process_status;
+use crate::place::Place;
+
+/// Interval for checking whether a node has received its replica of the catalog.
+pub(super) const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Foundation {
+    fn peer_identity(&self, identity: &Identity) -> rpc::Identity {
+        rpc::Identity { cluster_id: identity.cluster_id.clone(), node: identity.node_id, boot: self.boot }
+    }
+
+    pub(super) fn network(&self, identity: &Identity) -> Network {
+        let identity = self.peer_identity(identity);
+        let (entropy, clock, presence) = (self.entropy.clone(), self.clock.clone(), self.presence.clone());
+        let security = self.security.clone();
+        let network = Network::new(identity, entropy, clock, presence, security, NetworkOptions::default());
+        network.set_local(self.service.clone());
+        network
+    }
+
+    pub(super) fn certificates(&self, identity: &Identity) -> Arc<Certificates> {
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        Arc::new(Certificates {
+            identity: identity.clone(),
+            directory: self.directory.clone(),
+            security: self.security.clone(),
+            clients: self.client_tls.clone(),
+            client_names: vec![host_name, "localhost".to_owned(), self.address.ip().to_string()],
+            issued: Default::default(),
+        })
+    }
+
+    /// Lets the node answer requests of other nodes.
+    pub(super) fn identify(&self, identity: &Identity) {
+        self.service.set_identity(identity.clone());
+        self.identified.send_replace(Some(self.peer_identity(identity)));
+    }
+
+    pub(super) async fn start_host(
+        &self,
+        engines: &Engines,
+        place: &Place,
+        network: &Network,
+        spawner: Arc<dyn Spawner>,
+    ) -> Result<Host, Failure> {
+        let options = HostOptions {
+            node: place.identity.node_id,
+            store: engines.store.clone(),
+            raft_log: engines.raft_log.clone(),
+            log_writer: engines.writer.clone(),
+            clock: self.clock.clone(),
+            entropy: self.entropy.clone(),
+            spawner,
+            transport: Arc::new(network.clone()),
+            trace: None,
+            compaction: CompactionPolicy::default(),
+            bug: Default::default(),
+        };
+        Ok(Host::start(options).await?)
+    }
+
+    /// Waits until this node has a replica of the catalog. The founding node creates it, and the others receive it from
+    /// the cluster.
+    pub(super) async fn await_catalog(&self, host: &Host, place: &Place) -> Result<(), Failure> {
+        if place.identity.node_id == FIRST_NODE && place.peers.is_empty() {
+            found_cluster(host, || self.founding()).await.map_err(start_failure)?;
+        }
+        if host.catalog().is_none() {
+            info!("waiting for the catalog of the cluster");
+        }
+        while host.catalog().is_none() {
+            tokio::time::sleep(CATALOG_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn founding(&self) -> Command {
+        info!(shard = %CATALOG_SHARD, "creating a cluster");
+        Command::Found {
+            name: self.settings.cluster_name.clone().unwrap_or_else(|| "psdb".to_owned()),
+            replication_factor: self.settings.replication_factor,
+            node: self.facts(),
+        }
+    }
+
+    /// Fails if the data directory belongs to another cluster, to another node of the configuration, or to a cluster whose version
+    /// this program does not support.
+    pub(super) fn check_belonging(&self, router: &Router, place: &Place) -> Result<(), Failure> {
+        let directory = self.settings.data.display();
+        let wrong = |belongs: String| Failure::Options(format!("the data directory {directory} {belongs}"));
+        if let Some(wanted) = &self.settings.cluster_name {
+            router
+                .check_cluster_name(wanted)
+                .map_err(|error| wrong(format!("cannot be used: {}", error.message)))?;
+        }
+        router.check_version().map_err(start_failure)?;
+        let known = router.node_name(place.identity.node_id).filter(|_| self.settings.is_named);
+        match known.filter(|known| *known != self.settings.name) {
+            Some(other) => Err(wrong(format!("belongs to node {other}, not to {}", self.settings.name))),
+            None => Ok(()),
+        }
+    }
+
+    /// The information about this process in the cluster's status.
+    pub(super) fn describe(&self) -> Arc<dyn Fn() -> bson::Document + Send + Sync> {
+        let (clock, directory) = (self.clock.clone(), self.directory.clone());
+        let started = clock.monotonic();
+        let admin = self.admin.as_ref().map(Admin::address);
+        let warnings = self.warnings.clone();
+        Arc::new(move || {
+            let mut status = process_status(clock.monotonic().since(started), &directory, admin);
+            status.insert("warnings", warnings.all());
+            status
+        })
+    }
+
+    pub(super) fn facts(&self) -> NodeFacts {
+        NodeFacts {
+            name: self.settings.name_at(&self.address.to_string()),
+            listen: self.address.to_string(),
+            peer: self.peer_address.to_string(),
+            storage: self.settings.storage,
+            labels: self.settings.labels.clone(),
+            versions: SUPPORTED,
+        }
+    }
+}
+
+fn start_failure(error: base::Error) -> Failure {
+    Failure::Start(format!("the node did not start: {error}"))
+}

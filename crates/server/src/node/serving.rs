@@ -1,0 +1,104 @@
+//! The last step of a start: the node begins to accept clients.
+//!
+//! Invariant: the port file is written last, so whoever waits for it finds a node that serves.
+
+use std::sync::{Arc, Weak};
+
+use base::Entropy;
+use router::{Host, Router};
+use rpc::Network;
+use tokio::task::JoinHandle;
+use tracing::info;
+
+use super::Server;
+use super::background::{follow_settings, sample_metrics};
+use super::foundation::Foundation;
+use crate::admin::{Admin, Running};
+use crate::disk::FreeBytes;
+use crate::engines::{Engines, write_port_file};
+use crate::facts::ProcessFacts;
+use crate::logging::RecentLog;
+use crate::{Failure, disk};
+
+impl Foundation {
+    pub(super) fn serve(
+        self,
+        engines: Engines,
+        host: Host,
+        router: Arc<Router>,
+        network: Network,
+        mut background: Vec<JoinHandle<()>>,
+        recent: Arc<RecentLog>,
+    ) -> Result<Server, Failure> {
+        let writer = engines.writer.clone();
+        let facts = ProcessFacts {
+            settings: self.settings.clone(),
+            host: host.clone(),
+            log_statistics: Box::new(move || writer.statistics()),
+            recent,
+        };
+        let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
+        let wire_settings = wire::Settings {
+            connections_max: self.settings.max_connections.min(self.files.clients),
+            test_commands: self.settings.test_commands,
+            authorization: self.settings.auth,
+            cluster_secret: cluster_secret(&host, self.entropy.as_ref()),
+            audit_log: self.audit_log,
+            memory: self.memory,
+            tls: self.client_tls,
+        };
+        let state = Arc::new(wire::WireState::new(
+            router.clone(),
+            Arc::new(facts),
+            self.clock,
+            self.entropy,
+            wire_settings,
+        ));
+        let clients: Weak<wire::WireState> = Arc::downgrade(&state);
+        router.set_client_operations(clients);
+        background.push(tokio::spawn(follow_settings(state.clone())));
+        background.push(tokio::spawn(sample_metrics(state.clone())));
+        let reserve = self.settings.disk_reserve_bytes;
+        let free_bytes = Arc::new(FreeBytes::new(self.directory.free_bytes()?));
+        self.view.set_running(Running {
+            node: identity.node_id,
+            state: state.clone(),
+            router: router.clone(),
+            network: network.clone(),
+            log_writer: engines.writer,
+            store: engines.store,
+            free_bytes: free_bytes.clone(),
+            disk_reserve_bytes: reserve,
+        });
+        let server = Server {
+            address: self.address,
+            peer_address: self.peer_address,
+            admin: self.admin,
+            watching: tokio::spawn(disk::watch(self.directory, reserve, router, free_bytes)),
+            serving: tokio::spawn(wire::serve(state.clone(), self.clients)),
+            state,
+            host,
+            network,
+            background,
+            stop_peers: self.stop_peers,
+            serving_peers: self.serving_peers,
+        };
+        if let Some(path) = &self.settings.port_file {
+            write_port_file(path, self.address.port())?;
+        }
+        info!("listening on {}; other nodes on {}", self.address, self.peer_address);
+        if let Some(url) = server.admin.as_ref().and_then(Admin::console_url) {
+            info!("console on {url}");
+        }
+        Ok(server)
+    }
+}
+
+/// The key of the cluster's authority. Nodes read it when they start, so they differ for a while after it was replaced.
+/// A cluster that was not upgraded completely has no authority, and its nodes share no secret yet.
+fn cluster_secret(host: &Host, entropy: &dyn Entropy) -> wire::ClusterSecret {
+    let catalog = host.catalog_state();
+    let authority = catalog.as_ref().and_then(|catalog| catalog.trust().authority());
+    let random = || [entropy.next_u64().to_be_bytes(), entropy.next_u64().to_be_bytes()].concat();
+    wire::ClusterSecret(authority.map_or_else(random, |authority| authority.key.bytes.clone()))
+}
