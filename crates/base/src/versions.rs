@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: TRANSACTIONS_RECORD };
+pub const SUPPORTED: Versions = Versions { min: 1, max: SELF_REPAIR };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -45,6 +45,9 @@ pub const MOVED_UPSERTS: u32 = 3;
 
 /// From this version on, shards limit the index entries of inserts that no snapshot of theirs has evaluated.
 pub const INSERTS_WITHOUT_SNAPSHOT: u32 = 3;
+
+/// From this version on, the cluster rebuilds damaged replicas and nodes, and nodes migrate their stores to format 2.
+pub const SELF_REPAIR: u32 = 4;
 
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

@@ -4,42 +4,21 @@
 //! Invariant: while a [`DataDirectory`] exists, no other process has the same directory open.
 
 mod credentials;
+mod identity;
+mod saved;
+mod set_aside;
 
 use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use base::NodeId;
-use serde::{Deserialize, Serialize};
-
+use self::identity::IDENTITY_FILE;
+pub use self::identity::{Format, Identity};
+use crate::files::{create_folder, io, sync_folder};
 use crate::{Fault, Result};
 
 const LOCK_FILE: &str = "lock";
-const IDENTITY_FILE: &str = "identity.json";
-const IDENTITY_FILE_NEW: &str = "identity.json.new";
 const SUBDIRECTORIES: [&str; 2] = ["store", "raft"];
-
-/// Version of the data directory that this program writes and reads.
-pub const FORMAT_VERSION: u32 = 1;
-
-/// The owner of a data directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
-    /// The cluster's id: a UUID as text.
-    pub cluster_id: String,
-    /// The node's id within the cluster.
-    pub node_id: NodeId,
-}
-
-/// The identity file's contents.
-#[derive(Serialize, Deserialize)]
-struct IdentityFile {
-    format_version: u32,
-    #[serde(flatten)]
-    identity: Identity,
-    /// CRC-32 of the other fields, in hexadecimal.
-    checksum: String,
-}
 
 /// An open data directory.
 pub struct DataDirectory {
@@ -59,16 +38,17 @@ impl DataDirectory {
                 path.display()
             )));
         }
-        create(path)?;
+        create_folder(path)?;
         let lock = lock(path)?;
-        let identity = read_identity(path)?;
+        set_aside::finish(path)?;
+        let identity = identity::read(path)?.map(|(identity, _)| identity);
         for subdirectory in SUBDIRECTORIES {
             if identity.is_none() {
                 check_unused(path, subdirectory)?;
             }
-            create(&path.join(subdirectory))?;
+            create_folder(&path.join(subdirectory))?;
         }
-        sync(path)?;
+        sync_folder(path)?;
         Ok(DataDirectory { path: path.to_owned(), identity, _lock: lock })
     }
 
@@ -90,7 +70,7 @@ impl DataDirectory {
                 identity.cluster_id
             ))),
             None => {
-                write_identity(&self.path, &identity)?;
+                identity::write(&self.path, &identity, Format::FJALL)?;
                 self.identity = Some(identity);
                 Ok(())
             }
@@ -185,67 +165,4 @@ fn check_unused(path: &Path, subdirectory: &str) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-fn read_identity(path: &Path) -> Result<Option<Identity>> {
-    let file_path = path.join(IDENTITY_FILE);
-    let text = match std::fs::read_to_string(&file_path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        result => io("reading", &file_path, result)?,
-    };
-    let damaged = |what: &str| {
-        Fault::corruption(format!("The identity file {} is damaged: {what}.", file_path.display()))
-    };
-    // Read the version first: a newer format may have other fields and another checksum.
-    let any: serde_json::Value = serde_json::from_str(&text).map_err(|error| damaged(&error.to_string()))?;
-    let version = any.get("format_version").and_then(serde_json::Value::as_u64);
-    match version {
-        Some(version) if version > u64::from(FORMAT_VERSION) => {
-            return Err(Fault::directory(format!(
-                "The data directory {} has format version {version}, written by a newer psdb; this one reads up to \
-                 version {FORMAT_VERSION}. Use the newer program.",
-                path.display()
-            )));
-        }
-        Some(_) => {}
-        None => return Err(damaged("it has no format version")),
-    }
-    let file: IdentityFile = serde_json::from_value(any).map_err(|error| damaged(&error.to_string()))?;
-    if file.checksum != checksum(file.format_version, &file.identity) {
-        return Err(damaged("its checksum does not match"));
-    }
-    Ok(Some(file.identity))
-}
-
-fn write_identity(path: &Path, identity: &Identity) -> Result<()> {
-    let file = IdentityFile {
-        format_version: FORMAT_VERSION,
-        identity: identity.clone(),
-        checksum: checksum(FORMAT_VERSION, identity),
-    };
-    let text = serde_json::to_string_pretty(&file).expect("plain fields always encode");
-    let new = path.join(IDENTITY_FILE_NEW);
-    let mut out = io("creating", &new, File::create(&new))?;
-    io("writing", &new, writeln!(out, "{text}"))?;
-    io("fsync of", &new, out.sync_all())?;
-    io("renaming", &new, std::fs::rename(&new, path.join(IDENTITY_FILE)))?;
-    sync(path)
-}
-
-fn checksum(version: u32, identity: &Identity) -> String {
-    let text = format!("{version} {} {}", identity.cluster_id, identity.node_id.get());
-    format!("{:08x}", crc32fast::hash(text.as_bytes()))
-}
-
-fn create(path: &Path) -> Result<()> {
-    io("creating", path, std::fs::create_dir_all(path))
-}
-
-fn sync(path: &Path) -> Result<()> {
-    let directory = io("opening", path, File::open(path))?;
-    io("fsync of", path, directory.sync_all())
-}
-
-fn io<T>(what: &str, path: &Path, result: std::io::Result<T>) -> Result<T> {
-    result.map_err(|error| Fault::io(format!("{what} {} failed: {error}", path.display())))
 }

@@ -317,6 +317,16 @@ impl Store for FjallStore {
         let keyspace = self.shared.get(name)?;
         Ok(keyspace.tree.disk_space() + keyspace.tree.tree.active_memtable().size())
     }
+
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
+        let keyspaces = self.shared.keyspaces.read();
+        keyspaces.iter().filter_map(|(name, keyspace)| Some((*name, keyspace.damage.clone()?))).collect()
+    }
+
+    /// The migration reads all of this store.
+    fn verify(&self, _bytes_max: u64) -> Result<bool> {
+        Ok(true)
+    }
 }
 
 impl Shared {

@@ -97,6 +97,12 @@ pub trait RaftLog: Send + Sync + 'static {
 
     /// Bytes on disk, and the replicas whose old entries keep the log from shrinking.
     fn usage(&self) -> Result<(u64, Vec<ReplicaId>)>;
+
+    /// Reads about `bytes_max` more bytes of the log's files, and checks them. Returns whether that has completed a pass,
+    /// which a log without files does at once. Blocks on disk.
+    fn verify(&self, _bytes_max: u64) -> Result<bool> {
+        Ok(true)
+    }
 }
 
 /// Called once when a submitted batch is durable, or when it failed.

@@ -70,6 +70,13 @@ pub trait Store: Send + Sync + 'static {
 
     /// Approximate size of a keyspace on disk, in bytes.
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64>;
+
+    /// The keyspaces in which the store has found damage. Their reads may fail, and they can be dropped.
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)>;
+
+    /// Reads about `bytes_max` more bytes from the disk, and checks them. Returns whether that has completed a pass over the
+    /// store. Damage of a keyspace is listed by [`Store::damaged`]; other damage is the fault of this call. Blocks on disk.
+    fn verify(&self, bytes_max: u64) -> Result<bool>;
 }
 
 /// A consistent read view of one keyspace. Cheap to make and to drop. While it is open, the versions it reads are kept.

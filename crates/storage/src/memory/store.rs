@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::disk::{Checked, DiskPart, Handle};
 use crate::store::check_keys;
-use crate::{Direction, KeyRange, KeyspaceName, KvBatch, Result, Scan, Store, View, codec};
+use crate::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, Result, Scan, Store, View, codec};
 
 /// A flush rewrites the records once they are larger than this and than twice the live data.
 const REWRITE_BYTES_MIN: u64 = 256 * 1024;
@@ -42,6 +42,7 @@ struct Keyspace {
     views: BTreeMap<u64, usize>,
     /// Keys that may have versions that no view needs.
     stale: Vec<Bytes>,
+    is_damaged: bool,
 }
 
 struct Version {
@@ -52,6 +53,12 @@ struct Version {
 impl MemoryStore {
     pub(super) fn new(handle: Handle) -> MemoryStore {
         MemoryStore { handle }
+    }
+
+    /// Damages a keyspace until the next crash: it is listed as damaged, and opens no more views.
+    pub fn damage(&self, name: KeyspaceName) -> Result<()> {
+        self.keyspace(name)?.lock().is_damaged = true;
+        Ok(())
     }
 
     fn keyspace(&self, name: KeyspaceName) -> Result<Arc<Mutex<Keyspace>>> {
@@ -130,12 +137,29 @@ impl Store for MemoryStore {
 
     fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
         let keyspace = self.keyspace(name)?;
+        if keyspace.lock().is_damaged {
+            return Err(damage_of(name));
+        }
         Ok(Arc::new(MemoryView(Arc::new(Pin::new(self.handle.clone(), name, keyspace)))))
     }
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
         Ok(self.keyspace(name)?.lock().live_bytes())
     }
+
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
+        let Ok(disk) = self.handle.lock() else { return Vec::new() };
+        let damaged = disk.live_store.keyspaces.iter().filter(|(_, keyspace)| keyspace.lock().is_damaged);
+        damaged.map(|(name, _)| (*name, damage_of(*name))).collect()
+    }
+
+    fn verify(&self, _bytes_max: u64) -> Result<bool> {
+        self.handle.lock().map(|_| true)
+    }
+}
+
+fn damage_of(name: KeyspaceName) -> Fault {
+    Fault::corruption(format!("keyspace {name} is damaged"))
 }
 
 impl LiveStore {
@@ -228,6 +252,7 @@ impl Keyspace {
             durable: LogIndex(0),
             views: BTreeMap::new(),
             stale: Vec::new(),
+            is_damaged: false,
         }))
     }
 
