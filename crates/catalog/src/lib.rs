@@ -35,7 +35,7 @@ pub use options::{
 };
 pub use record::{
     Birth, ClusterRecord, CollectionRecord, CollectionState, Failure, IndexFailure, IndexState, NodeFacts,
-    NodeRecord, NodeState, ReplicaPlacement, Revision, ShardMap, ShardPlacement,
+    NodeRecord, NodeState, RecoveryId, ReplicaPlacement, Revision, ShardMap, ShardPlacement,
 };
 pub use reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use search_index::SearchIndexRecord;

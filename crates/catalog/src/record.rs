@@ -142,7 +142,15 @@ pub struct ClusterRecord {
     /// What its nodes may send each other and write into replicated logs: see `base::versions`.
     #[serde(default = "first_version")]
     pub version: u32,
+    /// The recoveries from a lost majority that led to this cluster, oldest first. Nodes with other lists never form one cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recoveries: Vec<RecoveryId>,
 }
+
+/// One recovery from a lost majority: a random number that all survivors of its plan share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RecoveryId(pub i64);
 
 impl Default for ClusterRecord {
     /// A cluster with one node.
@@ -156,6 +164,7 @@ impl Default for ClusterRecord {
             leaving: Vec::new(),
             balancer: BalancerSettings::default(),
             version: first_version(),
+            recoveries: Vec::new(),
         }
     }
 }
