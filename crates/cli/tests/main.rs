@@ -8,6 +8,7 @@ mod end_to_end;
 mod first_steps;
 mod hostile;
 mod literal_properties;
+mod manual;
 mod process;
 mod refusals;
 mod scripts;
