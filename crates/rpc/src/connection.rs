@@ -168,7 +168,12 @@ impl PeerStream {
         let address = stream.peer_addr().ok().map(|address| address.ip());
         let handshake = async {
             if starts_tls(&stream).await? {
-                return security.tls().accept(stream).await;
+                let note = |cluster_id: &str, node| {
+                    if let Some(machine) = address {
+                        security.callers().note(cluster_id, node, machine, None);
+                    }
+                };
+                return security.tls().accept_noting(stream, note).await;
             }
             match security.is_tls_only() {
                 true => Err(io::Error::other("it does not use TLS")),

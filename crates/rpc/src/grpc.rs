@@ -1,4 +1,4 @@
-//! The gRPC service of every node for the others: its five methods, for the client and for the server.
+//! The gRPC service of every node for the others: its methods, for the client and for the server.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::codec::{Cbor, Message};
 use crate::frame::{Frame, Ping, Pong};
+use crate::introduction::{Introduction, KnownAddresses};
 use crate::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest};
 use crate::security::Caller;
 use crate::server::Node;
@@ -30,6 +31,8 @@ const INSTALL_SNAPSHOT: &str = "/psdb.Peer/InstallSnapshot";
 const JOIN: &str = "/psdb.Peer/Join";
 /// Asks the callee to identify itself.
 const GREET: &str = "/psdb.Peer/Greet";
+/// Tells the callee where the caller is.
+const INTRODUCE: &str = "/psdb.Peer/Introduce";
 
 /// The client of the service.
 pub(crate) struct PeerClient {
@@ -74,6 +77,10 @@ impl PeerClient {
 
     pub(crate) async fn greet(&mut self) -> Result<Greeting, Status> {
         self.call(GREET, GreetRequest {}).await
+    }
+
+    pub(crate) async fn introduce(&mut self, introduction: Introduction) -> Result<KnownAddresses, Status> {
+        self.call(INTRODUCE, introduction).await
     }
 
     async fn stream<S: Message, R: Message>(
@@ -139,6 +146,10 @@ impl Service<http::Request<Body>> for PeerServer {
                 GREET => {
                     let method = Method(|GreetRequest {}| node.clone().greet());
                     serve::<Greeting, GreetRequest>().unary(method, request).await
+                }
+                INTRODUCE => {
+                    let method = Method(|introduction| node.clone().introduce(introduction, caller.clone()));
+                    serve::<KnownAddresses, Introduction>().unary(method, request).await
                 }
                 other => {
                     Status::unimplemented(format!("this node does not know the method {other}")).into_http()

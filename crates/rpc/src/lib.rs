@@ -32,6 +32,7 @@ mod frame;
 mod grpc;
 mod hello;
 mod incoming;
+mod introduction;
 mod lane;
 mod link;
 mod member;
@@ -46,6 +47,7 @@ mod snapshot;
 mod tests;
 
 pub use hello::Identity;
+pub use introduction::{Call, Callers, Introducer};
 pub use lane::FrameCounts;
 pub use member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest, greet, join};
 pub use network::{Network, NetworkOptions, PeerHealth};

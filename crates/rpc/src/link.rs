@@ -34,7 +34,8 @@ use crate::security::Security;
 use crate::snapshot::SnapshotCounts;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Short, because a node that would create a cluster listens only briefly for members that call its address.
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits for a missing connection.
 const CONNECTED_WAIT: Duration = Duration::from_millis(500);
 /// Maximum time for which an abandoned connection stays open.

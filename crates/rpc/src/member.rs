@@ -168,7 +168,7 @@ pub fn greet<'a>(
 }
 
 /// Makes one call on a separate connection.
-async fn call<T, F>(
+pub(crate) async fn call<T, F>(
     address: &str,
     security: &Arc<Security>,
     expected: Expected,

@@ -1,7 +1,7 @@
 //! Who may talk to this node, and how it talks to others.
 //!
 //! All connections between nodes have TLS, with a certificate on both sides ([`tls::NodeTls`]). There are two exceptions:
-//! - A node that is joining has no certificate yet. It can only greet and join.
+//! - A node that is joining has no certificate yet. It can only greet, introduce itself and join.
 //! - Connections without TLS are allowed until every node of the cluster has a certificate, so that older programs can be
 //!   upgraded one after the other. After that, existing ones end as soon as something arrives on them.
 //!
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use crate::hello::{Hello, Identity};
+use crate::introduction::Callers;
 
 /// What the catalog says about the connections between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +32,7 @@ pub struct MemberSecurity {
 pub struct Security {
     tls: NodeTls,
     members: watch::Sender<MemberSecurity>,
+    callers: Callers,
 }
 
 /// The other end of a connection that was accepted.
@@ -45,12 +47,23 @@ pub(crate) struct Caller {
 impl Security {
     /// The security of a node that knows no others.
     pub fn new(tls: NodeTls) -> Security {
-        Security { tls, members: watch::Sender::default() }
+        Security { tls, members: watch::Sender::default(), callers: Callers::default() }
     }
 
     /// The certificates.
     pub fn tls(&self) -> &NodeTls {
         &self.tls
+    }
+
+    /// Who has called this node.
+    pub fn callers(&self) -> &Callers {
+        &self.callers
+    }
+
+    /// Whether a caller is this member, as far as the cluster can check it.
+    pub(crate) fn is_member(&self, caller: &Caller, cluster_id: &str, node: NodeId) -> bool {
+        let is_proven = caller.is_plain || caller.peer.is_called(&node_name(cluster_id, node));
+        is_proven && !self.members.borrow().removed.contains(&node)
     }
 
     /// Sets what the catalog says. Connections with removed nodes end.

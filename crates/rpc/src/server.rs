@@ -25,6 +25,7 @@ use crate::frame::{Frame, Ping, Pong};
 use crate::grpc::PeerServer;
 use crate::hello::Identity;
 use crate::incoming::{Answers, Incoming, stopping};
+use crate::introduction::{self, Introduction, KnownAddresses};
 use crate::link::{CONNECTION_WINDOW_BYTES, ROOM_UNIT_BYTES, STREAM_WINDOW_BYTES, innermost};
 use crate::member::{Applicant, Greeting, JoinAnswer, JoinRequest};
 use crate::presence::Presence;
@@ -222,6 +223,14 @@ impl Node {
             Ok(reply) => JoinAnswer::Joined(reply),
             Err(error) => JoinAnswer::Refused(error),
         })
+    }
+
+    pub(crate) async fn introduce(
+        self: Arc<Node>,
+        introduction: Introduction,
+        caller: Caller,
+    ) -> Result<KnownAddresses, Status> {
+        Ok(introduction::answer(self.identity().ok(), &self.security, introduction, &caller))
     }
 
     pub(crate) async fn greet(self: Arc<Node>) -> Result<Greeting, Status> {

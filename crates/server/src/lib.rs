@@ -7,6 +7,7 @@
 //!
 //! Invariant: a storage fault stops the node with a message, and nothing is acknowledged after it.
 
+mod address_book;
 mod admin;
 mod audit;
 mod certificates;
@@ -15,6 +16,7 @@ mod disk;
 mod engines;
 mod facts;
 mod files;
+mod locator;
 mod logging;
 mod node;
 mod options;

@@ -66,7 +66,8 @@ impl Server {
         let spawner = spawner()?;
         let host = ground.start_host(&engines, &place, &network, spawner.clone()).await?;
         // The host has started the clock, which every message to other nodes needs.
-        network.set_addresses(place.peers.clone());
+        let locator = ground.locator(&place, &host, &network);
+        locator.begin();
         ground.service.set_host(host.clone());
         ground.view.set_host(host.clone());
         let certificates = ground.certificates(&place.identity);
@@ -75,7 +76,11 @@ impl Server {
             certificates.apply(&catalog)?;
         }
         ground.identify(&place.identity);
-        ground.await_catalog(&host, &place).await?;
+        let mut locating = Box::pin(locator.run());
+        tokio::select! {
+            awaited = ground.await_catalog(&host, &place) => awaited?,
+            () = &mut locating => {}
+        }
         let reserve = ground.settings.disk_reserve_bytes;
         let spill = TemporaryFiles::open(&ground.directory, limits::TEMPORARY_FILES_BYTES_MAX, reserve)?;
         let router = Router::new(RouterOptions {
@@ -93,7 +98,8 @@ impl Server {
             certificates.found(&router, &host).await?;
         }
         ground.service.set_router(router.clone());
-        let background = background::start(&ground, &router, &host, &network, certificates, &recent);
+        let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
+        background.push(tokio::spawn(locating));
         ground.serve(engines, host, router, network, background, recent)
     }
 

@@ -149,7 +149,7 @@ impl JoiningNode<'_> {
         standing
     }
 
-    fn join_request(&self, token: &str, public_key: &[u8]) -> JoinRequest {
+    pub(crate) fn join_request(&self, token: &str, public_key: &[u8]) -> JoinRequest {
         let invitation = self.settings.security.invitation.as_ref();
         let mut roles = vec![ROUTER_ROLE.to_owned()];
         if self.settings.storage {
@@ -180,7 +180,7 @@ struct Standing {
     silent: Vec<String>,
 }
 
-fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Place, Failure> {
+pub(crate) fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Place, Failure> {
     let JoinReply { cluster_id, node, peers, certificates } = reply;
     let chain: Vec<Vec<u8>> = certificates.into_iter().map(Vec::from).collect();
     let certificate = match chain.last().cloned() {
@@ -221,7 +221,7 @@ fn reason(failure: &PeerFailure) -> String {
 }
 
 /// A UUID as text.
-fn random_id(entropy: &dyn Entropy) -> String {
+pub(crate) fn random_id(entropy: &dyn Entropy) -> String {
     let random = (u128::from(entropy.next_u64()) << 64) | u128::from(entropy.next_u64());
     uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid().to_string()
 }

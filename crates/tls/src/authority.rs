@@ -79,10 +79,16 @@ impl Authority {
     /// A new authority that is endorsed by this one.
     pub fn successor(&self, cluster: &str, now_s: i64) -> Result<Authority> {
         let key = new_key()?;
-        let params = authority_params(cluster, &key, now_s)?;
+        self.endorse(Authority::with_key(cluster, &key, now_s)?, cluster, now_s)
+    }
+
+    /// `successor` with a new endorsement by this authority. `cluster` is the name with which it was created.
+    pub fn endorse(&self, successor: Authority, cluster: &str, now_s: i64) -> Result<Authority> {
+        let key = pair(&successor.key)?;
+        let mut params = authority_params(cluster, &key, now_s)?;
+        params.use_authority_key_identifier_extension = true;
         let endorsed = params.signed_by(&key, &self.issuer()?).map_err(cannot_sign)?;
-        let certificate = params.self_signed(&key).map_err(cannot_sign)?.der().to_vec();
-        Ok(Authority { certificate, key: key.serialize_der(), endorsement: Some(endorsed.der().to_vec()) })
+        Ok(Authority { endorsement: Some(endorsed.der().to_vec()), ..successor })
     }
 
     /// Whether half of its lifetime is over, so that it should get a successor.
@@ -128,6 +134,9 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // Strict verification wants both key identifiers. The library writes the subject's only with basic constraints.
+        params.use_authority_key_identifier_extension = true;
+        params.is_ca = IsCa::ExplicitNoCa;
         set_lifetime(&mut params, now_s, lifetime);
         let certificate = params.signed_by(key, &self.issuer()?).map_err(cannot_sign)?;
         let mut chain = vec![certificate.der().to_vec()];

@@ -14,13 +14,14 @@ use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{
-    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
+    Acceptor, ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
+    WebPkiClientVerifier,
 };
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::credential::{read_authorities, trusted};
 use crate::server_check::{ServerCheck, Trust};
@@ -36,6 +37,12 @@ const PROTOCOL: &[u8] = b"h2";
 /// The name in the certificate of a node.
 pub fn node_name(cluster_id: &str, node: NodeId) -> String {
     format!("{node}.{cluster_id}.psdb.internal")
+}
+
+/// The cluster and the node in a [`node_name`]. `None` for other names.
+fn parse_node_name(name: &str) -> Option<(&str, NodeId)> {
+    let (node, cluster_id) = name.strip_suffix(".psdb.internal")?.split_once('.')?;
+    Some((cluster_id, NodeId(node.strip_prefix('n')?.parse().ok()?)))
 }
 
 /// Whether a certificate contains a name.
@@ -214,8 +221,22 @@ impl NodeTls {
     /// Performs the handshake of a connection from another node. Fails if it sends a certificate that this node does not
     /// trust.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Stream, Peer)> {
-        let acceptor = self.state.load().acceptor.clone();
-        let stream = acceptor.accept(stream).await?;
+        self.accept_noting(stream, |_, _| {}).await
+    }
+
+    /// Like [`NodeTls::accept`], and tells `expects` which node of which cluster the caller asks for. A caller says this
+    /// first and without proof, so it is known even if the handshake fails.
+    pub async fn accept_noting(
+        &self,
+        stream: TcpStream,
+        expects: impl FnOnce(&str, NodeId),
+    ) -> io::Result<(Stream, Peer)> {
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        if let Some((cluster_id, node)) = begun.client_hello().server_name().and_then(parse_node_name) {
+            expects(cluster_id, node);
+        }
+        let config = self.state.load().acceptor.config().clone();
+        let stream = begun.into_stream(config).await?;
         let certificates = stream.get_ref().1.peer_certificates();
         let certificates = certificates.unwrap_or_default().iter().cloned().map(CertificateDer::into_owned);
         let peer = Peer { certificates: Arc::new(certificates.collect()) };

@@ -17,7 +17,6 @@ use super::foundation::Foundation;
 use super::parts::CATALOG_CHECK_INTERVAL;
 use crate::certificates::{self, Certificates};
 use crate::logging::RecentLog;
-use crate::peers::addresses;
 use crate::{audit, surroundings};
 
 /// Interval for removing idle cursors.
@@ -41,7 +40,7 @@ pub(super) fn start(
         tokio::spawn(router.clone().keep_balanced()),
         tokio::spawn(router.clone().keep_expired()),
         tokio::spawn(sweep_cursors(router.clone())),
-        tokio::spawn(follow_addresses(host.clone(), network.clone(), recent.clone())),
+        tokio::spawn(follow_names(host.clone(), recent.clone())),
         tokio::spawn(watch_peers(host.clone(), network.clone())),
         tokio::spawn(update_facts(router.clone(), ground.facts())),
         tokio::spawn(certificates.keep(router.clone(), host.clone())),
@@ -76,17 +75,12 @@ async fn sweep_cursors(router: Arc<Router>) {
     }
 }
 
-/// Updates the network's addresses of the nodes, and their names in the log, whenever the catalog changes.
-async fn follow_addresses(host: Host, network: Network, log: Arc<RecentLog>) {
+/// Updates the names of the nodes in the log whenever the catalog changes.
+async fn follow_names(host: Host, log: Arc<RecentLog>) {
     loop {
         let Some(catalog) = host.catalog() else { return };
         let applied = catalog.applied_index();
         log.name_nodes(&catalog.state());
-        let known = addresses(&catalog.state());
-        // An outdated copy of the catalog may lack the nodes from which it will be updated.
-        if known.len() > 1 {
-            network.set_addresses(known);
-        }
         if catalog.is_stopped() {
             // The replica is being replaced from a snapshot, or the node is stopping.
             tokio::time::sleep(CATALOG_CHECK_INTERVAL).await;

@@ -23,7 +23,7 @@ use crate::peers::PeerService;
 use crate::place::{JoiningNode, Place};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
-use crate::{Failure, OsEntropy, SystemClock, audit, surroundings};
+use crate::{Failure, OsEntropy, SystemClock, address_book, audit, surroundings};
 
 /// The parts of a node that exist before it belongs to a cluster.
 pub(super) struct Foundation {
@@ -103,6 +103,7 @@ impl Foundation {
                     // Before the identity: a node with an identity must be able to connect to its cluster.
                     certificates::join(&directory, &security, certificate)?;
                 }
+                address_book::save(&directory, &place.peers)?;
                 directory.set_identity(place.identity.clone())?;
                 place
             }

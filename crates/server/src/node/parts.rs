@@ -11,7 +11,7 @@ use catalog::{Command, NodeFacts};
 use replica::spawn::Spawner;
 use replica::{CompactionPolicy, HostOptions};
 use router::{FIRST_NODE, Host, Router, found_cluster};
-use rpc::{Network, NetworkOptions};
+use rpc::{Introducer, Network, NetworkOptions};
 use storage::Identity;
 use tracing::info;
 
@@ -21,6 +21,7 @@ use crate::admin::Admin;
 use crate::certificates::Certificates;
 use crate::engines::Engines;
 use crate::facts::process_status;
+use crate::locator::{self, Locator};
 use crate::place::Place;
 
 /// Interval for checking whether a node has received its replica of the catalog.
@@ -38,6 +39,23 @@ impl Foundation {
         let network = Network::new(identity, entropy, clock, presence, security, NetworkOptions::default());
         network.set_local(self.service.clone());
         network
+    }
+
+    pub(super) fn locator(&self, place: &Place, host: &Host, network: &Network) -> Locator {
+        Locator {
+            introducer: Introducer {
+                identity: self.peer_identity(&place.identity),
+                address: self.facts().peer,
+                security: self.security.clone(),
+                timeout: locator::VISIT_TIMEOUT,
+            },
+            seeds: [self.settings.join.clone(), self.settings.others.clone()].concat(),
+            host: host.clone(),
+            network: network.clone(),
+            directory: self.directory.clone(),
+            warnings: self.warnings.clone(),
+            state: locator::State::new(&self.directory, &place.peers).into(),
+        }
     }
 
     pub(super) fn certificates(&self, identity: &Identity) -> Arc<Certificates> {
