@@ -46,6 +46,9 @@ pub struct NodeRecord {
     /// Whether it has a certificate of the cluster's authority, and so accepts connections with TLS.
     #[serde(default, skip_serializing_if = "is_false")]
     pub certified: bool,
+    /// Whether a recovery from a lost majority has removed it. It may still run, and must then be told.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub given_up: bool,
 }
 
 /// The state of a node, as set by the operator.
@@ -72,6 +75,7 @@ impl NodeRecord {
             drain_total: 0,
             dead: false,
             certified: false,
+            given_up: false,
         }
     }
 
