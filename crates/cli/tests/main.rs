@@ -7,6 +7,7 @@ mod earlier_directories;
 mod end_to_end;
 mod first_steps;
 mod hostile;
+mod import_export;
 mod literal_properties;
 mod manual;
 mod process;

@@ -1,11 +1,14 @@
-//! `psdb export`: writes a collection to a file or a pipe.
+//! `psdb export`: writes a collection to a file or a pipe. A file is replaced only if the export succeeds.
 
-use std::fs::File;
+mod output_file;
+
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
+use wire::client::Client;
 
+use self::output_file::OutputFile;
 use super::input;
 use super::kv;
 use super::load::Format;
@@ -60,12 +63,16 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let total = Collection::new(&client, database, collection).count(Document::new()).await?;
     let mut cursor = client.open_cursor(database, command).await?;
 
-    let to_stdout = arguments.file.as_os_str() == "-";
-    let out: Box<dyn Write> = if to_stdout {
-        Box::new(std::io::stdout().lock())
-    } else {
-        let named = |error| Failure::from(error).context(arguments.file.display());
-        Box::new(File::create(&arguments.file).map_err(named)?)
+    if total == 0 && !exists(&client, database, collection).await? {
+        return Err(Failure::refused(format!("there is no collection {}", arguments.namespace)));
+    }
+
+    let named = |error| Failure::from(error).context(arguments.file.display());
+    let to_file = arguments.file.as_os_str() != "-";
+    let file = to_file.then(|| OutputFile::create(&arguments.file)).transpose().map_err(named)?;
+    let out: Box<dyn Write> = match &file {
+        Some(file) => Box::new(file.writer().map_err(named)?),
+        None => Box::new(std::io::stdout().lock()),
     };
     let mut writer = Writer::new(&arguments, Box::new(BufWriter::new(out)));
     let bar = output::progress(Some(total), "{bar:40} {pos}/{len} documents, {rate}");
@@ -77,8 +84,15 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     bar.finish_and_clear();
     writer.finish()?;
+    file.map_or(Ok(()), OutputFile::finish).map_err(named)?;
     output::warn(output::documents(written));
     Ok(())
+}
+
+/// Whether there is a collection or a view with this name. Whoever may read it may ask this.
+async fn exists(client: &Client, database: &str, name: &str) -> Result<bool, Failure> {
+    let command = doc! { "listCollections": 1, "filter": { "name": name }, "nameOnly": true, "authorizedCollections": true };
+    Ok(client.open_cursor(database, command).await?.next().await?.is_some())
 }
 
 struct Writer {

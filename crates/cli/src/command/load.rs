@@ -156,12 +156,18 @@ pub(crate) async fn load_records(
     }
     let read = reader.await.map_err(Failure::refused)?;
     bar.finish_and_clear();
-    outcome.and(read)?;
-    Ok(Loaded {
-        documents: counters.documents.load(Ordering::Relaxed),
-        rejected: counters.rejected.load(Ordering::Relaxed),
-        elapsed: started.elapsed(),
-    })
+    let documents = counters.documents.load(Ordering::Relaxed);
+    // A batch without a reply may have been inserted too.
+    let doubt = if outcome.is_err() { " at least" } else { "" };
+    outcome.and(read).map_err(|failure| Failure {
+        message: format!(
+            "{}\nInserted{doubt} {} before that.",
+            failure.message,
+            output::documents(documents)
+        ),
+        ..failure
+    })?;
+    Ok(Loaded { documents, rejected: counters.rejected.load(Ordering::Relaxed), elapsed: started.elapsed() })
 }
 
 fn progress(bytes: Option<u64>) -> ProgressBar {
