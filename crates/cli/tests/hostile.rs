@@ -13,6 +13,8 @@ use crate::process::NodeProcess;
 
 /// The opcode OP_MSG.
 const OP_MSG: i32 = 2013;
+/// The flag of a request that expects no reply.
+const MORE_TO_COME: i32 = 2;
 /// CPU ticks in a second.
 const TICKS: u64 = 100;
 
@@ -27,9 +29,13 @@ impl RawClient {
     }
 
     fn send(&mut self, command: &Document) {
+        self.send_with_flags(0, command);
+    }
+
+    fn send_with_flags(&mut self, flags: i32, command: &Document) {
         let body = command.to_vec().expect("encodes");
         let length = i32::try_from(21 + body.len()).expect("a small command");
-        let header = [length, 1, 0, OP_MSG, 0].map(i32::to_le_bytes).concat();
+        let header = [length, 1, 0, OP_MSG, flags].map(i32::to_le_bytes).concat();
         self.0.write_all(&[&header[..], &[0], &body].concat()).expect("sends");
     }
 
@@ -82,6 +88,11 @@ fn reserved(client: &mut RawClient) -> i64 {
     status.get_document("mem").and_then(|memory| memory.get_i64("requests")).expect("a number")
 }
 
+fn connections(client: &mut RawClient) -> usize {
+    let reply = client.ask(&doc! { "currentOp": 1, "$all": true, "$db": "admin" });
+    reply.get_array("inprog").expect("a list").len()
+}
+
 fn cpu_ticks(node: &NodeProcess) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.pid())).expect("the node runs");
     let (_, fields) = stat.rsplit_once(')').expect("the name of the program");
@@ -118,6 +129,53 @@ fn absurd_queries_end_when_they_are_killed_or_their_clients_leave() {
     let before = cpu_ticks(&node);
     std::thread::sleep(Duration::from_secs(1));
     assert!(cpu_ticks(&node) - before < TICKS / 2, "nothing goes on");
+}
+
+#[test]
+fn unacknowledged_writes_get_no_reply_and_are_executed_after_their_client_has_left() {
+    let node = NodeProcess::start(&[]);
+    let (mut leaving, mut other) = (RawClient::connect(&node), RawClient::connect(&node));
+    let insert = |document: Document| doc! { "insert": "one", "documents": [document], "$db": "test" };
+    let too_deep = (0..150).fold(doc! {}, |inner, _| doc! { "a": inner });
+    leaving.send_with_flags(MORE_TO_COME, &insert(too_deep));
+    assert_eq!(leaving.ask(&insert(doc! { "_id": -1 })).get_i32("n").ok(), Some(1));
+    // Neither a read that is cancelled nor a reply that cannot be sent ends the writes behind it.
+    leaving.send(&endless());
+    leaving.send(&insert(doc! { "_id": -2 }));
+    (0..100).for_each(|number| leaving.send_with_flags(MORE_TO_COME, &insert(doc! { "_id": number })));
+    drop(leaving);
+    eventually(|| connections(&mut other) == 1);
+    let found = other.ask(&doc! { "distinct": "one", "key": "_id", "$db": "test" });
+    assert_eq!(found.get_array("values").expect("a list").len(), 102);
+}
+
+#[test]
+fn a_write_without_its_client_keeps_its_connection_until_it_is_killed() {
+    let node = NodeProcess::start(&[]);
+    let mut other = RawClient::connect(&node);
+    other.ask(&doc! { "insert": "one", "documents": [{ "_id": 1 }], "$db": "test" });
+    let statement = doc! { "q": {}, "u": endless().get("pipeline"), "multi": true };
+    let session = doc! { "id": bson::Uuid::from_bytes([7; 16]) };
+    let update = doc! { "update": "one", "updates": [statement], "lsid": &session, "$db": "test" };
+    let mut leaving = [RawClient::connect(&node), RawClient::connect(&node)];
+    leaving[0].send(&update);
+    leaving[1].send(&endless());
+    eventually(|| running(&mut other).len() == 2);
+    drop(leaving);
+    other.ask(&doc! { "endSessions": [session], "$db": "admin" });
+    eventually(|| connections(&mut other) <= 2);
+    let left = running(&mut other);
+    let write = left.first().and_then(Bson::as_document).expect("the write goes on");
+    assert_eq!(write.get_str("op").ok(), Some("update"));
+    other.ask(&doc! { "killOp": 1, "op": write.get("opid"), "$db": "admin" });
+    eventually(|| connections(&mut other) == 1);
+
+    let mut limited = update;
+    limited.insert("maxTimeMS", 100);
+    let mut half_closed = RawClient::connect(&node);
+    half_closed.send(&limited);
+    half_closed.0.shutdown(std::net::Shutdown::Write).expect("is connected");
+    assert_eq!(half_closed.receive().expect("a reply").get_i32("code").ok(), Some(50), "MaxTimeMSExpired");
 }
 
 #[test]

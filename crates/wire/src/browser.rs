@@ -21,6 +21,7 @@ use crate::authentication::credentials::prepare;
 use crate::authentication::scram::{Keys, Mechanism, ServerChallenge, first_message, last_message};
 use crate::authentication::{authentication_failed, restrictions};
 use crate::client::sign_in::{binary, payload};
+use crate::departure::{Departure, outlives_client};
 use crate::dispatch::{self, Outcome};
 use crate::literal::{self, json};
 use crate::message::{self, MessageError, Request};
@@ -82,7 +83,7 @@ impl BrowserRequest {
         Ok(BrowserRequest { state, client, interrupt: Interrupt::new() })
     }
 
-    /// Cancels the request when it is raised.
+    /// To be raised when the browser has left. It cancels the request, unless that is a write.
     pub fn interrupt(&self) -> Interrupt {
         self.interrupt.clone()
     }
@@ -168,9 +169,18 @@ impl BrowserRequest {
     }
 
     async fn execute(&self, request: Request) -> Result<Reply> {
-        let BrowserRequest { state, client, interrupt } = self;
-        let mut running =
+        let BrowserRequest { state, client, interrupt: left } = self;
+        let body = request.body.clone();
+        let is_write = outlives_client(body.as_raw());
+        let interrupt = &if is_write { Interrupt::new() } else { left.clone() };
+        let mut command =
             Box::pin(dispatch::start(state, client, Arc::new(request), String::new(), interrupt));
+        let mut running = Box::pin(async {
+            tokio::select! {
+                outcome = &mut command => outcome,
+                _ = left.raised(), if is_write => Departure::now().finish(body.as_raw(), interrupt, command).await,
+            }
+        });
         let mut stopping = state.stopping();
         let outcome = tokio::select! {
             outcome = &mut running => outcome,

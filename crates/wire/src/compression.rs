@@ -108,6 +108,37 @@ pub(crate) fn declared_bytes(message: &[u8]) -> usize {
     i32_at(message, HEADER_BYTES + 4).and_then(|declared| usize::try_from(declared).ok()).unwrap_or_default()
 }
 
+/// Whether an OP_COMPRESSED message expects a reply. Decompresses only its flags. `None` if they cannot be read from `start`, the
+/// first bytes of the message.
+pub(crate) fn expects_reply(start: &[u8]) -> Option<bool> {
+    if i32_at(start, HEADER_BYTES)? != crate::message::OP_MSG {
+        return Some(true);
+    }
+    let compressed = start.get(HEADER_BYTES + 9..)?;
+    let first = match Compressor::from_id(*start.get(HEADER_BYTES + 8)?)? {
+        Compressor::Noop => *compressed.first()?,
+        Compressor::Snappy => {
+            // The size is a varint. The data begins with a literal, whose tag is followed by up to four bytes of its length.
+            let tag_at = compressed.iter().position(|byte| byte & 0x80 == 0)? + 1;
+            let length_bytes = usize::from(compressed.get(tag_at)? >> 2).saturating_sub(59);
+            *compressed.get(tag_at + 1 + length_bytes)?
+        }
+        Compressor::Zlib => first_byte(flate2::read::ZlibDecoder::new(compressed))?,
+        Compressor::Zstd => {
+            let mut decoder = zstd::stream::read::Decoder::with_buffer(compressed).ok()?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).ok()?;
+            first_byte(decoder)?
+        }
+    };
+    Some(u32::from(first) & crate::message::FLAG_MORE_TO_COME == 0)
+}
+
+fn first_byte(mut decoder: impl Read) -> Option<u8> {
+    let mut byte = [0];
+    decoder.read_exact(&mut byte).ok()?;
+    Some(u8::from_le_bytes(byte))
+}
+
 /// Compresses a finished message, which starts with its header.
 pub(crate) fn compress_message(compressor: Compressor, message: &[u8]) -> Vec<u8> {
     let header = Header::parse(message).expect("the server's own messages have a valid header");
@@ -173,6 +204,20 @@ fn compress(compressor: Compressor, body: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_flags_of_a_compressed_message_are_read_without_the_rest() {
+        for compressor in [Compressor::Noop, Compressor::Snappy, Compressor::Zlib, Compressor::Zstd] {
+            for (flags, bytes) in [(0_u8, 10_u32), (2, 10), (0, 5_000), (2, 5_000)] {
+                let mut body = vec![flags, 0, 0, 0];
+                body.extend((0..bytes).flat_map(|number| number.wrapping_mul(2_654_435_761).to_le_bytes()));
+                let (length, opcode) = (HEADER_BYTES + body.len(), crate::message::OP_MSG);
+                let header = Header { length, request_id: 1, response_to: 0, opcode };
+                let message = compress_message(compressor, &[&header.encode()[..], &body].concat());
+                assert_eq!(expects_reply(&message), Some(flags == 0), "{compressor:?}");
+            }
+        }
+    }
     use crate::message::OP_MSG;
 
     const ALL: [Compressor; 4] = [Compressor::Noop, Compressor::Snappy, Compressor::Zlib, Compressor::Zstd];

@@ -3,6 +3,7 @@
 //! The listener spawns one task for each connection. Memory grows with the bytes received, not with the length in a
 //! header, and an idle connection keeps only a small buffer. A protocol error closes the connection and is logged.
 //! Large messages are validated, compressed and decompressed on the query threads. `transfer` limits their memory and time.
+//! The writes that a client has sent are executed even if it leaves (`departure`). A request with `moreToCome` never gets a reply.
 
 use std::io;
 use std::pin::pin;
@@ -18,6 +19,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::command;
 use crate::compression::{self, Compressor};
+use crate::departure::{Departure, outlives_client};
 use crate::dispatch::{self, Outcome};
 use crate::message::{self, HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request};
 use crate::reply::Reply;
@@ -64,6 +66,8 @@ pub(crate) struct Connection {
     last_request_id: i32,
     /// The memory of the current message and its reply.
     memory: Reservation,
+    /// Set when the client has left. Its further requests may still be in the buffers.
+    departure: Option<Departure>,
 }
 
 /// The properties of a request message that the reply depends on.
@@ -71,24 +75,44 @@ pub(crate) struct Connection {
 struct Envelope {
     request_id: i32,
     compressor: Option<Compressor>,
+    /// `None` if the message is compressed, and its flags are out of reach.
+    expects_reply: Option<bool>,
+}
+
+impl Envelope {
+    /// The envelope of a message that may be incomplete or compressed.
+    fn of(header: Header, message: &[u8]) -> Envelope {
+        let expects_reply = match header.opcode {
+            OP_COMPRESSED => compression::expects_reply(message),
+            _ => Some(message::expects_reply(message)),
+        };
+        Envelope { request_id: header.request_id, compressor: None, expects_reply }
+    }
 }
 
 impl Connection {
     /// A connection that has just been accepted.
     pub(crate) fn new(state: Arc<WireState>, client: Arc<Client>, stream: Stream) -> Connection {
         let (stopping, memory) = (state.stopping(), state.settings.memory.reservation());
-        Connection { state, client, stream, buffer: BytesMut::new(), stopping, last_request_id: 0, memory }
+        let buffer = BytesMut::new();
+        Connection { state, client, stream, buffer, stopping, last_request_id: 0, memory, departure: None }
     }
 
     /// Serves the client until the connection ends.
     pub(crate) async fn serve(&mut self) -> CloseReason {
         loop {
             match self.read_message().await {
-                Ok(Some(message)) => {
-                    if let Err(end) = self.answer(message).await {
-                        return end;
-                    }
+                Ok(Some(_)) if self.departure.is_some_and(Departure::is_overdue) => {
+                    return CloseReason::Protocol(
+                        "the writes of a client that has left took too long".to_owned(),
+                    );
                 }
+                Ok(Some(message)) => match self.answer(message).await {
+                    Ok(()) => {}
+                    // Writes may have arrived behind this request.
+                    Err(CloseReason::Socket(_)) => self.departure = self.departure.or(Some(Departure::now())),
+                    Err(end) => return end,
+                },
                 Ok(None) => return CloseReason::Orderly,
                 Err(end) => return end,
             }
@@ -103,7 +127,7 @@ impl Connection {
             let body = Reply::from_error(error, &[]).into_body();
             return self.write(message::encode_op_reply(&body, 1, header.request_id, false)).await;
         }
-        self.refuse(error, Envelope { request_id: header.request_id, compressor: None }).await
+        self.refuse(error, Envelope::of(header, &message)).await
     }
 
     /// Reads the next message. Returns `None` if the client has disconnected or the node is shutting down.
@@ -151,22 +175,26 @@ impl Connection {
     /// Drops a message for which there is no memory, and replies with the error. `missing` bytes of it are not read yet.
     async fn refuse_unread(&mut self, missing: usize, error: &Error) -> Result<(), CloseReason> {
         let header = Header::parse(&self.buffer).map_err(|error| CloseReason::Protocol(error.to_string()))?;
-        let expects_reply = message::expects_reply(&self.buffer);
+        // The flags are in the first bytes, which may not have arrived yet.
+        let mut head = Vec::from(self.buffer.get(..BUFFER_BYTES).unwrap_or(&self.buffer));
+        let more = missing.min(BUFFER_BYTES - head.len());
+        let missing = missing - more;
+        let known = (head.len() == BUFFER_BYTES).then(|| Envelope::of(header, &self.buffer));
         self.buffer = BytesMut::new();
         self.memory.set_allocated(0);
-        let (mut rest, mut nowhere) = ((&mut self.stream).take(missing as u64), tokio::io::sink());
+        let skip = async {
+            (&mut self.stream).take(more as u64).read_to_end(&mut head).await?;
+            tokio::io::copy(&mut (&mut self.stream).take(missing as u64), &mut tokio::io::sink()).await
+        };
         let skipped = tokio::select! {
             biased;
-            skipped = tokio::io::copy(&mut rest, &mut nowhere) => skipped.map_err(CloseReason::Socket)?,
+            skipped = skip => skipped.map_err(CloseReason::Socket)?,
             () = transfer::overdue(self.state.settings.memory) => return Err(too_slow()),
         };
         if skipped < missing as u64 {
             return Err(truncated());
         }
-        match expects_reply {
-            true => self.refuse(error, Envelope { request_id: header.request_id, compressor: None }).await,
-            false => Ok(()),
-        }
+        self.refuse(error, known.unwrap_or_else(|| Envelope::of(header, &head))).await
     }
 
     /// The number of bytes that are missing from the next message, or from its header.
@@ -190,8 +218,7 @@ impl Connection {
             OP_COMPRESSED => {
                 let bytes = compression::declared_bytes(&message).min(MESSAGE_BYTES_MAX);
                 if let Err(error) = transfer::reserve(&self.memory, message.len() + bytes).await {
-                    let envelope = Envelope { request_id: header.request_id, compressor: None };
-                    return self.refuse(&error, envelope).await;
+                    return self.refuse(&error, Envelope::of(header, &message)).await;
                 }
                 let decompressed =
                     self.offload_if_large(bytes, move || compression::decompress_message(&message)).await?;
@@ -200,11 +227,11 @@ impl Connection {
                 let header =
                     Header::parse(&inner).map_err(|error| CloseReason::Protocol(error.to_string()))?;
                 let envelope =
-                    Envelope { request_id: header.request_id, compressor: Some(decompressed.compressor) };
+                    Envelope { compressor: Some(decompressed.compressor), ..Envelope::of(header, &inner) };
                 self.answer_uncompressed(header, inner, envelope).await
             }
             _ => {
-                let envelope = Envelope { request_id: header.request_id, compressor: None };
+                let envelope = Envelope::of(header, &message);
                 self.answer_uncompressed(header, message, envelope).await
             }
         }
@@ -234,8 +261,9 @@ impl Connection {
         let mut response_to = envelope.request_id;
         loop {
             let mut reply = match self.execute(&request, String::new()).await? {
-                Outcome::Reply(reply) => reply,
-                Outcome::Close => return Err(CloseReason::Orderly),
+                None => return Ok(()),
+                Some(Outcome::Reply(reply)) => reply,
+                Some(Outcome::Close) => return Err(CloseReason::Orderly),
             };
             if request.more_to_come {
                 return Ok(());
@@ -260,8 +288,14 @@ impl Connection {
         }
     }
 
-    /// Replies with an error to a message with intact framing but invalid contents.
+    /// Replies with an error to a message with intact framing but invalid contents, if it expects a reply.
     async fn refuse(&mut self, error: &Error, envelope: Envelope) -> Result<(), CloseReason> {
+        // Either guess would leave the client waiting, or give it the reply to another request.
+        let expects_reply = envelope.expects_reply.ok_or_else(|| CloseReason::Protocol(error.to_string()))?;
+        if !expects_reply {
+            tracing::debug!(connection = self.client.id, code = %error.code, "refused a request that expects no reply");
+            return Ok(());
+        }
         let reply = Reply::from_error(error, &[]).into_message();
         let request_id = self.next_request_id();
         self.write(message::finish_op_msg(reply, request_id, envelope.request_id, false)).await
@@ -272,8 +306,9 @@ impl Connection {
         let (reply, failed) = match message::parse_op_query(message) {
             Ok(query) => match command::legacy_handshake(query) {
                 Ok((database, request)) => match self.execute(&Arc::new(request), database).await? {
-                    Outcome::Reply(reply) => (reply, false),
-                    Outcome::Close => return Err(CloseReason::Orderly),
+                    None => return Ok(()),
+                    Some(Outcome::Reply(reply)) => (reply, false),
+                    Some(Outcome::Close) => return Err(CloseReason::Orderly),
                 },
                 Err(error) => (Reply::from_error(&error, &[]), true),
             },
@@ -285,27 +320,36 @@ impl Connection {
         self.write(message::encode_op_reply(&body, request_id, envelope.request_id, failed)).await
     }
 
-    /// Runs a command in this task or on the query threads. Cancels it if the client disconnects.
+    /// Runs a command in this task or on the query threads. Returns `None` if it ends with its client, which has left.
     async fn execute(
         &mut self,
         request: &Arc<Request>,
         default_database: String,
-    ) -> Result<Outcome, CloseReason> {
-        let Connection { state, client, stream, buffer, .. } = self;
+    ) -> Result<Option<Outcome>, CloseReason> {
+        let Connection { state, client, stream, buffer, departure, .. } = self;
+        let body = request.body.as_raw();
+        if departure.is_some() && !request.more_to_come && !outlives_client(body) {
+            return Ok(None);
+        }
         let interrupt = Interrupt::new();
         let mut running =
             pin!(dispatch::start(state, client, Arc::clone(request), default_database, &interrupt));
         let ahead = state.settings.memory.reservation();
         let mut watching = pin!(wait_for_disconnect(stream, buffer, &ahead));
-        let left = tokio::select! {
-            biased;
-            outcome = &mut running => return outcome.ok_or_else(panicked),
-            left = &mut watching => left,
-        };
+        if departure.is_none() {
+            tokio::select! {
+                biased;
+                outcome = &mut running => return outcome.map(Some).ok_or_else(panicked),
+                () = &mut watching => {}
+            }
+        }
+        let departure = *departure.get_or_insert_with(Departure::now);
+        if outlives_client(body) {
+            // A client that has closed only its half of the connection still reads the reply.
+            return departure.finish(body, &interrupt, running).await.map(Some).ok_or_else(panicked);
+        }
         interrupt.raise(InterruptReason::ClientLeft);
-        // A write that was already proposed still completes, and its result is in the session's retry record.
-        drop(running.await);
-        Err(left)
+        running.await.map(|_| None).ok_or_else(panicked)
     }
 
     /// Runs work whose duration is proportional to `bytes`: in this task if there are few, otherwise on the query
@@ -352,22 +396,19 @@ impl Connection {
 /// Waits until the client disconnects. Reading detects it, but at most [`READ_AHEAD_BYTES`] are read ahead, and only while
 /// `ahead` has memory for them. After that, the state of the socket is checked from time to time. It shows the end of the
 /// connection only if the system could buffer everything that the client has sent before.
-async fn wait_for_disconnect(stream: &mut Stream, buffer: &mut BytesMut, ahead: &Reservation) -> CloseReason {
+async fn wait_for_disconnect(stream: &mut Stream, buffer: &mut BytesMut, ahead: &Reservation) {
     loop {
         let is_full = buffer.len() >= READ_AHEAD_BYTES || ahead.set(buffer.len() + BUFFER_BYTES).is_err();
         if is_full {
             match stream.tcp().ready(Interest::READABLE).await {
-                Ok(ready) if ready.is_read_closed() => return CloseReason::Orderly,
-                Ok(_) => tokio::time::sleep(CLOSED_CHECK_INTERVAL).await,
-                Err(error) => return CloseReason::Socket(error),
+                Ok(ready) if !ready.is_read_closed() => tokio::time::sleep(CLOSED_CHECK_INTERVAL).await,
+                _ => return,
             }
             continue;
         }
         buffer.reserve(BUFFER_BYTES);
-        match stream.read_buf(buffer).await {
-            Ok(0) => return CloseReason::Orderly,
-            Ok(_) => {}
-            Err(error) => return CloseReason::Socket(error),
+        if matches!(stream.read_buf(buffer).await, Ok(0) | Err(_)) {
+            return;
         }
     }
 }

@@ -18,6 +18,7 @@ mod command;
 pub mod compatibility;
 pub mod compression;
 mod connection;
+mod departure;
 mod dispatch;
 mod facts;
 mod fail_point;

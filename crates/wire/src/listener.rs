@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base::{Code, Error};
 use futures::future::BoxFuture;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -26,6 +27,12 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// How long interrupted commands may take to end.
 const INTERRUPT_LIMIT: Duration = Duration::from_secs(2);
+
+/// Finds clients whose machine has vanished, after three minutes. Otherwise they would keep their slots for ever.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(120))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(6);
 
 /// Serves clients until [`WireState::stop`] is called. Returns when all connections have finished their commands.
 pub fn serve(state: Arc<WireState>, listener: TcpListener) -> BoxFuture<'static, ()> {
@@ -98,9 +105,8 @@ async fn turn_away(
 
 async fn run(state: Arc<WireState>, client: Arc<Client>, stream: TcpStream) {
     let _open = Open::new(Arc::clone(&state), Arc::clone(&client));
-    // Each reply is written at once, so Nagle's algorithm would only delay it.
-    if let Err(error) = stream.set_nodelay(true) {
-        debug!(connection = client.id, %error, "cannot set TCP_NODELAY");
+    if let Err(error) = set_options(&stream) {
+        debug!(connection = client.id, %error, "cannot set the options of a socket");
     }
     let tls::Accepted { stream, certificate } = match secure(&state, stream).await {
         Ok(accepted) => accepted,
@@ -126,6 +132,12 @@ async fn run(state: Arc<WireState>, client: Arc<Client>, stream: TcpStream) {
             warn!(connection = client.id, peer = %client.peer, reason, "connection closed")
         }
     }
+}
+
+fn set_options(stream: &TcpStream) -> io::Result<()> {
+    // Each reply is written at once, so Nagle's algorithm would only delay it.
+    stream.set_nodelay(true)?;
+    SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
 }
 
 /// Performs the TLS handshake, if this node has TLS.
@@ -186,5 +198,21 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
         && error.is_panic()
     {
         warn!(%error, "the task of a connection panicked");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_sockets_of_clients_have_keepalive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+        let _client = TcpStream::connect(listener.local_addr().expect("is bound")).await.expect("connects");
+        let (stream, _) = listener.accept().await.expect("accepts");
+        set_options(&stream).expect("sets them");
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().expect("reads"));
+        assert_eq!(socket.tcp_keepalive_time().expect("reads"), Duration::from_secs(120));
     }
 }

@@ -24,7 +24,7 @@ pub(crate) const OP_COMPRESSED: i32 = 2012;
 pub const OP_MSG: i32 = 2013;
 
 const FLAG_CHECKSUM_PRESENT: u32 = 1;
-const FLAG_MORE_TO_COME: u32 = 1 << 1;
+pub(crate) const FLAG_MORE_TO_COME: u32 = 1 << 1;
 const FLAG_EXHAUST_ALLOWED: u32 = 1 << 16;
 /// A receiver must reject unknown flags in the lower 16 bits.
 const FLAGS_REQUIRED: u32 = 0xFFFF;

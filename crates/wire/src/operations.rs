@@ -111,7 +111,7 @@ impl ClientOperations for WireState {
             }
             ClientRequest::KillSessions(selection) => {
                 let ended = |session, user| selection.selects(session, user);
-                self.clients.interrupt_sessions(0, ended);
+                self.clients.interrupt_sessions(0, false, ended);
                 self.backend.end_sessions(&ended);
             }
         }

@@ -22,6 +22,7 @@ use crate::audit::AuditLog;
 use crate::authentication::conversation::Conversation;
 use crate::authentication::throttle::Throttle;
 use crate::authorization::AuthorityCache;
+use crate::departure::outlives_client;
 use crate::facts::Facts;
 use crate::fail_point::FailPoints;
 use crate::identity::Identity;
@@ -381,16 +382,22 @@ impl Clients {
     }
 
     /// Interrupts the running commands of the sessions that `is_selected` selects by their id and their user, except on
-    /// the connection `except`.
+    /// the connection `except`. If `spares_writes`, commands that outlive their client go on.
     pub(crate) fn interrupt_sessions(
         &self,
         except: u64,
+        spares_writes: bool,
         is_selected: impl Fn(SessionId, Option<UserId>) -> bool,
     ) {
         let others = self.by_id.lock().values().filter(|client| client.id != except).cloned().collect();
         let others: Vec<Arc<Client>> = others;
         for client in others {
-            let session = client.running.lock().session;
+            let session = {
+                let running = client.running.lock();
+                let is_write =
+                    |command: &RunningCommand| outlives_client(document::RawDoc::new(&command.body));
+                running.session.filter(|_| !(spares_writes && running.command.as_ref().is_some_and(is_write)))
+            };
             let user = client.identity.current().users.first().map(|user| user.user_id());
             if session.is_some_and(|session| is_selected(session, user)) {
                 client.interrupt(InterruptReason::Killed);

@@ -1,5 +1,5 @@
-//! `endSessions`: ends sessions that the client no longer needs. Interrupts their running operations and closes their
-//! cursors.
+//! `endSessions`: ends sessions that the client no longer needs. Interrupts their running reads and closes their
+//! cursors. Their writes go on: drivers send this command when they are closed.
 
 use base::{Result, SessionId, UserId};
 
@@ -27,6 +27,6 @@ fn run(call: &Call<'_>) -> Result<Reply> {
 /// Ends the sessions that `ended` selects by their id and their user: interrupts their operations on other connections,
 /// and closes their cursors.
 pub(super) fn end(call: &Call<'_>, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
-    call.state.clients.interrupt_sessions(call.client.id, ended);
+    call.state.clients.interrupt_sessions(call.client.id, call.spec.name == SPEC.name, ended);
     call.state.backend.end_sessions(ended);
 }
