@@ -26,6 +26,7 @@ use crate::command::{
 };
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
+use crate::shard_service::write::{UPSERT_ATTEMPTS_MAX, upsert_collision};
 
 /// The shards that a statement goes to.
 enum Destination {
@@ -362,8 +363,29 @@ impl Coordinator {
         }
     }
 
-    /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert.
+    /// Executes a multi-document statement on each shard. If nothing matches, one shard may insert. Begins again if
+    /// another client has inserted a matching document before that.
     async fn run_everywhere(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        at: usize,
+        places: Vec<Place>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        for _ in 0..UPSERT_ATTEMPTS_MAX {
+            match self.try_everywhere(cx, command, at, places.clone(), reply).await {
+                Err(error) if error.code == base::Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
+                    cx.check(self.cluster.clock.monotonic())?;
+                }
+                done => return done,
+            }
+        }
+        reply.write_errors.push((at, upsert_collision()));
+        Ok(())
+    }
+
+    async fn try_everywhere(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,

@@ -63,7 +63,8 @@ fn reply(result: StatementResult) -> Result<FindAndModifyReply> {
             upserted: None,
             retried,
         }),
-        other @ (Outcome::Inserted | Outcome::LostCandidate) => {
+        Outcome::LostCandidate => Err(super::write::upsert_collision()),
+        other @ Outcome::Inserted => {
             Err(Error::new(Code::INTERNAL_ERROR, format!("a shard replied to findAndModify with {other:?}")))
         }
     }

@@ -34,6 +34,10 @@ const REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
 /// Maximum number of statements in one request.
 const REQUEST_STATEMENTS_MAX: usize = 1_000;
 
+/// How often an upsert finds nothing, but collides with a document that matches, before it fails. A hint for a sparse or partial
+/// index can hide such a document from every search.
+pub(crate) const UPSERT_ATTEMPTS_MAX: u32 = 100;
+
 /// What the statements of a command have in common.
 pub(crate) struct WriteContext<'a> {
     pub(crate) cx: &'a OperationContext,
@@ -329,13 +333,15 @@ impl ShardService {
         stmt_id: i32,
         mut op: WriteOp,
     ) -> Result<StatementResult> {
+        let mut collisions = 0;
         loop {
             context.cx.check(self.cluster.clock.monotonic())?;
             let keys = self.search(context, search).await?;
             let exact = keys.is_empty();
             *candidates_mut(&mut op) = Candidates { keys, exact, more: false };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
-            if !matches!(result.outcome, Ok(Outcome::LostCandidate)) {
+            collisions = if exact { collisions + 1 } else { 0 };
+            if !is_lost(&result) || collisions >= UPSERT_ATTEMPTS_MAX {
                 return Ok(result);
             }
             self.counters.count_write_conflict();
@@ -360,15 +366,40 @@ impl ShardService {
         self.send_one(context, Statement { stmt_id, op }).await
     }
 
-    /// Finds all documents for a statement on one read view, and sends them in batches.
+    /// Finds all documents for a statement on one read view, and sends them. An upsert searches again if a matching document was
+    /// inserted meanwhile, or if none of its documents matches any more.
     async fn send_multi(
         &self,
         context: &WriteContext<'_>,
         search: &ReadRequest,
         stmt_id: i32,
+        op: WriteOp,
+    ) -> Result<StatementResult> {
+        let is_upsert = matches!(op, WriteOp::Update { upsert: Some(_), .. });
+        let mut attempts = 0;
+        loop {
+            let keys = self.search(context, search).await?;
+            let result = self.send_batches(context, keys, stmt_id, op.clone()).await?;
+            let did_nothing = matches!(
+                result.outcome,
+                Ok(Outcome::LostCandidate | Outcome::Updated { matched: 0, upserted: None, .. })
+            );
+            attempts += 1;
+            let is_final = result.repeated || context.place.is_none() || attempts >= UPSERT_ATTEMPTS_MAX;
+            if !is_upsert || !did_nothing || is_final {
+                return Ok(result);
+            }
+            self.counters.count_write_conflict();
+        }
+    }
+
+    async fn send_batches(
+        &self,
+        context: &WriteContext<'_>,
+        mut keys: Vec<bytes::Bytes>,
+        stmt_id: i32,
         mut op: WriteOp,
     ) -> Result<StatementResult> {
-        let mut keys = self.search(context, search).await?;
         // A retry continues after the last document of the batches that were executed.
         keys.sort_unstable();
         // Only a statement that matches nothing may insert.
@@ -501,6 +532,13 @@ impl PutOff {
     }
 }
 
+/// The error of an upsert that has lost its candidate and is not tried again.
+pub(crate) fn upsert_collision() -> Error {
+    let message = "E11000 duplicate key error: the upsert collides with a document that matches its filter, but that its \
+                   search does not find. Check its hint";
+    Error::new(Code::DUPLICATE_KEY, message)
+}
+
 fn is_lost(result: &StatementResult) -> bool {
     matches!(result.outcome, Ok(Outcome::LostCandidate))
 }
@@ -622,7 +660,8 @@ fn collect(reply: &mut WriteReply, index: usize, stmt_id: Option<i32>, result: S
         }
         Ok(Outcome::Deleted { deleted, .. }) => reply.n += deleted,
         Ok(Outcome::LostCandidate) => {
-            unreachable!("the search is repeated for a statement that lost its candidate")
+            reply.write_errors.push((index, upsert_collision()));
+            return true;
         }
         Err(error) => {
             reply.write_errors.push((index, error));
