@@ -182,6 +182,15 @@ pub enum Command {
         /// The node of the replica.
         node: NodeId,
     },
+    /// Replaces a damaged replica by a new one on the same node, which starts as a learner. Has no effect if the replica is
+    /// not placed any more. Fails with `ShardNotFound`, and with `IllegalOperation` for a shard's only replica. Since the
+    /// cluster's version 4.
+    ReplaceReplica {
+        /// The shard.
+        shard: ShardId,
+        /// The damaged replica.
+        replica: ReplicaId,
+    },
     /// Reports that a leaving replica of a shard or of the catalog is no longer a member of its group. Has no effect if
     /// this was already reported, or if a move of the shard was cancelled since the proposer read the catalog: the
     /// replica may be a member again.

@@ -6,6 +6,7 @@
 mod index_rules;
 mod indexes;
 pub(crate) mod nodes;
+mod replace;
 mod revise;
 mod trust;
 mod version;
@@ -152,6 +153,9 @@ impl Catalog {
             }
             Command::ClosedReplicaGone { shard, replica } => {
                 self.closed_replica_gone(&mut batch, *shard, *replica)
+            }
+            Command::ReplaceReplica { shard, replica } => {
+                self.replace_replica(&mut batch, *shard, *replica)?
             }
             Command::PlaceReplica { .. }
             | Command::DrainNode { .. }

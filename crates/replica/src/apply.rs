@@ -3,7 +3,7 @@
 //! The owner loop submits committed entries. They are applied on other threads, because the store may block, and one
 //! after the other for each replica. Always holds: changes and applied index reach the store in one atomic batch. If
 //! the changes contain a new published state, it is published together with them. Nothing is applied after the node has
-//! a fault. An open read time never lies between two entries of one batch (`read_times`).
+//! a fault or the replica is damaged. An open read time never lies between two entries of one batch (`read_times`).
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -78,13 +78,13 @@ impl<M: StateMachine> Applier<M> {
         let work = Box::new(move || {
             let _guard = PanicGuard(&applier.context.latch);
             if !applier.context.latch.is_set()
+                && !applier.shared.faults.is_damaged()
                 && let Err(fault) = applier.apply(&entries)
             {
                 let name = applier.shared.name;
                 applier
-                    .context
-                    .latch
-                    .set(fault.context(format!("applying to {} of {}", name.replica, name.shard)));
+                    .shared
+                    .report(fault.context(format!("applying to {} of {}", name.replica, name.shard)));
             }
         });
         self.context.options.spawner.apply(self.shared.name.replica, work);
@@ -95,6 +95,7 @@ impl<M: StateMachine> Applier<M> {
         let mut batch = KvBatch::default();
         let mut batch_bytes = 0;
         let (mut first, mut last) = (None, LogIndex(0));
+        let wanted = self.shared.wanted_views.indexes();
         for (position, Committed { index, change }) in entries.iter().enumerate() {
             if let Change::Data(data) = change
                 && let Some(time) = entry::time_of(data)
@@ -125,7 +126,8 @@ impl<M: StateMachine> Applier<M> {
             }
             batch_bytes += change.len();
             let next_bytes = entries.get(position + 1).map(|next| next.change.len());
-            if next_bytes.is_none_or(|next| batch_bytes + next > base::limits::ENTRY_BYTES_MAX) {
+            let is_full = next_bytes.is_none_or(|next| batch_bytes + next > base::limits::ENTRY_BYTES_MAX);
+            if is_full || wanted.contains(index) {
                 self.apply_batch(
                     first.take().unwrap_or(*index),
                     *index,
@@ -175,7 +177,7 @@ impl<M: StateMachine> Applier<M> {
             shared.owner.notify_one();
         }
         self.count(first, last, bytes);
-        Ok(())
+        shared.wanted_views.serve(last, || self.context.options.store.view(shared.name))
     }
 
     fn count(&self, first: LogIndex, last: LogIndex, bytes: usize) {

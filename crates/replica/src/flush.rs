@@ -1,14 +1,17 @@
 //! The background task of a node: it flushes the store regularly, and tells the owner loops up to which index it is
-//! durable. It also raises the bound of the node's clock, and closes old read times.
+//! durable. It also raises the bound of the node's clock, closes old read times, and stops the replicas in which the
+//! store has found damage.
 //!
 //! Always holds: an owner loop compacts its Raft log only up to an index that a flush has made durable.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::ReplicaId;
-use storage::KeyspaceName;
+use storage::fault::FaultKind;
+use storage::{Fault, KeyspaceName};
 
 use crate::clock_bound;
 use crate::host_context::HostContext;
@@ -27,6 +30,8 @@ pub(crate) trait Flushed: Send + Sync {
     fn want_compaction(&self);
     /// Wakes the owner loop and all readers that wait.
     fn wake_all(&self);
+    /// Stops the replica, or the node.
+    fn fail(&self, fault: Fault);
 }
 
 impl<S: Send + Sync> Flushed for Shared<S> {
@@ -50,6 +55,10 @@ impl<S: Send + Sync> Flushed for Shared<S> {
     fn wake_all(&self) {
         self.owner.notify_one();
         self.readers.notify_waiters();
+    }
+
+    fn fail(&self, fault: Fault) {
+        self.report(fault);
     }
 }
 
@@ -85,9 +94,23 @@ pub(crate) async fn run(
     replicas().iter().for_each(|replica| replica.wake_all());
 }
 
+/// Stops the replicas whose keyspaces the store lists as damaged.
+pub(crate) fn report_damaged(context: &HostContext, replicas: impl FnOnce() -> Vec<Arc<dyn Flushed>>) {
+    let mut damaged = BTreeMap::from_iter(context.options.store.damaged());
+    if damaged.is_empty() {
+        return;
+    }
+    for replica in replicas() {
+        if let Some(fault) = damaged.remove(&replica.name()) {
+            replica.fail(fault);
+        }
+    }
+}
+
 async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Result<()> {
     let bytes_applied = context.unflushed_bytes.swap(0, Ordering::SeqCst);
     context.read_times.expire(context.options.clock.monotonic(), bytes_applied);
+    report_damaged(context, replicas);
     let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();
     if unflushed.is_empty() {
         return Ok(());
@@ -99,6 +122,8 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
             // A replica may be dropped meanwhile. A missing keyspace is not a fault then.
             let durable = |name: KeyspaceName| match store.durable_index(name) {
                 Ok(index) => Ok(Some(index)),
+                // The store lists it as damaged.
+                Err(fault) if fault.kind == FaultKind::Corruption => Ok(None),
                 Err(fault) if store.keyspaces()?.contains(&name) => Err(fault),
                 Err(_) => Ok(None),
             };

@@ -225,7 +225,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
             let mut notified = std::pin::pin!(self.shared.readers.notified());
             notified.as_mut().enable();
             let same = self.applied_index() <= applied && self.leader() == leader;
-            if !same || self.shared.stopped.load(Ordering::SeqCst) {
+            if !same || self.shared.is_over() {
                 return;
             }
             notified.await;
@@ -237,7 +237,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         loop {
             let mut notified = std::pin::pin!(self.shared.readers.notified());
             notified.as_mut().enable();
-            if self.leader() != leader || self.shared.stopped.load(Ordering::SeqCst) {
+            if self.leader() != leader || self.shared.is_over() {
                 return;
             }
             notified.await;
@@ -249,7 +249,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         loop {
             let mut notified = std::pin::pin!(self.shared.readers.notified());
             notified.as_mut().enable();
-            if self.applied_index() >= index || self.shared.stopped.load(Ordering::SeqCst) {
+            if self.applied_index() >= index || self.shared.is_over() {
                 return;
             }
             notified.await;
@@ -282,9 +282,9 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.operations.load(Ordering::Relaxed)
     }
 
-    /// Whether the replica has ended: it was dropped or replaced, or its node stops.
+    /// Whether the replica has ended: it was dropped, replaced or damaged, or its node stops.
     pub fn is_stopped(&self) -> bool {
-        self.shared.stopped.load(Ordering::SeqCst)
+        self.shared.is_over()
     }
 
     /// Evaluates a command after every earlier one and waits for its answer. On success, its changes are fsynced on a
@@ -339,7 +339,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     }
 
     fn try_read_since(&self, since: MonoTime) -> base::Result<Option<ReadView<M::State>>> {
-        if self.context.latch.is_set() || self.shared.stopped.load(Ordering::SeqCst) {
+        if self.context.latch.is_set() || self.shared.is_over() {
             return Err(self.gone());
         }
         if !self.is_readable(since) {
@@ -352,7 +352,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// earlier view of the same replica.
     pub async fn read_behind(&self) -> base::Result<ReadView<M::State>> {
         loop {
-            if self.context.latch.is_set() || self.shared.stopped.load(Ordering::SeqCst) {
+            if self.context.latch.is_set() || self.shared.is_over() {
                 return Err(self.gone());
             }
             if let Some(pair) = self.view_with_state()? {
@@ -377,16 +377,17 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.context.options.store.size_bytes(self.shared.name).map_err(|fault| self.gone_or_fault(fault))
     }
 
-    /// Reports a fault that a caller got from a view, which stops the node. Returns the error for the caller's client.
+    /// Reports a fault that a caller got from a view, which stops this replica or the node (`damage`). Returns the error
+    /// for the caller's client.
     pub fn report(&self, fault: Fault) -> Error {
-        self.context.latch.set(fault);
+        self.shared.report(fault);
         self.interrupted()
     }
 
     /// The error for a fault of the store. If the owner loop has ended, the replica's keyspace may have been dropped:
     /// then the fault is not one of the store.
     fn gone_or_fault(&self, fault: Fault) -> Error {
-        match self.shared.stopped.load(Ordering::SeqCst) {
+        match self.shared.is_over() {
             true => self.gone(),
             false => self.report(fault),
         }
@@ -412,7 +413,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
             loop {
                 let mut notified = std::pin::pin!(self.shared.readers.notified());
                 notified.as_mut().enable();
-                let over = self.context.latch.is_set() || self.shared.stopped.load(Ordering::SeqCst);
+                let over = self.context.latch.is_set() || self.shared.is_over();
                 if over || self.is_readable(since) {
                     return Ok(());
                 }
@@ -442,6 +443,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
 
     /// The error of a request whose outcome is unknown.
     pub(crate) fn interrupted(&self) -> Error {
+        if self.shared.faults.is_damaged() && !self.context.latch.is_set() {
+            let message =
+                format!("a replica of shard {} is damaged, and another one takes over", self.shard());
+            return Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, message);
+        }
         let reason = match self.context.latch.get() {
             Some(fault) => fault.message,
             None => "it was shut down".to_owned(),

@@ -1,7 +1,8 @@
 //! All replicas of one node.
 //!
 //! The server and the simulator create a host once the storage engines are open. The router gets the handles of
-//! replicas from it. Always holds: the owner loop of a listed replica runs, unless the node has a fault.
+//! replicas from it. Always holds: the owner loop of a listed replica runs, unless the node has a fault. Damaged
+//! replicas are not listed (`damage`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use storage::{Fault, KeyspaceName, KvBatch, LogBatch, ReplicaLogState};
 use tokio::sync::oneshot;
 
 use crate::clock_bound;
+use crate::damage::KnownDamage;
 use crate::fault::FaultLatch;
 use crate::flush::{self, Flushed};
 use crate::handle::ReplicaHandle;
@@ -46,7 +48,7 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     generations: Mutex<BTreeMap<ReplicaId, Generation>>,
     /// Replicas that were dropped since the node started, or are being dropped. They are never created again, although
     /// a leader that does not know of the removal may send them a snapshot.
-    dropped: Mutex<BTreeSet<ReplicaId>>,
+    pub(crate) dropped: Mutex<BTreeSet<ReplicaId>>,
     stop_flushing: Mutex<Option<oneshot::Sender<()>>>,
 }
 
@@ -80,7 +82,8 @@ impl<S: StateMachine, C: StateMachine> Clone for HostOf<S, C> {
 
 impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// Opens every replica of the Raft log, and removes keyspaces without a replica. Returns when the owner loops run;
-    /// there may be no leaders yet. Faults if anything on disk is damaged or inconsistent.
+    /// there may be no leaders yet. Damaged replicas of shards are not opened. Faults if anything else on disk is
+    /// damaged or inconsistent.
     pub fn start(options: HostOptions) -> BoxFuture<'static, storage::Result<Self>> {
         Box::pin(async move {
             let context = Arc::new(HostContext::new(options));
@@ -116,12 +119,18 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 let name = KeyspaceName { shard: state.shard, replica, generation: state.generation };
                 open::remove(&context, name).await?;
             }
+            let known = KnownDamage::read(&context)?;
             for (replica, state) in found {
-                match state.shard {
-                    CATALOG_SHARD => host.list_catalog(open::open(&context, replica, &state, true)?),
-                    shard => host.list_shard(shard, open::open(&context, replica, &state, true)?),
+                if state.shard == CATALOG_SHARD {
+                    known
+                        .open(&context, replica, &state)?
+                        .into_iter()
+                        .for_each(|opened| host.list_catalog(opened));
+                } else if let Some(opened) = known.open(&context, replica, &state)? {
+                    host.list_shard(state.shard, opened);
                 }
             }
+            host.check_repairable()?;
             host.start_flushing();
             Ok(host)
         })
@@ -140,6 +149,9 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let _changing = self.inner.changing.lock().await;
         if let Some(handle) = self.shard(shard).filter(|handle| handle.replica() == replica) {
             return Ok(handle);
+        }
+        if self.is_damaged(replica) {
+            return Err(self.inner.context.refusal(shard));
         }
         let opened = self
             .create_and_open(shard, replica, membership, initial)
@@ -202,9 +214,9 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         open::remove(&self.inner.context, running.shared.name).await.map_err(|fault| self.fail(fault))
     }
 
-    /// Whether the replica was dropped, or is being dropped.
+    /// Whether the replica was dropped, is being dropped, or will be because it is damaged.
     pub(crate) fn is_dropped(&self, replica: ReplicaId) -> bool {
-        self.inner.dropped.lock().contains(&replica)
+        self.is_damaged(replica) || self.inner.dropped.lock().contains(&replica)
     }
 
     /// Ends the owner loop of a replica and keeps its data. Waiting requests get an error.
@@ -225,7 +237,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// The replica of a shard on this node.
     pub fn shard(&self, shard: ShardId) -> Option<ReplicaHandle<S>> {
-        self.inner.shards.load().get(&shard).map(|running| running.handle.clone())
+        self.inner.shards.load().get(&shard).filter(Running::is_intact).map(|running| running.handle.clone())
     }
 
     /// The catalog's replica on this node.
@@ -240,7 +252,13 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// The replicas of shards on this node.
     pub fn shards(&self) -> Vec<ReplicaHandle<S>> {
-        self.inner.shards.load().values().map(|running| running.handle.clone()).collect()
+        self.inner
+            .shards
+            .load()
+            .values()
+            .filter(Running::is_intact)
+            .map(|running| running.handle.clone())
+            .collect()
     }
 
     /// Reads and commands that clients have sent to this node's replicas of shards since it started. Replicas that were
@@ -261,7 +279,10 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         let catalog = self.inner.catalog.load();
         let catalog = catalog.as_ref().as_ref().map(|running| status(&running.shared));
         let shards = self.inner.shards.load();
-        catalog.into_iter().chain(shards.values().map(|running| status(&running.shared))).collect()
+        catalog
+            .into_iter()
+            .chain(shards.values().filter(Running::is_intact).map(|running| status(&running.shared)))
+            .collect()
     }
 
     /// Tells the replicas whose leader is on this node that the node is lost or was restarted. This is a hint: they
@@ -383,7 +404,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     /// Stops the node because of a fault. Returns the error for the caller.
-    fn fail(&self, fault: Fault) -> base::Error {
+    pub(crate) fn fail(&self, fault: Fault) -> base::Error {
         let message = format!("this node is stopping: {fault}");
         self.inner.context.latch.set(fault);
         base::Error::new(base::Code::INTERRUPTED_AT_SHUTDOWN, message)
@@ -399,13 +420,19 @@ impl<S: StateMachine, C: StateMachine> Inner<S, C> {
         *newest
     }
 
-    fn flushed(&self) -> Vec<Arc<dyn Flushed>> {
+    pub(crate) fn flushed(&self) -> Vec<Arc<dyn Flushed>> {
         let shards = self.shards.load();
         let catalog = self.catalog.load();
         let mut all: Vec<Arc<dyn Flushed>> = Vec::with_capacity(shards.len() + 1);
         all.extend(catalog.iter().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all.extend(shards.values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all
+    }
+}
+
+impl<M: StateMachine> Running<M> {
+    fn is_intact(running: &&Running<M>) -> bool {
+        !running.shared.faults.is_damaged()
     }
 }
 

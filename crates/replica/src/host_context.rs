@@ -12,6 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::bugs::{Bug, InjectedBug};
+use crate::damage::Damages;
 use crate::fault::FaultLatch;
 use crate::metrics::HostMetrics;
 use crate::read_times::ReadTimes;
@@ -77,6 +78,7 @@ pub(crate) struct HostContext {
     pub(crate) options: HostOptions,
     pub(crate) metrics: Arc<HostMetrics>,
     pub(crate) latch: Arc<FaultLatch>,
+    pub(crate) damages: Damages,
     /// When the node started. The ticks of all groups count from here.
     pub(crate) origin: Instant,
     /// Whether the whole node is stopping, not just one replica.
@@ -96,6 +98,7 @@ impl HostContext {
             options,
             metrics: Arc::default(),
             latch: Arc::default(),
+            damages: Damages::default(),
             origin: Instant::now(),
             stopping: AtomicBool::new(false),
             unflushed_bytes: AtomicU64::new(0),

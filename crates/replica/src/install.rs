@@ -205,6 +205,10 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             None => None,
         };
         self.stop_replica(header.shard).await;
+        // Damage may have been found while it stopped.
+        if self.is_dropped(header.to) {
+            return Err(NotInstalled::Damaged);
+        }
         let context = &self.inner.context;
         if older.is_none() && self.reopen_if_newer(&header).await.map_err(|fault| stop(context, fault))? {
             return Err(NotInstalled::NotNeeded(Box::new(header.acknowledgement())));

@@ -27,13 +27,16 @@
 //! group. A replica that is new, or too far behind for the Raft log, gets a [`snapshot`], which [`install`] puts in
 //! place.
 //!
-//! Always holds: no write is answered with success before a majority has it durably. After a [`storage::Fault`] the
-//! node answers nothing with success.
+//! A replica of a shard whose data is wrong is stopped alone ([`damage`]). A [`scrub`] looks for such replicas.
+//!
+//! Always holds: no write is answered with success before a majority has it durably. After any other
+//! [`storage::Fault`] the node answers nothing with success.
 
 mod apply;
 pub mod bugs;
 mod catalog_machine;
 mod clock_bound;
+pub mod damage;
 pub mod entry;
 mod fault;
 mod flush;
@@ -54,6 +57,7 @@ pub mod pace;
 mod query_threads;
 mod read_at;
 mod read_times;
+pub mod scrub;
 mod shared;
 pub mod snapshot;
 pub mod spawn;

@@ -2,8 +2,8 @@
 //!
 //! The library owns it, and [`crate::group::Group`] changes it. Always holds: the cache has all entries from some index
 //! to the end of the log, among them all that are not applied or not durable. So the library never waits for the disk
-//! to return a committed entry. If the disk has a fault, the node stops, and the library gets the error "temporarily
-//! unavailable".
+//! to return a committed entry. If the disk has a fault, the replica or the node stops, and the library gets the
+//! error "temporarily unavailable".
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use storage::{Fault, LogEntry, RaftLog};
 
 use crate::bugs::{Bug, InjectedBug};
-use crate::fault::FaultLatch;
+use crate::damage::ReplicaFaults;
 
 /// Bytes of entries that are read at a time while a replica is opened.
 const OPEN_CHUNK_BYTES: usize = 4 * 1024 * 1024;
@@ -25,7 +25,7 @@ const OPEN_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) struct LogStore {
     replica: ReplicaId,
     raft_log: Arc<dyn RaftLog>,
-    latch: Arc<FaultLatch>,
+    faults: Arc<ReplicaFaults>,
     initial: RaftState,
     truncated: (LogIndex, Term),
     cache: VecDeque<Entry>,
@@ -43,7 +43,7 @@ pub(crate) struct LogStore {
 pub(crate) struct LogStoreOptions {
     pub(crate) replica: ReplicaId,
     pub(crate) raft_log: Arc<dyn RaftLog>,
-    pub(crate) latch: Arc<FaultLatch>,
+    pub(crate) faults: Arc<ReplicaFaults>,
     pub(crate) hard_state: HardState,
     pub(crate) conf_state: ConfState,
     pub(crate) truncated: (LogIndex, Term),
@@ -54,12 +54,12 @@ pub(crate) struct LogStoreOptions {
 impl LogStore {
     /// Reads every entry after `applied` into memory. Faults if one is missing or damaged.
     pub(crate) fn open(options: LogStoreOptions) -> storage::Result<LogStore> {
-        let LogStoreOptions { replica, raft_log, latch, hard_state, conf_state, truncated, last, applied } =
+        let LogStoreOptions { replica, raft_log, faults, hard_state, conf_state, truncated, last, applied } =
             options;
         let mut store = LogStore {
             replica,
             raft_log,
-            latch,
+            faults,
             initial: RaftState { hard_state, conf_state },
             truncated,
             cache: VecDeque::new(),
@@ -177,9 +177,9 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Stops the node because of a fault. The library gets the error `answer`.
+    /// Reports a fault. The library gets the error `answer`.
     fn give_up(&self, fault: Fault, answer: StorageError) -> raft::Error {
-        self.latch.set(fault.context(format!("Raft log of {}", self.replica)));
+        self.faults.report(fault.context(format!("Raft log of {}", self.replica)));
         raft::Error::Store(answer)
     }
 }

@@ -39,7 +39,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Turns a command into changes of keys, which go into `batch`. `reader` shows the store with all changes proposed
     /// before.
     ///
-    /// An inner `Err` is the answer of the client. It drops the changes in the batch. A fault stops the node.
+    /// An inner `Err` is the answer of the client. It drops the changes in the batch. A fault stops the replica or the node.
     fn evaluate(
         &mut self,
         cx: &EvaluateContext,
@@ -71,6 +71,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Faults if the changes of an entry cannot be applied, or could not be read afterwards, whatever the state is. A
     /// follower calls it before it accepts the entry.
     fn check(batch: &KvBatch) -> storage::Result<()>;
+
+    /// Whether all replicas have the same bytes under this key at the same applied index.
+    fn is_compared(_key: &[u8]) -> bool {
+        true
+    }
 
     /// Whether this is the key of a retry record. Used only by injected bugs that lose these records.
     fn is_retry_record(_key: &[u8]) -> bool {

@@ -31,6 +31,12 @@ pub struct HostMetrics {
     pub snapshots_installed: AtomicU64,
     /// Raft messages of other nodes that were refused, because no correct replica can have sent them.
     pub messages_refused: AtomicU64,
+    /// Replicas that were found damaged.
+    pub damages_found: AtomicU64,
+    /// Bytes of keys and values that scrubs have checked, also for other nodes.
+    pub scrubbed_bytes: AtomicU64,
+    /// Complete scrubs of the node.
+    pub scrub_passes: AtomicU64,
 }
 
 /// Adds to a counter.

@@ -14,6 +14,7 @@ use raft::eraftpb::HardState;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites};
 
 use crate::bugs::Bug;
+use crate::damage::ReplicaFaults;
 use crate::entry::{self, EntryBuilder};
 use crate::group::Group;
 use crate::handle::ReplicaHandle;
@@ -185,7 +186,8 @@ fn open_named<M: StateMachine>(
     let stored = stored_membership(view.as_ref())?;
     let stored = stored.unwrap_or_else(|| logged.clone());
     let membership = Membership { last_timestamp: logged.last_timestamp, ..stored };
-    let log = open_log(context, name.replica, state, &membership, &range, commit)?;
+    let faults = Arc::new(ReplicaFaults::new(context.clone(), name));
+    let log = open_log(context, &faults, state, &membership, &range, commit)?;
     let newest_time = newest_timestamp(context.options.raft_log.as_ref(), name.replica, state, commit)?;
     let silent = restarted && membership.voters != [name.replica];
     let silent = silent && !context.has_bug(Bug::VoteAfterRestart);
@@ -193,7 +195,7 @@ fn open_named<M: StateMachine>(
     let group = Group::new(name.replica, log, range.applied, silent, context.options.entropy.as_ref())?;
     let published = M::load_state(view.as_ref())?;
     let shared =
-        Arc::new(Shared::new(name, commit, range.applied, state.term, membership.clone(), published));
+        Arc::new(Shared::new(faults, commit, range.applied, state.term, membership.clone(), published));
     shared.applied_time.raise(newest_time.to_u64());
     shared.members_since.raise(context.options.clock.now().to_u64());
     let Range { applied, last } = range;
@@ -251,8 +253,7 @@ fn check_no_gap(
     let first = bounds.map_or(state.truncated_index.next(), |(first, _)| first);
     if applied < state.truncated_index || first > applied.next() && applied < last {
         return Err(Fault::corruption(format!(
-            "the store has applied up to {applied} but the Raft log begins at {}: entries are lost, and this node \
-             has no peer to copy them from",
+            "the store has applied up to {applied} but the Raft log begins at {}: entries are lost",
             first.max(state.truncated_index.next())
         )));
     }
@@ -266,7 +267,7 @@ fn check_no_gap(
 
 fn open_log(
     context: &Arc<HostContext>,
-    replica: ReplicaId,
+    faults: &Arc<ReplicaFaults>,
     state: &ReplicaLogState,
     membership: &Membership,
     range: &Range,
@@ -280,9 +281,9 @@ fn open_log(
     };
     let conf_state = membership.conf_state();
     LogStore::open(LogStoreOptions {
-        replica,
+        replica: faults.name.replica,
         raft_log: context.options.raft_log.clone(),
-        latch: context.latch.clone(),
+        faults: faults.clone(),
         hard_state,
         conf_state,
         truncated: (state.truncated_index, state.truncated_term),

@@ -117,13 +117,14 @@ impl<M: StateMachine> Owner<M> {
         }
     }
 
-    /// Runs until the replica is stopped or the node has a fault. Requests that are still waiting get an error.
+    /// Runs until the replica is stopped or damaged, or the node has a fault. Requests that are still waiting get an error.
     pub(crate) async fn run(mut self) {
         let end = EndGuard { context: self.context.clone(), shared: self.shared.clone() };
         let result = self.serve().await;
-        if let Err(fault) = result {
+        // A fault of the node is not one of this replica.
+        if let Some(fault) = result.err().filter(|_| !self.context.latch.is_set()) {
             let name = self.shared.name;
-            self.context.latch.set(fault.context(format!("{} of {}", name.replica, name.shard)));
+            self.shared.report(fault.context(format!("{} of {}", name.replica, name.shard)));
         }
         self.trace(|| Event::Stopped);
         // Dropping the remaining answer channels tells the clients that the outcome is unknown.
@@ -179,10 +180,16 @@ impl<M: StateMachine> Owner<M> {
         Ok(())
     }
 
-    fn turn(&mut self) -> storage::Result<()> {
-        if let Some(fault) = self.context.latch.get() {
-            return Err(fault);
+    /// Faults if the node has a fault, or if this replica is damaged.
+    fn check_faults(&self) -> storage::Result<()> {
+        match self.shared.faults.is_damaged() {
+            true => Err(Fault::corruption("it is damaged")),
+            false => self.context.latch.get().map_or(Ok(()), Err),
         }
+    }
+
+    fn turn(&mut self) -> storage::Result<()> {
+        self.check_faults()?;
         if self.shared.stopping.load(Ordering::SeqCst) {
             self.inbox.commands.close();
             self.refuse_commands(&self.context.refusal(self.shard()));
@@ -208,7 +215,9 @@ impl<M: StateMachine> Owner<M> {
             self.drive()?;
         }
         self.quiesce_if_idle();
-        self.compact()
+        self.compact()?;
+        // The consensus library may have met a damaged entry, and no other turn may follow.
+        self.check_faults()
     }
 
     /// Decides whether applied entries wake this loop. Usually they only let it free memory, which can wait for its next
@@ -374,7 +383,8 @@ struct EndGuard<S> {
 
 impl<S> Drop for EndGuard<S> {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        // The consensus library panics on some entries that it cannot read.
+        if std::thread::panicking() && !self.shared.faults.is_damaged() {
             let name = self.shared.name;
             let message = format!("the owner loop of {} of {} panicked", name.replica, name.shard);
             self.context.latch.set(Fault::corruption(message));

@@ -102,6 +102,12 @@ impl ReadTimes {
         Some((view, state.downcast().expect("all replicas of a shard have the same state machine")))
     }
 
+    /// Forgets the states that were kept of a shard, because its replica is damaged.
+    pub(crate) fn forget(&self, shard: ShardId) {
+        let kept = Vec::from_iter(self.open.lock().values_mut().filter_map(|open| open.kept.remove(&shard)));
+        drop(kept);
+    }
+
     /// Closes read times that nobody has used for long, or that keep too much. `bytes_applied` were applied since the last
     /// call.
     pub(crate) fn expire(&self, now: MonoTime, bytes_applied: u64) {

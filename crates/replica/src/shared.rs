@@ -12,11 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use base::{LogIndex, ReplicaId, Term, Timestamp};
 use parking_lot::Mutex;
-use storage::KeyspaceName;
+use storage::{Fault, KeyspaceName};
 use tokio::sync::Notify;
 
+use crate::damage::ReplicaFaults;
 use crate::lease::Lease;
 use crate::membership::Membership;
+use crate::scrub::WantedViews;
 
 /// A number that only increases.
 #[derive(Debug, Default)]
@@ -48,6 +50,10 @@ impl Mark {
 pub(crate) struct Shared<S> {
     /// The replica's keyspace.
     pub(crate) name: KeyspaceName,
+    /// Where its faults go.
+    pub(crate) faults: Arc<ReplicaFaults>,
+    /// Views that scrubs wait for.
+    pub(crate) wanted_views: WantedViews,
     /// Highest committed index.
     pub(crate) commit: Mark,
     /// Highest index that the store and the published state have.
@@ -108,7 +114,7 @@ pub(crate) struct Shared<S> {
 impl<S> Shared<S> {
     /// For a replica that is being opened.
     pub(crate) fn new(
-        name: KeyspaceName,
+        faults: Arc<ReplicaFaults>,
         commit: LogIndex,
         applied: LogIndex,
         term: Term,
@@ -116,7 +122,9 @@ impl<S> Shared<S> {
         state: S,
     ) -> Shared<S> {
         Shared {
-            name,
+            name: faults.name,
+            faults,
+            wanted_views: WantedViews::default(),
             commit: Mark::new(commit.get()),
             applied: Mark::new(applied.get()),
             applied_time: Mark::default(),
@@ -188,6 +196,24 @@ impl<S> Shared<S> {
         Ok(same.then_some(pair))
     }
 
+    /// Whether the replica serves no more: its owner loop has ended, or is about to because of damage.
+    pub(crate) fn is_over(&self) -> bool {
+        self.stopped.load(Ordering::SeqCst) || self.faults.is_damaged()
+    }
+
+    /// Stops the replica if the fault concerns it alone. Returns whether it does.
+    pub(crate) fn contain(&self, fault: &Fault) -> bool {
+        let is_contained = self.faults.contain(fault);
+        self.owner.notify_one();
+        is_contained
+    }
+
+    /// Stops the replica, or the node if the fault concerns more than the replica.
+    pub(crate) fn report(&self, fault: Fault) {
+        self.faults.report(fault);
+        self.owner.notify_one();
+    }
+
     /// Asks the owner loop to finish its proposals and to end.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
@@ -215,6 +241,7 @@ impl<S> Shared<S> {
     /// Called when the owner loop has ended.
     pub(crate) fn mark_stopped(&self) {
         self.lease.revoke();
+        self.faults.end();
         self.stopped.store(true, Ordering::SeqCst);
         self.ended.notify_waiters();
         self.readers.notify_waiters();

@@ -14,6 +14,8 @@ use minicbor::{Decode, Encode};
 use raft::eraftpb::{Message, MessageType};
 use storage::{Direction, Fault, KeyRange, KvBatch, Scan, View};
 
+use crate::apply::MEMBERSHIP_KEY;
+
 /// The approximate size of keys and values in one chunk.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -44,11 +46,17 @@ pub struct SnapshotHeader {
     pub membership: Bytes,
 }
 
+type Check = fn(&KvBatch) -> storage::Result<()>;
+type Contain = Box<dyn Fn(&Fault) -> bool + Send + Sync>;
+
 /// A snapshot to send.
 pub struct SnapshotOffer {
     /// Describes the snapshot.
     pub header: SnapshotHeader,
     view: Arc<dyn View>,
+    /// Faults if the state machine could not read keys and values.
+    check: Check,
+    contain: Contain,
     /// Tells the owner loop that the attempt has ended.
     _done: DoneGuard,
 }
@@ -83,21 +91,34 @@ impl Drop for DoneGuard {
 }
 
 impl SnapshotOffer {
-    pub(crate) fn new(header: SnapshotHeader, view: Arc<dyn View>, done: DoneGuard) -> SnapshotOffer {
-        SnapshotOffer { header, view, _done: done }
+    pub(crate) fn new(
+        header: SnapshotHeader,
+        view: Arc<dyn View>,
+        check: Check,
+        contain: Contain,
+        done: DoneGuard,
+    ) -> SnapshotOffer {
+        SnapshotOffer { header, view, check, contain, _done: done }
+    }
+
+    /// Stops the sender's replica if a fault of its chunks concerns it alone. If not, it returns false, and the caller
+    /// must stop the node.
+    pub fn contain(&self, fault: &Fault) -> bool {
+        (self.contain)(fault)
     }
 
     /// The chunks after the key `after`, so that an interrupted attempt can continue, or all of them.
     pub fn chunks(&self, after: Option<&Bytes>) -> Chunks {
         // Keys that begin with a zero byte belong to the store.
         let start = after.map_or(Bytes::from_static(&[1]), |key| [key, &[0][..]].concat().into());
-        Chunks { scan: self.view.scan(KeyRange { start, end: None }, Direction::Forward) }
+        Chunks { scan: self.view.scan(KeyRange { start, end: None }, Direction::Forward), check: self.check }
     }
 }
 
 /// Iterates over the chunks of a snapshot.
 pub struct Chunks {
     scan: Scan,
+    check: Check,
 }
 
 impl Iterator for Chunks {
@@ -116,7 +137,12 @@ impl Iterator for Chunks {
                 Err(fault) => return Some(Err(fault)),
             }
         }
-        (!pairs.is_empty()).then(|| Ok(Chunk::new(pairs)))
+        // The receiver would refuse a damaged value again and again, and the sender would never learn why.
+        let mut of_machine = KvBatch::default();
+        for (key, value) in pairs.iter().filter(|(key, _)| key != MEMBERSHIP_KEY) {
+            of_machine.put(key.clone(), value.clone());
+        }
+        (!pairs.is_empty()).then(|| (self.check)(&of_machine).map(|()| Chunk::new(pairs)))
     }
 }
 

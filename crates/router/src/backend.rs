@@ -193,6 +193,8 @@ pub trait Backend: Send + Sync + 'static {
     async fn cluster_status(&self) -> Document;
     /// The health of the cluster in words, its nodes and tasks, and on request its shards.
     async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document>;
+    /// Lets all nodes look for damage, and waits for what they find.
+    async fn scrub(&self, cx: &OperationContext) -> Result<Document>;
     /// Asks all nodes, or the one with this name, and tells which have not answered.
     async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey>;
     /// `planSummary` and `suggestedIndex` of a read. Call it on the query threads.
@@ -579,6 +581,10 @@ impl Backend for Router {
 
     async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
         self.controller.health(cx, with_shards).await
+    }
+
+    async fn scrub(&self, cx: &OperationContext) -> Result<Document> {
+        self.controller.scrub_cluster(cx).await
     }
 
     async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey> {

@@ -123,7 +123,8 @@ impl Router {
         Arc::new(Router { cluster, shards, controller, coordinator })
     }
 
-    /// Makes this node's replicas match the catalog whenever it changes, until the task is dropped.
+    /// Makes this node's replicas match the catalog whenever it changes, and replaces damaged ones, until the task is
+    /// dropped.
     pub fn keep_reconciled(&self) -> BoxFuture<'static, ()> {
         self.controller.clone().keep_reconciled()
     }
@@ -136,6 +137,11 @@ impl Router {
     /// Deletes expired documents of the shards that this node leads, until the task is dropped.
     pub fn keep_expired(&self) -> BoxFuture<'static, ()> {
         self.controller.clone().keep_expired()
+    }
+
+    /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.
+    pub fn keep_scrubbed(&self) -> BoxFuture<'static, ()> {
+        self.controller.clone().keep_scrubbed()
     }
 
     /// Closes cursors that have been idle for too long, and forgets dropped shards. Call it about once a minute.

@@ -18,6 +18,7 @@ use crate::command::{
     FindAndModifyReply, Found, ReadSpec, ScanCommand, ScanReply, ScanSize, SeekCommand, SeekReply, Verbosity,
     WriteCommand, WriteReply, WriteStatement,
 };
+pub use crate::controller::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use crate::controller::health::report::{NodeReport, PrimaryReport};
 use crate::read_time::ReadTime;
 use crate::transaction::Written;
@@ -97,6 +98,9 @@ pub enum PeerRequest {
     /// The node's report for the health of the cluster. Since the cluster's version 2.
     #[n(11)]
     Health,
+    /// About the copies that the node has. Since the cluster's version 4.
+    #[n(12)]
+    Copies(#[n(0)] CopyRequest),
 }
 
 /// An operation with its context.
@@ -268,6 +272,9 @@ pub enum PeerReply {
     /// To `Health`.
     #[n(6)]
     Health(#[n(0)] Box<NodeReport>),
+    /// To `Copies`.
+    #[n(7)]
+    Copies(#[n(0)] Box<CopyReply>),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -58,6 +58,9 @@ impl Router {
                 }
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.health_report().await)),
+                PeerRequest::Copies(request) => {
+                    Ok(PeerReply::Copies(Box::new(self.controller.serve_copies(request).await)))
+                }
                 PeerRequest::Loads => Ok(PeerReply::Status(self.controller.loads_here().await)),
                 PeerRequest::ClientOperations(request) => {
                     Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))

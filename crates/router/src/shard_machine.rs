@@ -6,7 +6,7 @@
 
 use base::Timestamp;
 use bytes::Bytes;
-use query::encoding::{TAG_RETRY, check_value};
+use query::encoding::{STATE_KEY, TAG_RETRY, check_value};
 use query::evaluate::{Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::state::ShardState;
 use replica::overlay::OverlayReader;
@@ -78,6 +78,11 @@ impl StateMachine for ShardMachine {
             ShardState::check_record(op.key(), op.value())?;
             op.value().map_or(Ok(()), |value| check_value(op.key(), value))
         })
+    }
+
+    /// Each founder of a shard encodes the first state itself, and founders may run different releases.
+    fn is_compared(key: &[u8]) -> bool {
+        key != STATE_KEY
     }
 
     fn is_retry_record(key: &[u8]) -> bool {

@@ -97,16 +97,26 @@ impl Cluster {
         let (mut here, mut asked) = (Some(here), Vec::new());
         for node in nodes {
             let own = here.take_if(|_| node.id == self.node);
-            asked.push(own.unwrap_or_else(|| Box::pin(self.ask_node(node.id, request.clone()))));
+            asked.push(
+                own.unwrap_or_else(|| {
+                    Box::pin(self.ask_node_within(node.id, request.clone(), ANSWER_TIMEOUT))
+                }),
+            );
         }
         join_all(asked).await
     }
 
-    async fn ask_node(&self, node: NodeId, request: PeerRequest) -> NodeReply {
+    /// The reply of another node. Does not wait for one without a connection.
+    pub(crate) async fn ask_node_within(
+        &self,
+        node: NodeId,
+        request: PeerRequest,
+        timeout: Duration,
+    ) -> NodeReply {
         if let Some(outage) = self.peers.outage(node) {
             return Err(outage.reason);
         }
-        self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(|failure| match failure {
+        self.peers.call(node, request, timeout).await.map_err(|failure| match failure {
             PeerFailure::Unreachable(reason) | PeerFailure::Lost(reason) => reason,
             PeerFailure::Refused { error, .. } => error.message,
         })

@@ -150,7 +150,9 @@ impl Sender {
         while let Some(chunk) = chunks.recv().await {
             let chunk = chunk.map_err(|fault| {
                 let reason = fault.to_string();
-                self.local.fault(fault);
+                if !offer.contain(&fault) {
+                    self.local.fault(fault);
+                }
                 reason
             })?;
             let bytes = bytes(&chunk);

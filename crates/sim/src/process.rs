@@ -173,8 +173,15 @@ impl Process {
     pub(crate) fn watch(&self) {
         let (host, environment) = (self.host.clone(), self.environment.clone());
         self.spawn(Box::pin(async move {
-            let fault = host.faulted().await;
             let Environment { world, node, .. } = environment.as_ref();
+            let fault = tokio::select! {
+                biased;
+                fault = host.faulted() => fault,
+                // No simulated fault damages a single replica, and its repair would hide a bug.
+                damaged = host.await_damage() => {
+                    return world.violation(format!("{node} stopped a replica by itself: {damaged:?}"));
+                }
+            };
             match environment.expects_fault.load(Ordering::SeqCst) {
                 true => world.trace(&format!("{node} stops: {fault}")),
                 false => world.violation(format!("{node} stopped by itself: {fault}")),

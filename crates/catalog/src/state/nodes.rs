@@ -180,7 +180,7 @@ impl Catalog {
     }
 
     /// The collection of a shard that is not retired, and the shard's position in it. Fails with `ShardNotFound` (70).
-    fn shard_to_change(&self, shard: ShardId) -> Result<(CollectionRecord, usize)> {
+    pub(super) fn shard_to_change(&self, shard: ShardId) -> Result<(CollectionRecord, usize)> {
         if shard == CATALOG_SHARD {
             return Err(illegal("the catalog has a replica on every node".to_owned()));
         }

@@ -38,7 +38,10 @@ impl<M: StateMachine> Owner<M> {
             let done = DoneGuard::new(move || {
                 shared.sending.lock().remove(&to);
             });
-            self.context.options.transport.send_snapshot(node, SnapshotOffer::new(header, view, done));
+            let shared = self.shared.clone();
+            let contain = Box::new(move |fault: &storage::Fault| shared.contain(fault));
+            let offer = SnapshotOffer::new(header, view, M::check, contain, done);
+            self.context.options.transport.send_snapshot(node, offer);
         }
         Ok(())
     }

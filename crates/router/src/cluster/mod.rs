@@ -25,6 +25,8 @@ use document::{EvalContext, Variables};
 use query::Failure;
 use query::read::{ReadRequest, ReadSpec};
 use replica::spawn::Spawner;
+use storage::Fault;
+use storage::fault::FaultKind;
 
 use crate::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
 use crate::{ClientOperations, Host, OperationContext};
@@ -101,16 +103,27 @@ impl Cluster {
         uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid().into_bytes()
     }
 
-    /// Returns a client's error. A storage fault stops the node.
-    pub(crate) fn step<T>(&self, result: Result<T, Failure>) -> Result<T> {
+    /// Returns a client's error. A storage fault stops this node's replica of the shard that was read, or the node.
+    pub(crate) fn step<T>(&self, shard: ShardId, result: Result<T, Failure>) -> Result<T> {
         result.map_err(|failure| match failure {
             Failure::Error(error) => error,
-            Failure::Fault(fault) => {
-                self.host.fault_latch().set(fault);
-                let message = "This node is stopping because its storage failed; its log says how.";
-                Error::new(Code::INTERRUPTED_AT_SHUTDOWN, message)
-            }
+            Failure::Fault(fault) => self.report(shard, fault),
         })
+    }
+
+    #[cold]
+    fn report(&self, shard: ShardId, fault: Fault) -> Error {
+        if fault.kind != FaultKind::Corruption {
+            self.host.fault_latch().set(fault);
+            let message = "This node is stopping because its storage failed; its log says how.";
+            return Error::new(Code::INTERRUPTED_AT_SHUTDOWN, message);
+        }
+        // Without a replica, the damage is known already, or the view has outlived it.
+        if let Some(replica) = self.host.shard(shard) {
+            replica.report(fault);
+        }
+        let message = format!("a replica of shard {shard} is damaged, and another one takes over");
+        Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, message)
     }
 
     /// The identity of a new request.

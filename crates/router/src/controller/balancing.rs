@@ -243,7 +243,7 @@ impl Controller {
     /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
     pub(super) async fn size_of(&self, replica: &ShardHandle) -> Option<(u64, u64)> {
         let (view, _) = replica.read_behind().await.ok()?;
-        let count = self.cluster.step(collection_count(view.as_ref())).ok()?;
+        let count = self.cluster.step(replica.shard(), collection_count(view.as_ref())).ok()?;
         Some((count.documents, count.bytes))
     }
 }

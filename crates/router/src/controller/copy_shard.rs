@@ -190,7 +190,7 @@ impl<'a> Copier<'a> {
             let view = self.source.read_internal().await?.0;
             let piece = self.copy.scan(view.as_ref(), &self.reached, PIECE);
             drop(view);
-            let piece = self.controller.cluster.step(piece)?;
+            let piece = self.controller.cluster.step(self.source.shard(), piece)?;
             self.send_at_pace(piece).await?;
         }
         loop {
@@ -269,7 +269,7 @@ impl<'a> Copier<'a> {
         let view = self.source.read_internal().await?.0;
         let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
         drop(view);
-        let piece = self.controller.cluster.step(piece)?;
+        let piece = self.controller.cluster.step(self.source.shard(), piece)?;
         let examined = piece.examined;
         if examined > 0 {
             self.send(piece.pairs, piece.reached).await?;

@@ -6,6 +6,7 @@
 //! (`group_steps`), builds indexes (`index_build`), copies shards that are being resharded (`copy_shard`), deletes
 //! expired documents (`expire`), and completes transactions whose router was lost (`transactions`). A crash interrupts this work,
 //! and the next leader continues it. On the node of the catalog's leader, the balancer watches all nodes and acts (`balancing`).
+//! Each node looks for damage in its own replicas (`scrub`), and has damaged ones replaced (`repair`).
 
 mod abandoned_outputs;
 pub(crate) mod administer;
@@ -13,6 +14,7 @@ mod background;
 mod balancer_settings;
 mod balancing;
 mod change_index;
+pub(crate) mod copies;
 pub(crate) mod copy_shard;
 mod definition;
 mod expire;
@@ -25,6 +27,8 @@ pub(crate) mod nodes;
 mod options;
 mod reconcile;
 mod rename;
+mod repair;
+mod scrub;
 mod search_indexes;
 pub mod sharding;
 mod status;
@@ -63,6 +67,7 @@ pub(crate) struct Controller {
     expiry_counts: ExpiryCounts,
     balancer: Mutex<balancing::Memory>,
     health_memory: Mutex<health::HealthMemory>,
+    scrub: scrub::Scrub,
     reconciling: tokio::sync::Mutex<()>,
 }
 
@@ -89,6 +94,7 @@ impl Controller {
             expiry_counts: ExpiryCounts::default(),
             balancer: Mutex::default(),
             health_memory: Mutex::default(),
+            scrub: scrub::Scrub::default(),
             reconciling: tokio::sync::Mutex::new(()),
         })
     }

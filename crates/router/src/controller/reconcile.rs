@@ -37,29 +37,34 @@ const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(20);
 const CAMPAIGNS_MAX: usize = 100;
 
 impl Controller {
-    /// Reconciles whenever the catalog or its leader changes, until the task is dropped.
+    /// Reconciles whenever the catalog or its leader changes, and repairs damaged replicas, until the task is dropped.
     pub(crate) fn keep_reconciled(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            loop {
-                let replica = self.cluster.catalog_replica();
-                let (applied, leader) = (replica.applied_index(), replica.leader());
-                let pending = match self.reconcile().await {
-                    Ok(pending) => pending,
-                    Err(error) => {
-                        tracing::warn!(%error, "this node does not match the catalog yet");
-                        tokio::time::sleep(PENDING_INTERVAL).await;
-                        true
-                    }
-                };
-                let pause = if pending { PENDING_INTERVAL } else { LOOK_INTERVAL };
-                tokio::select! {
-                    biased;
-                    () = replica.changed(applied, leader) => {}
-                    () = self.cluster.unreconciled.notified() => {}
-                    () = tokio::time::sleep(pause) => {}
-                }
-            }
+            // Apart from each other, so that a reconciliation that waits for a damaged shard does not delay its repair.
+            futures::join!(self.follow_catalog(), self.keep_repaired());
         })
+    }
+
+    async fn follow_catalog(&self) {
+        loop {
+            let replica = self.cluster.catalog_replica();
+            let (applied, leader) = (replica.applied_index(), replica.leader());
+            let pending = match self.reconcile().await {
+                Ok(pending) => pending,
+                Err(error) => {
+                    tracing::warn!(%error, "this node does not match the catalog yet");
+                    tokio::time::sleep(PENDING_INTERVAL).await;
+                    true
+                }
+            };
+            let pause = if pending { PENDING_INTERVAL } else { LOOK_INTERVAL };
+            tokio::select! {
+                biased;
+                () = replica.changed(applied, leader) => {}
+                () = self.cluster.unreconciled.notified() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
     }
 
     /// Makes this node match its copy of the catalog. Does nothing if it already does. Returns whether changes are
@@ -157,7 +162,7 @@ impl Controller {
         let Some(mine) = founders.clone().find(|placed| placed.node == self.cluster.node) else {
             return Ok(());
         };
-        if self.cluster.host.shard(placement.shard).is_some() {
+        if self.cluster.host.shard(placement.shard).is_some() || self.cluster.host.is_damaged(mine.replica) {
             return Ok(());
         }
         // After a restart, this node's copy may be older than the node's own state: the replica may have been dropped

@@ -67,8 +67,8 @@ impl Controller {
         described.map(Bson::Document).collect()
     }
 
-    /// The description of the process, `receiving`, and a document for each replica of this node: its shard,
-    /// collection, role, term, and committed and applied index. A primary also reports the progress of the other
+    /// The description of the process, `damaged`, `scrub`, `receiving`, and a document for each running replica of this
+    /// node: its shard, collection, role, term, and last, committed and applied index. A primary also reports the progress of the other
     /// replicas.
     pub(crate) async fn node_status(&self) -> Document {
         let catalog = self.cluster.catalog_copy();
@@ -85,6 +85,7 @@ impl Controller {
         }
         let mut status = (self.describe)();
         status.extend(self.cluster.clients_status());
+        status.extend(self.describe_copies());
         status.insert("replicas", replicas);
         status.insert("receiving", self.receiving());
         status
@@ -191,6 +192,7 @@ async fn replica_status<M: StateMachine>(replica: &ReplicaHandle<M>, collection:
         "term": number(replica.term().get()),
         "committed": number(replica.commit_index().get()),
         "applied": number(replica.applied_index().get()),
+        "lastIndex": number(replica.last_index().get()),
         "primaryNode": replica.leader_node().map(|node| i64::from(node.get())),
         "joint": membership.is_joint(),
         "staleMs": number(u64::try_from(replica.staleness().as_millis()).unwrap_or(u64::MAX)),

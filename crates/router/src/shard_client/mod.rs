@@ -327,7 +327,7 @@ impl ShardClient {
     }
 
     /// Resolves when the operation is cancelled or its deadline passes.
-    async fn cancelled(&self, cx: &OperationContext) -> InterruptReason {
+    pub(crate) async fn cancelled(&self, cx: &OperationContext) -> InterruptReason {
         let expired = async {
             match cx.deadline {
                 Some(deadline) => tokio::time::sleep(deadline.since(self.cluster.clock.monotonic())).await,

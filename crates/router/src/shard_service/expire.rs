@@ -41,7 +41,8 @@ impl ShardService {
             index => state.index(index).filter(|index| index.state == IndexState::Ready),
         };
         let Some(index) = index else { return Ok(none) };
-        let keys = self.cluster.step(expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
+        let keys =
+            self.cluster.step(place.shard, expired(view.as_ref(), index, until_ms, MULTI_WRITE_BATCH))?;
         // The view would keep deleted documents on the disk.
         drop(view);
         if keys.is_empty() {

@@ -90,15 +90,15 @@ impl ShardService {
     ) -> Result<Document> {
         self.cluster.offload(cx).await;
         let shard = match place {
-            Some(place) => self.view(cx, place).await?,
+            Some(place) => self.view(cx, place).await?.map(|(view, state)| (place.shard, view, state)),
             None => None,
         };
-        let is_filtered = shard.as_ref().is_some_and(|(_, state)| has_index_filter(state, &request));
+        let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
         let (executor, unusable) = match shard {
-            Some((view, state)) => {
-                let executor = self.executor(view, &state, request.clone())?;
+            Some((shard, view, state)) => {
+                let executor = self.executor(shard, view, &state, request.clone())?;
                 let unusable = unusable_indexes(&state, &request, executor.plan());
-                (Some(executor), unusable)
+                (Some((shard, executor)), unusable)
             }
             None => (None, Vec::new()),
         };
@@ -120,7 +120,7 @@ impl ShardService {
             }
             stats
         };
-        let Some(mut executor) = executor else {
+        let Some((shard, mut executor)) = executor else {
             let plan = Plan { access: Access::Nothing, sort_needed: false, rejected: Vec::new() };
             let mut reply = explanation(&plan);
             if verbosity > Verbosity::QueryPlanner {
@@ -131,7 +131,7 @@ impl ShardService {
         let started = self.cluster.clock.monotonic();
         let mut reply = explanation(executor.plan());
         if verbosity > Verbosity::QueryPlanner {
-            let bytes = self.run_to_end(cx, &mut executor, observe).await?;
+            let bytes = self.run_to_end(cx, shard, &mut executor, observe).await?;
             let elapsed = self.cluster.clock.monotonic().since(started);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
             let counters = executor.counters();
@@ -146,15 +146,17 @@ impl ShardService {
     async fn run_to_end(
         &self,
         cx: &OperationContext,
+        shard: base::ShardId,
         executor: &mut FindExecutor,
         observe: Observe<'_>,
     ) -> Result<i64> {
         let mut documents = Vec::new();
         let mut bytes = 0;
         loop {
-            let progress = self
-                .cluster
-                .step(executor.next_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut documents))?;
+            let progress = self.cluster.step(
+                shard,
+                executor.next_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut documents),
+            )?;
             for document in documents.drain(..) {
                 observe(&document)?;
                 bytes += document.bytes().len() as i64;

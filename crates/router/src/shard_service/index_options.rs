@@ -52,7 +52,7 @@ impl ShardService {
         self.cluster.offload(cx).await;
         let Some((view, _)) = self.view(cx, place).await? else { return Ok(Vec::new()) };
         let steps = StepCounter::new(cx.interrupt.clone());
-        self.cluster.step(query::execute::duplicates(view.as_ref(), index, &steps))
+        self.cluster.step(place.shard, query::execute::duplicates(view.as_ref(), index, &steps))
     }
 }
 

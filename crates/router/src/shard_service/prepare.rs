@@ -113,7 +113,8 @@ impl ShardService {
         let mut prepared = PreparedChanges::default();
         let (mut bytes, mut matches) = (0, false);
         for key in keys {
-            let change = self.cluster.step(PreparedChange::new(op, key, view.as_ref(), &check, &eval))?;
+            let change =
+                self.cluster.step(place.shard, PreparedChange::new(op, key, view.as_ref(), &check, &eval))?;
             matches |= change.as_ref().is_some_and(PreparedChange::matches);
             bytes += change.as_ref().map_or(0, PreparedChange::bytes);
             prepared.changes.push(change);

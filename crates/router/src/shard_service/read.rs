@@ -25,7 +25,7 @@ impl ShardService {
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
             let Some((view, _)) = self.view(cx, place).await? else { return Ok(0) };
             cx.offload.record(|plans| plans.add_stage(PlanStage::StoredCount));
-            let all = self.cluster.step(collection_count(view.as_ref()))?.documents;
+            let all = self.cluster.step(place.shard, collection_count(view.as_ref()))?.documents;
             let rest = all.saturating_sub(request.skip);
             return Ok(request.limit.map_or(rest, |limit| rest.min(limit)));
         }
@@ -34,7 +34,7 @@ impl ShardService {
         loop {
             let outcome = executor.count_batch(Slice::EXAMINED_DEFAULT);
             self.counters.count_slice(cx, &mut executor);
-            let (counted, progress) = self.cluster.step(outcome)?;
+            let (counted, progress) = self.cluster.step(place.shard, outcome)?;
             total += counted;
             if progress == Progress::Done {
                 return Ok(total);
@@ -61,7 +61,7 @@ impl ShardService {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_batch(&slice, &mut documents);
             self.counters.count_slice(cx, &mut executor);
-            let progress = self.cluster.step(outcome)?;
+            let progress = self.cluster.step(place.shard, outcome)?;
             documents.drain(..).try_for_each(|document| distinct.add(document.as_doc(), &context))?;
             memory.set(distinct.memory_bytes())?;
             if progress == Progress::Done {

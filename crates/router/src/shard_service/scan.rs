@@ -29,6 +29,8 @@ use crate::divide::divide_on_shard;
 /// The rest of a scan.
 pub(crate) struct ScanCursor {
     place: Place,
+    /// The replica whose view it began with.
+    replica: Option<base::ReplicaId>,
     executor: Box<FindExecutor>,
     /// `None` if the documents are returned as they are found.
     output: Option<Box<Output>>,
@@ -162,6 +164,7 @@ impl ShardService {
         });
         Ok(Some(Box::new(ScanCursor {
             place: place.clone(),
+            replica: self.cluster.host.shard(place.shard).map(|replica| replica.replica()),
             executor: self.start_on(cx, place, view, &state, request)?,
             output: output.map(Box::new),
             ranked: command.ranked,
@@ -201,6 +204,16 @@ impl ShardService {
 
     /// Replaces an old read view of a scan by a new one, so that the store can drop old versions.
     async fn renew_view(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
+        let (host, shard) = (&self.cluster.host, scan.place.shard);
+        let is_replaced =
+            |old| host.shard(shard).map_or_else(|| host.is_damaged(old), |now| now.replica() != old);
+        if scan.replica.is_some_and(is_replaced) {
+            // The router continues at another replica.
+            return Err(Error::new(
+                base::Code::STALE_CONFIG,
+                format!("this replica of {shard} was given up"),
+            ));
+        }
         if let Some(time) = scan.read_time {
             // The view is the only one at this time. It ends when the store needs the space.
             return match self.cluster.host.renew_read_time(time) {
@@ -245,7 +258,7 @@ impl ShardService {
             let given = reply.documents.len();
             let outcome = scan.advance(&slice, reply);
             self.counters.count_slice(cx, &mut scan.executor);
-            let progress = self.cluster.step(outcome)?;
+            let progress = self.cluster.step(scan.place.shard, outcome)?;
             bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
             match progress {
                 Progress::Done => break false,

@@ -46,7 +46,7 @@ impl ShardService {
             let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_located_batch(&slice, &mut found);
             self.counters.count_slice(context.cx, &mut executor);
-            let progress = self.cluster.step(outcome)?;
+            let progress = self.cluster.step(place.shard, outcome)?;
             context.found.grow(found.iter().map(|located| size_of::<Bytes>() + located.key.len()).sum())?;
             keys.extend(found.drain(..).map(|located| located.key));
             if progress == Progress::Done {
@@ -76,7 +76,7 @@ impl ShardService {
         state: &ShardState,
         request: Box<ReadRequest>,
     ) -> Result<Box<FindExecutor>> {
-        let executor = self.executor(view, state, request)?;
+        let executor = self.executor(place.shard, view, state, request)?;
         self.index_uses.count(place.shard, &executor.plan().access);
         self.counters.count_plan(cx, executor.plan());
         if let Some(steps) = self.cluster.steps_allowed(cx) {
@@ -132,14 +132,19 @@ impl ShardService {
         let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) else {
             return Ok((view, state));
         };
-        let state = self.state_with(state, &written)?;
+        let state = self.state_with(place, state, &written)?;
         Ok((Arc::new(LayeredView::new(view, written)), state))
     }
 
     /// The state of a shard for a transaction that has written this, which may include the first arrays of an index.
-    pub(super) fn state_with(&self, state: Arc<ShardState>, written: &Changes) -> Result<Arc<ShardState>> {
+    pub(super) fn state_with(
+        &self,
+        place: &Place,
+        state: Arc<ShardState>,
+        written: &Changes,
+    ) -> Result<Arc<ShardState>> {
         let changed = state.after(|key| written.get(key).map(Option::as_ref));
-        Ok(self.cluster.step(changed.map_err(Failure::from))?.map_or(state, Arc::new))
+        Ok(self.cluster.step(place.shard, changed.map_err(Failure::from))?.map_or(state, Arc::new))
     }
 
     /// A view of this node's replica at a time.
@@ -234,11 +239,12 @@ impl ShardService {
     /// Plans a read on a view.
     pub(crate) fn executor(
         &self,
+        shard: base::ShardId,
         view: Arc<dyn View>,
         state: &ShardState,
         request: Box<ReadRequest>,
     ) -> Result<Box<FindExecutor>> {
-        let plan = self.cluster.step(plan(state, view.as_ref(), &request))?;
+        let plan = self.cluster.step(shard, plan(state, view.as_ref(), &request))?;
         Ok(FindExecutor::new(plan, request, view))
     }
 }

@@ -51,7 +51,7 @@ impl ShardService {
             let slice = query::execute::Slice::examining(query::execute::Slice::EXAMINED_DEFAULT);
             let outcome = executor.next_ranked_batch(&slice, &mut found);
             self.counters.count_slice(cx, &mut executor);
-            let progress = self.cluster.step(outcome)?;
+            let progress = self.cluster.step(place.shard, outcome)?;
             if let Some(ranked) = found.pop() {
                 return Ok(Some((ranked.sort_key, ranked.document_key)));
             }

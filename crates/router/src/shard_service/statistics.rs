@@ -23,11 +23,12 @@ impl ShardService {
         let Some((view, _)) = self.view(&OperationContext::default(), place).await? else {
             return Ok(CollectionStats::default());
         };
-        let count = self.cluster.step(collection_count(view.as_ref()))?;
+        let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
         let indexes = live_indexes(&place.record).map(|spec| {
-            let bytes = self
-                .cluster
-                .step(sampled_index_bytes(view.as_ref(), spec, count.documents).map_err(Into::into))?;
+            let bytes = self.cluster.step(
+                place.shard,
+                sampled_index_bytes(view.as_ref(), spec, count.documents).map_err(Into::into),
+            )?;
             Ok((spec.name.clone(), bytes))
         });
         Ok(CollectionStats {
@@ -56,10 +57,12 @@ impl ShardService {
         self.cluster.offload(cx).await;
         let (view, state) = self.view(cx, place).await?.ok_or_else(missing)?;
         let steps = StepCounter::new(cx.interrupt.clone());
-        let report = self.cluster.step(query::execute::validate(&state, view.as_ref(), &steps))?;
+        let report =
+            self.cluster.step(place.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
         let variables = Variables::default().with_collation(state.options.collation.clone());
         let context = self.cluster.eval_context(cx, variables);
-        let non_compliant = self.cluster.step(count_non_compliant(&state, view.as_ref(), &context))?;
+        let non_compliant =
+            self.cluster.step(place.shard, count_non_compliant(&state, view.as_ref(), &context))?;
         Ok(validation_reply(&place.record, &report, non_compliant))
     }
 

@@ -83,8 +83,9 @@ impl ShardService {
     ) -> Result<(KvBatch, Vec<StatementResult>)> {
         let (context, mut command) = (self.context_apart(interrupt), ShardCommand::Write(request));
         loop {
-            let (batch, reply) =
-                self.cluster.step(evaluate_apart(&context, view, state, &command).map_err(Failure::from))?;
+            let (batch, reply) = self
+                .cluster
+                .step(place.shard, evaluate_apart(&context, view, state, &command).map_err(Failure::from))?;
             let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,
@@ -127,7 +128,7 @@ impl ShardService {
         };
         let differs = |key| Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
         for key in batch.ops.iter().map(storage::KvOp::key).filter(|key| is_new(key)) {
-            if self.cluster.step(differs(key))? {
+            if self.cluster.step(place.shard, differs(key))? {
                 return Err(conflict());
             }
         }
@@ -197,10 +198,10 @@ impl ShardService {
         let documents: storage::Result<Vec<_>> = documents
             .map(|(key, value)| DocumentChange::new(snapshot.as_ref(), key, value.as_ref()))
             .collect();
-        let documents = Arc::new(self.cluster.step(documents.map_err(Failure::from))?);
+        let documents = Arc::new(self.cluster.step(place.shard, documents.map_err(Failure::from))?);
         let since =
             if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
-        let options = self.state_with(state, &written)?.options.clone();
+        let options = self.state_with(place, state, &written)?.options.clone();
         Ok(Some(TransactionChanges { since, options, documents, retried: writes.retried() }))
     }
 }
@@ -301,8 +302,9 @@ impl ShardService {
             let time = self.await_outcome(cx, &replica, at, prepared).await?;
             committed.extend(time.filter(|time| *time <= at.time).map(|time| (*prepared, time)));
         }
-        let (batch, state) =
-            self.cluster.step(resolve_apart(&view, state, &committed).map_err(Failure::from))??;
+        let (batch, state) = self
+            .cluster
+            .step(place.shard, resolve_apart(&view, state, &committed).map_err(Failure::from))??;
         let changes = batch.ops.into_iter().map(|op| (op.key().clone(), op.value().cloned()));
         Ok((Arc::new(LayeredView::new(view, Arc::new(changes.collect()))), Arc::new(state)))
     }
@@ -319,10 +321,10 @@ impl ShardService {
         loop {
             let next = replica.applied_index().next();
             let (view, _) = replica.read_behind().await?;
-            match self
-                .cluster
-                .step(PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from))?
-            {
+            match self.cluster.step(
+                replica.shard(),
+                PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from),
+            )? {
                 Some(PreparedRecord::Waiting(..)) => self.await_entry(cx, replica, next, until).await?,
                 Some(_) if self.cluster.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
                 Some(PreparedRecord::Resolved { committed, .. }) => return Ok(committed),

@@ -135,7 +135,7 @@ impl ShardService {
             Some(_) => {
                 let (view, state) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
                 let evaluated = evaluate_apart(&self.context_apart(None), &view, &state, &command);
-                self.cluster.step(evaluated.map_err(Failure::from))?.1?
+                self.cluster.step(place.shard, evaluated.map_err(Failure::from))?.1?
             }
         };
         match reply {

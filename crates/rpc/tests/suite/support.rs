@@ -127,6 +127,7 @@ impl Service for Recorder {
             | PeerRequest::ClientOperations(_)
             | PeerRequest::Loads
             | PeerRequest::Health
+            | PeerRequest::Copies(_)
             | PeerRequest::OpenReadTime(_)
             | PeerRequest::CloseShard { .. } => {
                 panic!("a request that this service cannot do")

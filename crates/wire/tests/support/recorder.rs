@@ -679,6 +679,10 @@ impl Backend for Recorder {
         Ok(Document::new())
     }
 
+    async fn scrub(&self, _: &OperationContext) -> Result<Document> {
+        Ok(Document::new())
+    }
+
     async fn survey(&self, _: Option<&str>, _: router::ClientRequest) -> Result<router::Survey> {
         Ok(router::Survey::default())
     }

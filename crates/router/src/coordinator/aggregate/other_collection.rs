@@ -37,7 +37,7 @@ enum Access {
     /// It does not exist.
     Absent,
     /// On a view of the only shard, which this node leads.
-    Here { view: Arc<dyn View>, state: Arc<ShardState> },
+    Here { shard: base::ShardId, view: Arc<dyn View>, state: Arc<ShardState> },
     /// With a pipeline for each row.
     Elsewhere,
 }
@@ -103,8 +103,8 @@ impl Coordinator {
         query: impl FnOnce() -> Document + Send,
     ) -> Result<FoundDocuments> {
         self.renew_access(cx, other).await?;
-        let (view, state) = match &other.access {
-            Some((_, Access::Here { view, state })) => (view, state),
+        let (shard, view, state) = match &other.access {
+            Some((_, Access::Here { shard, view, state })) => (*shard, view, state),
             Some((_, Access::Absent)) => return Ok(self.no_documents()),
             _ => {
                 let stages = vec![Bson::Document(bson::doc! { "$match": query() })];
@@ -112,7 +112,7 @@ impl Coordinator {
             }
         };
         let request = Box::new(ReadRequest::new(Arc::new(filter()?), context.clone()));
-        let mut executor = self.shards.executor(Arc::clone(view), state, request)?;
+        let mut executor = self.shards.executor(shard, Arc::clone(view), state, request)?;
         self.shards.counters.count_plan(cx, executor.plan());
         let slice =
             Slice { bytes_max: DOCUMENT_INTERNAL_BYTES_MAX, ..Slice::examining(Slice::EXAMINED_DEFAULT) };
@@ -121,7 +121,7 @@ impl Coordinator {
         loop {
             let outcome = executor.next_batch(&slice, &mut slice_of_found);
             self.shards.counters.count_slice(cx, &mut executor);
-            let progress = self.cluster.step(outcome)?;
+            let progress = self.cluster.step(shard, outcome)?;
             for document in slice_of_found.drain(..) {
                 found.add(Row::Raw(document), &refused)?;
             }
@@ -175,7 +175,7 @@ impl Coordinator {
             return Ok(Access::Elsewhere);
         };
         match self.shards.view(cx, &place).await {
-            Ok(Some((view, state))) => Ok(Access::Here { view, state }),
+            Ok(Some((view, state))) => Ok(Access::Here { shard: place.shard, view, state }),
             Ok(None) => Ok(Access::Absent),
             // The shard has moved or was replaced. A pipeline finds it.
             Err(error) if is_stale(&error) => Ok(Access::Elsewhere),
