@@ -34,6 +34,18 @@ impl Router {
         Box::pin(self.controller.add_node(Command::JoinInvited { token, facts, secret_hash, now_ms }))
     }
 
+    /// Adds a node in place of `former`, or of the node that has replaced it. The new node has the same name and no data.
+    /// Fails with `ConflictingOperationInProgress` if a process runs as that node, with `NodeNotFound` if it was removed, and
+    /// with `HostUnreachable` while one of its groups has no majority on other nodes.
+    pub fn replace_node(
+        &self,
+        former: NodeId,
+        token: String,
+        facts: NodeFacts,
+    ) -> BoxFuture<'_, Result<(NodeId, Arc<Catalog>)>> {
+        Box::pin(self.controller.replace_node(former, token, facts))
+    }
+
     /// Stores this node's facts in the catalog, if they have changed.
     pub fn renew_node(&self, facts: NodeFacts) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.controller.renew_node(facts))

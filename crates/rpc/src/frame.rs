@@ -31,6 +31,9 @@ pub(crate) struct Frame {
     /// The numbers of requests that the caller cancels. From the caller only.
     #[cbor(n(5), default)]
     pub(crate) cancelled: Vec<u64>,
+    /// The number of writes to the sender's Raft log (`replica::transport::history`). From the caller only. Since version 4.
+    #[n(6)]
+    pub(crate) writes: Option<u64>,
 }
 
 /// A request or its reply.
@@ -67,6 +70,9 @@ pub(crate) struct Ping {
     /// Counts the pings of the stream.
     #[n(1)]
     pub(crate) number: u64,
+    /// As in a frame.
+    #[n(2)]
+    pub(crate) writes: Option<u64>,
 }
 
 /// The reply to a ping.

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::codec::{Cbor, Message};
 use crate::frame::{Frame, Ping, Pong};
 use crate::introduction::{Introduction, KnownAddresses};
-use crate::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest};
+use crate::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
 use crate::security::Caller;
 use crate::server::Node;
 use crate::snapshot::{SnapshotAnswer, SnapshotPart};
@@ -29,6 +29,8 @@ const BEAT: &str = "/psdb.Peer/Beat";
 const INSTALL_SNAPSHOT: &str = "/psdb.Peer/InstallSnapshot";
 /// Adds a node to the cluster.
 const JOIN: &str = "/psdb.Peer/Join";
+/// Adds a node in place of one that cannot use its data directory. Since version 4.
+const REPLACE: &str = "/psdb.Peer/Replace";
 /// Asks the callee to identify itself.
 const GREET: &str = "/psdb.Peer/Greet";
 /// Tells the callee where the caller is.
@@ -73,6 +75,10 @@ impl PeerClient {
 
     pub(crate) async fn join(&mut self, request: JoinRequest) -> Result<JoinAnswer, Status> {
         self.call(JOIN, request).await
+    }
+
+    pub(crate) async fn replace(&mut self, request: ReplaceRequest) -> Result<JoinAnswer, Status> {
+        self.call(REPLACE, request).await
     }
 
     pub(crate) async fn greet(&mut self) -> Result<Greeting, Status> {
@@ -142,6 +148,10 @@ impl Service<http::Request<Body>> for PeerServer {
                 JOIN => {
                     let method = Method(|request| node.clone().join(request, caller.clone()));
                     serve::<JoinAnswer, JoinRequest>().unary(method, request).await
+                }
+                REPLACE => {
+                    let method = Method(|request| node.clone().replace(request, caller.clone()));
+                    serve::<JoinAnswer, ReplaceRequest>().unary(method, request).await
                 }
                 GREET => {
                     let method = Method(|GreetRequest {}| node.clone().greet());

@@ -7,6 +7,7 @@
 use base::versions::{SUPPORTED, Versions};
 use base::{BootId, NodeId};
 use minicbor::{Decode, Encode};
+use replica::transport::history::{History, Mark};
 use tonic::Status;
 
 /// Maximum number of characters of another cluster's id in an error message.
@@ -43,13 +44,31 @@ pub(crate) struct Hello {
     /// The node that the sender expects to reach.
     #[n(4)]
     pub(crate) to: NodeId,
+    /// The history of the sender's data directory. This and the following fields are for `fence`. Since version 4.
+    #[n(8)]
+    pub(crate) history: Option<History>,
+    /// The newest mark of the receiver that the sender has seen.
+    #[n(9)]
+    pub(crate) seen: Option<Mark>,
+    /// The recoveries in the sender's catalog, if it has a catalog.
+    #[n(10)]
+    pub(crate) recoveries: Option<Vec<i64>>,
 }
 
 impl Identity {
     /// The hello to the node that should be `to`.
     pub(crate) fn hello(&self, to: NodeId) -> Hello {
         let cluster_id = self.cluster_id.clone();
-        Hello { versions: SUPPORTED, cluster_id, node: self.node, boot: self.boot, to }
+        Hello {
+            versions: SUPPORTED,
+            cluster_id,
+            node: self.node,
+            boot: self.boot,
+            to,
+            history: None,
+            seen: None,
+            recoveries: None,
+        }
     }
 
     /// Checks the hello of another node, and returns who that is. Fails with `FailedPrecondition` and a sentence for

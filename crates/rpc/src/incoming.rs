@@ -20,6 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Status, Streaming};
 
 use crate::clock::{hear, tell};
+use crate::fence::Admitted;
 use crate::frame::{Frame, Numbered};
 use crate::hello::Hello;
 use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
@@ -31,6 +32,7 @@ use crate::service::Service;
 pub(crate) struct Incoming {
     pub(crate) own: NodeId,
     pub(crate) from: NodeId,
+    pub(crate) admitted: Admitted,
     pub(crate) clock: Arc<HybridClock>,
     pub(crate) presence: Arc<Presence>,
     pub(crate) service: Arc<dyn Service>,
@@ -99,6 +101,9 @@ impl Incoming {
                     return None;
                 }
             };
+            if let Err(status) = self.admitted.hear(frame.writes) {
+                return Some(status);
+            }
             self.presence.note(self.from);
             if let Err(status) = hear(&self.clock, self.own, self.from, frame.clock).await {
                 return Some(status);

@@ -9,7 +9,7 @@
 //! The path of a message:
 //! 1. [`Network`] finds the `link` to the other node, which reconnects whenever its connection ends. A connection
 //!    starts with a `hello`. It is refused if the other node belongs to another cluster, supports no common version,
-//!    or is not the expected node.
+//!    or is not the expected node, or if it runs on an old or copied directory (`fence`).
 //! 2. Outgoing messages wait in the link's `lane`. Whenever the connection accepts a frame, all waiting messages
 //!    share it. If there is no room, a Raft message is dropped, and a request waits. When a connection ends, its lane
 //!    is closed and the requests in it fail at once. Their callers decide whether to retry.
@@ -28,6 +28,7 @@
 mod clock;
 mod codec;
 mod connection;
+mod fence;
 mod frame;
 mod grpc;
 mod hello;
@@ -46,10 +47,11 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub use fence::{Fence, Local};
 pub use hello::Identity;
 pub use introduction::{Call, Callers, Introducer};
 pub use lane::FrameCounts;
-pub use member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest, greet, join};
+pub use member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest, greet, join, replace};
 pub use network::{Network, NetworkOptions, PeerHealth};
 pub use presence::Presence;
 pub use security::{MemberSecurity, Security};

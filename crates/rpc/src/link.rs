@@ -12,6 +12,7 @@ use base::limits::{
 };
 use base::{BootId, Code, Entropy, Error, HybridClock, NodeId, ShardId, Timestamp};
 use bytes::Bytes;
+use futures::StreamExt;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::Urgency;
@@ -26,7 +27,7 @@ use crate::clock::hear;
 use crate::connection::Destination;
 use crate::frame::{Frame, Ping, Pong};
 use crate::grpc::PeerClient;
-use crate::hello::Identity;
+use crate::hello::{Hello, Identity};
 use crate::lane::{CloseOnDrop, FrameCounts, Lane};
 use crate::network::{NetworkOptions, PeerHealth};
 use crate::presence::Presence;
@@ -220,7 +221,7 @@ impl Link {
     async fn run(self: Arc<Link>) {
         let mut backoff = BACKOFF_MIN;
         loop {
-            let hello = self.context.identity.hello(self.peer);
+            let hello = self.context.hello(self.peer);
             let (clock, counts) = (self.context.clock.clone(), self.context.frames.clone());
             let lane = Arc::new(Lane::new(hello, clock, counts));
             let closing = CloseOnDrop(lane.clone());
@@ -251,7 +252,13 @@ impl Link {
     /// Connects, exchanges hellos, and checks the identity of the other node.
     async fn open(&self, lane: Arc<Lane>) -> Result<Session, String> {
         let patience = self.context.options.dead_after;
+        let security = &self.context.security;
+        // Otherwise the connection may have no TLS.
+        let is_authenticated = security.is_tls_only() && security.tls().has_certificate();
         let refused = |status: Status| {
+            if is_authenticated {
+                security.fence().refused(self.peer, &status);
+            }
             if status.code() == tonic::Code::PermissionDenied {
                 self.context.is_removed.store(true, Ordering::Relaxed);
             }
@@ -263,17 +270,23 @@ impl Link {
             let endpoint = kept_alive(endpoint(&self.address, patience)?, LINGER / 2);
             let destination = self.context.destination(self.peer, &self.address);
             let mut client = PeerClient::new(destination.connect(&endpoint).await?);
-            let mut answers = client.exchange(lane.clone().frames()).await.map_err(refused)?;
+            let counting = security.clone();
+            let frames =
+                lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame });
+            let mut answers = client.exchange(frames).await.map_err(refused)?;
             let first = answers.message().await.map_err(refused)?.ok_or("it sent no hello")?;
-            let (node, boot) = self.context.identity.check(first.hello).map_err(reason_of)?;
+            let (node, boot) = self.context.identity.check(first.hello.clone()).map_err(reason_of)?;
             if node != self.peer {
                 return Err(format!("the node at this address is {node}"));
+            }
+            if let Some(hello) = &first.hello {
+                security.fence().check(hello, is_authenticated).map_err(reason_of)?;
             }
             self.follow_clock(first.clock).await?;
             let (pings, mut outgoing) = mpsc::channel(2);
             let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
-            let hello = Some(self.context.identity.hello(self.peer));
-            pings.try_send(Ping { hello, number: 0 }).map_err(|error| error.to_string())?;
+            let hello = Some(self.context.hello(self.peer));
+            pings.try_send(Ping { hello, number: 0, writes: None }).map_err(|error| error.to_string())?;
             let pongs = client.beat(outgoing).await.map_err(reason_of)?;
             self.facts.lock().boot = Some(boot);
             self.context.is_removed.store(false, Ordering::Relaxed);
@@ -317,7 +330,8 @@ impl Link {
                     if silence.is_over(&self.context.options) {
                         return format!("nothing received for {} ms", silence.here.as_millis());
                     }
-                    let next = Ping { hello: None, number: ping.0 + 1 };
+                    let writes = self.context.security.fence().writes();
+                    let next = Ping { hello: None, number: ping.0 + 1, writes };
                     // If earlier pings still wait to be sent, another one would be useless.
                     if silence.asks(&self.context.options) && pings.try_send(next).is_ok() {
                         ping = (ping.0 + 1, Instant::now());
@@ -402,6 +416,11 @@ pub(crate) fn request_units(bytes: usize) -> u32 {
 }
 
 impl Context {
+    /// This node's hello to another one.
+    pub(crate) fn hello(&self, peer: NodeId) -> Hello {
+        self.security.fence().complete(self.identity.hello(peer))
+    }
+
     /// A node of the cluster.
     pub(crate) fn destination(&self, peer: NodeId, address: &str) -> Destination {
         Destination {

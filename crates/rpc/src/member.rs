@@ -1,4 +1,4 @@
-//! Finding a cluster and joining it. These two calls do not use the streams, because their caller has no id yet.
+//! Finding a cluster and joining it. These calls do not use the streams, because their caller has no id yet.
 //!
 //! `server` calls them before it starts to serve.
 
@@ -59,6 +59,18 @@ pub struct JoinRequest {
     /// The secret of its invitation.
     #[n(10)]
     pub secret: Option<InvitationSecret>,
+}
+
+/// The request of a node that cannot use its data directory. It needs no invitation, but the node's certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct ReplaceRequest {
+    /// Its id.
+    #[n(0)]
+    pub(crate) former: NodeId,
+    /// The empty node that takes its place.
+    #[n(1)]
+    pub(crate) successor: JoinRequest,
 }
 
 /// The secret of an invitation.
@@ -151,11 +163,34 @@ pub fn join<'a>(
     Box::pin(async move {
         let joined =
             call(address, security, expected, timeout, async |mut client| client.join(request).await);
-        match joined.await? {
+        joined.await?.into_reply()
+    })
+}
+
+/// As [`join`], for a node that takes the place of `former`, and still has that node's certificate.
+pub fn replace<'a>(
+    address: &'a str,
+    security: &'a Arc<Security>,
+    expected: Expected,
+    former: NodeId,
+    successor: JoinRequest,
+    timeout: Duration,
+) -> BoxFuture<'a, Result<JoinReply, PeerFailure>> {
+    Box::pin(async move {
+        let request = ReplaceRequest { former, successor };
+        let joined =
+            call(address, security, expected, timeout, async |mut client| client.replace(request).await);
+        joined.await?.into_reply()
+    })
+}
+
+impl JoinAnswer {
+    fn into_reply(self) -> Result<JoinReply, PeerFailure> {
+        match self {
             JoinAnswer::Joined(reply) => Ok(reply),
             JoinAnswer::Refused(error) => Err(PeerFailure::Refused { error, primary: None }),
         }
-    })
+    }
 }
 
 /// Asks the node at `address` (`host:port`) to identify itself. Fails with `Unreachable`.

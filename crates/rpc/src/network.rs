@@ -22,9 +22,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::fence::Refusal;
+use crate::frame::Ping;
+use crate::grpc::PeerClient;
 use crate::hello::Identity;
 use crate::lane::FrameCounts;
-use crate::link::{Context, Link};
+use crate::link::{self, Context, Link};
 use crate::presence::Presence;
 use crate::security::Security;
 use crate::service::Service;
@@ -188,6 +191,22 @@ impl Network {
         links.values().for_each(|link| link.stop("this node is stopping"));
         self.inner.sending.close();
         *self.inner.local.write() = None;
+        self.inner.context.security.fence().stop();
+    }
+
+    /// Shows this node's hello to a node that a recovery has given up, which stops that node. Returns whether it has
+    /// refused the hello for that reason.
+    pub async fn dismiss(&self, node: NodeId, address: &str) -> bool {
+        let context = &self.inner.context;
+        let patience = context.options.dead_after;
+        let ping = Ping { hello: Some(context.hello(node)), number: 0, writes: None };
+        let refusal = async {
+            let channel = link::connect(context.destination(node, address), patience).await.ok()?;
+            PeerClient::new(channel).beat(futures::stream::iter([ping])).await.err()
+        };
+        let refusal = tokio::time::timeout(patience * 2, refusal).await.ok().flatten();
+        refusal
+            .is_some_and(|status| matches!(base::cbor::decode(status.details()), Ok(Refusal::Recoveries(_))))
     }
 
     fn link(&self, to: NodeId) -> Option<Arc<Link>> {

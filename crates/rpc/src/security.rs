@@ -10,11 +10,12 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use base::{BootId, NodeId};
+use base::NodeId;
 use tls::{Expected, NodeTls, Peer, node_name};
 use tokio::sync::watch;
 use tonic::Status;
 
+use crate::fence::{Admitted, Fence};
 use crate::hello::{Hello, Identity};
 use crate::introduction::Callers;
 
@@ -33,6 +34,7 @@ pub struct Security {
     tls: NodeTls,
     members: watch::Sender<MemberSecurity>,
     callers: Callers,
+    fence: Fence,
 }
 
 /// The other end of a connection that was accepted.
@@ -47,12 +49,22 @@ pub(crate) struct Caller {
 impl Security {
     /// The security of a node that knows no others.
     pub fn new(tls: NodeTls) -> Security {
-        Security { tls, members: watch::Sender::default(), callers: Callers::default() }
+        Security {
+            tls,
+            members: watch::Sender::default(),
+            callers: Callers::default(),
+            fence: Fence::default(),
+        }
     }
 
     /// The certificates.
     pub fn tls(&self) -> &NodeTls {
         &self.tls
+    }
+
+    /// The check for old directories, copies and nodes that were given up.
+    pub fn fence(&self) -> &Fence {
+        &self.fence
     }
 
     /// Who has called this node.
@@ -117,15 +129,18 @@ impl<'s> StreamCheck<'s> {
     }
 
     /// Checks the first message, which must match the certificate. Returns who the other node is.
-    pub(crate) fn hello(&self, hello: Option<Hello>) -> Result<(NodeId, BootId), Status> {
-        let (from, boot) = self.identity.check(hello)?;
-        if self.security.members.borrow().removed.contains(&from) {
-            return Err(Status::permission_denied(format!("{from} was removed from the cluster")));
-        }
+    pub(crate) fn hello(&self, hello: Option<Hello>) -> Result<(NodeId, Admitted), Status> {
+        let (from, _) = self.identity.check(hello.clone())?;
         let name = node_name(&self.identity.cluster_id, from);
         if !self.caller.is_plain && !self.caller.peer.is_called(&name) {
             return Err(Status::unauthenticated(format!("the certificate is not that of {from}")));
         }
-        Ok((from, boot))
+        // First, because its refusals tell a removed node why it must stop.
+        let admitted =
+            hello.map(|hello| self.security.fence.check(&hello, !self.caller.is_plain)).transpose()?;
+        if self.security.members.borrow().removed.contains(&from) {
+            return Err(Status::permission_denied(format!("{from} was removed from the cluster")));
+        }
+        Ok((from, admitted.unwrap_or_default()))
     }
 }

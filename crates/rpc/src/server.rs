@@ -27,7 +27,7 @@ use crate::hello::Identity;
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::introduction::{self, Introduction, KnownAddresses};
 use crate::link::{CONNECTION_WINDOW_BYTES, ROOM_UNIT_BYTES, STREAM_WINDOW_BYTES, innermost};
-use crate::member::{Applicant, Greeting, JoinAnswer, JoinRequest};
+use crate::member::{Applicant, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
@@ -149,13 +149,15 @@ impl Node {
     ) -> Result<Answered<Frame>, Status> {
         let check = self.check(caller)?;
         let Frame { hello, clock, .. } = first(&mut frames).await?;
-        let (from, _) = check.hello(hello)?;
+        let (from, admitted) = check.hello(hello)?;
         let identity = check.identity;
         hear(&self.clock, identity.node, from, clock).await?;
-        let answers = Arc::new(Answers::new(identity.hello(from), self.clock.clone()));
+        let answers =
+            Arc::new(Answers::new(self.security.fence().complete(identity.hello(from)), self.clock.clone()));
         let incoming = Incoming {
             own: identity.node,
             from,
+            admitted,
             clock: self.clock.clone(),
             presence: self.presence.clone(),
             service: self.service.clone(),
@@ -180,17 +182,21 @@ impl Node {
         caller: Caller,
     ) -> Result<Answered<Pong>, Status> {
         let check = self.check(caller)?;
-        let (from, _) = check.hello(first(&mut pings).await?.hello)?;
+        let (from, admitted) = check.hello(first(&mut pings).await?.hello)?;
         let identity = check.identity;
-        let state = (pings, self.presence.clone(), self.stopped.clone());
-        let pongs = futures::stream::unfold(state, move |(mut pings, presence, mut stopped)| async move {
-            let ping = tokio::select! {
-                ping = pings.message() => ping.transpose()?.inspect(|_| presence.note(from)),
-                _ = stopped.wait_for(|stopped| *stopped) => Err(stopping()),
-            };
-            let pong = ping.map(|ping| Pong { number: ping.number, boot: identity.boot });
-            Some((pong, (pings, presence, stopped)))
-        });
+        let state = (pings, admitted, self.presence.clone(), self.stopped.clone());
+        let pongs =
+            futures::stream::unfold(state, move |(mut pings, admitted, presence, mut stopped)| async move {
+                let ping = tokio::select! {
+                    ping = pings.message() => ping.transpose()?,
+                    _ = stopped.wait_for(|stopped| *stopped) => Err(stopping()),
+                };
+                let ping = ping.and_then(|ping| admitted.hear(ping.writes).map(|()| ping));
+                let pong = ping
+                    .inspect(|_| presence.note(from))
+                    .map(|ping| Pong { number: ping.number, boot: identity.boot });
+                Some((pong, (pings, admitted, presence, stopped)))
+            });
         Ok(Box::pin(pongs))
     }
 
@@ -223,6 +229,17 @@ impl Node {
             Ok(reply) => JoinAnswer::Joined(reply),
             Err(error) => JoinAnswer::Refused(error),
         })
+    }
+
+    pub(crate) async fn replace(
+        self: Arc<Node>,
+        ReplaceRequest { former, successor }: ReplaceRequest,
+        caller: Caller,
+    ) -> Result<JoinAnswer, Status> {
+        if !caller.peer.is_called(&tls::node_name(&self.identity()?.cluster_id, former)) {
+            return Err(Status::unauthenticated(format!("the certificate is not that of {former}")));
+        }
+        Ok(self.service.replace(former, successor).await.map_or_else(JoinAnswer::Refused, JoinAnswer::Joined))
     }
 
     pub(crate) async fn introduce(

@@ -47,6 +47,11 @@ pub trait Service: Send + Sync + 'static {
     /// Adds a node to the cluster, if it may join.
     async fn join(&self, request: JoinRequest, applicant: Applicant) -> base::Result<JoinReply>;
 
+    /// Adds a node in place of `former`, whose certificate the caller has shown.
+    async fn replace(&self, former: NodeId, _request: JoinRequest) -> base::Result<JoinReply> {
+        Err(base::Error::new(base::Code::COMMAND_NOT_SUPPORTED, format!("this node cannot replace {former}")))
+    }
+
     /// Identifies this node, also while it belongs to no cluster.
     async fn greet(&self) -> Greeting;
 }

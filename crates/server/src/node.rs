@@ -6,6 +6,7 @@
 mod background;
 mod foundation;
 mod parts;
+pub(crate) mod rebuild;
 mod serving;
 
 use std::net::SocketAddr;
@@ -80,6 +81,7 @@ impl Server {
         tokio::select! {
             awaited = ground.await_catalog(&host, &place) => awaited?,
             () = &mut locating => {}
+            fault = host.faulted() => return Err(fault.into()),
         }
         let reserve = ground.settings.disk_reserve_bytes;
         let spill = TemporaryFiles::open(&ground.directory, limits::TEMPORARY_FILES_BYTES_MAX, reserve)?;

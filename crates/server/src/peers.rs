@@ -67,6 +67,29 @@ impl PeerService {
         self.router.get().ok_or_else(|| Error::new(Code::NOT_WRITABLE_PRIMARY, message))
     }
 
+    /// The reply to a node that has been added.
+    fn welcome(
+        &self,
+        node: NodeId,
+        catalog: &Catalog,
+        public_key: Option<Vec<u8>>,
+    ) -> base::Result<JoinReply> {
+        let identity = self.identity.lock().clone();
+        let cluster_id = identity.expect("a node with a router belongs to a cluster").cluster_id;
+        let certificates = match (catalog.trust().authority(), public_key) {
+            (Some(record), Some(key)) => authority(record)
+                .issue(vec![node_name(&cluster_id, node)], &key, now_s())
+                .map_err(|error| Error::bad_value(error.to_string()))?,
+            _ => Vec::new(),
+        };
+        let certificates = certificates.into_iter().map(Into::into).collect();
+        tracing::info!(
+            name = catalog.node(node).map(|joined| &joined.facts.name),
+            "a node has joined the cluster"
+        );
+        Ok(JoinReply { cluster_id, node, peers: addresses(catalog), certificates })
+    }
+
     /// Fails unless a node may join without an invitation.
     async fn check_applicant(&self, router: &Router, applicant: Applicant) -> Result<(), Error> {
         if applicant.is_admitted {
@@ -132,14 +155,7 @@ impl Service for PeerService {
         if let Some(wanted) = &request.cluster_name {
             router.check_cluster_name(wanted)?;
         }
-        let facts = NodeFacts {
-            storage: request.roles.is_empty() || request.roles.iter().any(|role| role == STORAGE_ROLE),
-            name: request.name,
-            listen: request.listen,
-            peer: request.peer,
-            labels: request.labels,
-            versions: request.versions,
-        };
+        let facts = facts(&request);
         let (node, catalog) = match request.secret {
             Some(secret) => {
                 let hash = Fingerprint::of(&secret.0).0.to_vec();
@@ -150,20 +166,17 @@ impl Service for PeerService {
                 router.join_node(request.token, facts).await?
             }
         };
-        let identity = self.identity.lock().clone();
-        let cluster_id = identity.expect("a node with a router belongs to a cluster").cluster_id;
-        let certificates = match (catalog.trust().authority(), request.public_key) {
-            (Some(record), Some(key)) => authority(record)
-                .issue(vec![node_name(&cluster_id, node)], &key, now_s())
-                .map_err(|error| Error::bad_value(error.to_string()))?,
-            _ => Vec::new(),
-        };
-        let certificates = certificates.into_iter().map(Into::into).collect();
-        tracing::info!(
-            name = catalog.node(node).map(|joined| &joined.facts.name),
-            "a node has joined the cluster"
-        );
-        Ok(JoinReply { cluster_id, node, peers: addresses(&catalog), certificates })
+        self.welcome(node, &catalog, request.public_key.map(Vec::from))
+    }
+
+    async fn replace(&self, former: NodeId, request: JoinRequest) -> base::Result<JoinReply> {
+        let (facts, router) = (facts(&request), self.router()?);
+        if let Some(wanted) = &request.cluster_name {
+            router.check_cluster_name(wanted)?;
+        }
+        let (node, catalog) = router.replace_node(former, request.token, facts).await?;
+        tracing::warn!(%former, %node, "a node cannot use its data directory, and is rebuilt under a new id");
+        self.welcome(node, &catalog, request.public_key.map(Vec::from))
     }
 
     async fn greet(&self) -> Greeting {
@@ -175,6 +188,17 @@ impl Service for PeerService {
             name: self.settings.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }
+    }
+}
+
+fn facts(request: &JoinRequest) -> NodeFacts {
+    NodeFacts {
+        storage: request.roles.is_empty() || request.roles.iter().any(|role| role == STORAGE_ROLE),
+        name: request.name.clone(),
+        listen: request.listen.clone(),
+        peer: request.peer.clone(),
+        labels: request.labels.clone(),
+        versions: request.versions,
     }
 }
 

@@ -1,16 +1,18 @@
 //! Runs a node as a process, with a runtime, logs and signal handlers.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
 use crate::logging::{self, RecentLog};
+use crate::node::rebuild;
 use crate::options::{Options, Settings};
 use crate::{Failure, Server};
 
 /// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. It was already logged
-/// unless it is [`Failure::Options`].
+/// unless it is [`Failure::Options`]. A node that must be rebuilt executes the program again, with the same arguments.
 pub fn main(options: &Options) -> Result<(), Failure> {
     let settings = options.resolve()?;
     let recent = Arc::new(RecentLog::default());
@@ -32,19 +34,22 @@ fn run_to_end(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure>
 async fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let mut server = tokio::select! {
-        started = Server::start_with_log(settings, recent) => started?,
+        started = Server::start_with_log(settings, recent) => {
+            started.map_err(|failure| rebuild::restart(failure, None))?
+        }
         // While the node waits for its cluster, it can be stopped at any time.
         name = signals.next() => {
             info!(signal = name, "stopping before the node has started");
             return Ok(());
         }
     };
+    let started = Instant::now();
     tokio::select! {
         name = signals.next() => {
             info!(signal = name, "stopping");
             server.stop().await
         }
-        failure = server.failed() => Err(failure),
+        failure = server.failed() => Err(rebuild::restart(failure, Some(started.elapsed()))),
     }
 }
 

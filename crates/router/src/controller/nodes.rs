@@ -2,6 +2,8 @@
 //!
 //! `server` calls it for nodes that want to join, and for this node when it starts.
 
+mod replace;
+
 use std::sync::Arc;
 
 use base::{Code, Error, NodeId, ReplicaId, Result};

@@ -684,7 +684,10 @@ pub(super) fn frames() -> Vec<Frame> {
 }
 
 pub(super) fn pings() -> Vec<Ping> {
-    vec![Ping { hello: Some(hello()), number: 0 }, Ping { hello: None, number: u64::MAX }]
+    vec![
+        Ping { hello: Some(hello()), number: 0, writes: None },
+        Ping { hello: None, number: u64::MAX, writes: None },
+    ]
 }
 
 pub(super) fn pongs() -> Vec<Pong> {

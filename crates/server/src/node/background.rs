@@ -42,6 +42,7 @@ pub(super) fn start(
         tokio::spawn(sweep_cursors(router.clone())),
         tokio::spawn(follow_names(host.clone(), recent.clone())),
         tokio::spawn(watch_peers(host.clone(), network.clone())),
+        tokio::spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
         tokio::spawn(update_facts(router.clone(), ground.facts())),
         tokio::spawn(certificates.keep(router.clone(), host.clone())),
     ];

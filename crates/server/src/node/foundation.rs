@@ -58,7 +58,6 @@ impl Foundation {
         let audit_log = audit::open(settings.audit_log.as_deref())?;
         let files = FileLimits::claim()?;
         let mut directory = DataDirectory::open(&settings.data)?;
-        directory.check_raft_log()?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         let warnings = Arc::new(Warnings::default());
         surroundings::check_directory(&settings.data, &warnings);
@@ -88,16 +87,21 @@ impl Foundation {
             service.clone(),
             stop,
         ));
-        let place = match directory.identity() {
-            Some(identity) => Place::known(identity.clone()),
-            None => {
-                let newcomer = JoiningNode {
-                    settings: &settings,
-                    listen: address.to_string(),
-                    peer: peer_address.to_string(),
-                    entropy: entropy.as_ref(),
-                    security: &security,
-                };
+        let newcomer = JoiningNode {
+            settings: &settings,
+            listen: address.to_string(),
+            peer: peer_address.to_string(),
+            entropy: entropy.as_ref(),
+            security: &security,
+        };
+        let rebuilt = super::rebuild::if_needed(&mut directory, &newcomer).await?;
+        let place = match (rebuilt, directory.identity()) {
+            (Some(place), _) => place,
+            (None, Some(identity)) => {
+                directory.check_raft_log()?;
+                Place::known(identity.clone())
+            }
+            (None, None) => {
                 let place = newcomer.find_place().await?;
                 if let Some(certificate) = &place.certificate {
                     // Before the identity: a node with an identity must be able to connect to its cluster.

@@ -9,6 +9,7 @@ use base::id::CATALOG_SHARD;
 use base::versions::SUPPORTED;
 use catalog::{Command, NodeFacts};
 use replica::spawn::Spawner;
+use replica::transport::history::Witness;
 use replica::{CompactionPolicy, HostOptions};
 use router::{FIRST_NODE, Host, Router, found_cluster};
 use rpc::{Introducer, Network, NetworkOptions};
@@ -16,6 +17,7 @@ use storage::Identity;
 use tracing::info;
 
 use super::foundation::Foundation;
+use super::rebuild::LocalNode;
 use crate::Failure;
 use crate::admin::Admin;
 use crate::certificates::Certificates;
@@ -83,11 +85,12 @@ impl Foundation {
         network: &Network,
         spawner: Arc<dyn Spawner>,
     ) -> Result<Host, Failure> {
+        let witness = Arc::new(Witness::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
         let options = HostOptions {
             node: place.identity.node_id,
             store: engines.store.clone(),
             raft_log: engines.raft_log.clone(),
-            log_writer: engines.writer.clone(),
+            log_writer: witness.clone(),
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
             spawner,
@@ -96,7 +99,10 @@ impl Foundation {
             compaction: CompactionPolicy::default(),
             bug: Default::default(),
         };
-        Ok(Host::start(options).await?)
+        let host = Host::start(options).await?;
+        let (identity, directory) = (place.identity.clone(), self.directory.clone());
+        self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));
+        Ok(host)
     }
 
     /// Waits until this node has a replica of the catalog. The founding node creates it, and the others receive it from

@@ -1,0 +1,221 @@
+//! Keeps out processes that have a valid certificate and must not take part: those on an old or copied directory
+//! (`replica::transport::history`), nodes that were replaced, and nodes from the other side of a recovery.
+//!
+//! Both ends of a connection check the other's hello. The end that learns that it is the outdated one is fenced: it accepts
+//! nothing more, and tells its [`Local`] node, which stops. Always holds: only a node with a certificate of the cluster can
+//! fence this one, or change what it remembers.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::{BootId, NodeId};
+use catalog::Catalog;
+use minicbor::{Decode, Encode};
+use parking_lot::{Mutex, RwLock};
+use replica::transport::history::{Mark, Witness};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use crate::hello::Hello;
+
+/// A process with an open stream counts as running until it has been silent for this long. It pings about once a second.
+const RUNNING_SILENCE_MAX: Duration = Duration::from_millis(2_500);
+
+/// What the fence needs of its node.
+pub trait Local: Send + Sync + 'static {
+    /// This node's copy of the catalog, if it has one.
+    fn catalog(&self) -> Option<Arc<Catalog>>;
+
+    /// Stops this node. Called at most once, with a sentence for the operator.
+    fn fence(&self, reason: String);
+}
+
+/// See the module's comment. It checks nothing until it is started.
+#[derive(Default)]
+pub struct Fence {
+    started: RwLock<Option<Arc<Started>>>,
+}
+
+struct Started {
+    witness: Arc<Witness>,
+    local: Arc<dyn Local>,
+    is_fenced: AtomicBool,
+    /// The process of each node that has last opened a stream, while one is open.
+    callers: Mutex<BTreeMap<NodeId, Weak<Process>>>,
+}
+
+struct Process {
+    boot: BootId,
+    heard: Mutex<Instant>,
+}
+
+/// Why a hello was refused, in the details of the status.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) enum Refusal {
+    /// The history lacks this mark.
+    #[n(0)]
+    Lacks(#[n(0)] Mark),
+    /// This node has replaced the sender.
+    #[n(1)]
+    ReplacedBy(#[n(0)] NodeId),
+    /// The refusing node has gone through these recoveries.
+    #[n(2)]
+    Recoveries(#[n(0)] Vec<i64>),
+}
+
+/// An open stream of another node.
+#[derive(Default)]
+pub(crate) struct Admitted(Option<(Weak<Started>, NodeId, Arc<Process>)>);
+
+impl std::fmt::Debug for Fence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Fence")
+    }
+}
+
+impl Fence {
+    /// Starts to check hellos. Call it before the node connects to others or accepts them.
+    pub fn start(&self, witness: Arc<Witness>, local: Arc<dyn Local>) {
+        let started = Started { witness, local, is_fenced: false.into(), callers: Mutex::default() };
+        *self.started.write() = Some(Arc::new(started));
+    }
+
+    /// Releases the node's Raft log and replicas.
+    pub(crate) fn stop(&self) {
+        *self.started.write() = None;
+    }
+
+    fn started(&self) -> Option<Arc<Started>> {
+        self.started.read().clone()
+    }
+
+    /// Adds what the receiver checks to a hello of this node.
+    pub(crate) fn complete(&self, hello: Hello) -> Hello {
+        let Some(started) = self.started() else { return hello };
+        let (history, seen) = (Some(started.witness.history()), started.witness.mark_of(hello.to));
+        Hello { history, seen, recoveries: started.recoveries(), ..hello }
+    }
+
+    /// The count that accompanies a frame or a ping of this node.
+    pub(crate) fn writes(&self) -> Option<u64> {
+        self.started.read().as_ref().map(|started| started.witness.writes())
+    }
+
+    /// Checks the hello of another node of the cluster.
+    pub(crate) fn check(&self, hello: &Hello, is_authenticated: bool) -> Result<Admitted, Status> {
+        let Some(started) = self.started() else { return Ok(Admitted::default()) };
+        let (own, from) = (hello.to, hello.node);
+        if is_authenticated {
+            let recoveries = hello.recoveries.clone().map(Refusal::Recoveries);
+            recoveries.iter().for_each(|recoveries| started.consider(from, recoveries));
+        }
+        started.check_recoveries(hello)?;
+        if is_authenticated {
+            hello.seen.iter().for_each(|seen| started.consider(from, &Refusal::Lacks(*seen)));
+        }
+        started.check_running()?;
+        if let Some(successor) = started.local.catalog().and_then(|catalog| catalog.node(from)?.replaced_by) {
+            let message = format!("{from} was removed from the cluster: {successor} has replaced it");
+            return Err(refusal(Code::PermissionDenied, message, &Refusal::ReplacedBy(successor)));
+        }
+        // Programs of version 3 have no history.
+        let Some(history) = hello.history.as_ref().filter(|_| is_authenticated) else {
+            return Ok(Admitted::default());
+        };
+        let mut callers = started.callers.lock();
+        let open = callers.get(&from).and_then(Weak::upgrade);
+        let is_running = |other: &Process| other.heard.lock().elapsed() < RUNNING_SILENCE_MAX;
+        // A fresh copy of a running node's directory lacks nothing yet. It soon will, and must not take over before.
+        if open.as_ref().is_some_and(|open| open.boot != history.boot() && is_running(open))
+            && started.witness.mark_of(from).is_some_and(|mark| history.contains(mark))
+        {
+            return Err(Status::unavailable(format!("another process is connected to {own} as {from}")));
+        }
+        started.witness.admit(from, history).map_err(|mark| {
+            let message =
+                format!("{from} runs on an old or copied directory: {own} has seen a later state of it");
+            refusal(Code::FailedPrecondition, message, &Refusal::Lacks(mark))
+        })?;
+        let process = open
+            .filter(|open| open.boot == history.boot())
+            .unwrap_or_else(|| Arc::new(Process { boot: history.boot(), heard: Mutex::new(Instant::now()) }));
+        callers.insert(from, Arc::downgrade(&process));
+        Ok(Admitted(Some((Arc::downgrade(&started), from, process))))
+    }
+
+    /// Takes the status with which an authenticated node has refused this one.
+    pub(crate) fn refused(&self, by: NodeId, status: &Status) {
+        if let (Some(started), Ok(refusal)) = (self.started(), base::cbor::decode(status.details())) {
+            started.consider(by, &refusal);
+        }
+    }
+}
+
+impl Started {
+    fn recoveries(&self) -> Option<Vec<i64>> {
+        Some(self.local.catalog()?.cluster().recoveries.iter().map(|recovery| recovery.0).collect())
+    }
+
+    /// Nodes with different recoveries have different data under the same ids. A node without a catalog has none.
+    fn check_recoveries(&self, hello: &Hello) -> Result<(), Status> {
+        let (Some(own), Some(theirs)) = (self.recoveries(), &hello.recoveries) else { return Ok(()) };
+        let (node, from) = (hello.to, hello.node);
+        let message = match () {
+            () if own == *theirs => return Ok(()),
+            () if own.starts_with(theirs) => format!("the cluster of {node} was recovered without {from}"),
+            () if theirs.starts_with(&own) => format!("the cluster of {from} was recovered without {node}"),
+            () => format!("{node} and {from} were recovered apart, and belong to different clusters now"),
+        };
+        Err(refusal(Code::FailedPrecondition, message, &Refusal::Recoveries(own)))
+    }
+
+    /// Fences this node if what another one says shows that it is outdated.
+    fn consider(&self, from: NodeId, said: &Refusal) {
+        let is_before = |theirs: &[i64]| {
+            self.recoveries().is_some_and(|own| own.len() < theirs.len() && theirs.starts_with(&own))
+        };
+        let reason = match said {
+            Refusal::Lacks(mark) if !self.witness.history().contains(*mark) => format!(
+                "{from} has seen a later state of this node than its data directory has: the directory is an old one, \
+                 or a copy of it has run"
+            ),
+            Refusal::ReplacedBy(successor) => {
+                format!("{successor} has replaced this node: its data directory is an old one, or a copy")
+            }
+            Refusal::Recoveries(theirs) if is_before(theirs) => {
+                format!("{from} reports that the cluster was recovered without this data directory")
+            }
+            Refusal::Lacks(_) | Refusal::Recoveries(_) => return,
+        };
+        if !self.is_fenced.swap(true, Ordering::SeqCst) {
+            self.local.fence(reason);
+        }
+    }
+
+    fn check_running(&self) -> Result<(), Status> {
+        match self.is_fenced.load(Ordering::SeqCst) {
+            true => Err(Status::unavailable("the node is fenced")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Admitted {
+    /// Takes the count of a frame or a ping, before the rest of it. Fails if the stream must end.
+    pub(crate) fn hear(&self, writes: Option<u64>) -> Result<(), Status> {
+        let Some((started, node, process)) = &self.0 else { return Ok(()) };
+        let Some(started) = started.upgrade() else { return Ok(()) };
+        started.check_running()?;
+        *process.heard.lock() = Instant::now();
+        let mark = Mark { boot: process.boot, writes: writes.unwrap_or_default() };
+        let superseded = |_| Status::failed_precondition(format!("another process has connected as {node}"));
+        started.witness.hear(*node, mark).map_err(superseded)
+    }
+}
+
+fn refusal(code: Code, message: String, refusal: &Refusal) -> Status {
+    Status::with_details(code, message, base::cbor::encode(refusal).expect("numbers always encode").into())
+}
