@@ -149,6 +149,9 @@ pub struct ClusterRecord {
     /// The recoveries from a lost majority that led to this cluster, oldest first. Nodes with other lists never form one cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryId>,
+    /// Whether it refuses all changes. Only a node that reads a copy of a directory has such a catalog, in its memory.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_read_only: bool,
 }
 
 /// One recovery from a lost majority: a random number that all survivors of its plan share.
@@ -169,6 +172,7 @@ impl Default for ClusterRecord {
             balancer: BalancerSettings::default(),
             version: first_version(),
             recoveries: Vec::new(),
+            is_read_only: false,
         }
     }
 }

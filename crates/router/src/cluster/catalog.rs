@@ -13,10 +13,13 @@ use replica::CatalogHandle;
 use super::Cluster;
 use crate::OperationContext;
 use crate::cluster::retry::{Attempts, unavailable};
+use crate::command::ReadMode;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// Timeout of a single request to another node.
 const ATTEMPT_MS_MAX: u64 = 5_000;
+/// How long a read that may be stale waits for the catalog's leader.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// This node's copy of the catalog. It may be behind.
@@ -56,9 +59,45 @@ impl Cluster {
         }
     }
 
+    /// The catalog for a client's read: the current one, or this node's copy if the read may go to secondaries and the catalog's
+    /// leader does not answer soon. So a node without a quorum can still list and dump what it has.
+    pub(crate) async fn catalog_to_read(&self, cx: &OperationContext) -> Result<Arc<Catalog>> {
+        if cx.reads.mode == ReadMode::Primary || cx.reads.causal {
+            return self.catalog_now().await;
+        }
+        if self.lacks_majority(&self.catalog_replica()) {
+            return Ok(self.catalog_copy());
+        }
+        tokio::time::timeout(LEADER_WAIT, self.catalog_now())
+            .await
+            .unwrap_or_else(|_| Ok(self.catalog_copy()))
+    }
+
+    /// Whether this node has lost its connections to so many voters of a group that the others are no majority.
+    pub(crate) fn lacks_majority<M: replica::StateMachine>(
+        &self,
+        replica: &replica::ReplicaHandle<M>,
+    ) -> bool {
+        let membership = replica.membership();
+        let nodes = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
+        let lost = nodes.filter(|node| **node != self.node && self.peers.outage(**node).is_some());
+        lost.count() * 2 >= membership.voters.len()
+    }
+
+    /// Fails with `IllegalOperation` (20) if this node only reads a copy of a data directory.
+    fn check_writable(&self) -> Result<()> {
+        let message =
+            "This node was started with --read-only, so the cluster's definitions cannot be changed here.";
+        match self.catalog_copy().cluster().is_read_only {
+            true => Err(Error::new(Code::ILLEGAL_OPERATION, message)),
+            false => Ok(()),
+        }
+    }
+
     /// Changes the catalog. On return, the change is fsynced on a majority of the voters. This node's copy may be
     /// behind.
     pub(crate) async fn change_catalog(&self, command: Command) -> Result<Reply> {
+        self.check_writable()?;
         let mut attempts = Attempts::new();
         let cx = OperationContext::default();
         loop {

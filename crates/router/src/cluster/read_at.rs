@@ -132,7 +132,7 @@ impl Cluster {
         namespace: &Namespace,
     ) -> Result<Option<Arc<CollectionRecord>>> {
         match cx.at.chosen() {
-            None => self.stored_collection(namespace).await,
+            None => self.stored_collection(cx, namespace).await,
             Some(at) => Box::pin(self.collection_at(cx, namespace, at)).await,
         }
     }

@@ -11,8 +11,8 @@ use document::text::TextFields;
 use query::read::ReadSpec;
 
 use super::Cluster;
-use crate::ShardHandle;
 use crate::buckets::check_not_buckets;
+use crate::{OperationContext, ShardHandle};
 use catalog::{Catalog, IndexSpec};
 
 impl Cluster {
@@ -29,19 +29,20 @@ impl Cluster {
             return Ok(Some(Arc::clone(record)));
         }
         check_not_buckets(namespace)?;
-        Box::pin(self.stored_collection(namespace)).await
+        Box::pin(self.stored_collection(&OperationContext::default(), namespace)).await
     }
 
-    /// The collection with this name. A linearizable read of the catalog confirms that it does not exist.
+    /// The collection with this name. [`Cluster::catalog_to_read`] confirms that it does not exist.
     pub(super) async fn stored_collection(
         &self,
+        cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Option<Arc<CollectionRecord>>> {
         if let Some(record) = self.catalog_copy().find(namespace) {
             return Ok(Some(Arc::clone(record)));
         }
         // Rare, and a large future.
-        Ok(Box::pin(self.catalog_now()).await?.find(namespace).cloned())
+        Ok(Box::pin(self.catalog_to_read(cx)).await?.find(namespace).cloned())
     }
 
     /// The collection, with every definition that was acknowledged before. Fails with `NamespaceNotFound` (26), and with

@@ -209,13 +209,13 @@ impl Controller {
     /// `listCollections`, sorted by name.
     pub(crate) async fn list_collections(
         &self,
-        _cx: &OperationContext,
+        cx: &OperationContext,
         database: &str,
     ) -> Result<Vec<CollectionInfo>> {
         if database == CONFIG_DATABASE {
             return Ok(config_database::collections());
         }
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog_to_read(cx).await?;
         let records = catalog.active().filter(|record| record.namespace.database == database);
         let info = |record: &Arc<CollectionRecord>| CollectionInfo {
             name: record.namespace.collection.clone(),
@@ -231,8 +231,8 @@ impl Controller {
     }
 
     /// `listDatabases`, sorted by name: the databases that have a collection.
-    pub(crate) async fn list_databases(&self, _cx: &OperationContext) -> Result<Vec<DatabaseInfo>> {
-        let catalog = self.cluster.catalog_now().await?;
+    pub(crate) async fn list_databases(&self, cx: &OperationContext) -> Result<Vec<DatabaseInfo>> {
+        let catalog = self.cluster.catalog_to_read(cx).await?;
         let mut sizes: BTreeMap<String, u64> = BTreeMap::new();
         for record in catalog.active() {
             *sizes.entry(record.namespace.database.clone()).or_default() +=
@@ -321,10 +321,10 @@ impl Controller {
     /// `listIndexes`. Fails with `NamespaceNotFound` (26).
     pub(crate) async fn list_indexes(
         &self,
-        _cx: &OperationContext,
+        cx: &OperationContext,
         namespace: Namespace,
     ) -> Result<Vec<IndexSpec>> {
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog_to_read(cx).await?;
         catalog.check_no_view(&namespace)?;
         check_not_buckets(&namespace)?;
         let record = catalog.find(&namespace).ok_or_else(|| {

@@ -30,7 +30,7 @@ impl Coordinator {
         self.cluster.offload(cx).await;
         let context = self.cluster.eval_context(cx, command.read.parse_variables());
         let stages = find_stages(&command.read, &context.variables)?;
-        let rows = self.config_documents(&command.namespace).await?;
+        let rows = self.config_documents(cx, &command.namespace).await?;
         let single_batch = command.single_batch;
         let over = AggregateCommand {
             namespace: command.namespace,
@@ -74,7 +74,7 @@ impl Coordinator {
         self.cluster.offload(cx).await;
         let context = self.cluster.eval_context(cx, read.parse_variables());
         let filter = read.parse_filter(&context.variables)?;
-        let mut documents = self.config_documents(namespace).await?;
+        let mut documents = self.config_documents(cx, namespace).await?;
         keep_matches(&filter, &mut documents, &context)?;
         Ok(documents)
     }
@@ -88,11 +88,15 @@ impl Coordinator {
     }
 
     /// The documents of a collection that shows the catalog. Empty for any other name.
-    pub(crate) async fn config_documents(&self, namespace: &Namespace) -> Result<Vec<Document>> {
+    pub(crate) async fn config_documents(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+    ) -> Result<Vec<Document>> {
         if namespace.collection == PROFILE_COLLECTION {
             return self.profile_entries(&namespace.database).await;
         }
-        let catalog = self.cluster.catalog_now().await?;
+        let catalog = self.cluster.catalog_to_read(cx).await?;
         Ok(match namespace.collection.as_str() {
             "system.users" => catalog.access().users.values().map(|user| user.to_document()).collect(),
             "system.roles" => catalog.access().roles.values().map(|role| role.to_document()).collect(),

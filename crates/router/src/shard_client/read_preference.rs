@@ -73,6 +73,10 @@ impl ShardClient {
     fn choices(&self, cx: &OperationContext, placement: &ShardPlacement) -> Vec<Choice> {
         let here = self.cluster.host.shard(placement.shard);
         let primary = self.primary_node(placement, here.as_ref());
+        // A quiesced primary does not notice that it has lost its majority. Its replica is then the only one to read.
+        let primary = primary.filter(|node| {
+            *node != self.cluster.node || !here.as_ref().is_some_and(|here| self.cluster.lacks_majority(here))
+        });
         let allowed = self.allowed_nodes(&cx.reads.tags, placement);
         let others = allowed.iter().copied().filter(|node| Some(*node) != primary);
         let secondaries: Vec<Choice> = others.map(Choice::Replica).collect();

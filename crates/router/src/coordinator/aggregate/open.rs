@@ -141,7 +141,7 @@ impl Coordinator {
             return self.through_stages(scope, RowStream::Rows(VecDeque::new()), parsed.stages);
         };
         if is_catalog_view(&namespace) {
-            let rows = self.config_documents(&namespace).await?.into_iter().map(Row::Tree).collect();
+            let rows = self.config_documents(cx, &namespace).await?.into_iter().map(Row::Tree).collect();
             return self.through_stages(scope, RowStream::Rows(rows), parsed.stages);
         }
         let Some(record) = self.cluster.collection_for(cx, &namespace).await? else {
