@@ -40,6 +40,6 @@ pub use record::{
 pub use reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use search_index::SearchIndexRecord;
 pub use settings::{SettingChange, Settings};
-pub use state::Catalog;
+pub use state::{Catalog, NewIds};
 pub use trust::{AuthorityRecord, InvitationRecord, Trust, TrustChange};
 pub use view::{ResolvedView, ViewRecord};

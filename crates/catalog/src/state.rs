@@ -6,6 +6,7 @@
 mod index_rules;
 mod indexes;
 pub(crate) mod nodes;
+mod recover;
 mod replace;
 mod revise;
 mod trust;
@@ -21,6 +22,7 @@ use document::HashRange;
 use serde::{Deserialize, Serialize};
 use storage::{Fault, KvBatch, KvOp};
 
+pub use self::recover::NewIds;
 use crate::access::{ACCESS_VERSION_KEY, AccessVersion, ROLE_TAG, USER_TAG};
 use crate::record::{decode, encode};
 use crate::reshard::first_epoch;

@@ -49,6 +49,12 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+impl From<server::Failure> for Failure {
+    fn from(failure: server::Failure) -> Failure {
+        Failure { message: failure.to_string(), exit_code: failure.exit_code() }
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         match &error {

@@ -81,6 +81,8 @@ pub enum Bug {
     ClockNotInFrames,
     /// The state that is kept for a snapshot read lacks the entries that are about to be applied with later ones.
     KeepPartOfState,
+    /// A recovery takes the copy with the longest log, although another one has a later term.
+    RecoverFromLongestLog,
     /// A router uses a read time that other nodes have refused, because their clocks had passed it.
     ReadTimeOfOneClock,
     /// Reads do not wait for the outcome of transactions that a shard has prepared.
@@ -115,7 +117,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 46] = [
+    pub const ALL: [(&'static str, Bug); 47] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -147,6 +149,7 @@ impl Bug {
         ("clock-lost-by-restart", Bug::ClockLostByRestart),
         ("clock-not-in-frames", Bug::ClockNotInFrames),
         ("keep-part-of-state", Bug::KeepPartOfState),
+        ("recover-from-longest-log", Bug::RecoverFromLongestLog),
         ("read-time-of-one-clock", Bug::ReadTimeOfOneClock),
         ("read-without-prepared", Bug::ReadWithoutPrepared),
         ("abort-prepared-alone", Bug::AbortPreparedAlone),
@@ -170,6 +173,7 @@ impl Bug {
             self,
             Bug::ReadTimeOpenedLate
                 | Bug::ReadWhileSealed
+                | Bug::RecoverFromLongestLog
                 | Bug::ReadWithoutPrepared
                 | Bug::AbortPreparedAlone
                 | Bug::CloseWithoutMajority

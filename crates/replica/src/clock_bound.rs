@@ -48,13 +48,13 @@ pub(crate) async fn keep_raising(context: &HostContext) {
     }
 }
 
-fn log_batch(bound: Timestamp) -> LogBatch {
+pub(crate) fn log_batch(bound: Timestamp) -> LogBatch {
     let value = Bytes::copy_from_slice(&bound.to_u64().to_be_bytes());
     LogBatch { replicas: Vec::new(), node: vec![(CLOCK_KEY.to_owned(), value)] }
 }
 
 /// The last bound. Data directories of earlier versions have none: then it is the time of the newest entry.
-fn stored(raft_log: &dyn RaftLog) -> storage::Result<Timestamp> {
+pub(crate) fn stored(raft_log: &dyn RaftLog) -> storage::Result<Timestamp> {
     let Some(stored) = raft_log.node_value(CLOCK_KEY)? else { return newest_entry(raft_log) };
     let damaged = |_| Fault::corruption(format!("the bound of the clock has {} bytes", stored.len()));
     let bound = <[u8; 8]>::try_from(stored.as_ref()).map_err(damaged)?;

@@ -50,6 +50,7 @@ mod log_store;
 pub mod machine;
 mod membership;
 mod metrics;
+pub mod offline;
 mod open;
 pub mod overlay;
 mod owner;

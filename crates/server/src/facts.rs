@@ -32,6 +32,10 @@ impl Facts for ProcessFacts {
         rustix::system::uname().nodename().to_string_lossy().into_owned()
     }
 
+    fn is_read_only(&self) -> bool {
+        self.host.catalog_state().is_some_and(|catalog| catalog.cluster().is_read_only)
+    }
+
     fn memory(&self) -> (u64, u64) {
         (status_bytes("VmRSS:"), status_bytes("VmSize:"))
     }

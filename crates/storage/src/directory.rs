@@ -5,6 +5,8 @@
 
 mod credentials;
 mod identity;
+mod mailbox;
+mod replacement;
 mod saved;
 mod set_aside;
 
@@ -14,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use self::identity::IDENTITY_FILE;
 pub use self::identity::{Format, Identity};
+pub use self::mailbox::Mailbox;
 use crate::files::{create_folder, io, sync_folder};
 use crate::{Fault, Result};
 
@@ -41,6 +44,7 @@ impl DataDirectory {
         create_folder(path)?;
         let lock = lock(path)?;
         set_aside::finish(path)?;
+        replacement::finish(path)?;
         let identity = identity::read(path)?.map(|(identity, _)| identity);
         for subdirectory in SUBDIRECTORIES {
             if identity.is_none() {

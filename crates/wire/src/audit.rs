@@ -192,6 +192,14 @@ pub(crate) fn record(state: &WireState, client: &Client, kind: &'static str, det
     });
 }
 
+/// Records an event that no client has caused.
+pub(crate) fn record_of_node(state: &WireState, kind: &'static str, detail: Document) {
+    let Some(log) = &state.settings.audit_log else { return };
+    let time = bson::DateTime::from_millis(state.clock.wall_ms()).try_to_rfc3339_string().unwrap_or_default();
+    let detail = shortened_document(detail);
+    log.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail });
+}
+
 fn shortened(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARACTERS_MAX) {
         None => text.to_owned(),

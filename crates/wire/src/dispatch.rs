@@ -224,6 +224,7 @@ async fn check_and_run(call: &Call<'_>) -> Result<Reply> {
         call.state.backend.offload(&call.context).await;
     }
     authorization::check(call)?;
+    crate::read_only::check(call)?;
     command::config_writes::check(call.spec, call.database)?;
     if call.fields.element("collectionUUID").is_some()
         && let Err(error) = Box::pin(collection_uuid::check(call)).await

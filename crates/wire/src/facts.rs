@@ -11,6 +11,10 @@ use tracing::Level;
 pub trait Facts: Send + Sync + 'static {
     /// The host name.
     fn host_name(&self) -> String;
+    /// Whether the process only reads a copy of a data directory.
+    fn is_read_only(&self) -> bool {
+        false
+    }
     /// The resident and the virtual memory of this process, in bytes.
     fn memory(&self) -> (u64, u64);
     /// How often this process has waited for a page of memory that had to be read from the disk.

@@ -30,8 +30,10 @@ pub mod message;
 pub mod metrics;
 mod monitor;
 mod operations;
+mod password_reset;
 mod profiler;
 mod query_settings;
+mod read_only;
 mod read_preference;
 mod reply;
 mod settings;
@@ -44,6 +46,7 @@ mod write_concern;
 pub use facts::{Facts, LogEntry, Machine};
 pub use listener::serve;
 pub use monitor::history::SAMPLE_INTERVAL;
+pub use password_reset::PasswordReset;
 pub use state::{ClusterSecret, Settings, WireState};
 
 /// The version of MongoDB that the server reports to clients.

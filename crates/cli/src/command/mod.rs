@@ -31,6 +31,7 @@ mod node;
 mod password;
 mod put;
 mod records;
+mod recover;
 mod reshard;
 mod reshard_progress;
 mod role;
@@ -81,6 +82,7 @@ enum Command {
     Shard(shard::Arguments),
     Reshard(reshard::Arguments),
     Node(node::Arguments),
+    Recover(recover::Arguments),
     Balancer(balancer::Arguments),
     User(user::Arguments),
     Role(role::Arguments),
@@ -135,6 +137,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Shard(arguments) => shard::run(arguments).await,
             Command::Reshard(arguments) => reshard::run(arguments).await,
             Command::Node(arguments) => node::run(arguments).await,
+            Command::Recover(arguments) => recover::run(arguments).await,
             Command::Balancer(arguments) => balancer::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Role(arguments) => role::run(arguments).await,

@@ -11,6 +11,7 @@ use crate::failure::Failure;
     psdb start --data ./d2 --listen 127.0.0.1:27018 --join 127.0.0.1:27117\n  \
     psdb start --data ./d1 --admin 127.0.0.1:27217\n  \
     psdb start --data ./data --listen 10.0.0.1 --auth --audit-log audit.log\n  \
+    psdb start --data ./copy --listen 127.0.0.1:28000 --read-only\n  \
     psdb start --config psdb.toml --node node1\n\n\
     The node stops cleanly on SIGTERM and on Ctrl-C. 'psdb node invite' prints the command that adds a node on \
     another machine. On addresses that other machines can reach, clients must use TLS and sign in (--auth), unless \
@@ -40,6 +41,10 @@ pub(super) struct Arguments {
     /// The node's name, which must be unique in the cluster [default: n1, n2, ... in the order of joining].
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     name: Option<String>,
+    /// Only read the directory, for example a copy or a backup. The node refuses writes, never contacts its cluster, and has no
+    /// console.
+    #[arg(long, conflicts_with_all = ["join", "peer_listen", "admin", "name", "config", "cluster_secret_file", "enable_test_commands", "fsync_delay_us"])]
+    read_only: bool,
     /// A configuration file. Command line options override it.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -153,7 +158,8 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
             LogFormat::Json => server::LogFormat::Json,
         }),
     };
-    server::main(&options).map_err(|failure| {
+    let main = if arguments.read_only { server::read_only_main } else { server::main };
+    main(&options).map_err(|failure| {
         let message = match &failure {
             server::Failure::Options(_) => failure.to_string(),
             // The error was already logged.

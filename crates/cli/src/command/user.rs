@@ -59,6 +59,20 @@ enum Action {
         #[command(flatten)]
         password: password::Source,
     },
+    /// Set a forgotten password without signing in. Run it on the machine of a running node, as the owner of its data.
+    #[command(after_help = "Examples:\n  psdb user reset-password ada --data /var/lib/psdb")]
+    ResetPassword {
+        /// The name of the user.
+        name: String,
+        /// The database of the user.
+        #[arg(long, default_value = "admin")]
+        database: String,
+        /// The data directory of the node.
+        #[arg(long, value_name = "DIR")]
+        data: std::path::PathBuf,
+        #[command(flatten)]
+        password: password::Source,
+    },
     /// Give roles to a user.
     #[command(after_help = "Examples:\n  psdb user grant ada dbAdmin@shop clusterMonitor")]
     Grant(Roles),
@@ -107,6 +121,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             let password = password.read(&user.name)?;
             user.ask(doc! { "updateUser": &user.name, "pwd": password }).await?;
             output::say(format!("{} has a new password", user.name))
+        }
+        Action::ResetPassword { name, database, data, password } => {
+            server::reset_password(&data, &database, &name, &password.read(&name)?).await?;
+            output::say(format!("{name} has a new password"))
         }
         Action::Grant(Roles { user, roles }) => {
             user.ask(doc! { "grantRolesToUser": &user.name, "roles": role_names(&roles) }).await?;

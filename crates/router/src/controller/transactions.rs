@@ -64,6 +64,10 @@ impl Controller {
                 Some(Decision::Committed(time)) => Some(time),
                 // A dropped anchor has told this shard of everything that it has committed.
                 Some(Decision::Aborted) | None => None,
+                // After a recovery, this shard may be older than its anchor, which has forgotten the time of the commit.
+                Some(Decision::Settled) if !self.cluster.catalog_copy().cluster().recoveries.is_empty() => {
+                    Some(self.cluster.clock.now())
+                }
                 // This shard has resolved it meanwhile.
                 Some(Decision::Settled) => continue,
             };

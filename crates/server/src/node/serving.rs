@@ -18,7 +18,7 @@ use crate::disk::FreeBytes;
 use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
 use crate::logging::RecentLog;
-use crate::{Failure, disk};
+use crate::{Failure, disk, password_reset};
 
 impl Foundation {
     pub(super) fn serve(
@@ -58,6 +58,8 @@ impl Foundation {
         router.set_client_operations(clients);
         background.push(tokio::spawn(follow_settings(state.clone())));
         background.push(tokio::spawn(sample_metrics(state.clone())));
+        let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
+        background.push(tokio::spawn(resets));
         let reserve = self.settings.disk_reserve_bytes;
         let free_bytes = Arc::new(FreeBytes::new(self.directory.free_bytes()?));
         self.view.set_running(Running {

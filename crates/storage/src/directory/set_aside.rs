@@ -56,7 +56,7 @@ pub(super) fn keep_file(directory: &Path, path: &Path) -> Result<()> {
     sync_folder(&folder)
 }
 
-fn new_folder(directory: &Path, reason: &str) -> Result<(u32, PathBuf)> {
+pub(super) fn new_folder(directory: &Path, reason: &str) -> Result<(u32, PathBuf)> {
     let all = directory.join(FOLDER);
     create_folder(&all)?;
     let number_of = |path: &PathBuf| path.file_name()?.to_str()?.parse::<u32>().ok();

@@ -1,0 +1,79 @@
+//! Rewrites the catalog for a cluster that has lost its majority for good. The crate `recovery` decides what it keeps.
+//!
+//! Invariant: the recovered cluster uses no id that the lost nodes may have assigned after this copy of the catalog.
+
+use std::collections::BTreeSet;
+
+use base::versions::SUPPORTED;
+use base::{CollectionId, NodeId, ReplicaId, ShardId};
+use storage::KvBatch;
+
+use super::nodes::new_replica;
+use super::{CLUSTER_KEY, Catalog, Counters, collection_key, put_collection, put_counters, put_node};
+use crate::record::encode;
+use crate::{
+    ClusterRecord, CollectionRecord, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement,
+};
+
+/// How many ids of collections, shards and replicas a recovery skips.
+const IDS_SKIPPED: u64 = 1_000_000;
+/// How many ids of nodes it skips.
+const NODE_IDS_SKIPPED: u32 = 1_000;
+
+/// The source of the ids of a recovered cluster.
+#[derive(Debug)]
+pub struct NewIds(Counters);
+
+impl NewIds {
+    /// A new replica on a node.
+    pub fn place(&mut self, node: NodeId) -> ReplicaPlacement {
+        new_replica(&mut self.0, node)
+    }
+}
+
+impl Catalog {
+    /// The ids after a recovery from this copy.
+    pub fn ids_after_recovery(&self) -> NewIds {
+        let Counters { collection, shard, replica, node, .. } = self.counters;
+        NewIds(Counters {
+            collection: CollectionId(collection.get() + IDS_SKIPPED),
+            shard: ShardId(shard.get() + IDS_SKIPPED),
+            replica: ReplicaId(replica.get() + IDS_SKIPPED),
+            node: NodeId(node.get() + NODE_IDS_SKIPPED),
+            ..self.counters
+        })
+    }
+
+    /// The changes that leave only these collections, and only the nodes of these replicas of the catalog. All other nodes are
+    /// removed. The survivors run this program, so the cluster gets its newest version.
+    pub fn recover(
+        &self,
+        id: RecoveryId,
+        replicas: &[ReplicaPlacement],
+        collections: &[CollectionRecord],
+        ids: &NewIds,
+        is_read_only: bool,
+    ) -> KvBatch {
+        let mut batch = KvBatch::default();
+        let kept: BTreeSet<CollectionId> = collections.iter().map(|record| record.id).collect();
+        for dropped in self.collections.keys().filter(|id| !kept.contains(id)) {
+            batch.delete(collection_key(*dropped));
+        }
+        collections.iter().for_each(|record| put_collection(&mut batch, record));
+        for node in self.nodes.values().map(|node| NodeRecord::clone(node)) {
+            if replicas.iter().any(|placed| placed.node == node.id) {
+                let facts = NodeFacts { versions: SUPPORTED, ..node.facts };
+                let state = NodeState::InUse;
+                put_node(&mut batch, &NodeRecord { facts, state, replaced_by: None, dead: false, ..node });
+            } else if node.is_member() {
+                put_node(&mut batch, &NodeRecord { state: NodeState::Removed, given_up: true, ..node });
+            }
+        }
+        let mut cluster = ClusterRecord { is_read_only, ..ClusterRecord::clone(&self.cluster) };
+        (cluster.catalog, cluster.leaving, cluster.version) = (replicas.to_vec(), Vec::new(), SUPPORTED.max);
+        cluster.recoveries.push(id);
+        batch.put(CLUSTER_KEY, encode(&cluster));
+        put_counters(&mut batch, &ids.0);
+        batch
+    }
+}

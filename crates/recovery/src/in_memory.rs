@@ -1,0 +1,125 @@
+//! Follows a plan without writing to a disk, so that a copy of a directory can be read as a cluster of one node.
+//!
+//! Each keyspace is a view of the copy, with changes on top that are only in memory. Invariant: nothing reaches the copy.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::LogIndex;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use query::layered::{Changes, EmptyView, LayeredView};
+use storage::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, RaftLog, Result, Scan, Store, View};
+
+use crate::{Plan, Survivor};
+
+impl Plan {
+    /// The survivor's part of the plan as a store. `log` must be empty.
+    pub fn in_memory(&self, survivor: &Survivor, log: &dyn RaftLog) -> Result<Arc<dyn Store>> {
+        let store = LayeredStore { keyspaces: Mutex::default(), _below: survivor.store.clone() };
+        self.write_with(survivor, &store, log, |_, name, view| {
+            store.with(name, |keyspace| keyspace.below = view)?;
+            Ok(KvBatch::default())
+        })?;
+        Ok(Arc::new(store))
+    }
+}
+
+struct LayeredStore {
+    keyspaces: Mutex<BTreeMap<KeyspaceName, Keyspace>>,
+    /// Stays open for its views.
+    _below: Arc<dyn Store>,
+}
+
+#[derive(Clone)]
+struct Keyspace {
+    below: Arc<dyn View>,
+    changes: Arc<Changes>,
+    applied: LogIndex,
+}
+
+impl LayeredStore {
+    fn with<T>(&self, name: KeyspaceName, work: impl FnOnce(&mut Keyspace) -> T) -> Result<T> {
+        let missing = || Fault::corruption(format!("the store has no keyspace {name}"));
+        self.keyspaces.lock().get_mut(&name).map(work).ok_or_else(missing)
+    }
+}
+
+impl Store for LayeredStore {
+    fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        let empty = Keyspace { below: Arc::new(EmptyView), changes: Arc::default(), applied: LogIndex(0) };
+        self.keyspaces.lock().entry(name).or_insert(empty);
+        Ok(())
+    }
+
+    fn drop_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        self.keyspaces.lock().remove(&name);
+        Ok(())
+    }
+
+    fn keyspaces(&self) -> Result<Vec<KeyspaceName>> {
+        Ok(self.keyspaces.lock().keys().copied().collect())
+    }
+
+    fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        self.with(name, |keyspace| {
+            let changes = batch.ops.iter().map(|op| (op.key().clone(), op.value().cloned()));
+            Arc::make_mut(&mut keyspace.changes).extend(changes);
+            keyspace.applied = applied;
+        })
+    }
+
+    fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
+        self.apply(name, batch, LogIndex(0))
+    }
+
+    fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        self.with(name, |keyspace| keyspace.applied)
+    }
+
+    /// No later process continues from this store, so the Raft log need not keep anything for it.
+    fn durable_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        self.applied_index(name)
+    }
+
+    fn flush(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
+        let Keyspace { below, changes, applied } = self.with(name, |keyspace| keyspace.clone())?;
+        Ok(Arc::new(KeyspaceView { layers: LayeredView::new(below, changes), applied }))
+    }
+
+    /// It has no files of its own.
+    fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
+        self.with(name, |_| 0)
+    }
+
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
+        Vec::new()
+    }
+
+    fn verify(&self, _bytes_max: u64) -> Result<bool> {
+        Ok(true)
+    }
+}
+
+struct KeyspaceView {
+    layers: LayeredView,
+    applied: LogIndex,
+}
+
+impl View for KeyspaceView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.layers.get(key)
+    }
+
+    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
+        self.layers.scan(range, direction)
+    }
+
+    fn applied_index(&self) -> Result<LogIndex> {
+        Ok(self.applied)
+    }
+}

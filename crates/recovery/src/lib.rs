@@ -1,0 +1,25 @@
+//! Makes a working cluster of the stopped survivors of one that has lost its majority for good.
+//!
+//! 1. [`Survivor::report`] reads what a node has: its copy of the catalog, and how new its copy of each shard is.
+//! 2. [`Plan::new`] takes the newest copy of the catalog and of each shard from the reports of all survivors. These copies may be
+//!    of different ages, so it makes them agree, and lists what is lost.
+//! 3. [`Plan::write`] writes a survivor's part to a new store and a new Raft log. Each shard begins as a new group with one
+//!    replica. The running cluster then adds the other replicas, builds missing indexes, and completes open transactions.
+//!
+//! [`Plan::in_memory`] is step 3 for reading a copy of a directory. `server` and the simulator call this crate.
+//!
+//! Invariants: equal reports give equal plans, on any machine. A survivor's own store and Raft log are only read. This crate
+//! reads no clock and draws no random number.
+
+mod collection;
+mod in_memory;
+mod loss;
+mod plan;
+mod report;
+mod survivor;
+mod write;
+
+pub use loss::Loss;
+pub use plan::{Member, Plan, Purpose, ShardPlan};
+pub use report::{Position, Report, ShardCopy};
+pub use survivor::Survivor;

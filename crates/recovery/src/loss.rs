@@ -1,0 +1,86 @@
+//! What a recovery loses or may lose, with a sentence for the operator.
+
+use std::fmt;
+
+use base::{Namespace, ShardId};
+
+/// One loss, besides the writes that no survivor has received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// No survivor has a copy of the shard.
+    NoCopy(Namespace, ShardId),
+    /// Its only copies are damaged. This many documents can be read, and this is the damage.
+    Damaged(Namespace, ShardId, u64, String),
+    /// Its newest copy had not received all documents of a reshard.
+    Incomplete(Namespace, ShardId),
+    /// The Raft log of its newest copy cannot be read to its end. The namespace is `None` for the catalog.
+    NoRaftLog(Option<Namespace>, ShardId),
+    /// It has prepared this many transactions whose anchor has no copy.
+    AnchorGone(Namespace, ShardId, usize),
+    /// It has prepared this many transactions that the copy of their anchor does not list as committed.
+    Undecided(Namespace, ShardId, usize),
+    /// A running reshard of the collection is aborted.
+    ReshardAborted(Namespace),
+    /// The collection returns to the shards that it had before its last reshard.
+    ReshardUndone(Namespace),
+    /// The index with this name is not complete in all shards.
+    IndexIncomplete(Namespace, String),
+    /// The shard, with this many documents, is newer than the newest copy of the catalog.
+    Unknown(ShardId, u64),
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Loss::NoCopy(namespace, shard) => {
+                write!(
+                    f,
+                    "Shard {shard} of {namespace} has no copy. Its documents are lost, and it comes back empty."
+                )
+            }
+            Loss::Damaged(namespace, shard, documents, damage) => write!(
+                f,
+                "Shard {shard} of {namespace} has only a damaged copy ({damage}). It keeps the {documents} documents that \
+                 can be read, and the others are lost."
+            ),
+            Loss::Incomplete(namespace, shard) => write!(
+                f,
+                "Shard {shard} of {namespace} has only a copy that a reshard had not filled yet. Documents may be missing \
+                 or outdated."
+            ),
+            Loss::NoRaftLog(namespace, shard) => {
+                match namespace {
+                    Some(namespace) => write!(f, "The Raft log of shard {shard} of {namespace}")?,
+                    None => write!(f, "The Raft log of the catalog")?,
+                }
+                write!(f, " cannot be read. Acknowledged changes that had not reached the store are lost.")
+            }
+            Loss::AnchorGone(namespace, shard, count) => write!(
+                f,
+                "Shard {shard} of {namespace} has prepared transactions whose anchor is gone ({count}). They are aborted, \
+                 although they may have been committed."
+            ),
+            Loss::Undecided(namespace, shard, count) => write!(
+                f,
+                "Shard {shard} of {namespace} has prepared transactions without a known outcome ({count}). They are \
+                 aborted unless the copy of their anchor remembers a commit."
+            ),
+            Loss::ReshardAborted(namespace) => write!(f, "The running reshard of {namespace} is aborted."),
+            Loss::ReshardUndone(namespace) => write!(
+                f,
+                "The new shards of {namespace} have no complete copy, so its last reshard is undone. Writes since that \
+                 reshard are lost."
+            ),
+            Loss::IndexIncomplete(namespace, index) => {
+                write!(
+                    f,
+                    "The index {index} of {namespace} is not complete. It is built again, and not used until then."
+                )
+            }
+            Loss::Unknown(shard, documents) => write!(
+                f,
+                "Shard {shard} is newer than the newest copy of the catalog. Its {documents} documents are not used."
+            ),
+        }
+    }
+}

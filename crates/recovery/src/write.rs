@@ -1,0 +1,155 @@
+//! Writes a survivor's part of a plan to an empty store and an empty Raft log.
+//!
+//! Invariant: on return, both are durable. Before that they are of no use, and the caller begins again with empty ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::{NodeId, ReplicaId, Timestamp};
+use bytes::Bytes;
+use query::encoding::{self, COUNT_KEY, Count, StoredDocument};
+use query::state::ShardState;
+use replica::offline::{self, NewGroup};
+use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
+
+use crate::survivor::{everything, salvage};
+use crate::{Plan, ShardPlan, Survivor};
+
+/// Bytes of keys and values that are written at a time.
+const BATCH_BYTES: usize = 1 << 20;
+/// Bytes after which the store is flushed, so that they do not pile up in memory.
+const FLUSH_BYTES: usize = 64 << 20;
+
+impl Plan {
+    /// About how many bytes the survivor's part takes on disk.
+    pub fn size_bytes(&self, survivor: &Survivor) -> storage::Result<u64> {
+        let names = survivor.keyspaces()?;
+        let kept = self.shards_on(survivor.node).filter_map(|shard| names.get(&shard.copy.as_ref()?.replica));
+        Ok(kept.filter_map(|name| survivor.store.size_bytes(*name).ok()).sum())
+    }
+
+    /// Writes the survivor's part.
+    pub fn write(&self, survivor: &Survivor, store: &dyn Store, log: &dyn RaftLog) -> storage::Result<()> {
+        let mut unflushed_bytes = 0;
+        self.write_with(survivor, store, log, |shard, name, view| {
+            let mut filler = Filler {
+                store,
+                name,
+                batch: KvBatch::default(),
+                batch_bytes: 0,
+                count: Count { documents: 0, bytes: 0 },
+                unflushed_bytes: &mut unflushed_bytes,
+            };
+            match shard.copy.as_ref().is_some_and(|copy| copy.damage.is_some()) {
+                true => filler.salvage(view.as_ref(), &shard.state)?,
+                false => filler.copy(view.as_ref(), &shard.state)?,
+            }
+            filler.batch.put(COUNT_KEY, filler.count.encode());
+            Ok(filler.batch)
+        })
+    }
+
+    /// The same, where `fill` puts the contents of a copy into its new keyspace, and returns the last of them.
+    pub(crate) fn write_with(
+        &self,
+        survivor: &Survivor,
+        store: &dyn Store,
+        log: &dyn RaftLog,
+        mut fill: impl FnMut(&ShardPlan, KeyspaceName, Arc<dyn View>) -> storage::Result<KvBatch>,
+    ) -> storage::Result<()> {
+        let names = survivor.keyspaces()?;
+        let mut replicas: Vec<(ReplicaId, &NewGroup)> = Vec::new();
+        for shard in self.shards_on(survivor.node) {
+            let name = shard.group.keyspace(shard.placed.replica);
+            store.create_keyspace(name)?;
+            let mut last = KvBatch::default();
+            if let Some(copy) = &shard.copy {
+                let gone = || Fault::corruption(format!("the copy of {} is no longer there", copy.shard));
+                last = fill(shard, name, survivor.replay(*names.get(&copy.replica).ok_or_else(gone)?)?.view)?;
+            }
+            last.ops.extend(shard.state.initial_batch().ops);
+            shard.group.complete(store, name.replica, last)?;
+            replicas.push((name.replica, &shard.group));
+        }
+        let group = &self.catalog_group;
+        for (replica, _) in group.membership.nodes.iter().filter(|(_, node)| **node == survivor.node) {
+            store.create_keyspace(group.keyspace(*replica))?;
+            group.complete(store, *replica, self.catalog.clone())?;
+            replicas.push((*replica, group));
+        }
+        store.flush()?;
+        offline::begin(log, &replicas, self.clock)
+    }
+
+    fn shards_on(&self, node: NodeId) -> impl Iterator<Item = &ShardPlan> {
+        self.shards.iter().filter(move |shard| shard.placed.node == node)
+    }
+}
+
+/// Fills one keyspace.
+struct Filler<'a> {
+    store: &'a dyn Store,
+    name: KeyspaceName,
+    batch: KvBatch,
+    batch_bytes: usize,
+    count: Count,
+    unflushed_bytes: &'a mut usize,
+}
+
+impl Filler<'_> {
+    /// Copies everything that a shard with this state uses.
+    fn copy(&mut self, view: &dyn View, state: &ShardState) -> storage::Result<()> {
+        let indexes: Vec<Vec<u8>> =
+            state.indexes.iter().map(|index| encoding::index_prefix(index.spec.id)).collect();
+        for pair in view.scan(everything(), Direction::Forward) {
+            let (key, value) = pair?;
+            match key.first() {
+                Some(&encoding::TAG_DOCUMENT) => {
+                    self.put_document(key.clone(), value.clone(), &encoding::decode_document(&key, &value)?)?;
+                }
+                Some(&encoding::TAG_INDEX) if !indexes.iter().any(|prefix| key.starts_with(prefix)) => {}
+                // The state and the counters are written anew, and the rest belongs to reshards.
+                Some(&(encoding::TAG_META | encoding::TAG_CHANGE)) => {}
+                _ if offline::is_of_group(&key) => {}
+                _ => self.put(key, value)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the documents that can be read. Those of a capped collection get the order of their last writes.
+    fn salvage(&mut self, view: &dyn View, state: &ShardState) -> storage::Result<()> {
+        let mut places: BTreeMap<Timestamp, u32> = BTreeMap::new();
+        for (key, value, stored) in salvage(view) {
+            if state.options.capped.is_some() {
+                let number = places.entry(stored.commit).and_modify(|number| *number += 1).or_default();
+                let place = encoding::order_key(stored.commit, *number);
+                self.put(encoding::place_key(&key).into(), encoding::encode_record(&place))?;
+                self.put(place.into(), encoding::encode_record(&key))?;
+            }
+            self.put_document(key, value, &stored)?;
+        }
+        Ok(())
+    }
+
+    fn put_document(&mut self, key: Bytes, value: Bytes, stored: &StoredDocument) -> storage::Result<()> {
+        self.count.documents += 1;
+        self.count.bytes += stored.document.bytes().len() as u64;
+        self.put(key, value)
+    }
+
+    fn put(&mut self, key: Bytes, value: Bytes) -> storage::Result<()> {
+        self.batch_bytes += key.len() + value.len();
+        *self.unflushed_bytes += key.len() + value.len();
+        self.batch.put(key, value);
+        if self.batch_bytes >= BATCH_BYTES {
+            self.store.fill(self.name, &std::mem::take(&mut self.batch))?;
+            self.batch_bytes = 0;
+        }
+        if *self.unflushed_bytes >= FLUSH_BYTES {
+            self.store.flush()?;
+            *self.unflushed_bytes = 0;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! `psdb start --read-only`: serves the data of a stopped node, or of a copy of its directory, for reading.
+//!
+//! The node follows a plan of `recovery` in memory, and so is the primary of all its shards. Invariants: it listens only for
+//! clients and connects to nobody. It writes nothing to the store or to the Raft log, so the directory looks no newer afterwards.
+
+use std::sync::{Arc, Weak};
+
+use base::{Entropy, HybridClock, MemoryBudget, limits};
+use recovery::{Loss, Plan, Purpose, Survivor};
+use replica::{CompactionPolicy, HostOptions, Spawner, ThreadSpawner};
+use router::{Host, Router, RouterOptions};
+use storage::{GroupCommitOptions, GroupCommitWriter, MemoryDisk, RaftLog, TemporaryFiles};
+use tls::ClientAcceptor;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{error, info, warn};
+
+use crate::certificates::{self, now_s};
+use crate::engines::write_port_file;
+use crate::facts::{ProcessFacts, process_status};
+use crate::files::FileLimits;
+use crate::logging::{self, RecentLog};
+use crate::security_options::ClientTls;
+use crate::stopped::StoppedNode;
+use crate::{Failure, Options, OsEntropy, Settings, SystemClock, audit};
+
+/// The interval for removing idle cursors.
+const CURSOR_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Serves a directory for reading until SIGTERM or SIGINT. The result is as that of [`crate::main`].
+pub fn read_only_main(options: &Options) -> Result<(), Failure> {
+    let settings = options.resolve()?;
+    let recent = Arc::new(RecentLog::default());
+    logging::start(settings.log_format, &recent);
+    run(settings, recent).inspect_err(|failure| error!("{failure}"))
+}
+
+fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
+    // Until the handlers are installed, a signal ends the process at once. Nothing has to be completed.
+    let node = StoppedNode::open(&settings.data, Some(settings.cache_bytes))?;
+    let runtime = tokio::runtime::Runtime::new().map_err(cannot("start threads"))?;
+    let ended = runtime.block_on(serve(settings, node, recent));
+    runtime.shutdown_background();
+    ended
+}
+
+async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) -> Result<(), Failure> {
+    let StoppedNode { survivor, directory } = node;
+    let directory = Arc::new(directory);
+    let spawner =
+        ThreadSpawner::new(tokio::runtime::Handle::current(), 1).map_err(cannot("start threads"))?;
+    let spawner: Arc<dyn Spawner> = Arc::new(spawner);
+    let (host, writer) = start_host(&survivor, spawner.clone()).await?;
+    let listener = TcpListener::bind(settings.listen).await;
+    let listener = listener
+        .map_err(|error| Failure::Listen(format!("cannot listen on {}: {error}", settings.listen)))?;
+    let address = listener.local_addr().map_err(cannot("listen"))?;
+    let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+    let spill =
+        TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, settings.disk_reserve_bytes)?;
+    let (clock, described) = (host.clock().clone(), directory.clone());
+    let started = clock.monotonic();
+    let router = Router::new(RouterOptions {
+        node: survivor.node,
+        host: Arc::new(host.clone()),
+        peers: Arc::new(router::peer::NoPeers),
+        describe: Arc::new(move || process_status(clock.monotonic().since(started), &described, None)),
+        entropy: Arc::new(OsEntropy),
+        spawner,
+        memory,
+        spill: Some(spill),
+    });
+    let wire_settings = wire::Settings {
+        connections_max: settings.max_connections.min(FileLimits::claim()?.clients),
+        authorization: settings.auth,
+        cluster_secret: wire::ClusterSecret(
+            [OsEntropy.next_u64(), OsEntropy.next_u64()].map(u64::to_be_bytes).concat(),
+        ),
+        audit_log: audit::open(settings.audit_log.as_deref())?,
+        memory,
+        tls: client_tls(&settings, &host)?,
+        ..wire::Settings::default()
+    };
+    wire_settings.tls.iter().for_each(|tls| drop(tokio::spawn(certificates::follow_files(tls.clone()))));
+    wire_settings.audit_log.iter().for_each(|log| drop(tokio::spawn(audit::reopen_on_hangup(log.clone()))));
+    let (port_file, log_statistics) = (settings.port_file.clone(), Box::new(move || writer.statistics()));
+    let facts = Arc::new(ProcessFacts { settings, host: host.clone(), log_statistics, recent });
+    let clock = host.clock().clone();
+    let state =
+        Arc::new(wire::WireState::new(router.clone(), facts, clock, Arc::new(OsEntropy), wire_settings));
+    let clients: Weak<wire::WireState> = Arc::downgrade(&state);
+    router.set_client_operations(clients);
+    state.follow_settings();
+    // It completes the transactions that were being committed.
+    tokio::spawn(router.keep_reconciled());
+    let serving = tokio::spawn(wire::serve(state.clone(), listener));
+    let mut terminate = signal(SignalKind::terminate()).map_err(cannot("handle signals"))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot("handle signals"))?;
+    port_file.iter().try_for_each(|path| write_port_file(path, address.port()))?;
+    info!("listening on {address}, only for reads; this node does not contact its cluster");
+    loop {
+        tokio::select! {
+            fault = host.faulted() => return Err(fault.into()),
+            () = tokio::time::sleep(CURSOR_SWEEP_INTERVAL) => router.expire_cursors(),
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+        }
+    }
+    state.stop();
+    serving.await.map_err(cannot("stop the listener"))?;
+    if let Some(log) = state.audit_log().cloned() {
+        audit::flush(log).await;
+    }
+    info!("stopped");
+    Ok(())
+}
+
+async fn start_host(
+    survivor: &Survivor,
+    spawner: Arc<dyn Spawner>,
+) -> Result<(Host, Arc<GroupCommitWriter>), Failure> {
+    let report = survivor.report(Purpose::Read, OsEntropy.next_u64())?;
+    let plan = Plan::new(&[report], Purpose::Read, Default::default()).map_err(Failure::Start)?;
+    for loss in &plan.losses {
+        match loss {
+            Loss::NoCopy(namespace, shard)
+            | Loss::Damaged(namespace, shard, ..)
+            | Loss::Incomplete(namespace, shard) => {
+                warn!(
+                    "This directory has no whole copy of shard {shard} of {namespace}. Reads that need it fail."
+                );
+            }
+            Loss::IndexIncomplete(..) | Loss::ReshardAborted(_) => {}
+            other => warn!("{other}"),
+        }
+    }
+    let raft_log: Arc<dyn RaftLog> = Arc::new(MemoryDisk::new().open()?.1);
+    let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), GroupCommitOptions::default())?);
+    let options = HostOptions {
+        node: survivor.node,
+        store: plan.in_memory(survivor, raft_log.as_ref())?,
+        raft_log,
+        log_writer: writer.clone(),
+        clock: Arc::new(HybridClock::new(Arc::new(SystemClock::default()))),
+        entropy: Arc::new(OsEntropy),
+        spawner,
+        transport: Arc::new(replica::NoPeers),
+        trace: None,
+        compaction: CompactionPolicy::default(),
+        bug: Default::default(),
+    };
+    Ok((Host::start(options).await?, writer))
+}
+
+/// TLS with clients, with a certificate of the cluster's authority unless the operator has given one.
+fn client_tls(settings: &Settings, host: &Host) -> Result<Option<Arc<ClientAcceptor>>, Failure> {
+    let Some(acceptor) = settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()? else {
+        return Ok(None);
+    };
+    if acceptor.needs_issued() {
+        let authority =
+            host.catalog_state().and_then(|catalog| catalog.trust().authority().map(certificates::authority));
+        let missing =
+            || Failure::Options("the cluster has no certificate authority: use --tls-cert".to_owned());
+        let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let names = vec![host_name, "localhost".to_owned(), settings.listen.ip().to_string()];
+        let issued = authority.ok_or_else(missing)?.credential(names, now_s());
+        issued.and_then(|issued| acceptor.set_issued(issued)).map_err(cannot("issue a certificate"))?;
+    }
+    Ok(Some(Arc::new(acceptor)))
+}
+
+fn cannot<E: std::fmt::Display>(what: &str) -> impl Fn(E) -> Failure {
+    move |error| Failure::Start(format!("cannot {what}: {error}"))
+}

@@ -1,0 +1,182 @@
+//! `psdb recover`: opens the directories of stopped survivors, plans their recovery, and replaces their data.
+//!
+//! The crate `recovery` has the rules, and `cli` prints. Invariants: no directory is changed while a member of the cluster answers.
+//! Each directory has all of its old data or all of the new, also after kill -9, and the same command then continues with the
+//! same plan.
+
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Entropy, NodeId};
+use recovery::{Member, Plan, Purpose, Report, Survivor};
+use rpc::Security;
+use storage::DataDirectory;
+use tls::NodeTls;
+
+use crate::certificates::now_s;
+use crate::stopped::{self, StoppedNode};
+use crate::{Failure, OsEntropy};
+
+/// The saved file with the reports of the last plan that the directory began to follow.
+const REPORTS: &str = "recovery";
+/// How long a member has to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Free space that must remain besides the new data.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// A planned recovery. It holds the locks of its directories.
+pub struct Recovery {
+    plan: Plan,
+    reports: Vec<Report>,
+    /// The directories that have not followed the plan yet.
+    pending: Vec<StoppedNode>,
+}
+
+impl Recovery {
+    /// Writes the reports of stopped nodes to a file that only its owner can read.
+    pub fn write_report(data: &[PathBuf], file: &Path) -> Result<(), Failure> {
+        let (_, reports) = open_all(data)?;
+        let mut options = std::fs::File::options();
+        let created = options.write(true).create_new(true).mode(0o600).open(file);
+        let written = created.and_then(|mut file| {
+            file.write_all(&Report::encode(&reports))?;
+            file.sync_all()
+        });
+        written
+            .map_err(|error| Failure::Start(format!("cannot create the report {}: {error}", file.display())))
+    }
+
+    /// Plans the recovery of the nodes with the directories `data`. If there are survivors on other machines, `files` has the
+    /// reports of all survivors. Fails if a member answers.
+    pub async fn plan(data: &[PathBuf], files: &[PathBuf]) -> Result<Recovery, Failure> {
+        let (nodes, own) = open_all(data)?;
+        let reports = match files {
+            [] => interrupted(&nodes, &own)?.unwrap_or_else(|| own.clone()),
+            files => files.iter().map(|file| read_reports(file)).collect::<Result<Vec<_>, _>>()?.concat(),
+        };
+        let plan = Plan::new(&reports, Purpose::Recover, Default::default()).map_err(Failure::Start)?;
+        let mut pending = Vec::new();
+        for (node, own) in nodes.into_iter().zip(&own).filter(|(_, own)| !plan.was_followed_by(own)) {
+            if !reports.iter().any(|report| report.is_same_as(own)) {
+                return Err(Failure::Start(format!(
+                    "no report describes {} as it is now. Write a new one with --report while the node is stopped, and give \
+                     the reports of all survivors, this one included, to each of them",
+                    node.directory.path().display()
+                )));
+            }
+            pending.push(node);
+        }
+        let recovery = Recovery { plan, reports, pending };
+        recovery.check_silence().await?;
+        Ok(recovery)
+    }
+
+    /// What would be done.
+    pub fn details(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Whether all directories have already followed the plan.
+    pub fn is_done(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Follows the plan. Returns where the old data of each directory is now.
+    pub async fn apply(self) -> Result<Vec<PathBuf>, Failure> {
+        let mut replacements = Vec::new();
+        for node in &self.pending {
+            replacements.push(self.write(node)?);
+        }
+        // The operator may have taken long to answer, and so may the copies.
+        self.check_silence().await?;
+        let reports = Report::encode(&self.reports);
+        self.pending.iter().try_for_each(|node| node.directory.save(REPORTS, &reports))?;
+        let mut kept = Vec::new();
+        for (node, replacement) in self.pending.into_iter().zip(replacements) {
+            let StoppedNode { mut directory, survivor } = node;
+            drop(survivor);
+            kept.push(directory.replace(replacement, "psdb recover has replaced this data")?);
+            ["fenced", "successor"].iter().try_for_each(|name| directory.unsave(name))?;
+        }
+        Ok(kept)
+    }
+
+    fn write(&self, node: &StoppedNode) -> Result<DataDirectory, Failure> {
+        let replacement = node.directory.begin_replacement()?;
+        let (needed, free) = (self.plan.size_bytes(&node.survivor)? + SPARE_BYTES, replacement.free_bytes()?);
+        if free < needed {
+            return Err(Failure::Start(format!(
+                "recovery keeps the old data and needs {} MiB besides, but the disk of {} has {} MiB free. Make room, or move \
+                 the directory to a larger disk",
+                needed >> 20,
+                node.directory.path().display(),
+                free >> 20
+            )));
+        }
+        let (store, log) = (stopped::open_store(&replacement, None)?, stopped::open_log(&replacement)?);
+        self.plan.write(&node.survivor, store.as_ref(), log.as_ref())?;
+        Ok(replacement)
+    }
+
+    /// Fails if a node that would be given up answers, or another process with the identity of one of the directories.
+    async fn check_silence(&self) -> Result<(), Failure> {
+        let Some(StoppedNode { survivor: Survivor { cluster_id, .. }, .. }) = self.pending.first() else {
+            return Ok(());
+        };
+        let tls = NodeTls::new(None, now_s()).map_err(|error| Failure::Start(error.to_string()))?;
+        let security = Arc::new(Security::new(tls));
+        let is_here = |node: NodeId| self.pending.iter().any(|pending| pending.survivor.node == node);
+        // Survivors on other machines may have followed the plan, and may run again.
+        let is_elsewhere =
+            |node: NodeId| !is_here(node) && self.plan.survivors.iter().any(|kept| kept.id == node);
+        let members =
+            self.plan.given_up.iter().chain(self.plan.survivors.iter().filter(|kept| is_here(kept.id)));
+        let ask = async |member: &Member| {
+            let greeting = rpc::greet(&member.peer, &security, ANSWER_TIMEOUT).await.ok()?;
+            let node = greeting.node.filter(|_| greeting.cluster_id.as_ref() == Some(cluster_id))?;
+            (!is_elsewhere(node)).then(|| format!("{} answers at {}", member.name, member.peer))
+        };
+        let answers: Vec<String> =
+            futures::future::join_all(members.map(ask)).await.into_iter().flatten().collect();
+        if answers.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Start(format!(
+            "the cluster is not gone: {}. If a majority of its nodes can run, start them: they need no recovery. Otherwise stop \
+             every node that is left, and recover them together. Nothing was changed",
+            answers.join(", ")
+        )))
+    }
+}
+
+fn open_all(data: &[PathBuf]) -> Result<(Vec<StoppedNode>, Vec<Report>), Failure> {
+    let nodes: Vec<StoppedNode> =
+        data.iter().map(|path| StoppedNode::open(path, None)).collect::<Result<_, _>>()?;
+    let reports = nodes.iter().map(|node| node.survivor.report(Purpose::Recover, OsEntropy.next_u64()));
+    let reports = reports.collect::<Result<_, _>>()?;
+    Ok((nodes, reports))
+}
+
+fn read_reports(file: &Path) -> Result<Vec<Report>, Failure> {
+    let stored = std::fs::read(file).map_err(|error| format!("cannot be read: {error}"));
+    let reports = stored.and_then(|stored| Report::decode(&stored));
+    reports.map_err(|what| Failure::Start(format!("{} {what}", file.display())))
+}
+
+/// The reports of an earlier run of the same command, if it was interrupted, or if no node has served since.
+fn interrupted(nodes: &[StoppedNode], own: &[Report]) -> Result<Option<Vec<Report>>, Failure> {
+    let Some(node) = nodes.first() else { return Ok(None) };
+    let Some(Ok(saved)) = node.directory.load(REPORTS)?.map(|saved| Report::decode(&saved)) else {
+        return Ok(None);
+    };
+    let Ok(plan) = Plan::new(&saved, Purpose::Recover, Default::default()) else { return Ok(None) };
+    let is_pending = |own: &Report| saved.iter().any(|report| report.is_same_as(own));
+    let continues = match own.iter().any(is_pending) {
+        true => own.iter().all(|own| is_pending(own) || plan.was_followed_by(own)),
+        false => own.iter().all(|own| plan.is_latest_change_of(own)),
+    };
+    Ok((continues && saved.len() == own.len()).then_some(saved))
+}
