@@ -1,6 +1,7 @@
 //! The tests of the command line: its languages, the structure of the workspace, and real `psdb` processes.
 
 mod access;
+mod addresses;
 mod administer;
 mod architecture;
 mod earlier_directories;

@@ -111,6 +111,7 @@ impl Router {
             memory,
             spill,
             clients: std::sync::OnceLock::new(),
+            use_check: std::sync::OnceLock::new(),
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),
         });

@@ -36,6 +36,8 @@ pub(crate) struct Certificates {
     pub(crate) clients: Option<Arc<ClientAcceptor>>,
     /// The names in the certificate for clients, if it comes from the cluster's authority.
     pub(crate) client_names: Vec<String>,
+    /// The host name or IP address that the node publishes.
+    pub(crate) host: String,
     /// What was last issued.
     pub(crate) issued: Mutex<Option<Issued>>,
 }
@@ -117,7 +119,12 @@ impl Certificates {
             let is_current =
                 |issued: &Issued| issued.version == trust.version && !issued.credential.is_due(now_s());
             if !issued.as_ref().is_some_and(is_current) {
-                let authority = authority(record);
+                let mut authority = authority(record);
+                if let [.., previous, _] = trust.authorities.as_slice() {
+                    // An endorsement by a program of cluster version 3 fails strict verification.
+                    let endorsed = self::authority(previous).endorse(authority, now_s());
+                    authority = endorsed.map_err(failure)?;
+                }
                 let credential = self.issue(&authority).map_err(failure)?;
                 let authorities = trust.authorities.iter().map(|record| record.certificate.bytes.clone());
                 let authorities: Vec<Vec<u8>> = authorities.collect();
@@ -141,7 +148,7 @@ impl Certificates {
             clients.set_issued(authority.credential(self.client_names.clone(), now_s())?)?;
         }
         let name = node_name(&self.identity.cluster_id, self.identity.node_id);
-        authority.credential(vec![name], now_s())
+        authority.credential(vec![name, self.host.clone()], now_s())
     }
 
     /// Changes the catalog if the cluster needs an authority, or if this node has a certificate and has not reported it.

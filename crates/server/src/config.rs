@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::advertise::Advertise;
 use crate::options::{REPLICATION_FACTOR_DEFAULT, address, admin_address, peer_port};
 use crate::peers::{ROUTER_ROLE, STORAGE_ROLE};
 use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
@@ -72,6 +73,7 @@ struct NodeSection {
     name: Spanned<String>,
     listen: Option<Spanned<String>>,
     peer: Option<Spanned<String>>,
+    advertise: Option<Spanned<String>>,
     admin: Option<Spanned<String>>,
     data: Option<Spanned<PathBuf>>,
     roles: Option<Vec<Spanned<String>>>,
@@ -85,6 +87,9 @@ pub(crate) struct ConfiguredNode {
     pub(crate) name: String,
     pub(crate) listen: SocketAddr,
     pub(crate) peer: SocketAddr,
+    pub(crate) advertise: Option<Advertise>,
+    /// Where the other nodes look for it, `host:port`. A host name is resolved for each connection.
+    pub(crate) reached_at: String,
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) data: Option<PathBuf>,
     pub(crate) storage: bool,
@@ -170,7 +175,7 @@ pub(crate) fn node_called(nodes: &[ConfiguredNode], name: Option<&str>) -> Resul
 fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> {
     let mut mistakes = Vec::new();
     let Some((file, text)) = deserialize(text, &mut mistakes) else { return Err(mistakes) };
-    let mut check = Check { text: &text, mistakes, seen: BTreeMap::new() };
+    let mut check = Check { text: &text, mistakes, seen: BTreeMap::new(), advertise: None };
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
     check.loopback(&file, &nodes);
@@ -209,6 +214,8 @@ struct Check<'a> {
     mistakes: Vec<Mistake>,
     /// The names, addresses and directories that were used, with their lines.
     seen: BTreeMap<String, usize>,
+    /// What the node that is being checked advertises.
+    advertise: Option<Advertise>,
 }
 
 impl Check<'_> {
@@ -224,12 +231,23 @@ impl Check<'_> {
         }
     }
 
+    /// Nodes on different machines may all listen on `0.0.0.0`.
+    fn address_once<T>(&mut self, at: &Spanned<T>, address: SocketAddr) {
+        let advertise = self.advertise.as_ref().filter(|_| address.ip().is_unspecified());
+        let value = advertise.map_or_else(|| address.to_string(), |advertise| advertise.at(address.port()));
+        self.once("address", at, value);
+    }
+
     fn node(&mut self, node: &NodeSection) -> Option<ConfiguredNode> {
         let name = node.name.get_ref().clone();
         if name.is_empty() {
             self.wrong(&node.name, "a node needs a name".to_owned());
         }
         self.once("node name", &node.name, name.clone());
+        self.advertise = node
+            .advertise
+            .as_ref()
+            .and_then(|given| given.get_ref().parse().map_err(|sentence| self.wrong(given, sentence)).ok());
         let before = self.mistakes.len();
         let listen = self.address(&node.name, node.listen.as_ref(), || address("127.0.0.1"));
         // Do not report a second mistake that follows from an invalid address.
@@ -258,7 +276,25 @@ impl Check<'_> {
             }
         }
         let data = node.data.as_ref().map(|data| data.get_ref().clone());
-        Some(ConfiguredNode { name, listen, peer, admin, data, storage, labels: node.labels.clone() })
+        let advertise = self.advertise.clone();
+        let written = node.peer.as_ref().or(node.listen.as_ref()).map(Spanned::get_ref);
+        let written = written.and_then(|written| written.parse::<Advertise>().ok());
+        let reached_at = match (&advertise, written) {
+            (Some(advertise), _) => advertise.addresses(listen.port(), peer.port()).1,
+            (None, Some(written)) => written.at(peer.port()),
+            (None, None) => peer.to_string(),
+        };
+        Some(ConfiguredNode {
+            name,
+            listen,
+            peer,
+            advertise,
+            reached_at,
+            admin,
+            data,
+            storage,
+            labels: node.labels.clone(),
+        })
     }
 
     fn address<T>(
@@ -273,11 +309,11 @@ impl Check<'_> {
         };
         match (found, given) {
             (Ok(found), Some(at)) => {
-                self.once("address", at, found.to_string());
+                self.address_once(at, found);
                 Some(found)
             }
             (Ok(found), None) => {
-                self.once("address", node, found.to_string());
+                self.address_once(node, found);
                 Some(found)
             }
             (Err(failure), Some(at)) => {
@@ -294,7 +330,7 @@ impl Check<'_> {
     fn admin_address(&mut self, given: &Spanned<String>) -> Option<SocketAddr> {
         match admin_address(given.get_ref()) {
             Ok(found) => {
-                self.once("address", given, found.to_string());
+                self.address_once(given, found);
                 Some(found)
             }
             Err(failure) => {
@@ -449,6 +485,20 @@ roles = ["storage", "router"]
         ] {
             assert_eq!(parse(&format!("{options}\n{reachable}")).is_ok(), expected, "{options}");
         }
+    }
+
+    #[test]
+    fn nodes_that_listen_on_all_addresses_are_told_apart_by_their_host_names() {
+        let node =
+            |name, host| format!("[[nodes]]\nname = '{name}'\nlisten = '0.0.0.0'\nadvertise = '{host}'\n");
+        let file = |second| format!("insecure = true\n{}{}", node("n1", "db1.invalid"), node("n2", second));
+        let (_, nodes) = parse(&file("db2.invalid")).expect("valid");
+        assert_eq!(nodes[1].reached_at, "db2.invalid:27117");
+        assert!(mistakes(&file("db1.invalid"))[0].1.contains("'db1.invalid:27017' is already used"));
+        let (line, sentence) = mistakes(&file("0.0.0.0")).remove(0);
+        assert!(line == 9 && sentence.contains("cannot advertise"), "{line} {sentence}");
+        let (_, nodes) = parse(&THREE.replace("127.0.0.1:27019", "localhost:27019")).expect("valid");
+        assert_eq!(nodes[2].reached_at, "localhost:27119");
     }
 
     #[test]

@@ -3,7 +3,6 @@
 //! It is read from /proc when requested. Unavailable values are zero or empty, never an error.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -210,11 +209,7 @@ fn boot_time_seconds(stat: &str) -> u64 {
 
 /// The part of the cluster's status that describes this process: its version, uptime, memory, free disk space and admin
 /// address.
-pub(crate) fn process_status(
-    uptime: Duration,
-    directory: &DataDirectory,
-    admin: Option<SocketAddr>,
-) -> Document {
+pub(crate) fn process_status(uptime: Duration, directory: &DataDirectory, admin: Option<&str>) -> Document {
     let free = directory.free_bytes().ok().map(long);
     let mut status = doc! {
         "version": env!("CARGO_PKG_VERSION"),
@@ -224,16 +219,15 @@ pub(crate) fn process_status(
         "diskFreeBytes": free,
     };
     if let Some(admin) = admin {
-        status.insert("admin", admin.to_string());
+        status.insert("admin", admin);
     }
     status
 }
 
-/// Memory available to this process: that of the machine, or the limit of the container.
+/// Memory available to this process: that of the machine, or the limit of its control group.
 pub(crate) fn machine_memory_bytes() -> u64 {
     let machine = kib_line(&read("/proc/meminfo"), "MemTotal:").unwrap_or(1 << 30);
-    let limit = read("/sys/fs/cgroup/memory.max").trim().parse::<u64>().unwrap_or(u64::MAX);
-    machine.min(limit)
+    machine.min(crate::cgroup::memory_limit("/".as_ref()).unwrap_or(u64::MAX))
 }
 
 fn status_bytes(name: &str) -> u64 {

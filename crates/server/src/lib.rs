@@ -9,13 +9,16 @@
 
 mod address_book;
 mod admin;
+mod advertise;
 mod audit;
 mod certificates;
+mod cgroup;
 mod config;
 mod disk;
 mod engines;
 mod facts;
 mod files;
+mod founding;
 mod locator;
 mod logging;
 mod node;
@@ -32,6 +35,7 @@ mod surroundings;
 mod system;
 mod warnings;
 
+pub use advertise::Advertise;
 pub use config::check_config;
 pub use logging::LogFormat;
 pub use node::Server;
@@ -56,6 +60,9 @@ pub enum Failure {
     /// The storage has a fault.
     #[error("storage fault: {0}")]
     Storage(storage::Fault),
+    /// The node has abandoned the empty cluster that it had created. Stop it, and start it with [`Settings::claimed_by`].
+    #[error("{}", founding::describe(.0))]
+    Claimed(Box<rpc::Call>),
     /// A part of the node did not start.
     #[error("{0}")]
     Start(String),
@@ -67,7 +74,7 @@ impl Failure {
         match self {
             Failure::Options(_) => 2,
             Failure::Storage(_) => 3,
-            Failure::Listen(_) | Failure::Start(_) => 1,
+            Failure::Listen(_) | Failure::Claimed(_) | Failure::Start(_) => 1,
         }
     }
 }

@@ -26,6 +26,7 @@ use tracing::info;
 use self::foundation::Foundation;
 use crate::admin::Admin;
 use crate::engines::Engines;
+use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::options::Settings;
 use crate::{Failure, audit};
@@ -41,6 +42,7 @@ pub struct Server {
     state: Arc<wire::WireState>,
     host: Host,
     network: Network,
+    founding: Arc<Founding>,
     serving: JoinHandle<()>,
     watching: JoinHandle<storage::Fault>,
     /// Tasks that are stopped with the node.
@@ -99,10 +101,13 @@ impl Server {
         if host.catalog_state().is_some_and(|catalog| catalog.nodes().count() == 1) {
             certificates.found(&router, &host).await?;
         }
+        let (cluster, opened) = (&place.identity.cluster_id, ground.opened);
+        let founding = Founding::guard(&router, &ground.settings, &ground.security, cluster, opened).await;
         ground.service.set_router(router.clone());
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
-        ground.serve(engines, host, router, network, background, recent)
+        background.push(tokio::spawn(founding.clone().watch(ground.warnings.clone())));
+        ground.serve(engines, (host, router, network), background, recent, founding)
     }
 
     /// The address for clients.
@@ -120,11 +125,12 @@ impl Server {
         self.admin.as_ref().map(Admin::address)
     }
 
-    /// Resolves with the storage fault when the node cannot continue.
+    /// Resolves with the reason when the node cannot continue.
     pub fn failed(&mut self) -> BoxFuture<'_, Failure> {
         Box::pin(async move {
             tokio::select! {
                 fault = self.host.faulted() => Failure::Storage(fault),
+                failure = self.founding.abandoned() => failure,
                 watched = &mut self.watching => match watched {
                     Ok(fault) => Failure::Storage(fault),
                     Err(error) => Failure::Start(format!("the disk monitor ended: {error}")),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 
+use crate::advertise::Advertise;
 use crate::config::{ConfigFile, node_called};
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat, facts};
@@ -40,6 +41,9 @@ pub struct Options {
     pub listen: Option<String>,
     /// The address for other nodes: `address:port`. Default: the address of `listen`, with its port plus 100.
     pub peer_listen: Option<String>,
+    /// The host name or address by which others reach the node, with a port if that is forwarded. Default: the addresses
+    /// on which it listens.
+    pub advertise: Option<String>,
     /// The address for the console, metrics and health checks: `address:port`, or `off`. Default: loopback, with the port of
     /// `listen` plus 200 if that is one of 27017 to 27116, and otherwise with any free port.
     pub admin: Option<String>,
@@ -87,6 +91,8 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// The address for other nodes.
     pub peer_listen: SocketAddr,
+    /// Where others reach the node, if not at these addresses.
+    pub advertise: Option<Advertise>,
     /// The address for the console, metrics and health checks; `None` to serve none.
     pub admin: Option<SocketAddr>,
     /// Whether the operator chose this address. Otherwise, any free port replaces one that is in use.
@@ -104,6 +110,8 @@ pub struct Settings {
     pub others: Vec<String>,
     /// Whether this node creates the cluster if none is running.
     pub founds: bool,
+    /// The call of a member for which this node has abandoned the empty cluster that it had created.
+    pub claimed_by: Option<rpc::Call>,
     /// The node's name.
     pub name: String,
     /// Whether the operator chose the name.
@@ -169,6 +177,7 @@ impl Options {
             (None, Some(node)) if self.listen.is_none() => node.peer,
             _ => SocketAddr::new(listen.ip(), peer_port(listen.port())),
         };
+        let advertise = self.advertise.as_deref().map(str::parse).transpose().map_err(Failure::Options)?;
         let insecure = self.insecure || file.insecure.unwrap_or(false);
         let auth = self.auth || file.auth.unwrap_or(false);
         let configured_admin = node.and_then(|node| node.admin);
@@ -188,14 +197,16 @@ impl Options {
             data,
             listen,
             peer_listen,
+            advertise: advertise.or_else(|| node?.advertise.clone()),
             admin,
             is_admin_given: self.admin.is_some() || configured_admin.is_some(),
             auth,
             insecure,
             security,
             join: self.join.clone(),
-            others: others.map(|(_, other)| other.peer.to_string()).collect(),
+            others: others.map(|(_, other)| other.reached_at.clone()).collect(),
             founds: position.is_none_or(|position| position == 0),
+            claimed_by: None,
             is_named: name.is_some(),
             name: name.unwrap_or_default(),
             cluster_name: file.cluster.name.clone(),
@@ -277,7 +288,7 @@ fn default_request_memory() -> u64 {
 }
 
 /// The address from which this machine reaches the cluster that it joins, or loopback if it joins none.
-fn own_address(join: &[String]) -> Result<IpAddr, Failure> {
+pub(crate) fn own_address(join: &[String]) -> Result<IpAddr, Failure> {
     let towards = |seed: &String| {
         let seed = seed.to_socket_addrs().ok()?.next()?;
         let any =

@@ -1,7 +1,7 @@
 //! Lets a node with an empty data directory create or join a cluster.
 //!
 //! It runs once, at the first start. Invariants: at most one node of a configuration creates a cluster, and only after
-//! all others have reported that they are empty, too. If a cluster is running, the node joins it under a new id.
+//! all others have reported that they are empty, too, and no member has called (`founding`). If a cluster is running, the node joins it under a new id.
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
@@ -18,9 +18,9 @@ use tls::{Credential, Expected};
 use tracing::{info, warn};
 use wire::client::{Client, ConnectionString};
 
-use crate::Failure;
 use crate::options::Settings;
 use crate::peers::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::{Failure, founding};
 
 /// Timeout of one request to another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,7 +73,10 @@ impl JoiningNode<'_> {
                 return self.join_one_of(&standing.running, &token).await;
             }
             if standing.silent.is_empty() && self.settings.founds {
-                return Ok(self.found());
+                return match founding::listen(self.settings, self.security).await {
+                    None => Ok(self.found()),
+                    Some(call) => self.rejoin(&call, &token).await,
+                };
             }
             if attempts % ATTEMPTS_A_LINE == 0 {
                 match self.settings.founds {
@@ -90,6 +93,13 @@ impl JoiningNode<'_> {
 
     fn found(&self) -> Place {
         Place::known(Identity { cluster_id: random_id(self.entropy), node_id: FIRST_NODE })
+    }
+
+    /// Joins the cluster whose members call this node's address.
+    async fn rejoin(&self, call: &rpc::Call, token: &str) -> Result<Place, Failure> {
+        let seeds = founding::seeds(call, self.security).await?;
+        let refused = |refusal| Failure::Start(format!("{refusal}. {}", founding::advice(seeds.iter())));
+        self.join_one_of(&seeds, token).await.map_err(refused)
     }
 
     async fn join_one_of(&self, seeds: &[String], token: &str) -> Result<Place, Failure> {
@@ -196,7 +206,7 @@ fn start_failure(error: tls::Error) -> Failure {
 }
 
 /// Whether an address, `host:port`, is on this machine.
-fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     let found = address.to_socket_addrs();
     found.is_ok_and(|mut addresses| addresses.all(|address| address.ip().is_loopback()))
 }

@@ -33,6 +33,20 @@ fn run_to_end(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure>
 
 async fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
+    match run_server(settings.clone(), recent.clone(), &mut signals).await {
+        // This happens at most once: the second start creates no cluster.
+        Err(Failure::Claimed(call)) => {
+            run_server(Settings { claimed_by: Some(*call), ..settings }, recent, &mut signals).await
+        }
+        ended => ended,
+    }
+}
+
+async fn run_server(
+    settings: Settings,
+    recent: Arc<RecentLog>,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
     let mut server = tokio::select! {
         started = Server::start_with_log(settings, recent) => {
             started.map_err(|failure| rebuild::restart(failure, None))?
@@ -49,7 +63,12 @@ async fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> 
             info!(signal = name, "stopping");
             server.stop().await
         }
-        failure = server.failed() => Err(rebuild::restart(failure, Some(started.elapsed()))),
+        failure = server.failed() => {
+            if matches!(failure, Failure::Claimed(_)) {
+                server.stop().await?;
+            }
+            Err(rebuild::restart(failure, Some(started.elapsed())))
+        }
     }
 }
 

@@ -79,13 +79,16 @@ impl Authority {
     /// A new authority that is endorsed by this one.
     pub fn successor(&self, cluster: &str, now_s: i64) -> Result<Authority> {
         let key = new_key()?;
-        self.endorse(Authority::with_key(cluster, &key, now_s)?, cluster, now_s)
+        self.endorse(Authority::with_key(cluster, &key, now_s)?, now_s)
     }
 
-    /// `successor` with a new endorsement by this authority. `cluster` is the name with which it was created.
-    pub fn endorse(&self, successor: Authority, cluster: &str, now_s: i64) -> Result<Authority> {
+    /// `successor` with a new endorsement by this authority.
+    pub fn endorse(&self, successor: Authority, now_s: i64) -> Result<Authority> {
         let key = pair(&successor.key)?;
-        let mut params = authority_params(cluster, &key, now_s)?;
+        let name = common_name(&successor.certificate);
+        let name = name.ok_or_else(|| Error("the certificate of the authority has no name".to_owned()))?;
+        let mut params = authority_params("", &key, now_s)?;
+        params.distinguished_name.push(DnType::CommonName, name);
         params.use_authority_key_identifier_extension = true;
         let endorsed = params.signed_by(&key, &self.issuer()?).map_err(cannot_sign)?;
         Ok(Authority { endorsement: Some(endorsed.der().to_vec()), ..successor })
@@ -165,6 +168,11 @@ fn new_key() -> Result<KeyPair> {
 fn pair(key: &[u8]) -> Result<KeyPair> {
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key));
     KeyPair::try_from(&key).map_err(|error| Error::new("the key of the authority is invalid", error))
+}
+
+fn common_name(certificate: &[u8]) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(parsed.subject().iter_common_name().next()?.as_str().ok()?.to_owned())
 }
 
 fn authority_params(name: &str, key: &KeyPair, now_s: i64) -> Result<CertificateParams> {

@@ -211,3 +211,33 @@ async fn clients_are_served_with_certificates_from_files_that_may_change() {
     let trusting = ConnectorOptions { allow_invalid_certificates: true, ..anonymous };
     serve(&acceptor, Some(&connector(&trusting))).await.expect("anything is accepted");
 }
+
+/// Strict verification (RFC 5280, sections 4.2.1.1 and 4.2.1.2) finds the issuer of a certificate by these.
+#[test]
+fn every_certificate_names_its_own_key_and_that_of_its_issuer() {
+    use x509_parser::extensions::ParsedExtension;
+    let identifiers = |der: &[u8]| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).expect("valid");
+        let (mut own, mut issuer) = (None, None);
+        for extension in parsed.extensions() {
+            match extension.parsed_extension() {
+                ParsedExtension::SubjectKeyIdentifier(id) => own = Some(id.0.to_vec()),
+                ParsedExtension::AuthorityKeyIdentifier(id) => {
+                    issuer = id.key_identifier.as_ref().map(|id| id.0.to_vec())
+                }
+                _ => {}
+            }
+        }
+        (
+            (parsed.subject().to_string(), own.expect("its own key")),
+            issuer.map(|key| (parsed.issuer().to_string(), key)),
+        )
+    };
+    let old = authority();
+    let new = old.successor("another name", now_s()).expect("a successor");
+    let new = old.endorse(Authority { endorsement: None, ..new }, now_s()).expect("endorsed again");
+    let chain = new.issue(vec![name(1)], &new_key_pair().expect("a key").1, now_s()).expect("issued");
+    let [leaf, endorsement, root] = [0, 1, 2].map(|position| identifiers(&chain[position]));
+    assert_eq!(leaf.1.as_ref(), Some(&root.0));
+    assert_eq!(endorsement, (root.0, Some(identifiers(&old.certificate).0)));
+}

@@ -200,6 +200,13 @@ pub(crate) fn record_of_node(state: &WireState, kind: &'static str, detail: Docu
     log.write(&Line { time, kind, connection: None, client: None, users: Vec::new(), detail });
 }
 
+/// Says in the node's ordinary log that a client has dropped something, also if there is no audit log.
+pub(crate) fn log_drop(client: &Client, what: &str) {
+    let identity = client.identity.current();
+    let users: Vec<String> = identity.users.iter().map(|user| shortened(&user.name.to_string())).collect();
+    info!(client = %client.peer, ?users, "dropped {}", shortened(what).replace(char::is_control, "?"));
+}
+
 fn shortened(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARACTERS_MAX) {
         None => text.to_owned(),

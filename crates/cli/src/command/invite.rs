@@ -55,7 +55,15 @@ pub(super) async fn authorities(client: &Client, replace: bool) -> Result<(), Fa
 fn answering_peer(status: &Document) -> String {
     let answered_by = execute::number(status, "answeredBy");
     let node = documents(status, "nodes").find(|node| execute::number(node, "node") == answered_by);
-    node.map_or_else(|| "HOST:PORT".to_owned(), |node| text(node, "peer"))
+    node.map_or_else(|| "HOST:PORT".to_owned(), |node| reachable(text(node, "peer")))
+}
+
+/// The address, with a placeholder for `0.0.0.0`, which programs of cluster version 3 publish.
+fn reachable(peer: String) -> String {
+    match peer.parse::<SocketAddr>() {
+        Ok(address) if address.ip().is_unspecified() => format!("HOST:{}", address.port()),
+        _ => peer,
+    }
 }
 
 fn has_authentication(options: &Document) -> bool {
@@ -64,7 +72,8 @@ fn has_authentication(options: &Document) -> bool {
 }
 
 fn is_loopback(peer: &str) -> bool {
-    peer.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+    peer.starts_with("localhost:")
+        || peer.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
 }
 
 fn start_command(peer: &str, token: &str, authentication: bool) -> String {
@@ -89,6 +98,13 @@ mod tests {
         );
         assert!(command("10.0.0.1:27117", false).ends_with("--token T --insecure"));
         assert!(command("127.0.0.1:27117", false).ends_with("--token T"));
+    }
+
+    #[test]
+    fn an_address_that_names_no_machine_is_not_printed() {
+        for (peer, printed) in [("0.0.0.0:27117", "HOST:27117"), ("[::]:1", "HOST:1"), ("db1:1", "db1:1")] {
+            assert_eq!(reachable(peer.to_owned()), printed);
+        }
     }
 
     #[test]

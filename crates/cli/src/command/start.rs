@@ -28,12 +28,18 @@ pub(super) struct Arguments {
     /// The address for other nodes [default: that of --listen, with the port plus 100].
     #[arg(long, value_name = "ADDRESS")]
     peer_listen: Option<String>,
+    /// The host name or address by which clients and other nodes reach this node. With a port, if ports are forwarded:
+    /// clients use that one, and nodes that plus 100 [default: the addresses on which it listens; for 0.0.0.0, an
+    /// address of this machine].
+    #[arg(long, value_name = "HOST[:PORT]")]
+    advertise: Option<String>,
     /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1:27217 for
     /// clients on port 27017, 27218 for 27018, and so on; any free port for unusual ones].
     #[arg(long, value_name = "ADDRESS")]
     admin: Option<String>,
-    /// Join the cluster of the node with this peer address. Give several addresses in case a node is down.
-    #[arg(long, value_name = "ADDRESS", conflicts_with = "config")]
+    /// Join the cluster of the node with this peer address. Give several addresses in case a node is down. A node
+    /// that has joined looks there for members whose addresses have changed.
+    #[arg(long, value_name = "ADDRESS")]
     join: Vec<String>,
     /// The token from 'psdb node invite'.
     #[arg(long, value_name = "TOKEN", requires = "join")]
@@ -126,6 +132,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         data: arguments.data,
         listen: arguments.listen,
         peer_listen: arguments.peer_listen,
+        advertise: arguments.advertise,
         admin: arguments.admin,
         join: arguments.join,
         name: arguments.name,

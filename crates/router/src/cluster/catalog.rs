@@ -97,6 +97,7 @@ impl Cluster {
     /// Changes the catalog. On return, the change is fsynced on a majority of the voters. This node's copy may be
     /// behind.
     pub(crate) async fn change_catalog(&self, command: Command) -> Result<Reply> {
+        self.check_use(&command).await?;
         self.check_writable()?;
         let mut attempts = Attempts::new();
         let cx = OperationContext::default();

@@ -6,6 +6,7 @@
 pub(crate) mod catalog;
 pub(crate) mod collation;
 mod fault_injection;
+mod first_use;
 pub(crate) mod leadership;
 pub mod offload;
 mod read_at;
@@ -51,6 +52,8 @@ pub(crate) struct Cluster {
     pub(crate) spill: Option<&'static dyn SpillArea>,
     /// The operations of this node's clients, while it serves any.
     pub(crate) clients: OnceLock<Weak<dyn ClientOperations>>,
+    /// Decides whether a new cluster may be used.
+    pub(crate) use_check: OnceLock<first_use::UseCheck>,
     pub(crate) boot: BootId,
     /// The number of request ids that this node has assigned since it started.
     pub(crate) requests: AtomicU64,

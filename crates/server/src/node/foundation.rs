@@ -12,10 +12,12 @@ use tls::{ClientAcceptor, NodeTls};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::info;
 use wire::audit::AuditLog;
 
 use crate::admin::{Admin, ClientPort, NodeView};
+use crate::advertise::Published;
 use crate::certificates::{self, now_s};
 use crate::files::FileLimits;
 use crate::options::Settings;
@@ -23,7 +25,7 @@ use crate::peers::PeerService;
 use crate::place::{JoiningNode, Place};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
-use crate::{Failure, OsEntropy, SystemClock, address_book, audit, surroundings};
+use crate::{Failure, OsEntropy, SystemClock, address_book, audit, founding, surroundings};
 
 /// The parts of a node that exist before it belongs to a cluster.
 pub(super) struct Foundation {
@@ -37,6 +39,9 @@ pub(super) struct Foundation {
     pub(super) clients: TcpListener,
     pub(super) address: SocketAddr,
     pub(super) peer_address: SocketAddr,
+    pub(super) published: Published,
+    /// When the node began to listen for other nodes.
+    pub(super) opened: Instant,
     pub(super) view: Arc<NodeView>,
     pub(super) admin: Option<Admin>,
     pub(super) warnings: Arc<Warnings>,
@@ -59,14 +64,17 @@ impl Foundation {
         let files = FileLimits::claim()?;
         let mut directory = DataDirectory::open(&settings.data)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
+        founding::clear_directory(&settings, &mut directory)?;
         let warnings = Arc::new(Warnings::default());
         surroundings::check_directory(&settings.data, &warnings);
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
         let clients = bind(settings.listen).await?;
         let peers = bind(settings.peer_listen).await?;
+        let opened = Instant::now();
         let address = local_address(&clients)?;
         let peer_address = local_address(&peers)?;
+        let published = Published::new(&settings, address, peer_address);
         let client_tls =
             settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()?.map(Arc::new);
         let admin = serve_admin(&settings, &view, client_tls.clone()).await?;
@@ -89,8 +97,8 @@ impl Foundation {
         ));
         let newcomer = JoiningNode {
             settings: &settings,
-            listen: address.to_string(),
-            peer: peer_address.to_string(),
+            listen: published.listen.clone(),
+            peer: published.peer.clone(),
             entropy: entropy.as_ref(),
             security: &security,
         };
@@ -124,6 +132,8 @@ impl Foundation {
             clients,
             address,
             peer_address,
+            published,
+            opened,
             view,
             admin,
             warnings,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a directory that belongs to another cluster or node is refused before a client is served.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,6 @@ use tracing::info;
 use super::foundation::Foundation;
 use super::rebuild::LocalNode;
 use crate::Failure;
-use crate::admin::Admin;
 use crate::certificates::Certificates;
 use crate::engines::Engines;
 use crate::facts::process_status;
@@ -47,7 +47,7 @@ impl Foundation {
         Locator {
             introducer: Introducer {
                 identity: self.peer_identity(&place.identity),
-                address: self.facts().peer,
+                address: self.published.peer.clone(),
                 security: self.security.clone(),
                 timeout: locator::VISIT_TIMEOUT,
             },
@@ -62,12 +62,22 @@ impl Foundation {
 
     pub(super) fn certificates(&self, identity: &Identity) -> Arc<Certificates> {
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let mut client_names = vec![host_name, "localhost".to_owned()];
+        let listening = match self.address.ip() {
+            ip if ip.is_unspecified() => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+            ip => vec![ip],
+        };
+        client_names.extend(listening.iter().map(IpAddr::to_string));
+        if !client_names.contains(&self.published.host) {
+            client_names.push(self.published.host.clone());
+        }
         Arc::new(Certificates {
             identity: identity.clone(),
             directory: self.directory.clone(),
             security: self.security.clone(),
             clients: self.client_tls.clone(),
-            client_names: vec![host_name, "localhost".to_owned(), self.address.ip().to_string()],
+            client_names,
+            host: self.published.host.clone(),
             issued: Default::default(),
         })
     }
@@ -151,10 +161,10 @@ impl Foundation {
     pub(super) fn describe(&self) -> Arc<dyn Fn() -> bson::Document + Send + Sync> {
         let (clock, directory) = (self.clock.clone(), self.directory.clone());
         let started = clock.monotonic();
-        let admin = self.admin.as_ref().map(Admin::address);
+        let admin = self.admin.as_ref().map(|admin| self.published.of(admin.address()));
         let warnings = self.warnings.clone();
         Arc::new(move || {
-            let mut status = process_status(clock.monotonic().since(started), &directory, admin);
+            let mut status = process_status(clock.monotonic().since(started), &directory, admin.as_deref());
             status.insert("warnings", warnings.all());
             status
         })
@@ -162,9 +172,9 @@ impl Foundation {
 
     pub(super) fn facts(&self) -> NodeFacts {
         NodeFacts {
-            name: self.settings.name_at(&self.address.to_string()),
-            listen: self.address.to_string(),
-            peer: self.peer_address.to_string(),
+            name: self.settings.name_at(&self.published.listen),
+            listen: self.published.listen.clone(),
+            peer: self.published.peer.clone(),
             storage: self.settings.storage,
             labels: self.settings.labels.clone(),
             versions: SUPPORTED,

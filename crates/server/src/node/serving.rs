@@ -17,6 +17,7 @@ use crate::admin::{Admin, Running};
 use crate::disk::FreeBytes;
 use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
+use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::{Failure, disk, password_reset};
 
@@ -24,11 +25,10 @@ impl Foundation {
     pub(super) fn serve(
         self,
         engines: Engines,
-        host: Host,
-        router: Arc<Router>,
-        network: Network,
+        (host, router, network): (Host, Arc<Router>, Network),
         mut background: Vec<JoinHandle<()>>,
         recent: Arc<RecentLog>,
+        founding: Arc<Founding>,
     ) -> Result<Server, Failure> {
         let writer = engines.writer.clone();
         let facts = ProcessFacts {
@@ -72,6 +72,9 @@ impl Foundation {
             free_bytes: free_bytes.clone(),
             disk_reserve_bytes: reserve,
         });
+        if founding.is_abandoned() {
+            state.stop();
+        }
         let server = Server {
             address: self.address,
             peer_address: self.peer_address,
@@ -81,10 +84,14 @@ impl Foundation {
             state,
             host,
             network,
+            founding,
             background,
             stop_peers: self.stop_peers,
             serving_peers: self.serving_peers,
         };
+        if server.founding.is_abandoned() {
+            return Ok(server);
+        }
         if let Some(path) = &self.settings.port_file {
             write_port_file(path, self.address.port())?;
         }

@@ -30,6 +30,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         match call.state.backend.drop_collection(&call.context, namespace).await {
             Ok(indexes) => {
                 audit::record(call.state, call.client, "dropCollection", doc! { "ns": &name });
+                audit::log_drop(call.client, &format!("collection {name}"));
                 // Every collection has an index, and a view has none.
                 if indexes > 0 {
                     reply.count("nIndexesWas", indexes as u64);

@@ -38,6 +38,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         }
         call.state.backend.drop_database(&call.context, call.database).await?;
         audit::record(call.state, call.client, "dropDatabase", doc! { "ns": call.database });
+        audit::log_drop(call.client, &format!("database {}", call.database));
         Ok(Reply::new().ok())
     }
     .boxed()

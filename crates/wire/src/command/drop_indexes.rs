@@ -29,7 +29,17 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let selector = selector(call)?;
         let all = selector == IndexSelector::All;
-        let before = call.state.backend.drop_indexes(&call.context, call.namespace()?, selector).await?;
+        let namespace = call.namespace()?;
+        let dropped = match &selector {
+            IndexSelector::All => format!("all indexes of {namespace}"),
+            IndexSelector::Names(names) => format!("index {} of {namespace}", names.join(", ")),
+            IndexSelector::Key(key) => {
+                let fields: Vec<&str> = key.iter().map(|(field, _)| field.as_str()).collect();
+                format!("the index on {} of {namespace}", fields.join(", "))
+            }
+        };
+        let before = call.state.backend.drop_indexes(&call.context, namespace, selector).await?;
+        crate::audit::log_drop(call.client, &dropped);
         let mut reply = Reply::new();
         reply.count("nIndexesWas", before as u64);
         if all {

@@ -35,7 +35,13 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let command = parse(call)?;
         let detail = doc! { "ns": command.from.to_string(), "to": command.to.to_string() };
+        let replaced = (command.target != RenameTarget::Keep).then(|| {
+            format!("collection {}, if it existed, and gave its name to {}", command.to, command.from)
+        });
         call.state.backend.rename_collection(&call.context, command).await?;
+        if let Some(replaced) = replaced {
+            audit::log_drop(call.client, &replaced);
+        }
         audit::record(call.state, call.client, "renameCollection", detail);
         Ok(Reply::new().ok())
     }
