@@ -61,6 +61,10 @@ impl Store for LayeredStore {
         Ok(self.keyspaces.lock().keys().copied().collect())
     }
 
+    fn contains(&self, name: KeyspaceName) -> Result<bool> {
+        Ok(self.keyspaces.lock().contains_key(&name))
+    }
+
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
         self.with(name, |keyspace| {
             let changes = batch.ops.iter().map(|op| (op.key().clone(), op.value().cloned()));

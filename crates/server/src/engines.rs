@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use storage::{
-    DataDirectory, EngineRaftLog, FjallStore, GroupCommitOptions, GroupCommitWriter, LogOptions, RaftLog,
-    StoreOptions,
+    DataDirectory, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter, LogOptions,
+    RaftLog, StoreOptions,
 };
 
 use crate::Failure;
@@ -14,7 +14,7 @@ use crate::options::Settings;
 
 /// The node's engines.
 pub(crate) struct Engines {
-    pub(crate) store: Arc<FjallStore>,
+    pub(crate) store: Arc<DiskStore>,
     pub(crate) raft_log: Arc<dyn RaftLog>,
     pub(crate) writer: Arc<GroupCommitWriter>,
 }
@@ -30,9 +30,12 @@ impl Engines {
             open_tables_max: files.tables,
             ..StoreOptions::default()
         };
-        let store = Arc::new(FjallStore::open(&directory.store_path(), store_options)?);
-        let raft_log: Arc<dyn RaftLog> =
-            Arc::new(EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())?);
+        let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())?);
+        let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
+        if !store.needs_migration() {
+            directory.raise_format(Format::LSM)?;
+            raft_log.begin_recording()?;
+        }
         let commit_options =
             GroupCommitOptions { fsync_delay_us: settings.fsync_delay_us, ..GroupCommitOptions::default() };
         let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), commit_options)?);

@@ -7,9 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use recovery::Survivor;
-use storage::{
-    DataDirectory, EngineRaftLog, FaultKind, FjallStore, LogOptions, RaftLog, Store, StoreOptions,
-};
+use storage::{DataDirectory, DiskStore, EngineRaftLog, FaultKind, LogOptions, RaftLog, Store, StoreOptions};
 
 use crate::Failure;
 use crate::files::FileLimits;
@@ -71,7 +69,7 @@ pub(crate) fn open_store(
     let cache_bytes = cache_bytes.unwrap_or(CACHE_BYTES);
     let options =
         StoreOptions { cache_bytes, open_tables_max: FileLimits::claim()?.tables, ..StoreOptions::default() };
-    Ok(Arc::new(FjallStore::open(&directory.store_path(), options)?))
+    Ok(Arc::new(DiskStore::open(&directory.store_path(), options)?))
 }
 
 pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<Arc<dyn RaftLog>> {

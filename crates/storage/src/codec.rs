@@ -92,6 +92,10 @@ impl<'a> Reader<'a> {
         self.bytes.is_empty()
     }
 
+    pub(crate) fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// The remaining bytes.
     pub(crate) fn rest(self) -> Bytes {
         self.bytes

@@ -74,10 +74,18 @@ impl DataDirectory {
                 identity.cluster_id
             ))),
             None => {
-                identity::write(&self.path, &identity, Format::FJALL)?;
+                identity::write(&self.path, &identity, Format::NEWEST)?;
                 self.identity = Some(identity);
                 Ok(())
             }
+        }
+    }
+
+    /// Records durably that the directory has at least this format, so that programs without it refuse the directory.
+    pub fn raise_format(&self, format: Format) -> Result<()> {
+        match identity::read(&self.path)? {
+            Some((identity, present)) if present < format => identity::write(&self.path, &identity, format),
+            _ => Ok(()),
         }
     }
 
@@ -92,10 +100,9 @@ impl DataDirectory {
         let mut files = std::fs::read_dir(self.raft_path())
             .map_err(|error| Fault::io(format!("reading {}: {error}", self.raft_path().display())))?;
         match &self.identity {
-            Some(identity) if files.next().is_none() => Err(Fault::directory(format!(
-                "The data directory {} belongs to {} and has no Raft log any more. Nothing was changed. If the log was \
-                 moved, put it back. If it is lost and other nodes have the data, move the whole directory away: the node \
-                 comes back as a new one and gets its replicas from them.",
+            Some(identity) if files.next().is_none() => Err(Fault::corruption(format!(
+                "The data directory {} belongs to {} and has no Raft log any more. If the log was moved, put it \
+                 back",
                 self.path.display(),
                 identity.node_id
             ))),

@@ -2,14 +2,18 @@
 //! [`crate::GroupCommitWriter`] is its only writer, and replicas read entries from their own threads.
 //!
 //! Each replica is a region of `raft-engine`, and region 0 holds values of the node. `raft-engine` checks the CRC-32 of
-//! a block of entries on each read. It checks keys and values when it opens and keeps them in memory.
+//! a block of entries on each read. It keeps keys and values in memory. All files pass a `check` before the engine opens
+//! them, against a `record` of what was durable.
 //!
 //! If a replica has fewer entries than its state requires, its log returns a fault until it is cleaned.
 //!
 //! Invariant: a condition that would make `raft-engine` panic (a gap in a replica's log, a failed fsync) becomes a
 //! [`Fault`]. After a failed write, every later write returns the same fault.
 
-mod tail;
+mod check;
+mod format;
+mod record;
+mod upkeep;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,8 +29,10 @@ use raft::eraftpb::{Entry, EntryType};
 use raft_engine::env::{DefaultFileSystem, FileSystem};
 use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
+use self::record::{RecordedFiles, Recorder};
+use self::upkeep::{LogFiles, RecordThread};
 use crate::log::{LogExtent, check_entries, check_range};
-use crate::{Fault, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites, Result, codec};
+use crate::{Fault, LogBatch, LogEntry, Progress, RaftLog, ReplicaLogState, ReplicaWrites, Result, codec};
 
 /// The region of the node's own values. Replica ids are never zero.
 const NODE_REGION: u64 = 0;
@@ -50,23 +56,25 @@ pub struct LogOptions {
     pub purge_threshold_bytes: u64,
     /// Size of one file.
     pub file_bytes: u64,
-    /// Batches of at least this size are compressed with LZ4; 0 for never.
-    pub compress_from_bytes: u64,
+    /// Where opening reports what it does.
+    pub progress: Arc<Progress>,
 }
 
 impl Default for LogOptions {
     fn default() -> LogOptions {
-        LogOptions { purge_threshold_bytes: 512 << 20, file_bytes: 64 << 20, compress_from_bytes: 0 }
+        LogOptions { purge_threshold_bytes: 512 << 20, file_bytes: 64 << 20, progress: Arc::default() }
     }
 }
 
 /// The [`RaftLog`] on disk. `F` is its file system, where tests inject faults.
 pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
-    engine: raft_engine::Engine<F>,
+    /// First, so that it ends while the files are open.
+    _recording: RecordThread,
+    files: Arc<LogFiles<F>>,
     /// Identifies this log among those of the process.
     id: u64,
-    /// Locked while a batch is checked and written. Holds the fault that ended writing.
-    writing: Mutex<Option<Fault>>,
+    /// Locked while a batch is checked and written.
+    writing: Mutex<()>,
     /// Replicas whose logs have fewer entries than their state requires.
     damaged: Mutex<BTreeMap<ReplicaId, Fault>>,
 }
@@ -102,22 +110,40 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             path.to_str().ok_or_else(|| Fault::directory("the path is not UTF-8").context(context()))?;
         let config = raft_engine::Config {
             dir: directory.to_owned(),
-            recovery_mode: RecoveryMode::TolerateTailCorruption,
-            batch_compression_threshold: ReadableSize(options.compress_from_bytes),
+            recovery_mode: RecoveryMode::AbsoluteConsistency,
+            batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(options.file_bytes),
             purge_threshold: ReadableSize(options.purge_threshold_bytes.max(options.file_bytes)),
             enable_log_recycle: true,
             ..raft_engine::Config::default()
         };
-        tail::check(path).map_err(|fault| fault.context(context()))?;
-        let open = || raft_engine::Engine::open_with_file_system(config, file_system);
-        let engine = caught("opening", open).map_err(|fault| fault.context(context()))?;
+        let open = || {
+            let recorder = Arc::new(Recorder::open(path)?);
+            let ends = check::prepare(path, recorder.get().as_ref(), &options.progress)?;
+            options.progress.begin("reading the Raft log", 1);
+            let files = Arc::new(RecordedFiles { inner: file_system, recorder: recorder.clone() });
+            let engine = caught("opening", || raft_engine::Engine::open_with_file_system(config, files))?;
+            let files = Arc::new(LogFiles::new(engine, path.to_owned(), recorder, ends));
+            Ok((RecordThread::start(files.clone())?, files))
+        };
+        let (_recording, files) = open().map_err(|fault: Fault| fault.context(context()))?;
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let log = EngineRaftLog { engine, id, writing: Mutex::new(None), damaged: Mutex::default() };
+        let log = EngineRaftLog { _recording, files, id, writing: Mutex::new(()), damaged: Mutex::default() };
         log.ensure_eviction_entry()
             .and_then(|()| log.find_damage())
             .map_err(|fault| fault.context(context()))?;
         Ok(log)
+    }
+
+    /// Begins to record what is durable, now and after every later start. Programs of data directory format 1 would not
+    /// update the record, so they must not open the log any more.
+    pub fn begin_recording(&self) -> Result<()> {
+        self.files.record(true)
+    }
+
+    /// Brings the record of what is durable up to date, if there is one. After that, no damage passes for a torn write.
+    pub fn record(&self) -> Result<()> {
+        self.files.record(false)
     }
 
     fn extent(&self, replica: ReplicaId) -> Result<LogExtent> {
@@ -173,16 +199,13 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
 
     /// Writes the entry of the eviction region into a new log.
     fn ensure_eviction_entry(&self) -> Result<()> {
-        if self.engine.first_index(EVICTION_REGION).is_some() {
+        if self.files.engine.first_index(EVICTION_REGION).is_some() {
             return Ok(());
         }
         let mut batch = raft_engine::LogBatch::default();
         let entry = Entry { index: 1, ..Entry::default() };
-        caught("writing", || {
-            batch.add_entries::<EntryIndexed>(EVICTION_REGION, &[entry])?;
-            self.engine.write(&mut batch, true)
-        })
-        .map(|_| ())
+        caught("writing", || batch.add_entries::<EntryIndexed>(EVICTION_REGION, &[entry]))?;
+        self.files.append(&mut batch)
     }
 
     /// `raft-engine` caches the last block that each thread read, by its position in the log's files. The cache does
@@ -192,7 +215,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             static LAST_READ: Cell<u64> = const { Cell::new(0) };
         }
         if LAST_READ.get() != self.id {
-            caught("reading", || self.engine.get_entry::<EntryIndexed>(EVICTION_REGION, 1))?;
+            caught("reading", || self.files.engine.get_entry::<EntryIndexed>(EVICTION_REGION, 1))?;
             LAST_READ.set(self.id);
         }
         Ok(())
@@ -202,10 +225,10 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
 impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     fn replicas(&self) -> Result<Vec<ReplicaId>> {
         let mut replicas = Vec::new();
-        for region in self.engine.raft_groups() {
+        for region in self.files.engine.raft_groups() {
             let replica = ReplicaId(region);
             if !matches!(region, NODE_REGION | EVICTION_REGION)
-                && self.engine.get(region, STATE_KEY).is_some()
+                && self.files.engine.get(region, STATE_KEY).is_some()
             {
                 replicas.push(replica);
             }
@@ -216,21 +239,21 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
 
     fn state(&self, replica: ReplicaId) -> Result<Option<ReplicaLogState>> {
         self.check_undamaged(replica)?;
-        let Some(record) = self.engine.get(replica.get(), STATE_KEY) else { return Ok(None) };
+        let Some(record) = self.files.engine.get(replica.get(), STATE_KEY) else { return Ok(None) };
         let body = codec::unseal(record.into(), &format!("the state of replica {replica} in the Raft log"))?;
         codec::decode_state(body).map(Some)
     }
 
     fn initial(&self, replica: ReplicaId) -> Result<Option<Bytes>> {
         self.check_undamaged(replica)?;
-        let Some(record) = self.engine.get(replica.get(), INITIAL_KEY) else { return Ok(None) };
+        let Some(record) = self.files.engine.get(replica.get(), INITIAL_KEY) else { return Ok(None) };
         codec::unseal(record.into(), &format!("the initial state of replica {replica}")).map(Some)
     }
 
     fn bounds(&self, replica: ReplicaId) -> Result<Option<(LogIndex, LogIndex)>> {
         self.check_undamaged(replica)?;
-        let first = self.engine.first_index(replica.get());
-        let last = self.engine.last_index(replica.get());
+        let first = self.files.engine.first_index(replica.get());
+        let last = self.files.engine.last_index(replica.get());
         Ok(first.zip(last).map(|(first, last)| (LogIndex(first), LogIndex(last))))
     }
 
@@ -245,40 +268,33 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
             return Ok(Vec::new());
         }
         check_range(replica, self.bounds(replica)?, low, high)?;
-        self.evict_cached_block()?;
-        let mut found = Vec::new();
-        let (low, high) = (low.get(), high.get());
-        caught("reading", || {
-            self.engine.fetch_entries_to::<EntryIndexed>(
-                replica.get(),
-                low,
-                high,
-                Some(bytes_max),
-                &mut found,
-            )
-        })?;
-        found
-            .into_iter()
-            .zip(low..)
-            .map(|(entry, index)| from_engine(replica, LogIndex(index), entry))
-            .collect()
+        self.files.read(|| {
+            self.evict_cached_block()?;
+            let (engine, mut found) = (&self.files.engine, Vec::new());
+            let (region, low, high) = (replica.get(), low.get(), high.get());
+            caught("reading", || {
+                engine.fetch_entries_to::<EntryIndexed>(region, low, high, Some(bytes_max), &mut found)
+            })?;
+            found
+                .into_iter()
+                .zip(low..)
+                .map(|(entry, index)| from_engine(replica, LogIndex(index), entry))
+                .collect()
+        })
     }
 
     fn node_value(&self, key: &str) -> Result<Option<Bytes>> {
-        let Some(record) = self.engine.get(NODE_REGION, key.as_bytes()) else { return Ok(None) };
+        let Some(record) = self.files.engine.get(NODE_REGION, key.as_bytes()) else { return Ok(None) };
         codec::unseal(record.into(), &format!("the node's value {key} in the Raft log")).map(Some)
     }
 
     fn write(&self, batch: LogBatch) -> Result<()> {
-        let mut writing = self.writing.lock();
-        if let Some(fault) = writing.as_ref() {
-            return Err(fault.clone());
-        }
+        let _writing = self.writing.lock();
+        self.files.check_poison()?;
         self.check(&batch)?;
         let cleaned: Vec<ReplicaId> =
             batch.replicas.iter().filter(|(_, writes)| writes.clean).map(|(replica, _)| *replica).collect();
-        let written = caught("writing", || self.engine.write(&mut to_engine(batch)?, true));
-        written.map_err(|fault| writing.insert(fault).clone())?;
+        self.files.append(&mut self.files.poison_on_fault(caught("writing", || to_engine(batch)))?)?;
         if !cleaned.is_empty() {
             self.damaged.lock().retain(|replica, _| !cleaned.contains(replica));
         }
@@ -288,9 +304,13 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     /// Also removes old files and may rewrite their live entries. Call it every few seconds, from a thread that may
     /// block.
     fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
-        let behind = caught("removing old files of", || self.engine.purge_expired_files())?;
+        let behind = self.files.purge()?;
         let replicas = behind.into_iter().filter(|region| !matches!(*region, NODE_REGION | EVICTION_REGION));
-        Ok((self.engine.get_used_size() as u64, replicas.map(ReplicaId).collect()))
+        Ok((self.files.engine.get_used_size() as u64, replicas.map(ReplicaId).collect()))
+    }
+
+    fn verify(&self, bytes_max: u64) -> Result<bool> {
+        self.files.verify(bytes_max)
     }
 }
 

@@ -48,6 +48,9 @@ pub trait Store: Send + Sync + 'static {
     /// The keyspaces that exist, sorted.
     fn keyspaces(&self) -> Result<Vec<KeyspaceName>>;
 
+    /// Whether a keyspace exists.
+    fn contains(&self, name: KeyspaceName) -> Result<bool>;
+
     /// Applies a batch and sets the keyspace's applied index to `applied`, atomically. Does not fsync. Fails when the
     /// keyspace does not exist or `applied` does not exceed its applied index.
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()>;

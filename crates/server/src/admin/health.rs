@@ -9,7 +9,7 @@ use base::{Clock, MonoTime, NodeId};
 use router::Host;
 use router::Router;
 use rpc::Network;
-use storage::{FjallStore, GroupCommitWriter};
+use storage::{DiskStore, GroupCommitWriter};
 
 use super::page;
 use crate::disk::FreeBytes;
@@ -32,7 +32,7 @@ pub(crate) struct Running {
     pub(crate) router: Arc<Router>,
     pub(crate) network: Network,
     pub(crate) log_writer: Arc<GroupCommitWriter>,
-    pub(crate) store: Arc<FjallStore>,
+    pub(crate) store: Arc<DiskStore>,
     pub(crate) free_bytes: Arc<FreeBytes>,
     pub(crate) disk_reserve_bytes: u64,
 }

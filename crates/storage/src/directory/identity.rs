@@ -23,8 +23,10 @@ pub struct Format(u32);
 impl Format {
     /// The store is a database of `fjall`.
     pub const FJALL: Format = Format(1);
+    /// The store has the engine `lsm`, and the Raft log has a record of what is durable.
+    pub const LSM: Format = Format(2);
     /// The newest format that this program reads.
-    pub const NEWEST: Format = Format::FJALL;
+    pub const NEWEST: Format = Format::LSM;
 }
 
 /// The owner of a data directory.

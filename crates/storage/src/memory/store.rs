@@ -89,6 +89,10 @@ impl Store for MemoryStore {
         Ok(self.handle.lock()?.live_store.keyspaces.keys().copied().collect())
     }
 
+    fn contains(&self, name: KeyspaceName) -> Result<bool> {
+        Ok(self.handle.lock()?.live_store.keyspaces.contains_key(&name))
+    }
+
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
         check_keys(name, batch)?;
         let mut disk = self.handle.lock()?;

@@ -18,7 +18,7 @@ fn open(path: &Path, files: &Arc<FaultyFiles>, options: &LogOptions) -> EngineRa
 const REPLICAS: [u64; 3] = [5, 6, 9];
 
 /// A batch with `count` entries from `first` on for each replica.
-fn batch(first: u64, count: u64) -> LogBatch {
+pub(crate) fn batch(first: u64, count: u64) -> LogBatch {
     let mut batch = LogBatch::default();
     for replica in REPLICAS {
         let entries = (first..first + count).map(|index| entry(index, replica)).collect();
@@ -28,7 +28,7 @@ fn batch(first: u64, count: u64) -> LogBatch {
 }
 
 /// Checks that every replica has all entries up to the same last index, and returns it.
-fn check(log: &dyn RaftLog) -> u64 {
+pub(crate) fn check(log: &dyn RaftLog) -> u64 {
     let mut lasts = Vec::new();
     for replica in REPLICAS {
         let (first, last) = log.bounds(ReplicaId(replica)).expect("readable").expect("not empty");
@@ -81,9 +81,9 @@ fn a_power_failure_after_files_were_recycled_loses_nothing_synced() {
                 log.usage().expect("old files are removed");
             }
         }
+        let (used, _) = log.usage().expect("a number");
         files.fail_next_sync();
         log.write(batch(2001, 50)).expect_err("the fsync fails");
-        let (used, _) = log.usage().expect("a number");
         assert!(used < 2 << 20, "old files are reused: {used} bytes");
 
         let image = directory.path().join("after");
@@ -96,7 +96,7 @@ fn a_power_failure_after_files_were_recycled_loses_nothing_synced() {
 }
 
 /// Drops the entries up to `to`.
-fn compact(log: &dyn RaftLog, to: u64) {
+pub(crate) fn compact(log: &dyn RaftLog, to: u64) {
     let mut batch = LogBatch::default();
     for replica in REPLICAS {
         let compact_to = Some(LogIndex(to));

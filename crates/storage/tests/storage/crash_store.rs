@@ -1,4 +1,4 @@
-//! The store after power failures and damage. The tests open images of its directory whose unsynced journal tail is
+//! The store of format 1 after power failures and damage. The tests open images of its directory whose unsynced journal tail is
 //! truncated, torn or has a hole. Flushed data is intact, or its loss is reported.
 
 use std::fs::File;
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use base::LogIndex;
 use storage::fault::FaultKind;
-use storage::{Direction, FjallStore, KeyRange, KvBatch, Store, StoreOptions};
+use storage::{Direction, FjallOptions, FjallStore, KeyRange, KvBatch, Store};
 
-use crate::support::{chooser, copy_directory, data_of, keyspace, put, small_store};
+use crate::support::{chooser, copy_directory, data_of, keyspace, put, small_fjall};
 
 /// The batch of index `index`: sets a key to the index, and adds another key.
 fn batch(index: u64) -> KvBatch {
@@ -52,7 +52,7 @@ impl Image {
 fn image(prepare: impl Fn(&FjallStore)) -> Image {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("store");
-    let store = FjallStore::open(&path, small_store()).expect("a new store");
+    let store = FjallStore::open(&path, small_fjall()).expect("a new store");
     let apply = |index| {
         for number in 1..=2 {
             store.apply(keyspace(number), &batch(index), LogIndex(index)).expect("applied");
@@ -107,7 +107,7 @@ fn a_journal_truncated_after_the_last_flush_keeps_a_prefix_of_the_batches() {
             journal.set_len(length).expect("zeros where the tail was");
         }
 
-        let store = FjallStore::open(copy.path(), small_store()).expect("a torn tail is not damage");
+        let store = FjallStore::open(copy.path(), small_fjall()).expect("a torn tail is not damage");
         let applied = check(&store, 1);
         assert!((40..=100).contains(&applied), "applied index {applied}");
         let other = check(&store, 2);
@@ -116,7 +116,7 @@ fn a_journal_truncated_after_the_last_flush_keeps_a_prefix_of_the_batches() {
         store.apply(keyspace(1), &batch(applied + 1), LogIndex(applied + 1)).expect("the store still works");
         seen.insert(applied);
         drop(store);
-        let store = FjallStore::open(copy.path(), small_store()).expect("the store was closed cleanly");
+        let store = FjallStore::open(copy.path(), small_fjall()).expect("the store was closed cleanly");
         assert_eq!(check(&store, 1), applied + 1);
     }
     assert!(seen.len() > 3, "truncations have different results: {seen:?}");
@@ -133,7 +133,7 @@ fn a_hole_in_the_unsynced_tail_is_not_damage() {
         let journal = File::options().write(true).open(newest_journal(copy.path())).expect("the journal");
         let start = original.synced + choose(original.written - original.synced - 600);
         journal.write_all_at(&[0; 512], start).expect("writable");
-        let store = FjallStore::open(copy.path(), small_store()).expect("nothing synced is damaged");
+        let store = FjallStore::open(copy.path(), small_fjall()).expect("nothing synced is damaged");
         assert!((40..=100).contains(&check(&store, 1)));
         assert!((40..=100).contains(&check(&store, 2)));
     }
@@ -152,7 +152,7 @@ fn damage_in_the_synced_part_of_the_journal_is_reported() {
         let mut byte = [0];
         journal.read_exact_at(&mut byte, position).expect("readable");
         journal.write_all_at(&[byte[0] ^ 0x10], position).expect("writable");
-        match FjallStore::open(copy.path(), small_store()) {
+        match FjallStore::open(copy.path(), small_fjall()) {
             Err(fault) => assert_eq!(fault.kind, FaultKind::Corruption, "{fault}"),
             Ok(store) => {
                 let fault = store.view(keyspace(1)).err().or_else(|| store.view(keyspace(2)).err());
@@ -168,7 +168,7 @@ fn a_damaged_keyspace_can_be_dropped_and_created_again() {
     let original = image(|_| {});
     let journal = File::options().write(true).open(original.journal()).expect("the journal");
     journal.set_len(original.synced / 2).expect("cut");
-    let store = FjallStore::open(&original.path(), small_store()).expect("the store itself opens");
+    let store = FjallStore::open(&original.path(), small_fjall()).expect("the store itself opens");
     for number in 1..=2 {
         let fault = store.applied_index(keyspace(number)).expect_err("it lost flushed data");
         assert_eq!(store.apply(keyspace(number), &batch(41), LogIndex(41)).expect_err("unusable"), fault);
@@ -177,7 +177,7 @@ fn a_damaged_keyspace_can_be_dropped_and_created_again() {
         assert_eq!(check(&store, number), 0);
     }
     drop(store);
-    let store = FjallStore::open(&original.path(), small_store()).expect("nothing is missing now");
+    let store = FjallStore::open(&original.path(), small_fjall()).expect("nothing is missing now");
     assert_eq!((check(&store, 1), check(&store, 2)), (0, 0));
 }
 
@@ -186,7 +186,7 @@ fn data_in_tables_does_not_need_the_journal() {
     let original = image(|store| store.write_tables(keyspace(1)).expect("written"));
     let journal = File::options().write(true).open(original.journal()).expect("the journal");
     journal.set_len(original.synced / 2).expect("cut");
-    let store = FjallStore::open(&original.path(), small_store()).expect("the store itself opens");
+    let store = FjallStore::open(&original.path(), small_fjall()).expect("the store itself opens");
     assert_eq!(check(&store, 1), 40);
     store.applied_index(keyspace(2)).expect_err("this one was only in the journal");
 }
@@ -207,7 +207,7 @@ fn reading_a_flipped_bit_in_a_table_fails() {
     bytes[position] ^= 1;
     std::fs::write(&table, bytes).expect("writable");
 
-    let fault = match FjallStore::open(&original.path(), small_store()) {
+    let fault = match FjallStore::open(&original.path(), small_fjall()) {
         Err(fault) => fault,
         Ok(store) => {
             let view = store.view(keyspace(1)).expect("a view");
@@ -221,7 +221,7 @@ fn reading_a_flipped_bit_in_a_table_fails() {
 #[test]
 fn when_tables_cannot_be_written_every_later_write_fails_with_the_same_fault() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = FjallStore::open(directory.path(), small_store()).expect("a new store");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("a new store");
     store.create_keyspace(keyspace(1)).expect("created");
     let tables = directory.path().join("fjall").join("keyspaces").join("1").join("tables");
     std::fs::remove_dir_all(tables).expect("the tables' directory");
@@ -241,7 +241,7 @@ fn when_tables_cannot_be_written_every_later_write_fails_with_the_same_fault() {
 #[test]
 fn an_idle_keyspace_does_not_pin_old_journals() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let options = StoreOptions { journals_max: 1, persist_interval_ms: 10, ..small_store() };
+    let options = FjallOptions { journals_max: 1, persist_interval_ms: 10, ..small_fjall() };
     let store = FjallStore::open(directory.path(), options).expect("a new store");
     (1..=2).for_each(|number| store.create_keyspace(keyspace(number)).expect("created"));
     store.apply(keyspace(1), &put("idle", "1"), LogIndex(1)).expect("applied");

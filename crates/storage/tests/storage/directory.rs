@@ -49,17 +49,48 @@ fn a_newer_or_a_damaged_directory_is_refused_with_a_sentence() {
     let file = parent.path().join("identity.json");
     let text = std::fs::read_to_string(&file).expect("written");
 
-    std::fs::write(&file, text.replace("\"format_version\": 1", "\"format_version\": 2")).expect("writable");
+    let newer = text.replace("\"format_version\": 2", "\"format_version\": 3");
+    std::fs::write(&file, newer.replace("\"checksum\": \"", "\"checksum\": \"new")).expect("writable");
     let fault = DataDirectory::open(parent.path()).err().expect("too new");
-    assert!(fault.message.contains("has format version 2, written by a newer psdb"), "{fault}");
+    assert!(fault.message.contains("has format version 3, written by a newer psdb"), "{fault}");
 
+    for damaged in [newer, text.replace("\"node_id\": 1", "\"node_id\": 7"), String::new()] {
+        std::fs::write(&file, damaged).expect("writable");
+        assert_eq!(
+            DataDirectory::open(parent.path()).expect("it has a spare").identity(),
+            Some(&identity(1))
+        );
+        assert_eq!(std::fs::read_to_string(&file).expect("restored"), text);
+    }
+
+    std::fs::remove_dir_all(parent.path().join("saved")).expect("removed");
     std::fs::write(&file, text.replace("\"node_id\": 1", "\"node_id\": 7")).expect("writable");
     let fault = DataDirectory::open(parent.path()).err().expect("damaged");
     assert_eq!(fault.kind, FaultKind::Corruption);
     assert!(fault.message.contains("checksum does not match"), "{fault}");
+}
 
-    std::fs::write(&file, text).expect("writable");
-    DataDirectory::open(parent.path()).expect("unchanged");
+#[test]
+fn a_saved_file_outlives_the_loss_of_either_copy() {
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let directory = DataDirectory::open(parent.path()).expect("created");
+    assert_eq!(directory.load("note"), Ok(None));
+    directory.save("note", b"text").expect("saved");
+    let copy = |number| parent.path().join(format!("saved/note.{number}"));
+    for number in [1, 2, 1] {
+        std::fs::write(copy(number), "damaged").expect("writable");
+        assert_eq!(directory.load("note"), Ok(Some(b"text".to_vec())));
+    }
+    (1..=2).for_each(|number| std::fs::write(copy(number), "damaged").expect("writable"));
+    assert_eq!(directory.load("note").expect_err("no copy is left").kind, FaultKind::Corruption);
+}
+
+#[test]
+fn a_new_directory_is_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let directory = DataDirectory::open(&parent.path().join("a/b")).expect("created");
+    assert_eq!(directory.path().metadata().expect("it exists").permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
@@ -70,6 +101,7 @@ fn a_directory_with_data_and_without_its_identity_is_refused() {
     std::fs::write(directory.raft_path().join("1.raftlog"), "entries").expect("written");
     drop(directory);
     std::fs::remove_file(parent.path().join("identity.json")).expect("removed");
+    std::fs::remove_dir_all(parent.path().join("saved")).expect("its spare is removed too");
     let fault = DataDirectory::open(parent.path()).err().expect("its identity is lost");
     assert!(fault.to_string().contains("identity.json is gone"), "{fault}");
 }

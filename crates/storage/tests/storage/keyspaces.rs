@@ -1,12 +1,12 @@
-//! Dropped keyspaces free their tables and journals while the store is open, and their trees are used again.
+//! The store of format 1: dropped keyspaces free their tables and journals while the store is open, and their trees are used again.
 
 use std::path::Path;
 
 use base::LogIndex;
 use bytes::Bytes;
-use storage::{Direction, FjallStore, KeyRange, Store, StoreOptions};
+use storage::{Direction, FjallOptions, FjallStore, KeyRange, Store};
 
-use crate::support::{copy_directory, keyspace, put, small_store};
+use crate::support::{copy_directory, keyspace, put, small_fjall};
 
 /// The sizes of all files below a directory.
 fn file_sizes(directory: &Path) -> Vec<u64> {
@@ -22,7 +22,7 @@ fn file_sizes(directory: &Path) -> Vec<u64> {
 #[test]
 fn a_dropped_keyspace_is_removed_from_disk_although_an_idle_one_pins_old_journals() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let options = StoreOptions { persist_interval_ms: 10, ..small_store() };
+    let options = FjallOptions { persist_interval_ms: 10, ..small_fjall() };
     let store = FjallStore::open(directory.path(), options).expect("a store");
     let (idle, large) = (keyspace(1), keyspace(2));
     store.create_keyspace(idle).expect("created");
@@ -51,7 +51,7 @@ fn a_dropped_keyspace_is_removed_from_disk_although_an_idle_one_pins_old_journal
 #[test]
 fn many_pairs_of_create_and_drop_leave_no_files() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let options = StoreOptions { persist_interval_ms: 10, ..small_store() };
+    let options = FjallOptions { persist_interval_ms: 10, ..small_fjall() };
     let store = FjallStore::open(directory.path(), options).expect("a store");
     let trees = directory.path().join("fjall/keyspaces");
     for number in 1..=100 {
@@ -69,14 +69,14 @@ fn many_pairs_of_create_and_drop_leave_no_files() {
 #[test]
 fn many_keyspaces_need_few_files_each() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = FjallStore::open(directory.path(), small_store()).expect("a store");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("a store");
     for number in 1..=100 {
         store.create_keyspace(keyspace(number)).expect("created");
     }
     let list = file_sizes(&directory.path().join("fjall/keyspaces/0"));
     assert!(list.len() < 150, "the list of trees has {} files", list.len());
     drop(store);
-    let store = FjallStore::open(directory.path(), small_store()).expect("its list is complete");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("its list is complete");
     assert_eq!(store.keyspaces().expect("listed").len(), 100);
 }
 
@@ -90,7 +90,7 @@ fn contents(store: &FjallStore, number: u64) -> Vec<(Bytes, Bytes)> {
 fn a_keyspace_in_a_used_tree_has_nothing_of_the_one_before_not_even_after_a_crash() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("store");
-    let store = FjallStore::open(&path, small_store()).expect("a store");
+    let store = FjallStore::open(&path, small_fjall()).expect("a store");
     for number in 1..=3 {
         store.create_keyspace(keyspace(number)).expect("created");
         for index in 1..=5 {
@@ -118,7 +118,7 @@ fn a_keyspace_in_a_used_tree_has_nothing_of_the_one_before_not_even_after_a_cras
         store.flush().expect("flushed");
         let image = directory.path().join(format!("image-{number}"));
         copy_directory(&path, &image);
-        let reopened = FjallStore::open(&image, small_store()).expect("the image is intact");
+        let reopened = FjallStore::open(&image, small_fjall()).expect("the image is intact");
         assert_eq!(reopened.applied_index(next), Ok(LogIndex(1)));
         assert_eq!(contents(&reopened, number + 10), [(Bytes::from("new"), Bytes::from("1"))]);
         store.drop_keyspace(next).expect("dropped");
@@ -142,14 +142,14 @@ fn keyspaces_of_the_first_version_are_read_and_dropped() {
         tree.insert("key", "value").expect("written");
         db.persist(fjall::PersistMode::SyncAll).expect("synced");
     }
-    let store = FjallStore::open(directory.path(), small_store()).expect("it opens");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("it opens");
     assert_eq!(store.applied_index(keyspace(5)), Ok(LogIndex(9)));
     assert_eq!(contents(&store, 5), [(Bytes::from("key"), Bytes::from("value"))]);
     store.drop_keyspace(keyspace(5)).expect("dropped");
     store.create_keyspace(keyspace(5)).expect("created again");
     assert!(contents(&store, 5).is_empty());
     drop(store);
-    let store = FjallStore::open(directory.path(), small_store()).expect("it opens again");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("it opens again");
     assert_eq!(store.keyspaces(), Ok(vec![keyspace(5)]));
     assert_eq!(store.applied_index(keyspace(5)), Ok(LogIndex(0)));
 }

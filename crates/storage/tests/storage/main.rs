@@ -3,10 +3,14 @@
 
 mod crash_log;
 mod crash_store;
+mod damaged_log;
 mod directory;
 mod faulty_files;
 mod group_commit;
 mod keyspaces;
+mod libraries;
+mod lsm;
+mod migration;
 mod model;
 mod scripts;
 mod support;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use storage::{Direction, KeyRange, KvBatch, View};
 
-use crate::support::{AnyStore, keyspace, small_store};
+use crate::support::{AnyStore, keyspace};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -179,10 +179,7 @@ proptest! {
     }
 
     #[test]
-    fn the_store_on_disk_agrees_with_ordered_maps_when_it_separates_large_values(
-        steps in proptest::collection::vec(step(), 1..60),
-    ) {
-        let options = storage::StoreOptions { separate_values_from_bytes: Some(512), ..small_store() };
-        check(AnyStore::engine_with(options), steps);
+    fn the_store_of_format_1_agrees_with_ordered_maps(steps in proptest::collection::vec(step(), 1..60)) {
+        check(AnyStore::fjall(), steps);
     }
 }

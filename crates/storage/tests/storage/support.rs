@@ -1,13 +1,13 @@
 //! Shared test helpers: short names, batches, a seeded chooser, and a store or a Raft log of either implementation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
 use storage::{
-    EngineRaftLog, FjallStore, KeyspaceName, KvBatch, LogBatch, LogEntry, LogOptions, MemoryDisk, RaftLog,
-    ReplicaLogState, ReplicaWrites, Store, StoreOptions,
+    DiskStore, EngineRaftLog, FjallOptions, KeyspaceName, KvBatch, LogBatch, LogEntry, LogOptions,
+    MemoryDisk, RaftLog, ReplicaLogState, ReplicaWrites, Store, StoreOptions,
 };
 
 /// The keyspace of replica `number`.
@@ -65,22 +65,32 @@ pub(crate) fn small_store() -> StoreOptions {
     StoreOptions {
         cache_bytes: 1 << 20,
         memtable_bytes_max: 1 << 20,
+        block_bytes: 256,
+        table_bytes: 32 << 10,
+        ..StoreOptions::default()
+    }
+}
+
+/// The same for a store of format 1, which does nothing in the background.
+pub(crate) fn small_fjall() -> FjallOptions {
+    FjallOptions {
+        store: small_store(),
         persist_interval_ms: 60_000,
+        journals_max: 3,
         worker_threads: 1,
         trees_ready: 0,
-        ..StoreOptions::default()
     }
 }
 
 /// Log settings with which a small test reaches the limits of a large log.
 pub(crate) fn small_log() -> LogOptions {
-    LogOptions { purge_threshold_bytes: 256 << 10, file_bytes: 64 << 10, compress_from_bytes: 0 }
+    LogOptions { purge_threshold_bytes: 256 << 10, file_bytes: 64 << 10, ..LogOptions::default() }
 }
 
 /// A store that can be closed and opened again.
 pub(crate) enum AnyStore {
     Memory(MemoryDisk, Box<dyn Store>),
-    Engine(tempfile::TempDir, Option<FjallStore>),
+    Engine(tempfile::TempDir, Option<Box<DiskStore>>),
 }
 
 impl AnyStore {
@@ -91,30 +101,32 @@ impl AnyStore {
     }
 
     pub(crate) fn engine() -> AnyStore {
-        AnyStore::engine_with(small_store())
+        AnyStore::open(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    pub(crate) fn engine_with(options: StoreOptions) -> AnyStore {
+    /// A store of format 1.
+    pub(crate) fn fjall() -> AnyStore {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let store = FjallStore::open(directory.path(), options).expect("an empty directory");
-        AnyStore::Engine(directory, Some(store))
+        drop(storage::FjallStore::open(directory.path(), small_fjall()).expect("an empty directory"));
+        AnyStore::open(directory)
+    }
+
+    fn open(directory: tempfile::TempDir) -> AnyStore {
+        let store = DiskStore::open(directory.path(), small_store()).expect("an intact store");
+        AnyStore::Engine(directory, Some(Box::new(store)))
     }
 
     pub(crate) fn get(&self) -> &dyn Store {
         match self {
             AnyStore::Memory(_, store) => &**store,
-            AnyStore::Engine(_, store) => store.as_ref().expect("open except while reopening"),
+            AnyStore::Engine(_, store) => store.as_deref().expect("open except while reopening"),
         }
     }
 
     /// Writes the memtable to a table, if the store has tables.
     pub(crate) fn write_tables(&self, name: KeyspaceName) -> storage::Result<()> {
-        match self {
-            AnyStore::Memory(..) => self.get().applied_index(name).map(|_| ()),
-            AnyStore::Engine(_, store) => {
-                store.as_ref().expect("open except while reopening").write_tables(name)
-            }
-        }
+        self.get().applied_index(name)?;
+        self.get().flush()
     }
 
     pub(crate) fn reopen(&mut self) -> storage::Result<()> {
@@ -122,7 +134,7 @@ impl AnyStore {
             AnyStore::Memory(disk, store) => *store = Box::new(disk.open()?.0),
             AnyStore::Engine(directory, store) => {
                 *store = None;
-                *store = Some(FjallStore::open(directory.path(), small_store())?);
+                *store = Some(Box::new(DiskStore::open(directory.path(), small_store())?));
             }
         }
         Ok(())
@@ -182,7 +194,7 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
 }
 
 /// The files in a directory and below it.
-fn files_in(directory: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
+pub(crate) fn files_in(directory: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
     let mut files = BTreeSet::new();
     for item in std::fs::read_dir(directory)? {
         let path = item?.path();
@@ -218,4 +230,33 @@ pub(crate) fn data_of(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; hole.min(length) as usize];
     std::os::unix::fs::FileExt::read_exact_at(&file, &mut bytes, 0)?;
     Ok(bytes)
+}
+
+/// The contents of all files below a directory.
+pub(crate) fn contents_of(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files = files_in(directory).expect("readable").into_iter().filter(|path| path.is_file());
+    files.map(|path| (path.clone(), data_of(&path).expect("readable"))).collect()
+}
+
+pub(crate) fn flip_bit(path: &Path, offset: u64, bit: u64) {
+    use std::os::unix::fs::FileExt;
+    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).expect("a file"), [0]);
+    file.read_exact_at(&mut byte, offset).expect("readable");
+    file.write_all_at(&[byte[0] ^ (1 << bit)], offset).expect("writable");
+}
+
+/// Flips a bit of a file that is not empty, truncates it, zeroes a part of it, or removes it. Says which.
+pub(crate) fn damage(path: &Path, choose: &mut impl FnMut(u64) -> u64) -> String {
+    let mut bytes = std::fs::read(path).expect("readable");
+    let used: Vec<usize> = (0..bytes.len()).filter(|&at| bytes[at] != 0).collect();
+    let at = used[choose(used.len() as u64) as usize];
+    let how = ["flipped", "truncated", "zeroed", "removed"][choose(4) as usize];
+    match how {
+        "flipped" => bytes[at] ^= 1 << choose(8),
+        "truncated" => bytes.truncate(at),
+        _ => bytes[at..].iter_mut().take(512).for_each(|byte| *byte = 0),
+    }
+    if how == "removed" { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }
+        .expect("writable");
+    format!("{} {how} at {at}", path.display())
 }

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::LogIndex;
-use storage::{Direction, FjallStore, KEY_BYTES_MAX, KeyRange, KvBatch, Store};
+use storage::{Direction, FjallStore, KEY_BYTES_MAX, KeyRange, KeyspaceName, KvBatch, Store};
 
-use crate::support::{keyspace, put, small_store};
+use crate::support::{AnyStore, keyspace, put, small_fjall};
 
 /// Keys that every batch sets to the same value.
 const KEYS: u64 = 200;
@@ -33,7 +33,13 @@ impl Drop for SetOnDrop<'_> {
 #[test]
 fn no_view_contains_a_partial_batch_while_tables_are_written() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = FjallStore::open(directory.path(), small_store()).expect("a store");
+    let store = FjallStore::open(directory.path(), small_fjall()).expect("a store");
+    check_whole_batches(&store, |name| store.write_tables(name));
+    let store = AnyStore::engine();
+    check_whole_batches(store.get(), |_| store.get().flush());
+}
+
+fn check_whole_batches(store: &dyn Store, write_tables: impl Fn(KeyspaceName) -> storage::Result<()> + Sync) {
     let (watched, other) = (keyspace(1), keyspace(2));
     store.create_keyspace(watched).expect("created");
     store.create_keyspace(other).expect("created");
@@ -53,7 +59,7 @@ fn no_view_contains_a_partial_batch_while_tables_are_written() {
             while !done.load(Ordering::Acquire) {
                 index += 1;
                 store.apply(other, &put("key", "value"), LogIndex(index)).expect("applied");
-                store.write_tables(other).expect("tables");
+                write_tables(other).expect("tables");
             }
         });
         while !done.load(Ordering::Acquire) {
@@ -72,14 +78,18 @@ fn no_view_contains_a_partial_batch_while_tables_are_written() {
 
 #[test]
 fn a_search_may_be_for_more_bytes_than_a_key_can_have() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let store = FjallStore::open(directory.path(), small_store()).expect("a store");
+    check_long_searches(AnyStore::engine().get());
+    check_long_searches(AnyStore::fjall().get());
+}
+
+fn check_long_searches(store: &dyn Store) {
     let text = |last: &str, length: usize| format!("{}{last}", "k".repeat(length - last.len()));
     let keys = [text("a", KEY_BYTES_MAX), text("b", KEY_BYTES_MAX), "m".to_owned()];
     store.create_keyspace(keyspace(1)).expect("created");
     for (key, index) in keys.iter().zip(1..) {
         store.apply(keyspace(1), &put(key.clone(), "value"), LogIndex(index)).expect("applied");
     }
+    store.flush().expect("flushed");
     let view = store.view(keyspace(1)).expect("a view");
     let count = |range| view.scan(range, Direction::Forward).filter(|item| item.as_ref().is_ok()).count();
     let between = text("a", KEY_BYTES_MAX) + "z";

@@ -17,11 +17,18 @@ pub(super) struct EngineView {
     name: KeyspaceName,
     keyspace: Arc<Keyspace>,
     snapshot: fjall::Snapshot,
+    /// Tells the store that its files are in use.
+    reader: Arc<()>,
 }
 
 impl EngineView {
-    pub(super) fn new(name: KeyspaceName, keyspace: Arc<Keyspace>, snapshot: fjall::Snapshot) -> EngineView {
-        EngineView { name, keyspace, snapshot }
+    pub(super) fn new(
+        name: KeyspaceName,
+        keyspace: Arc<Keyspace>,
+        snapshot: fjall::Snapshot,
+        reader: Arc<()>,
+    ) -> EngineView {
+        EngineView { name, keyspace, snapshot, reader }
     }
 }
 
@@ -49,8 +56,9 @@ impl View for EngineView {
             return Box::new(std::iter::empty());
         }
         let items = self.snapshot.range(&self.keyspace.tree, (start, end));
-        let name = self.name;
+        let (name, reader) = (self.name, self.reader.clone());
         let read = move |item: fjall::Guard| {
+            let _in_use = &reader;
             let (key, value) = item.into_inner().map_err(|error| read_fault(name, &error))?;
             Ok((Bytes::from(key), Bytes::from(value)))
         };

@@ -105,7 +105,7 @@ fn write_largest_memtables(shared: &Shared) -> Result<()> {
     let mut sized: Vec<_> = keyspaces(shared).into_iter().map(|it| (memtable_bytes(&it), it)).collect();
     sized.sort_by_key(|(bytes, _)| *bytes);
     let mut total: u64 = sized.iter().map(|(bytes, _)| bytes).sum();
-    while total > shared.options.memtable_bytes_max {
+    while total > shared.options.store.memtable_bytes_max {
         let Some((bytes, keyspace)) = sized.pop() else { break };
         shared.checked(|| keyspace.tree.rotate_memtable())?;
         total -= bytes;

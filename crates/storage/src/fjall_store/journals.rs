@@ -118,12 +118,12 @@ impl JournalFiles {
     }
 }
 
-fn path_of(directory: &Path, number: u64) -> PathBuf {
+pub(super) fn path_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number}.jnl"))
 }
 
 /// The numbers of the journal files, ascending.
-fn numbers(directory: &Path) -> Result<Vec<u64>> {
+pub(super) fn numbers(directory: &Path) -> Result<Vec<u64>> {
     if !directory.is_dir() {
         return Ok(Vec::new());
     }

@@ -98,6 +98,15 @@ impl Trees {
         Ok(None)
     }
 
+    /// The keyspace of the tree with this name, and the key of its applied index.
+    pub(super) fn keyspace_of(&self, tree: &str) -> Option<(KeyspaceName, Vec<u8>)> {
+        if let Some(name) = super::keyspace_from_text(tree) {
+            return Some((name, first_applied_key()));
+        }
+        let found = self.uses.get(&tree.strip_prefix(NAME_PREFIX)?.parse().ok()?)?;
+        Some((found.keyspace?, applied_key(found.earlier)))
+    }
+
     /// Empties unused trees that a crash left with the keys of their last keyspace.
     pub(super) fn empty_unused(&self) -> fjall::Result<()> {
         for (_, tree) in &self.unused {

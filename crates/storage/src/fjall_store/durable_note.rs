@@ -12,10 +12,10 @@ use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
 use super::journals::JournalPosition;
-use super::{io, replace_file};
+use crate::files::{PRIVATE_FILE, io, replace_file};
 use crate::{Fault, KeyspaceName, Result, codec};
 
-const FILE_NAME: &str = "durable";
+pub(super) const FILE_NAME: &str = "durable";
 
 /// The contents of the file.
 pub(super) struct DurableNote {
@@ -102,7 +102,7 @@ impl DurableNote {
     }
 
     fn save(&self) -> Result<()> {
-        replace_file(&self.directory, FILE_NAME, &codec::seal(&self.encode()))
+        replace_file(&self.directory.join(FILE_NAME), &codec::seal(&self.encode()), PRIVATE_FILE)
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -1,5 +1,5 @@
-//! The state store on disk: one tree of `fjall` for the keyspace of each replica and generation (see `trees`). The
-//! server opens it. Replicas apply entries and open read views through [`Store`].
+//! The store of data directory format 1: one tree of `fjall` for the keyspace of each replica and generation (see `trees`).
+//! [`crate::DiskStore`] uses it until it is migrated.
 //!
 //! Applying a batch does not fsync, because the Raft log is the write-ahead log. `fjall` has its own journal, which is
 //! fsynced periodically (see `maintenance`). `fjall` silently drops everything after a damaged position of its journal,
@@ -8,54 +8,55 @@
 //! Invariants: after a failed write or fsync, every later write returns the same fault. A keyspace that has less data
 //! than was durable returns a fault for every operation except a drop.
 
+mod check;
+mod crowded;
 mod durable_note;
+mod journal_reader;
 mod journals;
 mod maintenance;
 mod trees;
 mod view;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::{Generation, LogIndex, ReplicaId, ShardId};
+use bytes::Bytes;
 use fjall::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
 };
-use fjall::{AbstractTree, CompressionType, KvSeparationOptions, PersistMode, Readable};
+use fjall::{AbstractTree, CompressionType, PersistMode, Readable};
 use parking_lot::{Mutex, RwLock};
 
+pub(crate) use self::crowded::{CrowdedKeyspace, read_crowded};
 use self::durable_note::DurableNote;
 use self::journals::JournalFiles;
 use self::maintenance::Maintenance;
 use self::trees::{TreeMaker, Trees};
 use self::view::EngineView;
 use crate::fault::FaultKind;
+use crate::files::{PRIVATE_FILE, create_folder, io, list_folder, remove_if_present, replace_file};
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
-use crate::{Fault, KeyspaceName, KvBatch, KvOp, Result, Store, View, codec};
+use crate::{
+    Fault, KeyspaceName, KvBatch, KvOp, Progress, Result, Store, StoreOptions, StoreStatistics, View, codec,
+};
 
 /// The lowest sequence number of a snapshot. When `fjall` 3.1 looks for its oldest snapshot, it takes 0 for "none yet". While a
 /// snapshot of an empty store is open, it would therefore overlook others, and remove what they read.
 const FIRST_SEQUENCE: u64 = 1;
 
-/// Settings of the store on disk.
+/// The folder of `fjall`'s database in the folder of the store.
+const DATABASE: &str = "fjall";
+const BLOCK_BYTES: u32 = 16 << 10;
+
+/// Settings of a store of format 1.
 #[derive(Clone, Debug)]
-pub struct StoreOptions {
-    /// Size of the block cache, shared by all keyspaces.
-    pub cache_bytes: u64,
-    /// Limit for the memtables of all keyspaces together. The largest is written to a table first.
-    pub memtable_bytes_max: u64,
-    /// Block size of tables: what one cache miss reads. Fixed when a keyspace is created.
-    pub block_bytes: u32,
-    /// Compress blocks of the lower levels with LZ4. Fixed when a keyspace is created.
-    pub compress: bool,
-    /// Values of at least this size are stored in separate files, which compaction does not rewrite; `None` for never.
-    /// Fixed when a keyspace is created.
-    pub separate_values_from_bytes: Option<u32>,
+pub struct FjallOptions {
+    /// The settings that both engines have.
+    pub store: StoreOptions,
     /// Longest time between a change and the fsync of the store's journal. It limits how much of the Raft log a restart
     /// replays, and has no effect on durability.
     pub persist_interval_ms: u64,
@@ -65,52 +66,24 @@ pub struct StoreOptions {
     /// waiting compaction from the queue and puts it back in a busy loop. So have more threads than concurrent
     /// compactions.
     pub worker_threads: usize,
-    /// Number of tables whose files stay open.
-    pub open_tables_max: usize,
     /// Number of empty trees that are kept ready for new keyspaces. Creating one takes several fsyncs.
     pub trees_ready: usize,
 }
 
-impl Default for StoreOptions {
-    fn default() -> StoreOptions {
-        StoreOptions {
-            cache_bytes: 256 << 20,
-            memtable_bytes_max: 48 << 20,
-            block_bytes: 16 << 10,
-            compress: true,
-            separate_values_from_bytes: None,
-            persist_interval_ms: 1000,
-            journals_max: 3,
-            worker_threads: 4,
-            open_tables_max: 900,
-            trees_ready: 4,
-        }
+impl From<StoreOptions> for FjallOptions {
+    fn from(store: StoreOptions) -> FjallOptions {
+        // This store limits only the memtables that are not being written to tables.
+        let store = StoreOptions { memtable_bytes_max: store.memtable_bytes_max / 2, ..store };
+        FjallOptions { store, persist_interval_ms: 1000, journals_max: 3, worker_threads: 4, trees_ready: 4 }
     }
 }
 
-/// The [`Store`] on disk. Dropping it stops its background work. Views may outlive it.
+/// The [`Store`] of format 1. Dropping it stops its background work. Views may outlive it.
 pub struct FjallStore {
     shared: Arc<Shared>,
     maintenance: Option<Maintenance>,
-}
-
-/// Sizes and counters of the store. Read with [`FjallStore::statistics`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StoreStatistics {
-    /// Size of the cached blocks.
-    pub cache_bytes: u64,
-    /// Capacity of the block cache.
-    pub cache_bytes_max: u64,
-    /// Size of the changes that are in no table yet.
-    pub memtable_bytes: u64,
-    /// Size of the tables on disk, over all keyspaces.
-    pub table_bytes: u64,
-    /// Files of the store's journal.
-    pub journals: u64,
-    /// Running compactions.
-    pub compactions_active: u64,
-    /// Completed compactions since the start.
-    pub compactions: u64,
+    /// Each view and scan has a clone.
+    readers: Arc<()>,
 }
 
 /// What the store and its background thread share.
@@ -118,7 +91,7 @@ struct Shared {
     db: fjall::Database,
     /// The directory of the store.
     directory: PathBuf,
-    options: StoreOptions,
+    options: FjallOptions,
     keyspaces: RwLock<BTreeMap<KeyspaceName, Arc<Keyspace>>>,
     /// Locked while a tree is created. Locked before the following two.
     making: Mutex<TreeMaker>,
@@ -160,16 +133,20 @@ struct Keyspace {
 
 impl FjallStore {
     /// Opens the store in `path`, or creates it.
-    pub fn open(path: &Path, options: StoreOptions) -> Result<FjallStore> {
-        let in_context = |fault: Fault| fault.context(format!("opening the store in {}", path.display()));
-        let shared = Shared::open(path, options).map_err(in_context)?;
-        let maintenance = Maintenance::start(shared.clone()).map_err(in_context)?;
-        Ok(FjallStore { shared, maintenance: Some(maintenance) })
+    pub fn open(path: &Path, options: FjallOptions) -> Result<FjallStore> {
+        let shared = Shared::open(path, options)?;
+        let maintenance = Maintenance::start(shared.clone())?;
+        Ok(FjallStore { shared, maintenance: Some(maintenance), readers: Arc::default() })
     }
 
     /// Number of `fjall`'s journal files: 1 when nothing pins old ones.
     pub fn journal_count(&self) -> usize {
         self.shared.db.journal_count()
+    }
+
+    /// Whether a view or a scan is open.
+    pub(crate) fn has_views(&self) -> bool {
+        Arc::strong_count(&self.readers) > 1
     }
 
     /// Current sizes and counters. Visits every keyspace, but does not read from disk.
@@ -254,6 +231,10 @@ impl Store for FjallStore {
         Ok(self.shared.keyspaces.read().keys().copied().collect())
     }
 
+    fn contains(&self, name: KeyspaceName) -> Result<bool> {
+        Ok(self.shared.keyspaces.read().contains_key(&name))
+    }
+
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
         check_keys(name, batch)?;
         let shared = &self.shared;
@@ -310,7 +291,7 @@ impl Store for FjallStore {
         let snapshot = self.shared.batch_consistent_snapshot(&keyspace);
         // If it exists now, the snapshot is from before its tree is emptied.
         keyspace.check_exists(name)?;
-        Ok(Arc::new(EngineView::new(name, keyspace, snapshot)))
+        Ok(Arc::new(EngineView::new(name, keyspace, snapshot, self.readers.clone())))
     }
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
@@ -330,10 +311,12 @@ impl Store for FjallStore {
 }
 
 impl Shared {
-    fn open(path: &Path, options: StoreOptions) -> Result<Arc<Shared>> {
-        create_directory(path)?;
+    fn open(path: &Path, options: FjallOptions) -> Result<Arc<Shared>> {
+        create_folder(path)?;
         let note = DurableNote::open(path)?;
-        let tables = path.join("fjall");
+        let tables = path.join(DATABASE);
+        check::check(&tables, &note, &options.store.progress)?;
+        options.store.progress.begin("replaying the journals of the store", 1);
         let journals = JournalFiles::before_open(&tables)?;
         let db = open_database(&tables, &options, &note, &journals)?;
         journals.check_after_open(&note)?;
@@ -437,7 +420,11 @@ impl Shared {
         let Some(changes) = self.trees.lock().take_changes() else { return Ok(()) };
         // A note of a keyspace without data means damage, and a dropped keyspace may have been created again.
         self.poison_on_fault(persisting.note.forget(&changes.dropped))?;
-        self.poison_on_fault(replace_file(&self.directory, trees::FILE_NAME, &changes.contents))
+        self.poison_on_fault(replace_file(
+            &self.directory.join(trees::FILE_NAME),
+            &changes.contents,
+            PRIVATE_FILE,
+        ))
     }
 
     /// Deletes a tree of the store's first version.
@@ -476,7 +463,7 @@ impl Shared {
     fn note_applied(&self, bytes: u64) {
         self.dirty.store(true, Ordering::Release);
         let before = self.unmeasured_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let measure_after = self.options.memtable_bytes_max / 16;
+        let measure_after = self.options.store.memtable_bytes_max / 16;
         if before < measure_after && before + bytes >= measure_after {
             self.wake.wake();
         }
@@ -528,34 +515,29 @@ impl Keyspace {
     }
 }
 
-impl StoreOptions {
+impl FjallOptions {
     fn keyspace(&self) -> fjall::KeyspaceCreateOptions {
-        let compression = if self.compress { CompressionType::Lz4 } else { CompressionType::None };
-        let separation = self
-            .separate_values_from_bytes
-            .map(|bytes| KvSeparationOptions::default().separation_threshold(bytes).compression(compression));
         let bloom = |construction| FilterPolicyEntry::Bloom(construction);
         fjall::KeyspaceCreateOptions::default()
             .manual_journal_persist(true)
-            .max_memtable_size(self.memtable_bytes_max / 2)
-            .data_block_size_policy(BlockSizePolicy::all(self.block_bytes))
+            .max_memtable_size(self.store.memtable_bytes_max / 2)
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             // The newest levels are soon rewritten: compressing them costs more than it saves.
             .data_block_compression_policy(CompressionPolicy::new([
                 CompressionType::None,
                 CompressionType::None,
-                compression,
+                CompressionType::Lz4,
             ]))
             .filter_policy(FilterPolicy::new([
                 bloom(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
                 bloom(BloomConstructionPolicy::BitsPerKey(10.0)),
             ]))
-            .with_kv_separation(separation)
     }
 }
 
 fn open_database(
     tables: &Path,
-    options: &StoreOptions,
+    options: &FjallOptions,
     note: &DurableNote,
     journals: &JournalFiles,
 ) -> Result<fjall::Database> {
@@ -570,15 +552,15 @@ fn open_database(
 }
 
 /// Opens the database. `fjall` panics on some damaged journals; the panic becomes a fault.
-fn try_open(tables: &Path, options: &StoreOptions) -> Result<fjall::Database> {
+fn try_open(tables: &Path, options: &FjallOptions) -> Result<fjall::Database> {
     let open = || {
         fjall::Database::builder(tables)
-            .cache_size(options.cache_bytes)
+            .cache_size(options.store.cache_bytes)
             .manual_journal_persist(true)
             // The journal is short-lived: compressing it costs more than it saves.
             .journal_compression(CompressionType::None)
             .worker_threads(options.worker_threads)
-            .max_cached_files(Some(options.open_tables_max))
+            .max_cached_files(Some(options.store.open_tables_max))
             .open()
     };
     match std::panic::catch_unwind(AssertUnwindSafe(open)) {
@@ -593,7 +575,7 @@ fn try_open(tables: &Path, options: &StoreOptions) -> Result<fjall::Database> {
 
 fn open_keyspaces(
     db: &fjall::Database,
-    options: &StoreOptions,
+    options: &FjallOptions,
     note: &DurableNote,
     trees: &mut Trees,
 ) -> Result<BTreeMap<KeyspaceName, Arc<Keyspace>>> {
@@ -630,10 +612,17 @@ fn read_applied(
     applied_key: &[u8],
 ) -> Result<LogIndex> {
     let what = format!("the applied index of keyspace {name}");
-    match snapshot.get(tree, applied_key).map_err(|error| fault(&format!("reading {what} failed"), &error))? {
+    let record =
+        snapshot.get(tree, applied_key).map_err(|error| fault(&format!("reading {what} failed"), &error))?;
+    decode_applied(name, record.map(Bytes::from))
+}
+
+fn decode_applied(name: KeyspaceName, record: Option<Bytes>) -> Result<LogIndex> {
+    let what = format!("the applied index of keyspace {name}");
+    match record {
         None => Ok(LogIndex(0)),
         Some(record) => {
-            let body = codec::unseal(record.into(), &what)?;
+            let body = codec::unseal(record, &what)?;
             Ok(LogIndex(codec::Reader::new(body, &what).u64()?))
         }
     }
@@ -655,6 +644,11 @@ fn fault(context: &str, error: &fjall::Error) -> Fault {
         error => format!("{context}: {error}"),
     };
     match error {
+        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))
+            if error.kind() == std::io::ErrorKind::UnexpectedEof =>
+        {
+            Fault::corruption(message)
+        }
         fjall::Error::Io(_) | fjall::Error::Poisoned | fjall::Error::Storage(fjall::LsmError::Io(_)) => {
             Fault::io(message)
         }
@@ -663,23 +657,21 @@ fn fault(context: &str, error: &fjall::Error) -> Fault {
     }
 }
 
-fn create_directory(path: &Path) -> Result<()> {
-    std::fs::create_dir_all(path)
-        .map_err(|error| Fault::io(format!("creating the directory {} failed: {error}", path.display())))
+/// Whether a folder has a store of this format, or a part of one.
+pub(crate) fn exists(folder: &Path) -> bool {
+    [DATABASE, durable_note::FILE_NAME, trees::FILE_NAME].iter().any(|name| folder.join(name).exists())
 }
 
-/// Replaces a file, or creates it. On return, the new contents are durable. A crash leaves the old or the new ones.
-fn replace_file(directory: &Path, name: &str, contents: &[u8]) -> Result<()> {
-    let new = directory.join(format!("{name}.new"));
-    let mut file = io("creating", &new, File::create(&new))?;
-    io("writing", &new, file.write_all(contents))?;
-    io("fsync of", &new, file.sync_all())?;
-    io("renaming", &new, std::fs::rename(&new, directory.join(name)))?;
-    let opened = io("opening", directory, File::open(directory))?;
-    io("fsync of", directory, opened.sync_all())
-}
-
-/// Converts an I/O error into a fault that names the operation and the path.
-fn io<T>(what: &str, path: &Path, result: std::io::Result<T>) -> Result<T> {
-    result.map_err(|error| Fault::io(format!("{what} {} failed: {error}", path.display())))
+/// Removes the files of a store of this format, if the folder has any.
+pub(crate) fn remove(folder: &Path, progress: &Progress) -> Result<()> {
+    let database = folder.join(DATABASE);
+    for path in
+        list_folder(&database.join("keyspaces"))?.into_iter().chain([database]).filter(|path| path.is_dir())
+    {
+        io("removing", &path, std::fs::remove_dir_all(&path))?;
+        progress.advance();
+    }
+    [durable_note::FILE_NAME, trees::FILE_NAME]
+        .iter()
+        .try_for_each(|name| remove_if_present(&folder.join(name)))
 }

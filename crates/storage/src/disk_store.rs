@@ -1,0 +1,235 @@
+//! The store on disk. Its engine is `lsm`. In a data directory of format 1 it is `fjall` until the `migration`, so that the earlier
+//! program can open the directory for as long as the cluster may still need that program.
+//!
+//! Invariant: the file `migrated` decides which engine has the data. Before it exists, the new engine's folder is an
+//! unfinished copy. Afterwards, the files of `fjall` are obsolete.
+
+mod migration;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use base::LogIndex;
+use parking_lot::{Mutex, RwLock};
+
+use crate::fjall_store::{self, FjallStore};
+use crate::lsm::LsmStore;
+use crate::{Fault, KeyspaceName, KvBatch, Progress, Result, Store, View};
+
+pub use self::migration::MigrationLimits;
+
+const LSM_FOLDER: &str = "lsm";
+const MIGRATED_FILE: &str = "migrated";
+
+/// Settings of the store on disk.
+#[derive(Clone, Debug)]
+pub struct StoreOptions {
+    /// Size of the block cache, shared by all keyspaces.
+    pub cache_bytes: u64,
+    /// Limit for the memtables of all keyspaces together. From half of it on, the largest ones are written to tables.
+    pub memtable_bytes_max: u64,
+    /// Size of a block of a table: what one cache miss reads.
+    pub block_bytes: usize,
+    /// Size from which a table ends.
+    pub table_bytes: u64,
+    /// Number of files of tables that stay open.
+    pub open_tables_max: usize,
+    /// Where opening reports what it does.
+    pub progress: Arc<Progress>,
+}
+
+impl Default for StoreOptions {
+    fn default() -> StoreOptions {
+        StoreOptions {
+            cache_bytes: 256 << 20,
+            memtable_bytes_max: 96 << 20,
+            block_bytes: 16 << 10,
+            table_bytes: 32 << 20,
+            open_tables_max: 900,
+            progress: Arc::default(),
+        }
+    }
+}
+
+impl StoreOptions {
+    /// Smaller tables share their files.
+    pub(crate) fn small_table_bytes(&self) -> u64 {
+        self.table_bytes / 32
+    }
+}
+
+/// Sizes and counters of the store. Read with [`DiskStore::statistics`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreStatistics {
+    /// Size of the cached blocks.
+    pub cache_bytes: u64,
+    /// Capacity of the block cache.
+    pub cache_bytes_max: u64,
+    /// Size of the changes that are in no table yet.
+    pub memtable_bytes: u64,
+    /// Size of the tables on disk, over all keyspaces.
+    pub table_bytes: u64,
+    /// Files of the store's journal. Only format 1 has one.
+    pub journals: u64,
+    /// Running compactions.
+    pub compactions_active: u64,
+    /// Completed compactions since the start.
+    pub compactions: u64,
+}
+
+/// The [`Store`] on disk. Dropping it stops its background work. Views may outlive it.
+pub struct DiskStore {
+    folder: PathBuf,
+    options: StoreOptions,
+    /// Set before `earlier` is taken away.
+    current: OnceLock<LsmStore>,
+    earlier: RwLock<Option<Earlier>>,
+}
+
+/// A store of format 1.
+struct Earlier {
+    store: FjallStore,
+    /// During a migration, the new store, or why writing it has failed. Locked during each write, which goes to both.
+    copy: Mutex<Option<Result<Arc<LsmStore>>>>,
+    /// Keyspaces that a migration could not read.
+    damaged: Mutex<BTreeMap<KeyspaceName, Fault>>,
+}
+
+impl DiskStore {
+    /// Opens the store in `folder`, or creates it. A store of format 1 that `fjall` cannot open is migrated at once.
+    pub fn open(folder: &Path, options: StoreOptions) -> Result<DiskStore> {
+        let store = DiskStore {
+            folder: folder.to_owned(),
+            options,
+            current: OnceLock::new(),
+            earlier: RwLock::new(None),
+        };
+        store
+            .open_engine()
+            .map_err(|fault| fault.context(format!("opening the store in {}", folder.display())))?;
+        Ok(store)
+    }
+
+    /// Whether the store has format 1.
+    pub fn needs_migration(&self) -> bool {
+        self.current.get().is_none()
+    }
+
+    /// Current sizes and counters. Visits every keyspace, but does not read from disk.
+    pub fn statistics(&self) -> StoreStatistics {
+        self.either(LsmStore::statistics, |earlier| earlier.store.statistics())
+    }
+
+    fn open_engine(&self) -> Result<()> {
+        crate::files::create_folder(&self.folder)?;
+        if fjall_store::exists(&self.folder) && !self.folder.join(MIGRATED_FILE).exists() {
+            let Some(keyspaces) = fjall_store::read_crowded(&self.folder, &self.options)? else {
+                let store = FjallStore::open(&self.folder, self.options.clone().into())?;
+                *self.earlier.write() =
+                    Some(Earlier { store, copy: Mutex::new(None), damaged: Mutex::default() });
+                return self.remove_unfinished_copy();
+            };
+            self.migrate_crowded(&keyspaces)?;
+        }
+        self.options.progress.begin("opening the store", 1);
+        let store = LsmStore::open(&self.folder.join(LSM_FOLDER), self.options.clone())?;
+        self.current.get_or_init(|| store);
+        self.options.progress.begin("removing the files of the store's earlier format", 1);
+        fjall_store::remove(&self.folder, &self.options.progress)
+    }
+
+    /// Runs one of two functions, depending on the engine. The engine does not change meanwhile.
+    fn either<T>(&self, current: impl FnOnce(&LsmStore) -> T, earlier: impl FnOnce(&Earlier) -> T) -> T {
+        if self.needs_migration()
+            && let Some(found) = self.earlier.read().as_ref()
+        {
+            return earlier(found);
+        }
+        current(self.current.get().expect("an open store has one of the engines"))
+    }
+
+    fn read<T>(&self, read: impl Fn(&dyn Store) -> T) -> T {
+        self.either(|store| read(store), |earlier| read(&earlier.store))
+    }
+
+    /// Makes a change. During a migration, `repeat` makes it in the copy too. A failure there only ends the migration.
+    fn write(
+        &self,
+        write: impl Fn(&dyn Store) -> Result<()>,
+        repeat: impl FnOnce(&LsmStore) -> Result<()>,
+    ) -> Result<()> {
+        self.either(
+            |store| write(store),
+            |earlier| {
+                let mut copy = earlier.copy.lock();
+                let written = write(&earlier.store);
+                if let Some(Ok(store)) = copy.as_ref()
+                    && let Err(fault) = written.clone().and_then(|()| repeat(store))
+                {
+                    *copy = Some(Err(fault));
+                }
+                written
+            },
+        )
+    }
+}
+
+impl Store for DiskStore {
+    fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        self.write(|store| store.create_keyspace(name), |copy| copy.create_keyspace(name))
+    }
+
+    fn drop_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        self.either(|_| None, |earlier| earlier.damaged.lock().remove(&name));
+        self.write(|store| store.drop_keyspace(name), |copy| copy.drop_keyspace(name))
+    }
+
+    fn keyspaces(&self) -> Result<Vec<KeyspaceName>> {
+        self.read(|store| store.keyspaces())
+    }
+
+    fn contains(&self, name: KeyspaceName) -> Result<bool> {
+        self.read(|store| store.contains(name))
+    }
+
+    fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        self.write(|store| store.apply(name, batch, applied), |copy| copy.apply(name, batch, applied))
+    }
+
+    fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
+        self.write(|store| store.fill(name, batch), |copy| copy.fill(name, batch))
+    }
+
+    fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        self.read(|store| store.applied_index(name))
+    }
+
+    fn durable_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        self.read(|store| store.durable_index(name))
+    }
+
+    fn flush(&self) -> Result<()> {
+        self.read(|store| store.flush())
+    }
+
+    fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
+        self.read(|store| store.view(name))
+    }
+
+    fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
+        self.read(|store| store.size_bytes(name))
+    }
+
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
+        self.either(LsmStore::damaged, |earlier| {
+            let mut damaged = earlier.damaged.lock().clone();
+            damaged.extend(earlier.store.damaged());
+            damaged.into_iter().collect()
+        })
+    }
+
+    fn verify(&self, bytes_max: u64) -> Result<bool> {
+        self.read(|store| store.verify(bytes_max))
+    }
+}

@@ -1,0 +1,346 @@
+//! The store's engine: a log-structured merge tree for each keyspace, without a journal
+//! (`docs/decisions/034-own-store-engine.md`).
+//!
+//! 1. A batch goes to the keyspace's `memtable`, and nowhere else. The Raft log has it already, and replays it after a crash.
+//! 2. A flush writes memtables to `table`s, which are sequences of checksummed `block`s. The small tables of many
+//!    keyspaces share a `file`.
+//! 3. The `manifest` then names the new tables and the applied indexes, in one commit.
+//! 4. Compactions `merge` the runs of tables that the `policy` chooses. Flushes and compactions are `job`s.
+//! 5. A read view keeps the memtables and runs that the `keyspace` had when the view was opened.
+//!
+//! Invariants: opening changes no file of an existing store, and reads only the manifest. Every byte that is read has passed a
+//! checksum. Damage of a table concerns only its keyspace, whose other blocks stay readable. After a failed write or fsync,
+//! every later write returns the same fault.
+
+mod background;
+mod block;
+mod file;
+mod filter;
+mod job;
+mod keyspace;
+mod manifest;
+mod memtable;
+mod merge;
+mod policy;
+mod table;
+mod verify;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+
+use base::LogIndex;
+use parking_lot::{Mutex, RwLock};
+
+use self::background::Signal;
+use self::file::{FileNumber, Files, TableFile};
+use self::job::Job;
+use self::keyspace::Keyspace;
+use self::manifest::{KeyspaceRecord, Manifest};
+use self::table::{Run, Table, TableFacts};
+use crate::files::{create_folder, io, list_folder};
+use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
+use crate::{Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View};
+
+/// Writers of a keyspace with more runs wait for compactions.
+const RUNS_MAX: usize = 32;
+
+/// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
+pub(crate) struct LsmStore {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+    verified: Mutex<verify::Position>,
+}
+
+/// What the store and its threads share.
+struct Shared {
+    options: StoreOptions,
+    files: Arc<Files>,
+    keyspaces: RwLock<BTreeMap<KeyspaceName, Arc<Keyspace>>>,
+    /// Locked during a flush, before the manifest.
+    flushing: Mutex<()>,
+    /// Locked during a commit. The runs of keyspaces change only then.
+    manifest: Mutex<Manifest>,
+    /// Dropped keyspaces that the manifest may still have.
+    dropped: Mutex<Vec<Arc<Keyspace>>>,
+    /// Files that the intact manifest did not name at the start: results of unfinished jobs, and inputs of finished ones.
+    leftovers: Mutex<Vec<PathBuf>>,
+    /// The bytes of all memtables, sealed ones included.
+    memtable_bytes: AtomicU64,
+    compactions_active: AtomicU64,
+    compactions: AtomicU64,
+    flush_wanted: Signal,
+    /// Raised after each job, and when the store fails or stops.
+    changed: Signal,
+    stopping: AtomicBool,
+    poison: OnceLock<Fault>,
+}
+
+impl LsmStore {
+    /// Opens the store in `folder`, or creates it.
+    pub(crate) fn open(folder: &Path, options: StoreOptions) -> Result<LsmStore> {
+        create_folder(folder)?;
+        let (manifest, records) = Manifest::open(folder)?;
+        let mut present = BTreeMap::new();
+        for path in list_folder(folder)? {
+            if let Some(number) = FileNumber::of(&path) {
+                present.insert(number, (io("reading", &path, path.metadata())?.len(), path));
+            }
+        }
+        let named = records.values().flat_map(|record| record.runs.iter().flatten()).map(|table| table.file);
+        let next = FileNumber(named.chain(present.keys().copied()).max().map_or(1, |last| last.0 + 1));
+        let files = Files::new(folder, options.cache_bytes, options.open_tables_max, next);
+        let mut used = BTreeMap::new();
+        let mut file_of = |number| {
+            let bytes = present.get(&number).map_or(0, |(bytes, _)| *bytes);
+            used.entry(number).or_insert_with(|| files.existing(number, bytes)).clone()
+        };
+        let keyspaces = records.into_iter().map(|(name, record)| (name, restore(name, record, &mut file_of)));
+        let keyspaces = RwLock::new(keyspaces.collect());
+        let leftovers = present.into_iter().filter(|(number, _)| !used.contains_key(number));
+        let shared = Arc::new(Shared {
+            options,
+            files,
+            keyspaces,
+            flushing: Mutex::new(()),
+            manifest: Mutex::new(manifest),
+            dropped: Mutex::default(),
+            leftovers: Mutex::new(leftovers.map(|(_, (_, path))| path).collect()),
+            memtable_bytes: 0.into(),
+            compactions_active: 0.into(),
+            compactions: 0.into(),
+            flush_wanted: Signal::default(),
+            changed: Signal::default(),
+            stopping: false.into(),
+            poison: OnceLock::new(),
+        });
+        let mut store = LsmStore { shared, threads: Vec::new(), verified: Mutex::default() };
+        background::start(&store.shared, &mut store.threads)?;
+        Ok(store)
+    }
+
+    pub(crate) fn statistics(&self) -> StoreStatistics {
+        let shared = &self.shared;
+        let (cache_bytes, cache_bytes_max) = shared.files.cache_bytes();
+        StoreStatistics {
+            cache_bytes,
+            cache_bytes_max,
+            memtable_bytes: shared.memtable_bytes.load(Ordering::Relaxed),
+            table_bytes: shared.all().iter().map(|keyspace| table_bytes(keyspace)).sum(),
+            journals: 0,
+            compactions_active: shared.compactions_active.load(Ordering::Relaxed),
+            compactions: shared.compactions.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Makes every later write fail.
+    pub(crate) fn poison(&self, fault: Fault) {
+        let _ = self.shared.poison_on_fault::<()>(Err(fault));
+    }
+
+    /// Writes a batch and sets the applied index, if `check` accepts the present one. Waits while flushes or compactions
+    /// are behind.
+    pub(crate) fn write(
+        &self,
+        name: KeyspaceName,
+        batch: &KvBatch,
+        applied: LogIndex,
+        check: impl FnOnce(LogIndex) -> Result<()>,
+    ) -> Result<()> {
+        check_keys(name, batch)?;
+        let shared = &self.shared;
+        let keyspace = shared.get(name)?;
+        shared.wait_for_room(&keyspace)?;
+        let writing = keyspace.writing.lock();
+        if keyspace.is_dropped.load(Ordering::Acquire) {
+            return Err(no_keyspace(name));
+        }
+        check(keyspace.applied())?;
+        keyspace.insert(batch, applied);
+        let (bytes, half) = (memtable::bytes_of(batch), shared.options.memtable_bytes_max / 2);
+        let before = shared.memtable_bytes.fetch_add(bytes, Ordering::AcqRel);
+        drop(writing);
+        if before < half && before + bytes >= half {
+            shared.flush_wanted.raise();
+        }
+        Ok(())
+    }
+}
+
+impl Drop for LsmStore {
+    fn drop(&mut self) {
+        self.shared.stopping.store(true, Ordering::Release);
+        self.shared.flush_wanted.raise();
+        self.shared.changed.raise();
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        // If this fails, the Raft log replays the rest.
+        let _ = self.flush();
+    }
+}
+
+impl Store for LsmStore {
+    fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        self.shared.check_poison()?;
+        self.shared.keyspaces.write().entry(name).or_insert_with(|| {
+            let keyspace = Keyspace::new(name, LogIndex(0), Vec::new());
+            keyspace.is_dirty.store(true, Ordering::Release);
+            Arc::new(keyspace)
+        });
+        Ok(())
+    }
+
+    fn drop_keyspace(&self, name: KeyspaceName) -> Result<()> {
+        let shared = &self.shared;
+        shared.check_poison()?;
+        let Ok(keyspace) = shared.get(name) else { return Ok(()) };
+        let writing = keyspace.writing.lock();
+        if keyspace.is_dropped.swap(true, Ordering::AcqRel) {
+            return Ok(());
+        }
+        shared.dropped.lock().push(keyspace.clone());
+        shared.keyspaces.write().remove(&name);
+        drop(writing);
+        shared.memtable_bytes.fetch_sub(keyspace.unsealed_bytes(), Ordering::AcqRel);
+        // A keyspace without tables frees nothing on disk. Its drop can wait for the next flush.
+        if keyspace.runs_len() > 0 || keyspace.unsealed_bytes() >= shared.options.small_table_bytes() {
+            shared.flush_wanted.raise();
+        }
+        keyspace.change(|version| version.memtables[0] = Arc::default());
+        Ok(())
+    }
+
+    fn keyspaces(&self) -> Result<Vec<KeyspaceName>> {
+        Ok(self.shared.keyspaces.read().keys().copied().collect())
+    }
+
+    fn contains(&self, name: KeyspaceName) -> Result<bool> {
+        Ok(self.shared.keyspaces.read().contains_key(&name))
+    }
+
+    fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        let check =
+            |before| if applied > before { Ok(()) } else { Err(not_ascending(name, before, applied)) };
+        self.write(name, batch, applied, check)
+    }
+
+    fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
+        let check = |before| if before == LogIndex(0) { Ok(()) } else { Err(not_empty(name, before)) };
+        self.write(name, batch, LogIndex(0), check)
+    }
+
+    fn applied_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        Ok(self.shared.get(name)?.applied())
+    }
+
+    fn durable_index(&self, name: KeyspaceName) -> Result<LogIndex> {
+        Ok(LogIndex(self.shared.get(name)?.durable.load(Ordering::Acquire)))
+    }
+
+    fn flush(&self) -> Result<()> {
+        let shared = &self.shared;
+        let _flushing = shared.flushing.lock();
+        shared.check_poison()?;
+        let dirty = shared.all().into_iter().filter(|keyspace| keyspace.is_dirty.load(Ordering::Acquire));
+        let jobs = dirty.filter_map(|keyspace| Job::flush(shared, keyspace)).collect();
+        shared.poison_on_fault(job::execute(shared, jobs))
+    }
+
+    fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
+        let keyspace = self.shared.get(name)?;
+        let view = keyspace.clone().view();
+        // A drop takes the memtable away. If it has not begun now, the view is from before.
+        if keyspace.is_dropped.load(Ordering::Acquire) { Err(no_keyspace(name)) } else { Ok(view) }
+    }
+
+    fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
+        let keyspace = self.shared.get(name)?;
+        Ok(table_bytes(&keyspace)
+            + keyspace.version().memtables.iter().map(|memtable| memtable.bytes()).sum::<u64>())
+    }
+
+    fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
+        let keyspaces = self.shared.keyspaces.read();
+        keyspaces.iter().filter_map(|(name, keyspace)| Some((*name, keyspace.damage()?))).collect()
+    }
+
+    fn verify(&self, bytes_max: u64) -> Result<bool> {
+        verify::step(&self.shared, &mut self.verified.lock(), bytes_max)
+    }
+}
+
+impl Shared {
+    fn get(&self, name: KeyspaceName) -> Result<Arc<Keyspace>> {
+        self.keyspaces.read().get(&name).cloned().ok_or_else(|| no_keyspace(name))
+    }
+
+    fn all(&self) -> Vec<Arc<Keyspace>> {
+        self.keyspaces.read().values().cloned().collect()
+    }
+
+    fn wait_for_room(&self, keyspace: &Keyspace) -> Result<()> {
+        let is_behind = || {
+            self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
+                || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.runs_len() > RUNS_MAX
+        };
+        while is_behind() {
+            let seen = self.changed.count();
+            self.check_poison()?;
+            if is_behind() {
+                self.flush_wanted.raise();
+                self.changed.wait(seen);
+            }
+        }
+        self.check_poison()
+    }
+
+    fn release_memtable_bytes(&self, bytes: u64) {
+        let left = self.memtable_bytes.fetch_sub(bytes, Ordering::AcqRel) - bytes;
+        if bytes > 0 && left >= self.options.memtable_bytes_max / 2 {
+            self.flush_wanted.raise();
+        }
+        self.changed.raise();
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    fn check_poison(&self) -> Result<()> {
+        self.poison.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Records a fault, so that every later write fails with it.
+    fn poison_on_fault<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|fault| {
+            let first = self.poison.get_or_init(|| fault.context("writing the store")).clone();
+            self.changed.raise();
+            first
+        })
+    }
+}
+
+/// A keyspace as the manifest has it. It is damaged if a file is missing or too short.
+fn restore(
+    name: KeyspaceName,
+    record: KeyspaceRecord,
+    file_of: &mut impl FnMut(FileNumber) -> Arc<TableFile>,
+) -> Arc<Keyspace> {
+    let mut table = |facts: TableFacts| Arc::new(Table { file: file_of(facts.file), facts });
+    let runs: Vec<Run> =
+        record.runs.into_iter().map(|run| Run(run.into_iter().map(&mut table).collect())).collect();
+    runs.iter().for_each(job::hold);
+    let mut tables = runs.iter().flat_map(|run| run.0.iter());
+    let lost = tables.find(|table| table.file.bytes.load(Ordering::Relaxed) < table.facts.end()).cloned();
+    let keyspace = Keyspace::new(name, record.applied, runs);
+    if let Some(table) = lost {
+        keyspace.note(Fault::corruption(format!("{} is missing or truncated", table.file.path().display())));
+    }
+    Arc::new(keyspace)
+}
+
+fn table_bytes(keyspace: &Keyspace) -> u64 {
+    keyspace.version().runs.iter().map(Run::bytes).sum()
+}

@@ -1,0 +1,123 @@
+//! The threads of the store: one writes memtables to tables when they take too much memory, and others compact.
+//!
+//! They sleep until the store changes, so a store that is only opened and read stays as it is. After a fault they end.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::Shared;
+use super::job::{self, Job};
+use crate::{Fault, Result};
+
+/// With two, small runs are merged while a large compaction takes its time.
+const COMPACTION_THREADS: usize = 2;
+
+/// Wakes threads.
+#[derive(Default)]
+pub(super) struct Signal {
+    raised: Mutex<u64>,
+    changed: Condvar,
+}
+
+impl Signal {
+    pub(super) fn raise(&self) {
+        *self.raised.lock() += 1;
+        self.changed.notify_all();
+    }
+
+    /// How often it was raised.
+    pub(super) fn count(&self) -> u64 {
+        *self.raised.lock()
+    }
+
+    /// Waits until it was raised more often than `seen`, and returns how often.
+    pub(super) fn wait(&self, seen: u64) -> u64 {
+        let mut raised = self.raised.lock();
+        self.changed.wait_while(&mut raised, |raised| *raised == seen);
+        *raised
+    }
+}
+
+pub(super) fn start(shared: &Arc<Shared>, threads: &mut Vec<JoinHandle<()>>) -> Result<()> {
+    threads.push(spawn(shared, "store-flush", |shared| &shared.flush_wanted, flush_largest)?);
+    for _ in 0..COMPACTION_THREADS {
+        threads.push(spawn(shared, "store-compact", |shared| &shared.changed, compact)?);
+    }
+    Ok(())
+}
+
+/// Starts a thread that works after each signal, until `work` has nothing left to do.
+fn spawn(
+    shared: &Arc<Shared>,
+    name: &str,
+    signal: fn(&Shared) -> &Signal,
+    work: fn(&Shared) -> Result<bool>,
+) -> Result<JoinHandle<()>> {
+    let shared = shared.clone();
+    let run = move || {
+        let mut seen = 0;
+        while !shared.is_stopping() && shared.check_poison().is_ok() {
+            seen = signal(&shared).wait(seen);
+            while !shared.is_stopping() && shared.poison_on_fault(caught(|| work(&shared))) == Ok(true) {}
+        }
+    };
+    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
+    thread.map_err(|error| Fault::io(format!("starting a thread of the store failed: {error}")))
+}
+
+/// Turns a panic into a fault. Writers may be waiting for the thread, so it must not end without one.
+fn caught(work: impl FnOnce() -> Result<bool>) -> Result<bool> {
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    result.unwrap_or_else(|_| Err(Fault::io("a thread of the store panicked")))
+}
+
+/// Writes the largest memtables, until the others have an eighth of the limit. Also makes drops durable, which frees their space.
+fn flush_largest(shared: &Shared) -> Result<bool> {
+    let _flushing = shared.flushing.lock();
+    let mut keyspaces: Vec<_> =
+        shared.all().into_iter().map(|keyspace| (keyspace.unsealed_bytes(), keyspace)).collect();
+    keyspaces.sort_by_key(|(bytes, _)| *bytes);
+    let mut left: u64 = keyspaces.iter().map(|(bytes, _)| bytes).sum();
+    let limit = shared.options.memtable_bytes_max;
+    let goal = if shared.memtable_bytes.load(Ordering::Acquire) >= limit / 2 { limit / 8 } else { u64::MAX };
+    let mut jobs = Vec::new();
+    while let Some((bytes, keyspace)) = keyspaces.pop().filter(|_| left > goal) {
+        left -= bytes;
+        jobs.extend(Job::flush(shared, keyspace));
+    }
+    drop(keyspaces);
+    let has_worked = !jobs.is_empty();
+    job::execute(shared, jobs)?;
+    Ok(has_worked)
+}
+
+/// Does one large compaction, or many small ones. Returns whether there was one.
+fn compact(shared: &Shared) -> Result<bool> {
+    let mut keyspaces = shared.all();
+    keyspaces.sort_by_cached_key(|keyspace| std::cmp::Reverse(keyspace.runs_len()));
+    // Flushes and the Raft log must still find space.
+    let free = crate::directory::free_bytes(&shared.files.folder)?;
+    let room = free.saturating_sub(2 * shared.options.memtable_bytes_max) / COMPACTION_THREADS as u64;
+    let (mut jobs, mut bytes) = (Vec::new(), 0);
+    for keyspace in keyspaces {
+        if bytes < shared.options.table_bytes
+            && let Some(job) = Job::compaction(&keyspace, room.saturating_sub(bytes))
+        {
+            bytes += job.bytes();
+            jobs.push(job);
+        }
+    }
+    if jobs.is_empty() {
+        return Ok(false);
+    }
+    let count = jobs.len() as u64;
+    shared.compactions_active.fetch_add(1, Ordering::AcqRel);
+    let result = job::execute(shared, jobs);
+    shared.compactions_active.fetch_sub(1, Ordering::AcqRel);
+    shared.compactions.fetch_add(count, Ordering::Relaxed);
+    shared.changed.raise();
+    result.map(|()| true)
+}

@@ -1,0 +1,221 @@
+//! Blocks: the unit in which tables are read, checked and cached.
+//!
+//! A block has entries in the order of their keys, then the offset of each entry, then their number. Keys are whole, so
+//! keys and values are slices of the block, and a search or a step backwards needs no decoding.
+//!
+//! Invariant: the checksum of a stored block covers its place too. A block that was written to a wrong place, or that
+//! remains from another file, is damage like any other.
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+
+use super::file::FileNumber;
+
+/// The bit of an offset that marks a tombstone.
+const TOMBSTONE: u32 = 1 << 31;
+const PLAIN: u8 = 1;
+const LZ4: u8 = 2;
+
+/// A key with its value. A tombstone has none: it hides older entries of the key.
+pub(super) type Entry = (Bytes, Option<Bytes>);
+
+/// Where a stored block is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Place {
+    pub(super) file: FileNumber,
+    pub(super) offset: u64,
+}
+
+/// A block whose checksum has passed.
+#[derive(Clone, Default)]
+pub(super) struct Block {
+    bytes: Bytes,
+    /// Where the offsets begin.
+    offsets: usize,
+    count: usize,
+}
+
+/// Collects the entries of a block.
+#[derive(Default)]
+pub(super) struct BlockBuilder {
+    entries: Vec<u8>,
+    offsets: Vec<u32>,
+}
+
+impl Block {
+    /// `None` if the bytes are no block.
+    pub(super) fn new(bytes: Bytes) -> Option<Block> {
+        let (rest, count) = bytes.split_last_chunk::<4>()?;
+        let count = u32::from_le_bytes(*count) as usize;
+        let offsets = rest.len().checked_sub(count.checked_mul(4)?)?;
+        Some(Block { bytes, offsets, count })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// The number of entries whose keys are below `key`.
+    pub(super) fn below(&self, key: &[u8]) -> usize {
+        let (mut low, mut high) = (0, self.count);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self
+                .key_range(middle)
+                .and_then(|range| self.bytes.get(range))
+                .is_some_and(|found| found < key)
+            {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
+    }
+
+    /// The entry at a position; `None` after the last one.
+    pub(super) fn entry(&self, position: usize) -> Option<Entry> {
+        let (key, value) = self.ranges(position)?;
+        Some((self.bytes.slice(key), value.map(|value| self.bytes.slice(value))))
+    }
+
+    /// The value at a position, without a copy of its owner.
+    pub(super) fn value(&self, position: usize) -> Option<&[u8]> {
+        self.bytes.get(self.ranges(position)?.1?)
+    }
+
+    /// The value of a key, which is `None` for a tombstone. `None` if the block has no entry of the key.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let (found, value) = self.ranges(self.below(key))?;
+        (self.bytes.get(found)? == key).then(|| value.map(|value| self.bytes.slice(value)))
+    }
+
+    fn offset(&self, position: usize) -> Option<u32> {
+        let at = (position < self.count).then(|| self.offsets + 4 * position)?;
+        Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?))
+    }
+
+    fn key_range(&self, position: usize) -> Option<Range<usize>> {
+        let start = (self.offset(position)? & !TOMBSTONE) as usize;
+        let length = u16::from_le_bytes(*self.bytes.get(start..)?.first_chunk()?);
+        Some(start + 2..start + 2 + usize::from(length))
+    }
+
+    fn ranges(&self, position: usize) -> Option<(Range<usize>, Option<Range<usize>>)> {
+        let key = self.key_range(position)?;
+        let end = self.offset(position + 1).map_or(self.offsets, |next| (next & !TOMBSTONE) as usize);
+        let value = (self.offset(position)? & TOMBSTONE == 0).then_some(key.end..end);
+        (key.end <= end && end <= self.offsets).then_some((key, value))
+    }
+}
+
+impl BlockBuilder {
+    /// Adds an entry whose key is above all earlier ones.
+    pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let offset = u32::try_from(self.entries.len()).ok().filter(|offset| *offset < TOMBSTONE);
+        let offset = offset.expect("a block ends long before 2 GiB");
+        self.offsets.push(if value.is_some() { offset } else { offset | TOMBSTONE });
+        self.entries.put_u16_le(u16::try_from(key.len()).expect("the store has checked the key's length"));
+        self.entries.put_slice(key);
+        self.entries.put_slice(value.unwrap_or_default());
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.entries.len() + 4 * self.offsets.len()
+    }
+
+    /// Gives the block's bytes to `write`, and begins the next block.
+    pub(super) fn finish<T>(&mut self, write: impl FnOnce(&[u8]) -> T) -> T {
+        let count = u32::try_from(self.offsets.len()).expect("fewer entries than bytes");
+        self.offsets.drain(..).for_each(|offset| self.entries.put_u32_le(offset));
+        self.entries.put_u32_le(count);
+        let written = write(&self.entries);
+        self.entries.clear();
+        written
+    }
+}
+
+/// Appends the stored form of some bytes: the bytes, how they are compressed, and the checksum.
+pub(super) fn store(plain: &[u8], place: Place, compress: bool, out: &mut Vec<u8>) {
+    let start = out.len();
+    // A small gain is not worth the time of each later read.
+    let compressed = compress.then(|| lz4_flex::compress_prepend_size(plain));
+    match compressed.filter(|compressed| compressed.len() < plain.len() - plain.len() / 8) {
+        Some(compressed) => {
+            out.put_slice(&compressed);
+            out.put_u8(LZ4);
+        }
+        None => {
+            out.put_slice(plain);
+            out.put_u8(PLAIN);
+        }
+    }
+    out.put_u32_le(checksum(place, &out[start..]));
+}
+
+/// Whether stored bytes are what was written to this place.
+pub(super) fn is_intact(stored: &[u8], place: Place) -> bool {
+    stored.split_last_chunk().is_some_and(|(rest, sum)| u32::from_le_bytes(*sum) == checksum(place, rest))
+}
+
+/// The bytes that [`store`] was given; `None` if they are damaged.
+pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
+    if !is_intact(&stored, place) {
+        return None;
+    }
+    stored.truncate(stored.len() - 4);
+    match stored.pop()? {
+        PLAIN => Some(stored.into()),
+        LZ4 => lz4_flex::decompress_size_prepended(&stored).ok().map(Bytes::from),
+        _ => None,
+    }
+}
+
+fn checksum(place: Place, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(&place.file.0.to_le_bytes());
+    hasher.update(&place.offset.to_le_bytes());
+    hasher.update(bytes);
+    hasher.finalize()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLACE: Place = Place { file: FileNumber(7), offset: 100 };
+
+    fn stored(compress: bool) -> Vec<u8> {
+        let mut builder = BlockBuilder::default();
+        builder.push(b"a", Some(&[0; 200]));
+        builder.push(b"b", None);
+        builder.push(b"c", Some(b""));
+        let mut out = Vec::new();
+        builder.finish(|plain| store(plain, PLACE, compress, &mut out));
+        out
+    }
+
+    #[test]
+    fn an_empty_value_is_no_tombstone() {
+        for compress in [false, true] {
+            let block = restore(stored(compress), PLACE).and_then(Block::new).expect("intact");
+            assert_eq!(block.get(b"a"), Some(Some(vec![0; 200].into())));
+            assert_eq!(block.get(b"b"), Some(None));
+            assert_eq!(block.get(b"c"), Some(Some(Bytes::new())));
+            assert_eq!((block.get(b"bb"), block.get(b"d")), (None, None));
+        }
+    }
+
+    #[test]
+    fn every_flipped_bit_and_every_other_place_is_noticed() {
+        let intact = stored(true);
+        for bit in 0..intact.len() * 8 {
+            let mut damaged = intact.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(restore(damaged, PLACE), None, "bit {bit}");
+        }
+        assert_eq!(restore(intact.clone(), Place { offset: 101, ..PLACE }), None);
+        assert_eq!(restore(intact.clone(), Place { file: FileNumber(8), ..PLACE }), None);
+        assert_eq!(restore(vec![0; intact.len()], PLACE), None);
+    }
+}

@@ -1,0 +1,173 @@
+//! The files of tables, and the caches of their blocks and descriptors.
+//!
+//! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
+//! only after the manifest has durably stopped naming it, and when no view reads it any more.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+
+use super::block::{self, Place};
+use crate::{Fault, Result};
+
+const EXTENSION: &str = "tables";
+/// Memory of a cached block besides its bytes.
+const CACHED_BLOCK_BYTES: u64 = 128;
+/// Each part of the cache has a lock of its own, and must be much larger than the filter of a table.
+const CACHE_PART_BYTES_MIN: u64 = 16 << 20;
+const CACHE_PARTS_MAX: u64 = 64;
+
+/// The number in the name of a file. Two files of a store never have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct FileNumber(pub(super) u64);
+
+/// The part of a file that has one stored block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Extent {
+    pub(super) offset: u64,
+    pub(super) bytes: u32,
+}
+
+/// What all files of a store share.
+pub(super) struct Files {
+    pub(super) folder: PathBuf,
+    next_number: AtomicU64,
+    blocks: Cache<Place, Bytes, BlockWeight>,
+    descriptors: Cache<FileNumber, Arc<File>>,
+}
+
+/// One file of tables.
+pub(super) struct TableFile {
+    pub(super) number: FileNumber,
+    files: Arc<Files>,
+    /// Its length.
+    pub(super) bytes: AtomicU64,
+    /// The bytes of its tables that the manifest names.
+    pub(super) live_bytes: AtomicU64,
+    /// Whether it is removed with its last reference.
+    pub(super) is_obsolete: AtomicBool,
+}
+
+#[derive(Clone)]
+struct BlockWeight;
+
+impl Weighter<Place, Bytes> for BlockWeight {
+    fn weight(&self, _: &Place, block: &Bytes) -> u64 {
+        block.len() as u64 + CACHED_BLOCK_BYTES
+    }
+}
+
+impl FileNumber {
+    /// The number of the file at this path, if that is a file of tables.
+    pub(super) fn of(path: &Path) -> Option<FileNumber> {
+        path.extension().filter(|extension| *extension == EXTENSION)?;
+        path.file_stem()?.to_str()?.parse().ok().map(FileNumber)
+    }
+}
+
+impl Files {
+    pub(super) fn new(folder: &Path, cache_bytes: u64, open_max: usize, next: FileNumber) -> Arc<Files> {
+        let options = OptionsBuilder::new()
+            .weight_capacity(cache_bytes)
+            .estimated_items_capacity((cache_bytes >> 14).max(64) as usize)
+            .shards((cache_bytes / CACHE_PART_BYTES_MIN).clamp(1, CACHE_PARTS_MAX) as usize)
+            .build()
+            .expect("capacity and number of items are set");
+        Arc::new(Files {
+            folder: folder.to_owned(),
+            next_number: AtomicU64::new(next.0),
+            blocks: Cache::with_options(
+                options,
+                BlockWeight,
+                DefaultHashBuilder::default(),
+                DefaultLifecycle::default(),
+            ),
+            descriptors: Cache::new(open_max.max(1)),
+        })
+    }
+
+    /// A file that is about to be written. It is obsolete until the manifest names it.
+    pub(super) fn add(self: &Arc<Files>) -> Arc<TableFile> {
+        let file = self.existing(FileNumber(self.next_number.fetch_add(1, Ordering::Relaxed)), 0);
+        file.is_obsolete.store(true, Ordering::Relaxed);
+        file
+    }
+
+    pub(super) fn existing(self: &Arc<Files>, number: FileNumber, bytes: u64) -> Arc<TableFile> {
+        let (bytes, live_bytes, is_obsolete) = (bytes.into(), 0.into(), false.into());
+        Arc::new(TableFile { number, files: self.clone(), bytes, live_bytes, is_obsolete })
+    }
+
+    /// The size of the cached blocks, and the capacity of the cache.
+    pub(super) fn cache_bytes(&self) -> (u64, u64) {
+        (self.blocks.weight(), self.blocks.capacity())
+    }
+}
+
+impl TableFile {
+    pub(super) fn path(&self) -> PathBuf {
+        self.files.folder.join(format!("{:08}.{EXTENSION}", self.number.0))
+    }
+
+    pub(super) fn place(&self, offset: u64) -> Place {
+        Place { file: self.number, offset }
+    }
+
+    /// The plain bytes of a block. `keep` says whether they go to the cache.
+    pub(super) fn read(&self, extent: Extent, keep: bool) -> Result<Bytes> {
+        let place = self.place(extent.offset);
+        let cached = if keep { self.files.blocks.get(&place) } else { self.files.blocks.peek(&place) };
+        if let Some(plain) = cached {
+            return Ok(plain);
+        }
+        let file = self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::new))?;
+        let plain = self.read_from(&file, extent)?;
+        if keep {
+            self.files.blocks.insert(place, plain.clone());
+        }
+        Ok(plain)
+    }
+
+    /// Opens the file by its name.
+    pub(super) fn open(&self) -> Result<File> {
+        File::open(self.path()).map_err(|error| self.read_fault(&error))
+    }
+
+    /// The plain bytes of a block, not from the cache.
+    pub(super) fn read_from(&self, file: &File, extent: Extent) -> Result<Bytes> {
+        let mut stored = vec![0; extent.bytes as usize];
+        file.read_exact_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
+        block::restore(stored, self.place(extent.offset)).ok_or_else(|| self.damage(extent.offset))
+    }
+
+    /// The fault of a block that is not what was written.
+    pub(super) fn damage(&self, offset: u64) -> Fault {
+        Fault::corruption(format!("{} is damaged in the block at byte {offset}", self.path().display()))
+    }
+
+    /// A file that is gone or too short, and a sector that cannot be read, are damage. Other errors may pass.
+    fn read_fault(&self, error: &std::io::Error) -> Fault {
+        let message = format!("reading {} failed: {error}", self.path().display());
+        let is_lost = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+            || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+        if is_lost { Fault::corruption(message) } else { Fault::io(message) }
+    }
+}
+
+impl Drop for TableFile {
+    fn drop(&mut self) {
+        self.files.descriptors.remove(&self.number);
+        if *self.is_obsolete.get_mut()
+            && let Err(fault) = crate::files::remove_if_present(&self.path())
+        {
+            tracing::warn!(%fault, "an obsolete file stays until the next start");
+        }
+    }
+}

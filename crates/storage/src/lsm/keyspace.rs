@@ -1,0 +1,176 @@
+//! One keyspace in memory, and the read views of it.
+//!
+//! Invariant: a [`Version`] never changes, except that its first memtable gets more batches. Flushes and compactions make a
+//! new one, so a view is a pointer and a sequence number.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use base::LogIndex;
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+
+use super::filter::KeyHash;
+use super::memtable::{Memtable, Sequence};
+use super::merge::{Merge, Selection};
+use super::table::Run;
+use crate::{Direction, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch, Result, Scan, View};
+
+pub(super) struct Keyspace {
+    pub(super) name: KeyspaceName,
+    /// Locked while a batch is applied, while the memtable is sealed, and while the keyspace is dropped.
+    pub(super) writing: Mutex<()>,
+    current: RwLock<Current>,
+    /// The applied index in the manifest.
+    pub(super) durable: AtomicU64,
+    /// Whether it has changed since its memtable was last sealed.
+    pub(super) is_dirty: AtomicBool,
+    pub(super) is_dropped: AtomicBool,
+    /// The runs that flushes and compactions are replacing.
+    pub(super) busy: Mutex<Vec<Run>>,
+    damage: Mutex<Option<Fault>>,
+}
+
+#[derive(Clone)]
+struct Current {
+    version: Arc<Version>,
+    sequence: Sequence,
+    applied: LogIndex,
+}
+
+/// Where the entries of a keyspace are, newest first.
+pub(super) struct Version {
+    /// The one that gets new batches, and the sealed one while it is written to a run.
+    pub(super) memtables: Vec<Arc<Memtable>>,
+    pub(super) runs: Vec<Run>,
+}
+
+struct LsmView {
+    keyspace: Arc<Keyspace>,
+    current: Current,
+}
+
+impl Keyspace {
+    pub(super) fn new(name: KeyspaceName, applied: LogIndex, runs: Vec<Run>) -> Keyspace {
+        let version = Arc::new(Version { memtables: vec![Arc::default()], runs });
+        Keyspace {
+            name,
+            writing: Mutex::new(()),
+            current: RwLock::new(Current { version, sequence: Sequence::default(), applied }),
+            durable: applied.get().into(),
+            is_dirty: false.into(),
+            is_dropped: false.into(),
+            busy: Mutex::default(),
+            damage: Mutex::new(None),
+        }
+    }
+
+    pub(super) fn version(&self) -> Arc<Version> {
+        self.current.read().version.clone()
+    }
+
+    pub(super) fn applied(&self) -> LogIndex {
+        self.current.read().applied
+    }
+
+    pub(super) fn runs_len(&self) -> usize {
+        self.current.read().version.runs.len()
+    }
+
+    /// The bytes of the memtable that gets new batches.
+    pub(super) fn unsealed_bytes(&self) -> u64 {
+        self.current.read().version.memtables[0].bytes()
+    }
+
+    /// Inserts a batch, and then shows it to new views. The caller holds `writing`.
+    pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) {
+        let Current { version, sequence, .. } = self.current.read().clone();
+        let sequence = Sequence(sequence.0 + 1);
+        version.memtables[0].insert(batch, sequence);
+        self.is_dirty.store(true, Ordering::Release);
+        let mut current = self.current.write();
+        (current.sequence, current.applied) = (sequence, applied);
+    }
+
+    /// Begins a new memtable. Returns the earlier one and its applied index, unless the keyspace was dropped.
+    pub(super) fn seal(&self) -> Option<(Arc<Memtable>, LogIndex)> {
+        let _writing = self.writing.lock();
+        if self.is_dropped.load(Ordering::Acquire) {
+            return None;
+        }
+        self.is_dirty.store(false, Ordering::Release);
+        let sealed = self.version().memtables[0].clone();
+        self.change(|version| version.memtables.insert(0, Arc::default()));
+        Some((sealed, self.applied()))
+    }
+
+    /// Replaces the version by a changed copy.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Version)) {
+        let mut current = self.current.write();
+        let mut version =
+            Version { memtables: current.version.memtables.clone(), runs: current.version.runs.clone() };
+        change(&mut version);
+        let earlier = std::mem::replace(&mut current.version, Arc::new(version));
+        drop(current);
+        // This may free a memtable and remove files, for which no reader should wait.
+        drop(earlier);
+    }
+
+    pub(super) fn view(self: Arc<Keyspace>) -> Arc<dyn View> {
+        let current = self.current.read().clone();
+        Arc::new(LsmView { keyspace: self, current })
+    }
+
+    pub(super) fn damage(&self) -> Option<Fault> {
+        self.damage.lock().clone()
+    }
+
+    /// Records the fault of a read if it is damage, and returns it with the keyspace's name.
+    pub(super) fn note(&self, fault: Fault) -> Fault {
+        let fault = fault.context(format_args!("keyspace {}", self.name));
+        let mut damage = self.damage.lock();
+        if fault.kind == FaultKind::Corruption && damage.is_none() {
+            tracing::error!(%fault, "the store has found damage");
+            *damage = Some(fault.clone());
+        }
+        fault
+    }
+}
+
+impl View for LsmView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let Current { version, sequence, .. } = &self.current;
+        if let Some(value) = version.memtables.iter().find_map(|memtable| memtable.get(key, *sequence)) {
+            return Ok(value);
+        }
+        let hash = KeyHash::of(key);
+        for run in &version.runs {
+            if let Some(value) = run.get(key, hash).map_err(|fault| self.keyspace.note(fault))? {
+                return Ok(value);
+            }
+        }
+        Ok(None)
+    }
+
+    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
+        let Current { version, sequence, .. } = &self.current;
+        let selection = Selection { range: &range, direction, sequence: *sequence, keep: true };
+        let mut merge = Merge::new(&version.memtables, &version.runs, &selection);
+        let mut keyspace = Some(self.keyspace.clone());
+        Box::new(std::iter::from_fn(move || {
+            // After a fault, older runs would show what the damaged one has replaced.
+            while keyspace.is_some() {
+                match merge.next().transpose()? {
+                    Ok((key, Some(value))) => return Some(Ok((key, value))),
+                    Ok((_, None)) => {}
+                    Err(fault) => return Some(Err(keyspace.take()?.note(fault))),
+                }
+            }
+            None
+        }))
+    }
+
+    fn applied_index(&self) -> Result<LogIndex> {
+        Ok(self.current.applied)
+    }
+}

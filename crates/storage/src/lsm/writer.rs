@@ -1,0 +1,154 @@
+//! Writes tables to new files.
+//!
+//! Invariant: a file is fsynced when it is finished, and it is removed again unless the manifest comes to name it.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::block::{self, BlockBuilder, Entry};
+use super::file::{Extent, Files, TableFile};
+use super::filter::{self, KeyHash};
+use super::table::{Table, TableFacts, index_value};
+use crate::files::{PRIVATE_FILE, io};
+use crate::{Result, StoreOptions};
+
+/// Index and filter are read as a whole when they are not cached. These limits keep them small.
+const TABLE_ENTRIES_MAX: usize = 1 << 17;
+const INDEX_BYTES_MAX: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A file that is being written.
+pub(super) struct FileWriter {
+    table_file: Arc<TableFile>,
+    file: File,
+    buffer: Vec<u8>,
+    /// The bytes before those of the buffer.
+    written: u64,
+}
+
+/// A table that is being written. It has at least one entry.
+pub(super) struct TableWriter<'a> {
+    out: &'a mut FileWriter,
+    options: &'a StoreOptions,
+    start: u64,
+    block: BlockBuilder,
+    index: BlockBuilder,
+    hashes: Vec<KeyHash>,
+    tombstones: u64,
+    first: Bytes,
+    last: Bytes,
+}
+
+impl FileWriter {
+    pub(super) fn create(files: &Arc<Files>) -> Result<FileWriter> {
+        let table_file = files.add();
+        let path = table_file.path();
+        let file = File::options().write(true).create_new(true).mode(PRIVATE_FILE).open(&path);
+        Ok(FileWriter { table_file, file: io("creating", &path, file)?, buffer: Vec::new(), written: 0 })
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    pub(super) fn finish(mut self) -> Result<()> {
+        self.write_buffer()?;
+        self.table_file.bytes.store(self.written, Ordering::Relaxed);
+        io("fsync of", &self.table_file.path(), self.file.sync_all())
+    }
+
+    fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
+        let offset = self.bytes();
+        block::store(plain, self.table_file.place(offset), compress, &mut self.buffer);
+        let bytes = u32::try_from(self.bytes() - offset).expect("no value comes near 4 GiB");
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.write_buffer()?;
+        }
+        Ok(Extent { offset, bytes })
+    }
+
+    fn write_buffer(&mut self) -> Result<()> {
+        io("writing", &self.table_file.path(), self.file.write_all(&self.buffer))?;
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+impl<'a> TableWriter<'a> {
+    pub(super) fn begin(out: &'a mut FileWriter, options: &'a StoreOptions, first: Entry) -> Result<Self> {
+        let mut writer = TableWriter {
+            start: out.bytes(),
+            out,
+            options,
+            block: BlockBuilder::default(),
+            index: BlockBuilder::default(),
+            hashes: Vec::new(),
+            tombstones: 0,
+            // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
+            first: Bytes::copy_from_slice(&first.0),
+            last: Bytes::new(),
+        };
+        writer.push(first)?;
+        Ok(writer)
+    }
+
+    /// Adds an entry whose key is above all earlier ones.
+    pub(super) fn push(&mut self, (key, value): Entry) -> Result<()> {
+        debug_assert!(key > self.last, "the keys of a table ascend");
+        // A large value gets a block of its own, so that reads of its neighbours do not pay for it.
+        if value.as_ref().is_some_and(|value| value.len() >= self.options.block_bytes) {
+            self.end_block()?;
+        }
+        self.block.push(&key, value.as_deref());
+        self.hashes.push(KeyHash::of(&key));
+        self.tombstones += u64::from(value.is_none());
+        self.last = key;
+        if self.block.size_bytes() >= self.options.block_bytes {
+            self.end_block()?;
+        }
+        Ok(())
+    }
+
+    /// Whether this key should begin another table.
+    ///
+    /// The first byte of a key says what kind it is. A kind that fills a good part of a table ends it. Documents with
+    /// ascending ids then form tables that overlap no others, which compactions keep as they are.
+    pub(super) fn ends_before(&self, key: &[u8]) -> bool {
+        let bytes = self.out.bytes() - self.start;
+        bytes >= self.options.table_bytes
+            || self.hashes.len() >= TABLE_ENTRIES_MAX
+            || self.index.size_bytes() >= INDEX_BYTES_MAX
+            || bytes >= self.options.small_table_bytes() && key.first() != self.last.first()
+    }
+
+    pub(super) fn finish(mut self) -> Result<Arc<Table>> {
+        self.end_block()?;
+        let index = self.index.finish(|plain| self.out.append(plain, false))?;
+        let filter = self.out.append(&filter::build(&self.hashes), false)?;
+        let facts = TableFacts {
+            file: self.out.table_file.number,
+            start: self.start,
+            index,
+            filter,
+            entries: self.hashes.len() as u64,
+            tombstones: self.tombstones,
+            first: self.first,
+            last: Bytes::copy_from_slice(&self.last),
+        };
+        Ok(Arc::new(Table { facts, file: self.out.table_file.clone() }))
+    }
+
+    fn end_block(&mut self) -> Result<()> {
+        if self.block.size_bytes() > 0 {
+            let extent = self.block.finish(|plain| self.out.append(plain, true))?;
+            self.index.push(&self.last, Some(&index_value(extent)));
+        }
+        Ok(())
+    }
+}
