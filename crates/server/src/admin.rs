@@ -8,7 +8,8 @@
 //!
 //! Invariants: the service has a thread of its own, so that it answers while everything else is busy. A connection carries one
 //! request with a limited head. Its time is limited, except while it runs a command. If there are too many connections, the
-//! oldest one without a command is closed: idle connections never delay a health check.
+//! oldest one without a command is closed, but not before it has had a moment to ask: idle connections that reconnect cannot push
+//! a health check out.
 
 mod console;
 mod exposition;
@@ -34,6 +35,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 pub(crate) use self::console::ClientPort;
@@ -43,6 +45,10 @@ use crate::Failure;
 
 /// Delay before the next try after a failed accept, which is usually caused by a lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long a new connection cannot be closed to make room for another one.
+const SAFE_TIME: Duration = Duration::from_millis(200);
+/// Connections that the system queues. If there are more, it drops them, and their clients try again after a second.
+const BACKLOG: i32 = 1024;
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// How long a browser may take to read the reply to a command.
 const REPLY_TIME: Duration = Duration::from_secs(60);
@@ -65,12 +71,20 @@ struct AdminConnection {
     busy: watch::Sender<bool>,
 }
 
+/// An open connection.
+struct Place {
+    task: AbortHandle,
+    busy: watch::Receiver<bool>,
+    safe_until: Instant,
+}
+
 /// The limits of the service.
 #[derive(Clone, Copy)]
 struct Limits {
     connections: usize,
     request_bytes: usize,
     connection_time: Duration,
+    safe_time: Duration,
 }
 
 /// The running service. Dropping it stops it; [`Admin::stop`] also waits for the end.
@@ -93,6 +107,7 @@ impl Admin {
             connections: ADMIN_CONNECTIONS_MAX,
             request_bytes: ADMIN_REQUEST_BYTES_MAX,
             connection_time: Duration::from_millis(ADMIN_CONNECTION_MS_MAX),
+            safe_time: SAFE_TIME,
         };
         Admin::start_within(listener, Site { view, console: Console::new(clients) }, limits)
     }
@@ -100,6 +115,9 @@ impl Admin {
     fn start_within(listener: TcpListener, site: Site, limits: Limits) -> Result<Admin, Failure> {
         let address = listener.local_addr().map_err(|error| Failure::Listen(error.to_string()))?;
         let listener = listener.into_std().map_err(|error| Failure::Listen(error.to_string()))?;
+        socket2::SockRef::from(&listener)
+            .listen(BACKLOG)
+            .map_err(|error| Failure::Listen(error.to_string()))?;
         let (stop, stopped) = oneshot::channel();
         let (running, ended) = oneshot::channel();
         let failed = |error: io::Error| Failure::Start(format!("cannot serve the admin address: {error}"));
@@ -143,21 +161,33 @@ impl Admin {
 /// Accepts connections until the sender of `stopped` is dropped.
 async fn serve(listener: TcpListener, site: Arc<Site>, limits: Limits, mut stopped: oneshot::Receiver<()>) {
     let mut tasks = JoinSet::new();
-    let mut connections: VecDeque<(AbortHandle, watch::Receiver<bool>)> = VecDeque::new();
+    let mut connections: VecDeque<Place> = VecDeque::new();
     loop {
+        connections.retain(|place| !place.task.is_finished());
+        let is_full = connections.len() >= limits.connections;
+        let oldest = connections.iter().find(|place| !*place.busy.borrow());
+        let safe_until = oldest.filter(|_| is_full).map(|place| place.safe_until);
+        // New connections wait in the system's queue meanwhile, in order.
+        let accept = async {
+            if let Some(until) = safe_until {
+                tokio::time::sleep_until(until).await;
+            }
+            listener.accept().await
+        };
         tokio::select! {
             _ = &mut stopped => break,
-            accepted = listener.accept() => match accepted {
+            accepted = accept => match accepted {
                 Ok((stream, _)) => {
-                    connections.retain(|(task, _)| !task.is_finished());
-                    if connections.len() >= limits.connections
-                        && let Some(oldest) = connections.iter().position(|(_, busy)| !*busy.borrow())
-                        && let Some((task, _)) = connections.remove(oldest)
+                    let now = Instant::now();
+                    if is_full
+                        && let Some(oldest) = connections.iter().position(|place| !*place.busy.borrow() && place.safe_until <= now)
+                        && let Some(place) = connections.remove(oldest)
                     {
-                        task.abort();
+                        place.task.abort();
                     }
                     let (busy, watched) = watch::channel(false);
-                    connections.push_back((tasks.spawn(converse(stream, site.clone(), limits, busy)), watched));
+                    let task = tasks.spawn(converse(stream, site.clone(), limits, busy));
+                    connections.push_back(Place { task, busy: watched, safe_until: now + limits.safe_time });
                 }
                 Err(error) => {
                     warn!(%error, "cannot accept a connection to the admin address");
@@ -271,8 +301,13 @@ mod tests {
     use crate::SystemClock;
 
     async fn start(connections: usize, connection_time: Duration) -> Admin {
+        start_with(connections, connection_time, Duration::from_millis(10)).await
+    }
+
+    async fn start_with(connections: usize, connection_time: Duration, safe_time: Duration) -> Admin {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
-        let limits = Limits { connections, request_bytes: ADMIN_REQUEST_BYTES_MAX, connection_time };
+        let limits =
+            Limits { connections, request_bytes: ADMIN_REQUEST_BYTES_MAX, connection_time, safe_time };
         let view = Arc::new(NodeView::new(Arc::new(SystemClock::default())));
         let clients = ClientPort { address: [127, 0, 0, 1].into(), tls: None, needs_sign_in: false };
         Admin::start_within(listener, Site { view, console: Console::new(clients) }, limits).expect("starts")
@@ -316,6 +351,22 @@ mod tests {
         assert!(get(&admin, "/healthz").await.starts_with("HTTP/1.1 200"));
         let oldest = idle.first_mut().expect("there are many");
         assert_eq!(oldest.read(&mut [0; 1]).await.ok(), Some(0), "it made room for others");
+        admin.stop().await;
+    }
+
+    #[tokio::test]
+    async fn later_connections_do_not_push_out_a_health_check_before_it_has_asked() {
+        let hour = Duration::from_secs(3_600);
+        let admin = start_with(8, hour, hour).await;
+        let mut check = TcpStream::connect(admin.address()).await.expect("connects");
+        let mut idle = Vec::new();
+        for _ in 0..100 {
+            idle.push(TcpStream::connect(admin.address()).await.expect("connects"));
+        }
+        check.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("sends");
+        let mut answer = String::new();
+        check.read_to_string(&mut answer).await.expect("a whole answer");
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         admin.stop().await;
     }
 
