@@ -169,7 +169,7 @@ impl FindExecutor {
             }
             _ => Stage::Streaming,
         };
-        let source = Source::new(&plan.access, view, mark);
+        let source = Source::new(&plan.access, view, mark, request.context.memory.clone());
         Box::new(FindExecutor {
             plan,
             request,

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use base::Reservation;
 use bytes::Bytes;
 use document::DocBuf;
 use storage::kv::prefix_end;
@@ -18,6 +19,9 @@ use crate::Failure;
 use crate::encoding;
 use crate::plan::{Access, IndexAccess};
 use crate::position::Mark;
+
+/// The memory of a key in a set, without its bytes: the slot in a table that may be half empty, and the allocation.
+const SEEN_KEY_BYTES: usize = 2 * size_of::<Box<[u8]>>() + 24;
 
 /// A document, its key, and the mark where the scan found it.
 pub(super) struct Found {
@@ -42,7 +46,9 @@ pub(super) struct Source {
     /// The last key that the current scan has returned.
     last: Option<Bytes>,
     /// The keys of the documents that were returned, if the scan may reach a document more than once.
-    seen: Option<HashSet<Bytes>>,
+    seen: Option<HashSet<Box<[u8]>>>,
+    /// The memory of these keys.
+    memory: Reservation,
     /// The earlier scan that this one continues, if it may have returned documents that this one reaches again.
     earlier: Option<Earlier>,
 }
@@ -84,7 +90,12 @@ enum LegKind {
 
 impl Source {
     /// A scan of `access`, or of the part after the mark `after`.
-    pub(super) fn new(access: &Access, view: Arc<dyn View>, after: Option<&Mark>) -> Source {
+    pub(super) fn new(
+        access: &Access,
+        view: Arc<dyn View>,
+        after: Option<&Mark>,
+        memory: Reservation,
+    ) -> Source {
         let mut legs = legs_of(access);
         if let Some(mark) = after {
             legs = legs.into_iter().filter_map(|leg| leg.behind(mark)).collect();
@@ -100,7 +111,7 @@ impl Source {
             mark: mark.clone(),
         });
         let seen = repeats.then(HashSet::new);
-        Source { view: Some(view), legs, current: None, last: None, seen, earlier }
+        Source { view: Some(view), legs, current: None, last: None, seen, memory, earlier }
     }
 
     /// Whether index entries are sufficient to find out which documents are left.
@@ -148,10 +159,10 @@ impl Source {
                     None => continue,
                 },
             };
-            let Some(found) = found.filter(|found| kind == LegKind::Entries || self.is_new(&found.key))
-            else {
+            let Some(found) = found else { continue };
+            if kind != LegKind::Entries && !self.is_new(&found.key)? {
                 continue;
-            };
+            }
             let through_index = LegKind::Documents { through_index: true };
             if kind == through_index || kind == (LegKind::Document { through_index: true }) {
                 counters.keys_examined += 1;
@@ -276,7 +287,7 @@ impl Source {
             return Ok(None);
         }
         let document_key = Bytes::from(entry.document_key());
-        Ok(self.is_new(&document_key).then_some(document_key))
+        Ok(self.is_new(&document_key)?.then_some(document_key))
     }
 
     fn follow(&self, mark: Mark, document_key: Bytes) -> Result<Found, Failure> {
@@ -286,9 +297,16 @@ impl Source {
         }
     }
 
-    /// Whether the document was not returned before. Remembers it if the scan may reach it again.
-    fn is_new(&mut self, document_key: &Bytes) -> bool {
-        self.seen.as_mut().is_none_or(|seen| seen.insert(document_key.clone()))
+    /// Whether the document was not returned before. Remembers it if the scan may reach it again. Fails with
+    /// `ExceededMemoryLimit` (146).
+    fn is_new(&mut self, document_key: &[u8]) -> base::Result<bool> {
+        let Some(seen) = &mut self.seen else { return Ok(true) };
+        // A copy, because a key of the store may keep its whole block in memory.
+        let is_new = seen.insert(document_key.into());
+        if is_new {
+            self.memory.grow(SEEN_KEY_BYTES + document_key.len())?;
+        }
+        Ok(is_new)
     }
 
     fn fetch(&self, key: &Bytes) -> Result<Option<DocBuf>, Failure> {

@@ -3,9 +3,9 @@
 use base::Code;
 use bson::{Bson, Document, bson, doc};
 use router::Backend;
-use router::command::{AggregateCommand, GetMoreCommand, ReadSpec};
+use router::command::{AggregateCommand, FindCommand, GetMoreCommand, ReadSpec};
 
-use crate::support::{Node, things};
+use crate::support::{Node, matching, things};
 
 const MIB: usize = 1024 * 1024;
 
@@ -67,5 +67,18 @@ async fn an_operation_that_needs_too_much_memory_fails_and_returns_it() {
     let zip = doc! { "$project": { "n": { "$size": { "$zip": { "inputs": many } } } } };
     let failed = node.router.aggregate(&node.cx, aggregate(&[zip], 1)).await;
     assert_eq!(failed.map_err(|error| error.code).err(), Some(Code::EXCEEDED_MEMORY_LIMIT));
+    assert_eq!(node.memory.reserved(), 0);
+}
+
+#[tokio::test]
+async fn a_scan_of_a_multikey_index_counts_the_keys_that_it_remembers() {
+    let node = Node::new().await;
+    node.create_index("tags", false).await.expect("is built");
+    node.insert((0..100).map(|id| doc! { "_id": format!("{id:>30000}"), "tags": [1, 2] })).await;
+    let read = ReadSpec { skip: 90, ..matching(doc! { "tags": { "$gte": 1 } }) };
+    let cursor =
+        node.find(FindCommand { batch_size: Some(1), ..FindCommand::new(things(), read) }).await.cursor;
+    assert!(node.memory.reserved() >= 2 * MIB);
+    node.router.kill_cursors(&node.cx, &Vec::from_iter(cursor), &|_| false).await.expect("closes it");
     assert_eq!(node.memory.reserved(), 0);
 }
