@@ -94,6 +94,9 @@ pub enum ClientRequest {
         #[n(2)]
         after: Vec<(NodeId, i64)>,
     },
+    /// Keeps these sessions from expiring.
+    #[n(10)]
+    RefreshSessions(#[n(0)] Vec<SessionId>),
 }
 
 /// Selects sessions by their ids and their users. An empty list allows all.
@@ -174,7 +177,11 @@ impl Cluster {
         if node == self.node {
             return Ok(self.client_operations_here(request));
         }
-        if self.catalog_copy().cluster().version < ACCESS_CONTROL {
+        let since = match request {
+            ClientRequest::RefreshSessions(_) => base::versions::SELF_REPAIR,
+            _ => ACCESS_CONTROL,
+        };
+        if self.catalog_copy().cluster().version < since {
             let message =
                 "the clients of other nodes are not visible until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));

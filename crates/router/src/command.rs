@@ -98,6 +98,8 @@ pub struct OperationContext {
     pub at: ReadAt,
     /// The client's connection. Its number of open cursors is limited.
     pub connection: u64,
+    /// Whether the cursor that it opens lives as long as its session (`noCursorTimeout`).
+    pub keeps_cursor: bool,
     /// The other collections from which an aggregation reads, so that the rights to them can be checked for every batch.
     pub inputs: Option<Arc<Vec<Namespace>>>,
     /// Cancels the operation: when the client disconnects, the deadline passes, or the operation is killed.

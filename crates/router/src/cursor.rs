@@ -5,14 +5,14 @@
 //! - It belongs to the session that opened it, and is closed when the session ends.
 //! - It belongs to the user who opened it. Whoever acts for no user can use and close every cursor.
 //! - Killing it cancels the `getMore` that uses it.
-//! - It is closed after it has been idle for `CURSOR_IDLE_MS_MAX`.
+//! - It is closed after it has been idle for `CURSOR_IDLE_MS_MAX`, unless it is kept.
 //! - The number of cursors is limited, and that of each connection too. Opening one costs the same however many are open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::limits::CURSOR_IDLE_MS_MAX;
+use base::limits::{CURSOR_IDLE_MS_MAX, SESSION_IDLE_MS_MAX};
 use base::{
     Code, Entropy, Error, Interrupt, InterruptReason, MonoTime, Namespace, Result, SessionId, UserId,
 };
@@ -94,6 +94,8 @@ struct Slots<C> {
     by_id: BTreeMap<CursorId, Slot<C>>,
     /// The number of open cursors of each connection.
     by_connection: BTreeMap<u64, usize>,
+    /// See [`Registry::keep`].
+    kept: BTreeSet<CursorId>,
     opened: u64,
     timed_out: u64,
 }
@@ -107,11 +109,12 @@ impl<C> Slots<C> {
 
     fn remove(&mut self, id: CursorId) -> Option<Slot<C>> {
         let slot = self.by_id.remove(&id)?;
-        self.note_removed(&slot);
+        self.note_removed(id, &slot);
         Some(slot)
     }
 
-    fn note_removed(&mut self, slot: &Slot<C>) {
+    fn note_removed(&mut self, id: CursorId, slot: &Slot<C>) {
+        self.kept.remove(&id);
         let connection = slot.connection();
         match self.by_connection.get_mut(&connection) {
             Some(count) if *count > 1 => *count -= 1,
@@ -125,7 +128,13 @@ impl<C> Slots<C> {
 impl<C> Registry<C> {
     /// A registry without cursors.
     pub(crate) fn new(cursors_max: usize, per_connection_max: usize) -> Registry<C> {
-        let slots = Slots { by_id: BTreeMap::new(), by_connection: BTreeMap::new(), opened: 0, timed_out: 0 };
+        let slots = Slots {
+            by_id: BTreeMap::new(),
+            by_connection: BTreeMap::new(),
+            kept: BTreeSet::new(),
+            opened: 0,
+            timed_out: 0,
+        };
         Registry { slots: Mutex::new(slots), cursors_max, per_connection_max }
     }
 
@@ -159,6 +168,14 @@ impl<C> Registry<C> {
                 slots.insert(id, Slot::Idle { open: Box::new(open), since: now });
                 return Ok(id);
             }
+        }
+    }
+
+    /// Lets a cursor live as long as its session. Without a session, it may be idle as long as one.
+    pub(crate) fn keep(&self, id: CursorId) {
+        let mut slots = self.slots.lock();
+        if slots.by_id.contains_key(&id) {
+            slots.kept.insert(id);
         }
     }
 
@@ -307,7 +324,7 @@ impl<C> Registry<C> {
     }
 
     fn close(&self, concerns: impl Fn(&Slot<C>) -> bool) {
-        self.remove(|slot| {
+        self.remove(|slot, _| {
             let concerned = concerns(slot);
             match slot {
                 Slot::Idle { .. } | Slot::Ended { .. } => concerned,
@@ -321,20 +338,25 @@ impl<C> Registry<C> {
         });
     }
 
-    /// Closes the cursors that `ends` selects, and drops them after releasing the lock.
-    fn remove(&self, mut ends: impl FnMut(&mut Slot<C>) -> bool) {
+    /// Closes the cursors that `ends` selects by their slot and by whether they are kept, and drops them after releasing the lock.
+    fn remove(&self, mut ends: impl FnMut(&mut Slot<C>, bool) -> bool) {
         let mut slots = self.slots.lock();
-        let closed: Vec<_> = slots.by_id.extract_if(.., |_, slot| ends(slot)).collect();
-        closed.iter().for_each(|(_, slot)| slots.note_removed(slot));
+        let Slots { by_id, kept, .. } = &mut *slots;
+        let closed: Vec<_> = by_id.extract_if(.., |id, slot| ends(slot, kept.contains(id))).collect();
+        closed.iter().for_each(|(id, slot)| slots.note_removed(*id, slot));
         drop(slots);
         drop(closed);
     }
 
     /// Closes cursors that have been idle for too long.
     pub(crate) fn expire(&self, now: MonoTime) {
-        let idle_max = Duration::from_millis(CURSOR_IDLE_MS_MAX);
         let mut timed_out = 0;
-        self.remove(|slot| {
+        self.remove(|slot, is_kept| {
+            let idle_max = Duration::from_millis(match (is_kept, slot.session()) {
+                (false, _) => CURSOR_IDLE_MS_MAX,
+                (true, None) => SESSION_IDLE_MS_MAX,
+                (true, Some(_)) => return false,
+            });
             let (Slot::Idle { since, .. } | Slot::Ended { since, .. }) = slot else { return false };
             let is_expired = now.since(*since) > idle_max;
             timed_out += u64::from(is_expired && matches!(slot, Slot::Idle { .. }));
@@ -570,6 +592,21 @@ mod tests {
         registry.take(used, "a.b", &of(OWN)).expect("idle");
         registry.expire(MonoTime(Duration::from_millis(CURSOR_IDLE_MS_MAX + 1)));
         assert_eq!(registry.metrics(), CursorMetrics { open: 1, in_use: 1, opened: 2, timed_out: 1 });
+    }
+
+    #[test]
+    fn a_kept_cursor_ends_with_its_session() {
+        let (registry, entropy) = (Registry::new(usize::MAX, PER_CONNECTION_MAX), Count(7.into()));
+        for session in [OWN, None] {
+            let open = OpenCursor { session, ..open() };
+            registry.keep(registry.insert(open, &entropy, MonoTime::default()).expect("registered"));
+        }
+        registry.expire(MonoTime(Duration::from_millis(SESSION_IDLE_MS_MAX)));
+        assert_eq!(registry.len(), 2);
+        registry.expire(MonoTime(Duration::from_millis(100 * SESSION_IDLE_MS_MAX)));
+        assert_eq!(registry.len(), 1);
+        registry.kill_sessions(|session, _| Some(session) == OWN);
+        assert_eq!((registry.len(), registry.slots.lock().kept.len()), (0, 0));
     }
 
     #[test]

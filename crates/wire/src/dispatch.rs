@@ -159,7 +159,10 @@ async fn execute(
         let labels = labels.or_else(|| transaction_labels(&call, error));
         return error_reply(state, spec, error, retryable, labels.as_deref());
     }
+    let renew = || call.context.session.inspect(|id| state.cursor_sessions.renew(*id, state.clock.as_ref()));
+    renew();
     let result = check_and_run(&call).await;
+    renew();
     if call.is_in_transaction()
         && spec.transactional
         && !result.as_ref().is_ok_and(|reply| !reply.effects.has_write_errors)

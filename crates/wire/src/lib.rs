@@ -18,6 +18,7 @@ mod command;
 pub mod compatibility;
 pub mod compression;
 mod connection;
+mod cursor_sessions;
 mod departure;
 mod dispatch;
 mod facts;

@@ -28,6 +28,8 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// How long interrupted commands may take to end.
 const INTERRUPT_LIMIT: Duration = Duration::from_secs(2);
 
+/// How often idle sessions are ended.
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Finds clients whose machine has vanished, after three minutes. Otherwise they would keep their slots for ever.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(120))
@@ -40,10 +42,12 @@ pub fn serve(state: Arc<WireState>, listener: TcpListener) -> BoxFuture<'static,
         let mut stopping = state.stopping();
         let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
         let mut tasks = JoinSet::new();
+        let mut session_checks = tokio::time::interval(SESSION_CHECK_INTERVAL);
         loop {
             tokio::select! {
                 accepted = listener.accept() => accept(&state, &refusals, &mut tasks, accepted).await,
                 Some(ended) = tasks.join_next() => report(ended),
+                _ = session_checks.tick() => state.end_idle_sessions(),
                 () = stop_requested(&mut stopping) => break,
             }
         }

@@ -109,6 +109,9 @@ impl ClientOperations for WireState {
                 let after_us = after.iter().find(|(of, _)| *of == node).map_or(0, |(_, time_us)| *time_us);
                 return psdb_log::entries(self, level, *limit, after_us);
             }
+            ClientRequest::RefreshSessions(sessions) => {
+                sessions.iter().for_each(|session| self.cursor_sessions.renew(*session, self.clock.as_ref()));
+            }
             ClientRequest::KillSessions(selection) => {
                 let ended = |session, user| selection.selects(session, user);
                 self.clients.interrupt_sessions(0, false, ended);

@@ -22,6 +22,7 @@ use crate::audit::AuditLog;
 use crate::authentication::conversation::Conversation;
 use crate::authentication::throttle::Throttle;
 use crate::authorization::AuthorityCache;
+use crate::cursor_sessions::CursorSessions;
 use crate::departure::outlives_client;
 use crate::facts::Facts;
 use crate::fail_point::FailPoints;
@@ -94,6 +95,7 @@ pub struct WireState {
     /// The settings of the cluster that this node follows.
     pub(crate) followed: Followed,
     pub(crate) clients: Clients,
+    pub(crate) cursor_sessions: CursorSessions,
     /// The recent failures to sign in.
     pub(crate) throttle: Throttle,
     /// Identifies this process in `topologyVersion`.
@@ -131,6 +133,7 @@ impl WireState {
             slow_queries: SlowQueries::default(),
             followed: Followed::default(),
             clients: Clients::default(),
+            cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
             object_ids,
             stopping: watch::Sender::new(false),

@@ -75,7 +75,13 @@ impl Coordinator {
             let (namespace, inputs) = (namespace.clone(), cx.inputs.clone());
             let plans = cx.offload.plan_statistics();
             let open = OpenCursor { namespace, connection, session, user, inputs, plans, cursor };
-            self.cursors.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())
+            let inserted =
+                self.cursors.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic());
+            inserted.inspect(|id| {
+                if cx.keeps_cursor {
+                    self.cursors.keep(*id);
+                }
+            })
         });
         let cursor = cursor.transpose()?;
         if let (Some(cursor), Some(session), Some(writes)) = (cursor, cx.session, cx.at.writes()) {

@@ -41,7 +41,7 @@ const FIELDS: &[Field] = &[
     field("max", Accepts::Object),
     field("min", Accepts::Object),
     MIRRORED,
-    ignored("noCursorTimeout", Accepts::BoolOrNumber, "idle cursors always expire"),
+    field("noCursorTimeout", Accepts::BoolOrNumber),
     ignored("oplogReplay", Accepts::BoolOrNumber, "deprecated, and ignored by MongoDB too"),
     field("projection", Accepts::Object),
     QUERY_SETTINGS,
@@ -71,8 +71,15 @@ pub(crate) const SPEC: Spec = Spec {
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         check_allowed(call)?;
-        let outcome = call.state.backend.find(&call.context, parse(call)?).await?;
-        Ok(first_batch(outcome))
+        let (state, command) = (call.state, parse(call)?);
+        if !call.fields.value("noCursorTimeout").is_some_and(|keeps| crate::fields::is_truthy(&keeps)) {
+            return Ok(first_batch(state.backend.find(&call.context, command).await?));
+        }
+        if let Some(session) = call.context.session {
+            state.cursor_sessions.add(session, state.clock.monotonic())?;
+        }
+        let context = Box::new(router::OperationContext { keeps_cursor: true, ..call.context.clone() });
+        Ok(first_batch(state.backend.find(&context, command).await?))
     }
     .boxed()
 }

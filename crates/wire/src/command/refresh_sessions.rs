@@ -1,7 +1,10 @@
-//! `refreshSessions`: validates its arguments and succeeds. A session expires some time after its last write, and
-//! cannot be extended otherwise.
+//! `refreshSessions`: keeps the cursors with `noCursorTimeout` of these sessions open, on all nodes. Retry records expire some
+//! time after their write, and cannot be extended.
 
 use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use router::ClientRequest;
 
 use super::{Spec, listed};
 use crate::authorization::Needs;
@@ -11,16 +14,20 @@ use crate::reply::Reply;
 pub(crate) const SPEC: Spec = Spec {
     api_v1: true,
     needs: Needs::SignIn,
-    ..Spec::sync(
+    ..Spec::asynchronous(
         "refreshSessions",
-        "Accepted for compatibility: sessions expire some time after their last write.",
+        "Keeps sessions and their cursors with noCursorTimeout from expiring.",
         run,
     )
 };
 
-fn run(call: &Call<'_>) -> Result<Reply> {
-    if let Some(list) = listed::list(call)? {
-        listed::sessions(call, list)?;
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        if let Some(list) = listed::list(call)? {
+            let request = ClientRequest::RefreshSessions(listed::sessions(call, list)?);
+            call.state.backend.client_operations(None, request).await?;
+        }
+        Ok(Reply::new().ok())
     }
-    Ok(Reply::new().ok())
+    .boxed()
 }
