@@ -24,18 +24,21 @@ pub(super) const UNSETTLED_MAX: Duration = Duration::from_secs(1);
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 impl Controller {
-    /// Completes the transactions that a shard has known for `age` or longer, in the background. Does nothing if this is already
-    /// in progress.
+    /// Completes the transactions that a shard knows now and still knows after `age`, in the background. Does nothing if this is
+    /// in progress by then. Their timestamps do not tell their age: a client can put the hybrid clock minutes ahead, and then it
+    /// stands still.
     pub(super) fn settle_transactions(&self, collection: CollectionId, replica: &ShardHandle, age: Duration) {
-        let state = replica.state();
-        if !state.has_open_transactions() {
+        let earlier = replica.state();
+        if !earlier.has_open_transactions() {
             return;
         }
-        let Some(guard) = self.settling.begin(vec![replica.shard()]) else { return };
         let (controller, replica) = (self.shared(), replica.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
-            let _guard = guard;
-            if let Err(error) = controller.settle(collection, &replica, &state, age).await {
+            if !age.is_zero() {
+                tokio::time::sleep(age).await;
+            }
+            let Some(_guard) = controller.settling.begin(vec![replica.shard()]) else { return };
+            if let Err(error) = controller.settle(collection, &replica, &earlier).await {
                 // The next reconciliation tries again.
                 tracing::debug!(%error, shard = %replica.shard(), "a transaction is not completed yet");
             }
@@ -46,16 +49,16 @@ impl Controller {
         self: &Arc<Self>,
         collection: CollectionId,
         replica: &ShardHandle,
-        state: &ShardState,
-        age: Duration,
+        earlier: &ShardState,
     ) -> Result<()> {
+        if !self.cluster.is_here(replica) {
+            return Ok(());
+        }
+        let state = replica.state();
         let own = ShardAddress { collection, hashes: state.hash_range, shard: replica.shard() };
-        let now_ms = self.cluster.clock.now().millis();
-        let is_old = |time: base::Timestamp| {
-            let known = Duration::from_millis(u64::try_from(now_ms - time.millis()).unwrap_or_default());
-            known >= age
-        };
-        for Prepared { id, anchor, .. } in state.prepared.iter().filter(|open| is_old(open.time)) {
+        for Prepared { id, anchor, .. } in
+            state.prepared.iter().filter(|open| earlier.prepared.contains(open))
+        {
             let decision = match self.cluster.has_bug(Bug::AbortPreparedAlone) {
                 true => None,
                 false => self.client.ask_decision(&OperationContext::default(), *id, anchor).await?,
@@ -73,7 +76,9 @@ impl Controller {
             };
             self.client.resolve(&OperationContext::default(), *id, &own, committed).await?;
         }
-        for Committed { id, time, others } in state.committed.iter().filter(|known| is_old(known.time)) {
+        for Committed { id, time, others } in
+            state.committed.iter().filter(|known| earlier.committed.contains(known))
+        {
             self.client.resolve_all(*id, others, Some(*time)).await?;
             self.client.forget(*id, &own).await?;
         }
