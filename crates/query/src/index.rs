@@ -29,20 +29,47 @@ pub struct IndexKeys {
     /// Where the document has arrays: the position of the field in the key, and the component of its path. Sorted. For a
     /// wildcard, the component is always 0.
     pub arrays: SmallVec<[(u16, u16); 2]>,
+    /// The number of keys, including duplicates.
+    pub generated: usize,
+    /// Their bytes.
+    pub generated_bytes: usize,
 }
 
 /// The keys of `document` in the index `spec`. Fails with `CannotIndexParallelArrays` (171) if two fields have
 /// different arrays on their paths, with 16766 for an array in a hashed field, and with `CannotBuildIndexKeys` (201) if
 /// the document has too many keys.
 pub fn keys(spec: &IndexSpec, document: DocRef<'_>) -> Result<IndexKeys> {
-    keys_with(spec, document, Others::Documents)
+    admitted_keys(spec, document, &mut |_| Ok(()))
+}
+
+/// Decides about each key before the next one is generated.
+type Admit<'a> = dyn FnMut(&[u8]) -> Result<()> + 'a;
+
+/// Like [`keys`]. Also fails at the first key for which `admit` fails.
+pub(crate) fn admitted_keys(
+    spec: &IndexSpec,
+    document: DocRef<'_>,
+    admit: &mut Admit<'_>,
+) -> Result<IndexKeys> {
+    keys_with(spec, (document, Others::Documents), admit)
+}
+
+/// One of the [`keys`]. The others are not generated.
+pub(crate) fn first_key(spec: &IndexSpec, document: DocRef<'_>) -> Option<Vec<u8>> {
+    let mut first = None;
+    // The error only ends the walk.
+    let _ = admitted_keys(spec, document, &mut |fields| {
+        first = Some(fields.to_vec());
+        Err(Error::new(Code::CANNOT_BUILD_INDEX_KEYS, "one key is enough"))
+    });
+    first
 }
 
 /// The keys for which earlier versions may have written entries of `document`, in addition to its [`keys`]. They are removed
 /// with the document's other entries. Empty unless a path can take an element from a position.
 pub(crate) fn former_keys(spec: &IndexSpec, document: DocRef<'_>) -> IndexKeys {
     match spec.key.iter().any(|(path, _)| path.split('.').skip(1).any(is_position)) {
-        true => keys_with(spec, document, Others::All).unwrap_or_default(),
+        true => keys_with(spec, (document, Others::All), &mut |_| Ok(())).unwrap_or_default(),
         false => IndexKeys::default(),
     }
 }
@@ -52,12 +79,18 @@ pub(crate) fn is_position(component: &str) -> bool {
     component.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn keys_with(spec: &IndexSpec, document: DocRef<'_>, others: Others) -> Result<IndexKeys> {
+fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'_>) -> Result<IndexKeys> {
     let mut found = IndexKeys::default();
-    visit_keys(spec, (document, others), &mut |kinds, values, arrays| {
-        found.keys.push(encode(kinds, values, spec.options.collation()));
+    visit_keys(spec, source, &mut |kinds, values, arrays| {
+        let fields = encode(kinds, values, spec.options.collation());
+        admit(&fields)?;
+        found.generated += 1;
+        found.generated_bytes += fields.len();
+        if found.keys.last() != Some(&fields) {
+            found.keys.push(fields);
+        }
         add_arrays(&mut found.arrays, arrays);
-        check_count(found.keys.len())
+        check_count(found.generated)
     })?;
     if found.keys.len() > 1 {
         found.keys.sort_unstable();

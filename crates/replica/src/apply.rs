@@ -42,7 +42,8 @@ pub(crate) enum Change {
 impl Change {
     fn len(&self) -> usize {
         match self {
-            Change::Data(data) | Change::Membership(data) => data.len(),
+            Change::Data(data) => entry::expanded_bytes(data),
+            Change::Membership(data) => data.len(),
         }
     }
 }

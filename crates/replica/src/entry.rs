@@ -2,13 +2,25 @@
 //!
 //! The owner loop builds entries with [`EntryBuilder`]; the apply side reads them with [`decode`]. `docs/FORMATS.md`
 //! describes the format. The first entry of each term has no data.
+//!
+//! An entry that is too large for a message between nodes is compressed. Only index entries make one so large, and they repeat the
+//! values of their document.
+
+use std::io::Read;
 
 use base::Timestamp;
+use base::limits::{PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX};
 use bytes::Bytes;
 use storage::{Fault, KvBatch, KvOp};
 
-/// The version that [`EntryBuilder`] writes and the only one that [`decode`] reads.
+/// The version that [`EntryBuilder`] writes.
 pub const VERSION: u8 = 1;
+/// The version of an entry whose changes are compressed. Nodes read it from the cluster version `SELF_REPAIR` on.
+const COMPRESSED: u8 = 2;
+/// Largest entry that can be sent. The rest of its message is left to the others in its frame.
+pub const SENDABLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 4 * PEER_FRAME_BYTES;
+/// Most bytes of changes in a compressed entry.
+const EXPANDED_BYTES_MAX: usize = 1 << 30;
 /// Bytes before the first change: version, checksum, timestamp.
 const HEADER_BYTES: usize = 1 + 4 + 8;
 const CHECKSUM_END: usize = 1 + 4;
@@ -71,17 +83,8 @@ impl EntryBuilder {
     }
 
     /// The finished entry.
-    pub fn finish(mut self, timestamp: Timestamp) -> Vec<u8> {
-        let (header, changes) = self.bytes.split_at_mut(HEADER_BYTES);
-        let (checked, stamp) = header.split_at_mut(CHECKSUM_END);
-        stamp.copy_from_slice(&timestamp.to_u64().to_be_bytes());
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(stamp);
-        hasher.update(changes);
-        let (version, checksum) = checked.split_at_mut(1);
-        version.copy_from_slice(&[VERSION]);
-        checksum.copy_from_slice(&hasher.finalize().to_le_bytes());
-        self.bytes
+    pub fn finish(self, timestamp: Timestamp) -> Vec<u8> {
+        seal(self.bytes, VERSION, timestamp)
     }
 
     fn push_slice(&mut self, slice: &[u8]) {
@@ -95,10 +98,53 @@ impl EntryBuilder {
     }
 }
 
+/// Fills in the header of an entry.
+fn seal(mut bytes: Vec<u8>, version: u8, timestamp: Timestamp) -> Vec<u8> {
+    let (start, checked) = bytes.split_at_mut(CHECKSUM_END);
+    checked.split_at_mut(HEADER_BYTES - CHECKSUM_END).0.copy_from_slice(&timestamp.to_u64().to_be_bytes());
+    let (first, checksum) = start.split_at_mut(1);
+    first.copy_from_slice(&[version]);
+    checksum.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
+    bytes
+}
+
+/// The same entry with compressed changes. `None` if that cannot be sent either, or if the entry is damaged.
+pub(crate) fn compress(data: &[u8]) -> Option<Vec<u8>> {
+    let timestamp = check_header(data).ok().filter(|_| data.first() == Some(&VERSION))?;
+    let changes = data.get(HEADER_BYTES..).filter(|changes| changes.len() <= EXPANDED_BYTES_MAX)?;
+    let mut bytes = vec![0; HEADER_BYTES];
+    bytes.extend_from_slice(&u32::try_from(changes.len()).ok()?.to_le_bytes());
+    zstd::stream::copy_encode(changes, &mut bytes, 1).ok()?;
+    (bytes.len() <= SENDABLE_BYTES_MAX).then(|| seal(bytes, COMPRESSED, timestamp))
+}
+
+/// The size that a compressed entry declares for its changes, and their compressed form. `None` for other entries.
+fn compressed_changes(data: &[u8]) -> Option<(usize, &[u8])> {
+    let (declared, compressed) = data.get(HEADER_BYTES..)?.split_first_chunk::<4>()?;
+    (data.first() == Some(&COMPRESSED)).then_some((u32::from_le_bytes(*declared) as usize, compressed))
+}
+
+/// The bytes of an entry when it is decoded, unchecked.
+pub(crate) fn expanded_bytes(data: &[u8]) -> usize {
+    compressed_changes(data).map_or(data.len(), |(declared, _)| HEADER_BYTES + declared)
+}
+
+fn expand(data: &[u8]) -> Option<Bytes> {
+    let (declared, compressed) =
+        compressed_changes(data).filter(|(declared, _)| *declared <= EXPANDED_BYTES_MAX)?;
+    let mut changes = Vec::new();
+    let decoder = zstd::stream::read::Decoder::with_buffer(compressed).ok()?;
+    decoder.take(declared as u64 + 1).read_to_end(&mut changes).ok()?;
+    (changes.len() == declared).then(|| changes.into())
+}
+
 /// Reads an entry. Faults when its version, checksum or structure is wrong.
 pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let timestamp = check_header(data)?;
-    let mut reader = Reader { data, at: HEADER_BYTES };
+    let expanded =
+        (data.first() == Some(&COMPRESSED)).then(|| expand(data).ok_or_else(structure)).transpose()?;
+    let (data, at) = expanded.as_ref().map_or((data, HEADER_BYTES), |changes| (changes, 0));
+    let mut reader = Reader { data, at };
     let mut batch = KvBatch::default();
     while reader.at < data.len() {
         let op = match reader.byte()? {
@@ -121,9 +167,9 @@ pub(crate) fn time_of(data: &[u8]) -> Option<Timestamp> {
 pub fn check_header(data: &[u8]) -> storage::Result<Timestamp> {
     let cut = || Fault::corruption(format!("a Raft entry is cut short at {} bytes", data.len()));
     let (version, rest) = data.split_first().ok_or_else(cut)?;
-    if *version != VERSION {
+    if !matches!(*version, VERSION | COMPRESSED) {
         return Err(Fault::corruption(format!(
-            "a Raft entry has version {version}; this build reads {VERSION}"
+            "a Raft entry has version {version}; this build reads {VERSION} and {COMPRESSED}"
         )));
     }
     let (checksum, checked) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -188,7 +234,11 @@ mod tests {
             let mut builder = EntryBuilder::default();
             builder.push(&batch);
             let timestamp = Timestamp::from_u64(stamp);
-            let entry = decode(&builder.finish(timestamp).into()).expect("just written");
+            let data = builder.finish(timestamp);
+            let compressed = compress(&data).expect("is small");
+            prop_assert_eq!(expanded_bytes(&compressed), data.len());
+            let entry = decode(&data.into()).expect("just written");
+            prop_assert_eq!(&decode(&compressed.into()).expect("just written"), &entry);
             prop_assert_eq!(entry, Entry { timestamp, batch });
         }
 

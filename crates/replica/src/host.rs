@@ -343,6 +343,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.has_bug(bug)
     }
 
+    /// Lets the replicas use what all nodes of a cluster with this version can read.
+    pub fn follow_cluster_version(&self, version: u32) {
+        self.inner.context.compresses.fetch_or(version >= base::versions::SELF_REPAIR, Ordering::Relaxed);
+    }
+
     /// Refuses new requests, finishes proposed ones, and flushes the store.
     pub fn shutdown(&self) -> BoxFuture<'_, storage::Result<()>> {
         Box::pin(async move {

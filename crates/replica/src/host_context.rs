@@ -83,6 +83,8 @@ pub(crate) struct HostContext {
     pub(crate) origin: Instant,
     /// Whether the whole node is stopping, not just one replica.
     pub(crate) stopping: AtomicBool,
+    /// Whether all nodes of the cluster can read compressed entries.
+    pub(crate) compresses: AtomicBool,
     /// Bytes applied since the last flush.
     pub(crate) unflushed_bytes: AtomicU64,
     /// Notified when these bytes exceed the limit.
@@ -101,6 +103,7 @@ impl HostContext {
             damages: Damages::default(),
             origin: Instant::now(),
             stopping: AtomicBool::new(false),
+            compresses: AtomicBool::new(false),
             unflushed_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
             receiving: Mutex::default(),
@@ -118,6 +121,11 @@ impl HostContext {
             return Error::new(Code::SHUTDOWN_IN_PROGRESS, "this node is shutting down");
         }
         Error::new(Code::STALE_CONFIG, format!("shard {shard} is not served by this node any more"))
+    }
+
+    /// A form of an entry above [`crate::entry::SENDABLE_BYTES_MAX`] that can be sent, if there is one.
+    pub(crate) fn compress(&self, data: &[u8]) -> Option<Vec<u8>> {
+        self.compresses.load(Ordering::Relaxed).then(|| crate::entry::compress(data)).flatten()
     }
 
     /// Whether the bug is injected. Always false in a release build.

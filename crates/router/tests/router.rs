@@ -8,8 +8,12 @@ mod collections;
 mod commands;
 #[path = "router/config.rs"]
 mod config;
+#[path = "router/contention.rs"]
+mod contention;
 #[path = "router/indexes.rs"]
 mod indexes;
+#[path = "router/large_keys.rs"]
+mod large_keys;
 #[path = "router/memory.rs"]
 mod memory;
 #[path = "router/metrics.rs"]

@@ -5,6 +5,7 @@
 //! place of a new document is after those of all others, even if these were deleted, so a scan that continues after a place
 //! misses no document.
 
+use base::limits::ENTRY_BYTES_MAX;
 use catalog::CappedLimits;
 
 use super::Stop;
@@ -12,7 +13,8 @@ use super::maintain::{Maintainer, check_key_length};
 use super::scratch::{Scratch, Staged};
 use crate::encoding::{self, Count};
 
-/// Maximum number of documents that one request removes, because all of them are in one entry. Later inserts remove the others.
+/// Maximum number of documents that one request removes, because all of them are in one entry. The bytes of their
+/// keys are limited too. Later inserts remove the others.
 const REMOVED_MAX: usize = 5_000;
 
 impl Maintainer<'_> {
@@ -54,7 +56,8 @@ impl Maintainer<'_> {
         limits: CappedLimits,
         count: Count,
     ) -> Result<(), Stop> {
-        while scratch.removed_oldest() < REMOVED_MAX {
+        let bytes_max = scratch.changed_bytes() + ENTRY_BYTES_MAX;
+        while scratch.removed_oldest() < REMOVED_MAX && scratch.changed_bytes() < bytes_max {
             let Count { documents, bytes } = count.moved(scratch.counted())?;
             let is_within =
                 bytes <= limits.size_bytes && limits.documents_max.is_none_or(|max| documents <= max);

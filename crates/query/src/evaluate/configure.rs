@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use base::limits::ENTRY_BYTES_MAX;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
@@ -104,7 +105,7 @@ pub(super) fn backfill(
     let mut scratch = Scratch::new(reader, true);
     match split(fill_all(&maintainer, &mut scratch, index, document_keys))? {
         Err(error) => Ok(Evaluation::refused(error)),
-        Ok(entries) => Ok(scratch.finish(state, ShardReply::Backfilled { entries })),
+        Ok(reply) => Ok(scratch.finish(state, reply)),
     }
 }
 
@@ -113,10 +114,14 @@ fn fill_all(
     scratch: &mut Scratch<'_>,
     index: &ShardIndex,
     document_keys: &[Bytes],
-) -> Result<u64, Stop> {
-    let mut entries = 0;
+) -> Result<ShardReply, Stop> {
+    let (mut documents, mut entries) = (0, 0);
     let is_global = maintainer.state.is_global(&index.spec);
     for key in document_keys {
+        if scratch.is_full() {
+            break;
+        }
+        documents += 1;
         if is_global {
             // A transaction may have given the document's keys to one in another shard.
             maintainer.locks.check_document(key)?;
@@ -125,7 +130,7 @@ fn fill_all(
         let document = encoding::decode_document(key, &value)?.document;
         entries += maintainer.fill(scratch, index, key, &document)?;
     }
-    Ok(entries)
+    Ok(ShardReply::Backfilled { documents, entries })
 }
 
 pub(super) fn purge(
@@ -146,13 +151,14 @@ pub(super) fn purge(
         }
     }
     let mut batch = KvBatch::default();
-    let mut done = true;
+    let (mut done, mut bytes) = (true, 0);
     for entry in reader.scan(encoding::index_range(index), Direction::Forward) {
         let (key, _) = entry?;
-        if batch.ops.len() >= limit.max(1) {
+        if batch.ops.len() >= limit.max(1) || bytes >= ENTRY_BYTES_MAX / 2 {
             done = false;
             break;
         }
+        bytes += key.len();
         batch.delete(key);
     }
     let entries = batch.ops.len() as u64;

@@ -6,13 +6,14 @@
 use base::limits::KEY_BYTES_MAX;
 use base::{Code, Error, Namespace, Timestamp};
 use bson::{Bson, Document};
-use catalog::{IndexSpec, KeyKind};
+use catalog::{IndexSpec, IndexState, KeyKind};
 use document::display::show_document;
 use document::update::Update;
 use document::{DocBuf, DocRef};
 use smallvec::SmallVec;
 
 use super::Stop;
+use super::allowance::{Allowance, counted_bytes, stored_keys};
 use super::locks::Locks;
 use super::scratch::{Scratch, Staged};
 use super::unique::NewKeys;
@@ -48,8 +49,9 @@ impl Maintainer<'_> {
         let mut staged = Staged::default();
         staged.put(document_key.to_vec(), encoding::encode_document(document.bytes(), self.commit));
         staged.count(None, Some(document.bytes().len()));
+        let mut allowance = Allowance::new(document_key);
         for index in self.maintained() {
-            let new = index::keys(&index.spec, document.as_doc())?;
+            let new = self.new_keys(&mut allowance, index, document)?;
             self.change_entries(scratch, &mut staged, index, document_key, None, (&new, document))?;
         }
         if self.state.options.capped.is_some() {
@@ -76,10 +78,18 @@ impl Maintainer<'_> {
         let mut staged = Staged::default();
         staged.put(document_key.to_vec(), encoding::encode_document(new.bytes(), self.commit));
         staged.count(Some(old.bytes().len()), Some(new.bytes().len()));
-        for &index in touched {
-            let old_keys = index::keys(&index.spec, old.as_doc()).unwrap_or_default();
-            let new_keys = index::keys(&index.spec, new.as_doc())?;
-            let former = index::former_keys(&index.spec, old.as_doc()).keys;
+        let stored = |index: &ShardIndex| stored_keys(scratch, index, document_key, old);
+        let bytes =
+            |keys: &Option<IndexKeys>| keys.as_ref().map_or(0, |keys| counted_bytes(keys, document_key));
+        let all_old: SmallVec<[_; 2]> =
+            touched.iter().map(|index| stored(index)).collect::<Result<_, _>>()?;
+        let old_bytes: usize = all_old.iter().map(bytes).sum();
+        let (mut allowance, mut new_bytes) = (Allowance::replacing(document_key, old_bytes), 0);
+        for (&index, old_keys) in touched.iter().zip(all_old) {
+            let new_keys = self.new_keys(&mut allowance, index, new)?;
+            new_bytes += counted_bytes(&new_keys, document_key);
+            let former = old_keys.as_ref().map(|_| index::former_keys(&index.spec, old.as_doc()).keys);
+            let (old_keys, former) = (old_keys.unwrap_or_default(), former.unwrap_or_default());
             for fields in former.iter().filter(|fields| new_keys.keys.binary_search(fields).is_err()) {
                 staged.delete(encoding::index_entry_key(index.spec.id, fields, document_key));
             }
@@ -92,8 +102,34 @@ impl Maintainer<'_> {
                 (&new_keys, new),
             )?;
         }
+        if new_bytes > old_bytes
+            && !Allowance::is_negligible(new_bytes)
+            && touched.len() < self.maintained().count()
+        {
+            // The limit is for all indexes together.
+            let old_bytes =
+                self.maintained().map(|index| Ok(bytes(&stored(index)?))).sum::<Result<_, Stop>>()?;
+            let mut allowance = Allowance::replacing(document_key, old_bytes);
+            for index in self.maintained().filter(|index| index.state == IndexState::Ready) {
+                self.new_keys(&mut allowance, index, new)?;
+            }
+        }
         scratch.keep(staged);
         Ok(())
+    }
+
+    /// The keys of a document that is written. One that was checked before, as by the shard from which it is copied, has no limit
+    /// in the indexes that had its entries there.
+    fn new_keys(
+        &self,
+        allowance: &mut Allowance,
+        index: &ShardIndex,
+        document: &DocBuf,
+    ) -> base::Result<IndexKeys> {
+        match self.unique.is_none() && index.state == IndexState::Ready {
+            true => index::keys(&index.spec, document.as_doc()),
+            false => allowance.keys(&index.spec, document),
+        }
     }
 
     /// Removes a document.
@@ -107,8 +143,7 @@ impl Maintainer<'_> {
         staged.delete(document_key.to_vec());
         staged.count(Some(old.bytes().len()), None);
         for index in self.maintained() {
-            // A document that is older than the index may have no valid keys in it, and then it has no entries.
-            let keys = index::keys(&index.spec, old.as_doc()).unwrap_or_default();
+            let Some(keys) = stored_keys(scratch, index, document_key, old)? else { continue };
             for fields in keys.keys.iter().chain(&index::former_keys(&index.spec, old.as_doc()).keys) {
                 staged.delete(encoding::index_entry_key(index.spec.id, fields, document_key));
             }
@@ -128,10 +163,11 @@ impl Maintainer<'_> {
         document_key: &[u8],
         document: &DocBuf,
     ) -> Result<u64, Stop> {
-        let mut keys = index::keys(&index.spec, document.as_doc())?;
+        let mut keys = Allowance::new(document_key).keys(&index.spec, document)?;
         let mut missing = SmallVec::new();
         for fields in keys.keys.drain(..) {
             let entry_key = encoding::index_entry_key(index.spec.id, &fields, document_key);
+            check_key_length(&entry_key)?;
             if scratch.get(&entry_key)?.is_none() {
                 missing.push(fields);
             }

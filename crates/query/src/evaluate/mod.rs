@@ -6,6 +6,7 @@
 //! but a statement that fails within a successful command may have changed documents before. Equal states, contexts,
 //! readers and commands give equal evaluations.
 
+mod allowance;
 mod capped;
 mod configure;
 mod evaluator;
@@ -45,7 +46,7 @@ use crate::transaction::Decision;
 pub use evaluator::Evaluator;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
-pub use receive::Batch;
+pub use receive::{BATCH_TOO_LARGE, Batch};
 pub use retry::sum as sum_outcomes;
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
@@ -310,6 +311,8 @@ pub enum ShardReply {
     Configured,
     /// To `Backfill`.
     Backfilled {
+        /// The number of documents that were processed, from the first on. The others did not fit into the entry.
+        documents: usize,
         /// The number of entries that were added.
         entries: u64,
     },

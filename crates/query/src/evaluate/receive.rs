@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use base::limits::ENTRY_BYTES_MAX;
 use base::{Code, Error, Namespace, ShardId, Timestamp};
 use bytes::Bytes;
 use document::DocBuf;
@@ -23,6 +24,11 @@ use super::scratch::{Scratch, Staged};
 use super::{Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding::{self, Count, StoredDocument};
 use crate::state::{Driver, Origin, Reached, ShardState, Source};
+
+/// The refusal of a batch whose index entries do not fit into one Raft entry. Its sender divides it.
+pub const BATCH_TOO_LARGE: Code = Code::TRANSACTION_TOO_LARGE;
+/// A batch is refused if it has further documents after this many bytes of changes.
+const CHANGES_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 
 /// A piece of a source shard, sent to a target.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -118,10 +124,13 @@ fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) ->
     let source = state.origins.iter().find(|origin| origin.shard == batch.source);
     let shares_ids = source.filter(|source| !source.shard_key.is_id());
     let mut put_all = || {
-        batch
-            .pairs
-            .iter()
-            .try_for_each(|(key, value)| put(state, &mut scratch, shares_ids, key, value.as_ref()))?;
+        for (key, value) in &batch.pairs {
+            if scratch.changed_bytes() > CHANGES_BYTES_MAX {
+                let message = "The index entries of the copied documents are too large for one batch";
+                return Err(Error::new(BATCH_TOO_LARGE, message).into());
+            }
+            put(state, &mut scratch, shares_ids, key, value.as_ref())?;
+        }
         if batch.reached.complete && state.receiving.len() == 1 {
             check_none_displaced(&scratch)
         } else {

@@ -75,6 +75,8 @@ pub(super) struct Scratch<'r> {
     remember: bool,
     /// The size of the changes, including [`KEY_COST_BYTES`] for each key. Only counted if `remember`.
     size: usize,
+    /// The bytes of the keys and values of documents and index entries.
+    changed_bytes: usize,
     documents: i64,
     bytes: i64,
     arrays: Vec<ArrayMet>,
@@ -93,6 +95,7 @@ impl<'r> Scratch<'r> {
             written: BTreeMap::new(),
             remember,
             size: 0,
+            changed_bytes: 0,
             documents: 0,
             bytes: 0,
             arrays: Vec::new(),
@@ -191,9 +194,11 @@ impl<'r> Scratch<'r> {
         self.documents += staged.documents;
         self.bytes += staged.bytes;
         self.arrays.extend(staged.arrays);
+        let bytes: usize =
+            staged.ops.iter().map(|op| op.key().len() + op.value().map_or(0, Bytes::len)).sum();
+        self.changed_bytes += bytes;
         if self.remember {
-            let bytes = |op: &KvOp| KEY_COST_BYTES + op.key().len() + op.value().map_or(0, Bytes::len);
-            self.size += staged.ops.iter().map(bytes).sum::<usize>();
+            self.size += bytes + staged.ops.len() * KEY_COST_BYTES;
             let pairs = staged.ops.iter().map(|op| (op.key().clone(), op.value().cloned()));
             self.written.extend(pairs);
         }
@@ -202,6 +207,11 @@ impl<'r> Scratch<'r> {
         } else {
             self.batch.ops.extend(staged.ops);
         }
+    }
+
+    /// The bytes of the keys and values of all steps that were kept.
+    pub(super) fn changed_bytes(&self) -> usize {
+        self.changed_bytes
     }
 
     /// Whether the request has changed so much that the rest of it must wait for the next one.

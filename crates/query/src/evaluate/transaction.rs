@@ -44,6 +44,9 @@ const ABORTED: Outcome = Outcome::Deleted { deleted: 0, document: None };
 /// commit cannot contradict one.
 const SNAPSHOT_AGE_MS_MAX: i64 = 5 * 60 * 1000;
 
+/// Most bytes that a commit changes. A prepared transaction cannot be refused later, so its entry must be sure to fit.
+const CHANGES_BYTES_MAX: usize = 6 * base::limits::ENTRY_BYTES_MAX;
+
 /// A step at the end of a transaction.
 #[derive(Clone, Debug)]
 pub struct TransactionCommand {
@@ -416,6 +419,7 @@ fn put(
         for change in changes {
             if let Some(old) = stored(scratch, change)? {
                 maintainer.remove(scratch, &change.key, &old)?;
+                check_changed(maintainer, scratch)?;
             }
         }
     }
@@ -440,8 +444,17 @@ fn put(
             }
             (None, None) => {}
         }
+        check_changed(maintainer, scratch)?;
     }
     Ok(())
+}
+
+/// The router has limited what the statements wrote, but an index may have been added since.
+fn check_changed(maintainer: &Maintainer<'_>, scratch: &Scratch<'_>) -> Checked<()> {
+    match maintainer.unique.is_some() && scratch.changed_bytes() > CHANGES_BYTES_MAX {
+        true => check_size(0, scratch.changed_bytes()),
+        false => Ok(()),
+    }
 }
 
 fn stored(scratch: &Scratch<'_>, change: &DocumentChange) -> Result<Option<document::DocBuf>> {

@@ -3,7 +3,8 @@
 //! All waiting commands are evaluated in order, each against the store and the changes of everything before it. Their
 //! changes become one Raft entry, or several if one would be too large. Always holds: a command that wrote nothing is
 //! answered only when everything that it may have read is committed. A command whose evaluation panics is answered with
-//! an error: other nodes may send any command, and it must not stop one primary after the other.
+//! an error: other nodes may send any command, and it must not stop one primary after the other. No entry is proposed
+//! that cannot be sent: it would stop its shard.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -14,14 +15,14 @@ use storage::{KvBatch, View};
 use super::leader::AwaitingCommit;
 use super::{Owner, send};
 use crate::bugs::Bug;
-use crate::entry::EntryBuilder;
+use crate::entry::{EntryBuilder, SENDABLE_BYTES_MAX};
 use crate::handle::Answers;
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::metrics::count;
 use crate::overlay::{Overlay, OverlayReader};
 use crate::trace::Event;
 
-/// An entry of this size takes no further command. The changes of one command are smaller than the rest.
+/// An entry of this size takes no further command. So only its last command can make it too large.
 const ENTRY_BYTES_WANTED: usize = ENTRY_BYTES_MAX / 2;
 
 /// Commands that are evaluated and not proposed yet.
@@ -185,7 +186,13 @@ impl<M: StateMachine> Owner<M> {
         self.wake();
         let data = entry.finish(timestamp);
         let bytes = data.len();
-        let Some(index) = self.group.propose(data) else {
+        let data = if bytes <= SENDABLE_BYTES_MAX { Some(data) } else { self.context.compress(&data) };
+        if data.is_none()
+            && let Some((answer, _)) = answers.pop()
+        {
+            send(answer, Err(too_large(bytes)));
+        }
+        let Some(index) = data.and_then(|data| self.group.propose(data)) else {
             answers.extend(awaiting_proof);
             self.drop_proposal(answers);
             return Ok(());
@@ -243,4 +250,15 @@ impl<M: StateMachine> Owner<M> {
             }
         }
     }
+}
+
+#[cold]
+fn too_large(bytes: usize) -> Error {
+    let message = format!(
+        "The write changes {} MiB of documents and index entries at once, and at most {} MiB can be replicated. Change less at \
+         a time, or drop the index with the large keys first",
+        bytes >> 20,
+        SENDABLE_BYTES_MAX >> 20
+    );
+    Error::new(Code::BSON_OBJECT_TOO_LARGE, message)
 }

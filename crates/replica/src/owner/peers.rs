@@ -106,6 +106,7 @@ impl<M: StateMachine> Owner<M> {
                 }
                 is_superseded
             });
+            messages.retain_mut(|message| self.make_sendable(message));
             let is_urgent = messages.iter().filter(|message| self.is_urgent(message)).count() > 0;
             messages.iter().for_each(|message| self.trace(|| Event::sent(message, is_urgent)));
             let members = &self.memberships.current().nodes;
@@ -118,6 +119,25 @@ impl<M: StateMachine> Owner<M> {
                 self.context.options.transport.send(*node, self.shard(), messages, urgency);
             }
         }
+    }
+
+    /// Compresses an oversized entry that an earlier release has proposed. Returns false if the message must be dropped, because it
+    /// would break the connection that all shards share.
+    fn make_sendable(&self, message: &mut Message) -> bool {
+        for entry in
+            message.entries.iter_mut().filter(|entry| entry.data.len() > crate::entry::SENDABLE_BYTES_MAX)
+        {
+            match self.context.compress(&entry.data) {
+                Some(compressed) => entry.data = compressed.into(),
+                None if entry.data.len() < base::limits::PEER_MESSAGE_BYTES_MAX => {}
+                None => {
+                    let (shard, bytes) = (self.shard(), entry.data.len());
+                    tracing::warn!(%shard, bytes, "an entry is too large to be sent; upgrade all nodes, so that it is compressed");
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// Whether somebody waits for a message. These are not urgent:

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use catalog::{Catalog, Command, Failure, Reshard, ReshardPhase, ReshardStep};
 use document::ShardKey;
 use query::copy::{Copy, Pairs, Piece, PieceSize};
-use query::evaluate::{Batch, ConfigChange, ShardCommand, ShardReply};
+use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
 use query::state::{Driver, Origin, Reached, ShardState};
 use replica::bugs::Bug;
 
@@ -306,9 +306,10 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Sends each target its batch, and repeats this until all have committed theirs. Returns their progress.
+    /// Sends each target its batch, and repeats this until all have committed theirs. Returns their progress. A batch
+    /// that is too large for its target is sent in halves.
     async fn deliver(
-        &self,
+        &mut self,
         pairs: Vec<Pairs>,
         reached: Reached,
         origins: Vec<Vec<Origin>>,
@@ -324,6 +325,8 @@ impl<'a> Copier<'a> {
             });
         let mut waiting: Vec<(usize, Batch)> = batches.enumerate().collect();
         let mut arrived = vec![Reached::default(); self.targets.len()];
+        // For each target: the later halves, of which the last one is sent next.
+        let mut halves: Vec<Vec<Batch>> = vec![Vec::new(); self.targets.len()];
         let mut attempts = Attempts::new();
         let cx = OperationContext::default();
         while !waiting.is_empty() {
@@ -334,9 +337,23 @@ impl<'a> Copier<'a> {
             let asked = waiting.iter().filter_map(ask).collect();
             let answers = self.controller.client.attempt_all(&cx, asked, &mut 0).await;
             let (mut left, mut failed) = (Vec::new(), None);
-            for ((at, batch), answer) in waiting.into_iter().zip(answers) {
-                match (answer, arrived.get_mut(at)) {
-                    (Ok((_, OperationReply::Received(source))), Some(slot)) => *slot = source.reached,
+            for ((at, mut batch), answer) in waiting.into_iter().zip(answers) {
+                let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(self.numbers.get_mut(at));
+                match (answer, target) {
+                    (Ok((_, OperationReply::Received(source))), Some(((slot, later), number))) => {
+                        *slot = source.reached;
+                        if let Some(next) = later.pop() {
+                            *number += 1;
+                            left.push((at, Batch { number: *number, ..next }));
+                        }
+                    }
+                    (Err(error), Some(((_, later), _)))
+                        if error.code == BATCH_TOO_LARGE && batch.pairs.len() > 1 =>
+                    {
+                        let mut first = std::mem::take(&mut batch.pairs);
+                        later.push(Batch { pairs: first.split_off(first.len() / 2), ..batch.clone() });
+                        left.push((at, Batch { pairs: first, reached: self.reached.clone(), ..batch }));
+                    }
                     (Ok((_, other)), _) => return Err(unexpected(&other)),
                     (Err(error), _) => {
                         left.push((at, batch));

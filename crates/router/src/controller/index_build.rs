@@ -23,7 +23,7 @@ use crate::controller::reconcile::PENDING_INTERVAL;
 use crate::shard_service::ShardService;
 use crate::{OperationContext, ShardHandle};
 
-/// Number of documents in one backfill entry. Client writes are executed in between.
+/// Most documents in one backfill entry. Client writes are executed in between.
 const BACKFILL_BATCH: usize = 500;
 /// Number of index entries that one purge entry removes.
 const PURGE_BATCH: usize = 2_000;
@@ -158,9 +158,16 @@ impl Builder {
             for pair in batch {
                 document_keys.push(pair.map_err(|fault| shard.report(fault))?.0);
             }
-            let namespace = self.namespace.clone();
-            let backfill = ShardCommand::Backfill { namespace, index: self.spec.id, document_keys };
-            self.write_unlocked(backfill).await?;
+            loop {
+                let (namespace, index) = (self.namespace.clone(), self.spec.id);
+                let backfill =
+                    ShardCommand::Backfill { namespace, index, document_keys: document_keys.clone() };
+                match self.write_unlocked(backfill).await? {
+                    ShardReply::Backfilled { documents, .. } if documents == document_keys.len() => break,
+                    ShardReply::Backfilled { documents, .. } => drop(document_keys.drain(..documents)),
+                    other => unreachable!("a shard replied to a backfill with {other:?}"),
+                }
+            }
             if !more {
                 return Ok(());
             }

@@ -32,7 +32,9 @@ impl ShardService {
         until_ms: i64,
     ) -> Result<ExpiredBatch> {
         let none = ExpiredBatch { deleted: 0, more: false };
-        let cx = OperationContext::default();
+        // With an identity, the shard can spread the deletes over several entries.
+        let cx =
+            OperationContext { identity: Some(self.cluster.next_request()), ..OperationContext::default() };
         let (view, state) = self.cluster.shard_of(place)?.read_internal().await?;
         // The index on `_id` is not in the list of indexes.
         let of_ids = ShardIndex::new(IndexSpec::id_index(), IndexState::Ready);

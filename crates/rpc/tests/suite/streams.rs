@@ -1,6 +1,6 @@
 //! Raft messages arrive, and only at the node for which they are meant.
 
-use base::limits::CLOCK_AHEAD_MS_MAX;
+use base::limits::{CLOCK_AHEAD_MS_MAX, PEER_MESSAGE_BYTES_MAX};
 use base::{BootId, NodeId, ShardId};
 use replica::{Transport, Urgency};
 use router::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
@@ -39,6 +39,26 @@ async fn messages_arrive_in_order_both_ways() {
     assert_eq!(health.get(&two.id).and_then(|health| health.boot), Some(BootId(2)));
     one.stop().await;
     two.stop().await;
+}
+
+/// What replicas assume about tonic: it carries their largest entry, and never delivers a message above its limit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_largest_entry_arrives_and_a_message_above_the_limit_does_not() {
+    let (one, two) = (Node::start(1).await, Node::start(2).await);
+    one.knows([(two.id, two.address.as_str())]);
+    one.connected_to(two.id).await;
+    let send = |index, bytes| one.network.send(two.id, ShardId(5), vec![append(index, bytes)], Urgency::Now);
+    let has_arrived = |index| two.service.received().contains(&(one.id, ShardId(5), index));
+    send(1, replica::entry::SENDABLE_BYTES_MAX);
+    eventually(|| has_arrived(1)).await;
+    send(2, PEER_MESSAGE_BYTES_MAX);
+    // Messages arrive in order, and are lost until the connection is back.
+    eventually(|| {
+        send(3, 10);
+        has_arrived(3)
+    })
+    .await;
+    assert!(!has_arrived(2));
 }
 
 #[tokio::test]
