@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use flate2::write::GzEncoder;
 
+use crate::manual::Section;
 use crate::process::NodeProcess;
 
 fn lines(count: u32) -> String {
@@ -72,4 +73,15 @@ fn export_replaces_a_file_only_when_it_succeeds() {
     node.shell(&[], "db.createCollection('empty')\n");
     assert_eq!(export(&["test.empty"]).code, 0);
     assert_eq!(std::fs::read_to_string(&file).expect("reads"), "");
+}
+
+#[test]
+fn the_commands_of_the_manual_restore_a_collection() {
+    let node = NodeProcess::start(&[]);
+    assert_eq!(node.run(&["import", "shop.orders"], &lines(3)).code, 0);
+    let (mut section, uri) = (Section::named("An import or an export fails"), node.uri());
+    assert_eq!(section.run("", &[("PSDB_URI", &uri)]).code, 0);
+    assert_eq!(node.run(&["import", "shop.orders"], "{}").code, 0);
+    assert_eq!(section.run("", &[("PSDB_URI", &uri)]).code, 0);
+    assert_eq!(count(&node, "shop.orders"), "3");
 }

@@ -163,10 +163,16 @@ async fn commands_that_would_take_hours_end_at_their_deadline_and_do_not_delay_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_command_ends_when_its_client_disconnects() {
+async fn a_read_ends_when_its_client_disconnects_and_a_write_at_its_deadline() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (server, mut client) = node_with_a_document(&directory).await;
-    for command in endless_commands() {
+    for mut command in endless_commands() {
+        if ["update", "delete", "findAndModify"]
+            .iter()
+            .any(|name| command.keys().next().is_some_and(|first| first == name))
+        {
+            command.insert("maxTimeMS", 300);
+        }
         send(&mut connect(&server).await, "test", command).await;
     }
     // The connection is counted until its command has ended.
