@@ -124,7 +124,7 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
                 Ok(index) => Ok(Some(index)),
                 // The store lists it as damaged.
                 Err(fault) if fault.kind == FaultKind::Corruption => Ok(None),
-                Err(fault) if store.keyspaces()?.contains(&name) => Err(fault),
+                Err(fault) if store.contains(name)? => Err(fault),
                 Err(_) => Ok(None),
             };
             names.into_iter().map(durable).collect::<storage::Result<Vec<_>>>()

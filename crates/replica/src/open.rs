@@ -2,10 +2,12 @@
 //!
 //! A replica exists if the Raft log has its state, which names its keyspace. Creating and removing a replica each take one
 //! fsynced write of that state. The Raft log also has the keys and values with which the replica begins, because the store
-//! makes them durable later. A keyspace that no state names is left over from a crash, and the next start removes it. Always
-//! holds after opening: there is no gap between the store's applied index and the Raft log, and
+//! makes them durable later. A crash can leave a keyspace that no state names. The next start removes it if the Raft
+//! log records that decision, or if it has no entry's data, and otherwise keeps it. Always holds after opening:
+//! there is no gap between the store's applied index and the Raft log, and
 //! every entry to replay has passed its checksum.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
@@ -31,6 +33,10 @@ use crate::trace::Event;
 const INITIAL_INDEX: LogIndex = LogIndex(1);
 /// The key among the node's values in the Raft log that names the keyspace of the last installed snapshot.
 const INSTALLING_KEY: &str = "installing";
+/// The key of the list of replicas that were removed, and whose keyspaces a crash may bring back.
+const REMOVED_KEY: &str = "removed";
+/// When that list has this many bytes, the store is flushed, and the list begins again.
+const REMOVED_BYTES_MAX: usize = 1024;
 const INITIAL_TERM: Term = Term(1);
 /// The kind of entries that change keys. The others change the membership.
 const NORMAL: u8 = 0;
@@ -125,36 +131,54 @@ pub(crate) async fn replace(
 
 /// Removes a replica whose owner loop has ended. On return, the removal is fsynced.
 pub(crate) async fn remove(context: &Arc<HostContext>, name: KeyspaceName) -> storage::Result<()> {
+    let mut removed = context.options.raft_log.node_value(REMOVED_KEY)?.unwrap_or_default().to_vec();
+    if removed.len() >= REMOVED_BYTES_MAX {
+        context.blocking(|store| store.flush()).await?;
+        removed.clear();
+    }
+    removed.extend(name.replica.get().to_be_bytes());
     let writes = ReplicaWrites { clean: true, ..ReplicaWrites::default() };
-    context.write_log(LogBatch { replicas: vec![(name.replica, writes)], node: Vec::new() }).await?;
+    let node = vec![(REMOVED_KEY.to_owned(), removed.into())];
+    context.write_log(LogBatch { replicas: vec![(name.replica, writes)], node }).await?;
     context.blocking(move |store| store.drop_keyspace(name)).await
 }
 
-/// Removes keyspaces that no replica names, which are left over from a crash. Faults and removes nothing if the Raft
-/// log has lost the catalog's replica: that is never removed once it was in use, unless a snapshot replaces it.
+/// Removes keyspaces that no replica names, if a record says that they are left over from a crash. Faults and removes nothing
+/// if the Raft log has lost the catalog's replica.
 pub(crate) async fn remove_orphans(
     context: &Arc<HostContext>,
     named: Vec<KeyspaceName>,
 ) -> storage::Result<()> {
     let installing = context.options.raft_log.node_value(INSTALLING_KEY)?;
+    let removed = context.options.raft_log.node_value(REMOVED_KEY)?.unwrap_or_default();
+    let removed: BTreeSet<_> =
+        removed.as_chunks().0.iter().map(|id| ReplicaId(u64::from_be_bytes(*id))).collect();
     let has_catalog = named.iter().any(|name| name.shard == CATALOG_SHARD);
+    let named: BTreeMap<_, _> = named.into_iter().map(|name| (name.replica, name)).collect();
     context.blocking(move |store| {
-        let mut orphans = store.keyspaces()?;
-        orphans.retain(|name| !named.contains(name));
-        let was_in_use = |name: &&KeyspaceName| {
-            !has_catalog && name.shard == CATALOG_SHARD && installing != Some(name.to_string().into())
-        };
-        for name in orphans.iter().filter(was_in_use) {
-            let applied = store.applied_index(*name)?;
-            if applied > INITIAL_INDEX {
+        let mut leftovers = Vec::new();
+        for name in store.keyspaces()?.into_iter().filter(|name| named.get(&name.replica) != Some(name)) {
+            let is_replaced = named.get(&name.replica).is_some_and(|current| current.generation > name.generation);
+            // A replica that was being created has only its initial state, and a snapshot that was being received has no index.
+            if is_replaced
+                || removed.contains(&name.replica)
+                || installing == Some(name.to_string().into())
+                || store.applied_index(name).is_ok_and(|applied| applied <= INITIAL_INDEX)
+            {
+                leftovers.push(name);
+            } else if name.shard == CATALOG_SHARD && !has_catalog {
                 return Err(Fault::corruption(format!(
-                    "the Raft log knows nothing of {} of the catalog, whose store has applied up to {applied}: the \
-                     log's files are missing, or belong to another node. Nothing was removed",
+                    "the Raft log knows nothing of {} of the catalog, which the store has: the log's files are missing, or \
+                     belong to another node. Nothing was removed",
                     name.replica
                 )));
+            } else {
+                tracing::warn!(keyspace = %name, "the Raft log neither has this replica nor records its removal; its data is kept");
             }
         }
-        orphans.into_iter().try_for_each(|name| store.drop_keyspace(name))
+        leftovers.iter().try_for_each(|name| store.drop_keyspace(*name))?;
+        // The records may be replaced from now on.
+        if leftovers.is_empty() { Ok(()) } else { store.flush() }
     })
     .await
 }
@@ -220,7 +244,7 @@ fn begin_again(context: &HostContext, name: KeyspaceName, state: &ReplicaLogStat
     if name.generation != FIRST_GENERATION || state.truncated_index != INITIAL_INDEX {
         return Ok(());
     }
-    if store.keyspaces()?.contains(&name) && store.applied_index(name)? >= INITIAL_INDEX {
+    if store.contains(name)? && store.applied_index(name)? >= INITIAL_INDEX {
         return Ok(());
     }
     let Some(recorded) = raft_log.initial(name.replica)? else { return Ok(()) };
@@ -241,7 +265,7 @@ fn check_no_gap(
     state: &ReplicaLogState,
 ) -> storage::Result<Range> {
     let options = &context.options;
-    if !options.store.keyspaces()?.contains(&name) {
+    if !options.store.contains(name)? {
         return Err(Fault::corruption(format!(
             "the store has lost its keyspace, generation {}",
             name.generation

@@ -131,6 +131,30 @@ fn a_keyspace_without_a_replica_is_removed_at_start() {
 }
 
 #[test]
+fn a_keyspace_with_data_is_removed_only_if_the_log_records_that() {
+    run(async {
+        let node = start(&MemoryDisk::new()).await;
+        node.create().await.expect("created");
+        node.host.drop_replica(SHARD).await.expect("dropped");
+        let disk = node.kill();
+        let (store, _) = disk.open().expect("intact");
+        // The first one stands for a drop that a crash has undone, the second for a state that the log has lost.
+        let [dropped, unknown] = [REPLICA, ReplicaId(9_000)].map(|replica| KeyspaceName {
+            shard: SHARD,
+            replica,
+            generation: Generation(1),
+        });
+        for name in [dropped, unknown] {
+            store.create_keyspace(name).expect("created");
+            store.apply(name, &KvBatch::default(), LogIndex(9)).expect("applied");
+        }
+        store.flush().expect("flushed");
+        let (store, _) = start(&disk).await.kill().open().expect("intact");
+        assert_eq!(store.keyspaces(), Ok(vec![unknown]));
+    });
+}
+
+#[test]
 fn a_log_that_lost_the_catalog_stops_the_node_and_keeps_the_store() {
     run(async {
         let disk = MemoryDisk::new();
