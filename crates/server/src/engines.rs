@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use storage::{
     DataDirectory, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter, LogOptions,
-    RaftLog, StoreOptions,
+    Progress, StoreOptions,
 };
 
 use crate::Failure;
@@ -13,9 +13,10 @@ use crate::files::FileLimits;
 use crate::options::Settings;
 
 /// The node's engines.
+#[derive(Clone)]
 pub(crate) struct Engines {
     pub(crate) store: Arc<DiskStore>,
-    pub(crate) raft_log: Arc<dyn RaftLog>,
+    pub(crate) raft_log: Arc<EngineRaftLog>,
     pub(crate) writer: Arc<GroupCommitWriter>,
 }
 
@@ -24,13 +25,16 @@ impl Engines {
         directory: &DataDirectory,
         settings: &Settings,
         files: FileLimits,
+        progress: Arc<Progress>,
     ) -> Result<Engines, Failure> {
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
             open_tables_max: files.tables,
+            progress: progress.clone(),
             ..StoreOptions::default()
         };
-        let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())?);
+        let log_options = LogOptions { progress, ..LogOptions::default() };
+        let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
         if !store.needs_migration() {
             directory.raise_format(Format::LSM)?;

@@ -18,14 +18,13 @@ use replica::ThreadSpawner;
 use replica::spawn::Spawner;
 use router::{Host, Router, RouterOptions};
 use rpc::Network;
-use storage::TemporaryFiles;
+use storage::{EngineRaftLog, TemporaryFiles};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::info;
 
 use self::foundation::Foundation;
 use crate::admin::Admin;
-use crate::engines::Engines;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::options::Settings;
@@ -41,6 +40,7 @@ pub struct Server {
     admin: Option<Admin>,
     state: Arc<wire::WireState>,
     host: Host,
+    raft_log: Arc<EngineRaftLog>,
     network: Network,
     founding: Arc<Founding>,
     serving: JoinHandle<()>,
@@ -64,7 +64,7 @@ impl Server {
         recent: Arc<RecentLog>,
     ) -> Result<Server, Failure> {
         let (ground, place) = Foundation::prepare(settings).await?;
-        let engines = Engines::open(&ground.directory, &ground.settings, ground.files)?;
+        let engines = ground.open_engines().await?;
         let network = ground.network(&place.identity);
         let spawner = spawner()?;
         let host = ground.start_host(&engines, &place, &network, spawner.clone()).await?;
@@ -164,6 +164,7 @@ impl Server {
             }
             let _ = self.watching.await;
             stopped?;
+            self.raft_log.record()?;
             info!("stopped");
             Ok(())
         })

@@ -13,11 +13,13 @@ use storage::{DiskStore, GroupCommitWriter};
 
 use super::page;
 use crate::disk::FreeBytes;
+use crate::startup::Startup;
 
 /// The state of the node.
 pub(crate) struct NodeView {
     clock: Arc<dyn Clock>,
     started: MonoTime,
+    pub(crate) startup: Startup,
     host: OnceLock<Host>,
     running: OnceLock<Running>,
     /// Locked while a page of metrics is collected. A stalled disk may block this, and then blocks only one thread and
@@ -42,6 +44,7 @@ impl NodeView {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> NodeView {
         NodeView {
             started: clock.monotonic(),
+            startup: Startup::new(clock.clone()),
             clock,
             host: OnceLock::new(),
             running: OnceLock::new(),
@@ -79,11 +82,11 @@ impl NodeView {
         self.clock.monotonic().since(self.started).as_secs_f64()
     }
 
-    /// Fails with the storage fault that will stop the node, if there is one.
+    /// Fails with the storage fault that will stop the node, if there is one, and if its start is stuck.
     pub(crate) fn health(&self) -> Result<(), String> {
         match self.host.get().and_then(|host| host.fault_latch().get()) {
             Some(fault) => Err(format!("storage fault: {fault}")),
-            None => Ok(()),
+            None => self.startup.state().transpose().map(drop),
         }
     }
 
@@ -91,6 +94,9 @@ impl NodeView {
     pub(crate) fn readiness(&self) -> Result<(), String> {
         self.health()?;
         let missing = |sentence: &str| Err(sentence.to_owned());
+        if let Some(doing) = self.startup.state() {
+            return missing(&doing?);
+        }
         let Some(host) = self.host.get() else {
             return missing("this node does not belong to a cluster yet");
         };

@@ -88,6 +88,15 @@ impl Foundation {
         self.identified.send_replace(Some(self.peer_identity(identity)));
     }
 
+    pub(super) async fn open_engines(&self) -> Result<Engines, Failure> {
+        let (directory, settings, files) = (self.directory.clone(), self.settings.clone(), self.files);
+        let progress = self.view.startup.progress.clone();
+        self.view
+            .startup
+            .run("opening the data directory", move || Engines::open(&directory, &settings, files, progress))
+            .await
+    }
+
     pub(super) async fn start_host(
         &self,
         engines: &Engines,
@@ -109,7 +118,9 @@ impl Foundation {
             compaction: CompactionPolicy::default(),
             bug: Default::default(),
         };
-        let host = Host::start(options).await?;
+        let runtime = tokio::runtime::Handle::current();
+        let start = move || Ok(runtime.block_on(Host::start(options))?);
+        let host: Host = self.view.startup.run("opening the replicas", start).await?;
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
         self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));
         Ok(host)

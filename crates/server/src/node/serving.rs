@@ -19,6 +19,7 @@ use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
+use crate::migration::Migration;
 use crate::{Failure, disk, password_reset};
 
 impl Foundation {
@@ -61,6 +62,12 @@ impl Foundation {
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
         background.push(tokio::spawn(resets));
         let reserve = self.settings.disk_reserve_bytes;
+        let migration = Migration {
+            engines: engines.clone(),
+            directory: self.directory.clone(),
+            disk_reserve_bytes: reserve,
+        };
+        background.push(tokio::spawn(migration.run(host.clone(), self.warnings.clone())));
         let free_bytes = Arc::new(FreeBytes::new(self.directory.free_bytes()?));
         self.view.set_running(Running {
             node: identity.node_id,
@@ -83,6 +90,7 @@ impl Foundation {
             serving: tokio::spawn(wire::serve(state.clone(), self.clients)),
             state,
             host,
+            raft_log: engines.raft_log,
             network,
             founding,
             background,

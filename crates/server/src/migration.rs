@@ -1,0 +1,72 @@
+//! Migrates the data directory of a serving node from format 1 to format 2.
+//!
+//! Invariant: it begins only when the cluster's version has risen. Until then, the operator can go back to the earlier program.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::versions::SELF_REPAIR;
+use router::Host;
+use storage::{DataDirectory, Format, MigrationLimits};
+use tracing::info;
+
+use crate::engines::Engines;
+use crate::warnings::Warnings;
+
+const VERSION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+const WARNING: &str = "migration";
+
+pub(crate) struct Migration {
+    pub(crate) engines: Engines,
+    pub(crate) directory: Arc<DataDirectory>,
+    pub(crate) disk_reserve_bytes: u64,
+}
+
+/// Stops the migration's thread when its task is aborted.
+struct StopOnDrop(Arc<AtomicBool>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
+    }
+}
+
+impl Migration {
+    /// Ends when the directory has format 2.
+    pub(crate) async fn run(self, host: Host, warnings: Arc<Warnings>) {
+        let (migration, stop) = (Arc::new(self), StopOnDrop(Arc::default()));
+        while migration.engines.store.needs_migration() {
+            if host.catalog_state().is_none_or(|catalog| catalog.cluster().version < SELF_REPAIR) {
+                tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
+                continue;
+            }
+            info!("migrating the data directory to format 2; the node serves meanwhile");
+            let (migration, stop) = (migration.clone(), stop.0.clone());
+            let attempt =
+                tokio::task::spawn_blocking(move || migration.attempt(&stop).map_err(|fault| fault.message));
+            match attempt.await.unwrap_or_else(|error| Err(error.to_string())) {
+                Ok(()) => info!("the data directory has format 2"),
+                Err(why) => {
+                    warnings.set(
+                        WARNING,
+                        format!(
+                            "the data directory is not migrated yet: {why}; the node tries again each minute"
+                        ),
+                    );
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        warnings.clear(WARNING);
+    }
+
+    fn attempt(&self, stop: &AtomicBool) -> storage::Result<()> {
+        let limits = MigrationLimits { reserve_bytes: self.disk_reserve_bytes, stop };
+        self.engines.store.migrate(&limits, || {
+            self.directory.raise_format(Format::LSM)?;
+            self.engines.raft_log.begin_recording()
+        })
+    }
+}
