@@ -23,11 +23,46 @@ const CHARTS = [
 
 const COLUMNS = ["time", ...CHARTS.flatMap(({ series }) => Object.keys(series))];
 
+/**
+ * The progress of a node's scrub, or when the last one ended.
+ * @param {{running: boolean, replicasDone: number, replicasTotal: number, endedSecondsAgo: ?number}} [scrub]
+ * @returns {string}
+ */
+function scrubbed(scrub) {
+  if (scrub?.running) return `${number(scrub.replicasDone)} of ${number(scrub.replicasTotal)}`;
+  return Number.isFinite(scrub?.endedSecondsAgo) ? `${duration(1000 * Math.max(1, scrub.endedSecondsAgo))} ago` : "–";
+}
+
+const NOTICE_COLUMNS = [
+  { title: "Node", cell: ({ node }) => node },
+  { title: "Warning", kind: "text", cell: ({ text }) => text },
+];
+
+/**
+ * The damaged replicas and the warnings of all nodes. Shows nothing without any.
+ * @param {{nodes: {name: string, warnings?: string[], damaged?: {shard: number, state: string, reason: string}[]}[]}} props
+ */
+function Warnings({ nodes }) {
+  const rows = nodes.flatMap(({ name, damaged = [], warnings = [] }) =>
+    [...damaged.map(({ shard, state, reason }) => `Shard s${shard} is damaged (${state}): ${reason}`), ...warnings].map(
+      (text) => ({ node: name, text }),
+    ),
+  );
+  return (
+    rows.length > 0 && (
+      <Panel title="Warnings">
+        <Table label="Warnings" columns={NOTICE_COLUMNS} rows={rows} size={5} />
+      </Panel>
+    )
+  );
+}
+
 const NODE_COLUMNS = [
   { title: "Node", cell: ({ name }) => <a href={link("cluster", { node: name })}>{name}</a> },
   { title: "State", cell: (node) => <NodeState node={node} /> },
   { title: "Disk free", kind: "number", cell: (node) => bytes(node.diskFreeBytes) },
   { title: "Up for", kind: "number", cell: (node) => duration(node.uptimeSeconds * 1000) },
+  { title: "Scrubbed", kind: "number", cell: (node) => scrubbed(node.scrub) },
 ];
 
 function Verdict({ health }) {
@@ -95,6 +130,7 @@ export function Overview({ health }) {
   return (
     <>
       <Verdict health={health} />
+      <Warnings nodes={health.nodes} />
       <Tasks tasks={health.tasks} />
       <div class="row end">
         <NodeSelect health={health} value={node} onChange={setNode} />

@@ -62,6 +62,10 @@ async fn the_verdict_follows_the_loss_of_nodes_and_replies_name_them() {
     .await;
     assert_eq!(text(&health, "summary"), "1 shard of test.c is unavailable: too few copies are reachable");
     assert_eq!(text(&health, "level"), "critical");
+    let advice =
+        Vec::from_iter(parts(&health, "problems").iter().map(|problem| text(problem, "advice"))).join(" ");
+    assert!(advice.contains("gone for good, stop the remaining nodes and run `psdb recover"), "{advice}");
+    assert!(!advice.contains("add a node"), "{advice}");
     for name in ["Log", "Metrics", "Operations", "SlowQueries"] {
         let reply = run(&ash, "admin", &format!("{{psdb{name}: 1}}")).await;
         assert!(

@@ -49,3 +49,74 @@ impl Catalog {
         Ok(Reply::Done)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use base::versions::{SUPPORTED, Versions};
+    use base::{Namespace, NodeId};
+
+    use super::*;
+    use crate::{Command, NodeFacts, ShardPlacement};
+
+    fn run(catalog: &mut Catalog, command: Command) -> Result<()> {
+        let (batch, _) = catalog.evaluate(&command)?;
+        catalog.apply(&batch).expect("an evaluated batch can be applied");
+        Ok(())
+    }
+
+    /// A cluster with one shard, which is placed before the last of several nodes joins.
+    fn cluster(nodes: u32, versions: Versions) -> Catalog {
+        let facts = |number: u32| {
+            let name = format!("n{number}");
+            let (listen, peer, labels) = (name.clone(), name.clone(), Default::default());
+            NodeFacts { name, listen, peer, storage: true, labels, versions }
+        };
+        let join = |number: u32| Command::JoinNode { token: number.to_string(), facts: facts(number) };
+        let (namespace, options) = (Namespace::new("shop", "orders").expect("valid"), Default::default());
+        let create =
+            Command::CreateCollection { namespace, uuid: [1; 16], options, sharding: None, drops_seen: 0 };
+        let found = Command::Found { name: "shop".into(), replication_factor: 3, node: facts(1) };
+        let mut catalog = Catalog::default();
+        for command in [found].into_iter().chain((2..nodes).map(join)).chain([create, join(nodes)]) {
+            run(&mut catalog, command).expect("accepted");
+        }
+        catalog
+    }
+
+    fn placement(catalog: &Catalog) -> ShardPlacement {
+        catalog.active().next().expect("created").shard_map.shards[0].clone()
+    }
+
+    fn replace(catalog: &mut Catalog, replica: ReplicaId) -> Result<()> {
+        run(catalog, Command::ReplaceReplica { shard: placement(catalog).shard, replica })
+    }
+
+    #[test]
+    fn a_damaged_replica_gets_one_successor_on_its_node_also_during_a_move() {
+        let mut catalog = cluster(4, SUPPORTED);
+        let shard = placement(&catalog).shard;
+        let moving = Command::MoveReplica { shard, from: NodeId(2), to: NodeId(4), cancels_seen: 0 };
+        run(&mut catalog, moving).expect("begun");
+        let before = placement(&catalog);
+        let damaged = before.replacement_of(&before.leaving[0]).expect("it is moving");
+        replace(&mut catalog, damaged).expect("replaced");
+        let after = placement(&catalog);
+        let new = after.replicas.iter().find(|placed| placed.node == NodeId(4)).expect("placed").replica;
+        assert!(new > damaged && after.members().all(|placed| !placed.founder));
+        assert_eq!((after.replicas.len(), after.replacement_of(&after.leaving[0])), (3, Some(new)));
+        replace(&mut catalog, damaged).expect("a duplicate");
+        assert_eq!(placement(&catalog), after);
+    }
+
+    #[test]
+    fn neither_an_only_replica_is_replaced_nor_one_in_an_old_cluster() {
+        for mut catalog in [cluster(2, SUPPORTED), cluster(4, Versions { max: SELF_REPAIR - 1, ..SUPPORTED })]
+        {
+            let first = placement(&catalog).replicas[0].replica;
+            assert_eq!(
+                replace(&mut catalog, first).map_err(|error| error.code),
+                Err(Code::ILLEGAL_OPERATION)
+            );
+        }
+    }
+}

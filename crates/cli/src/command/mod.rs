@@ -35,6 +35,7 @@ mod recover;
 mod reshard;
 mod reshard_progress;
 mod role;
+mod scrub;
 mod shard;
 mod shell;
 mod start;
@@ -84,6 +85,7 @@ enum Command {
     Node(node::Arguments),
     Recover(recover::Arguments),
     Balancer(balancer::Arguments),
+    Scrub(scrub::Arguments),
     User(user::Arguments),
     Role(role::Arguments),
     Completions(manual::Completions),
@@ -139,6 +141,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Node(arguments) => node::run(arguments).await,
             Command::Recover(arguments) => recover::run(arguments).await,
             Command::Balancer(arguments) => balancer::run(arguments).await,
+            Command::Scrub(arguments) => scrub::run(arguments).await,
             Command::User(arguments) => user::run(arguments).await,
             Command::Role(arguments) => role::run(arguments).await,
             Command::Completions(arguments) => manual::completions(&arguments, CommandLine::command()),

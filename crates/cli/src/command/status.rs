@@ -1,7 +1,7 @@
 //! `psdb status`: an overview of the cluster: its nodes, its shards and their replicas, and the activity of the server
 //! that answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
@@ -15,6 +15,8 @@ use crate::shell::{execute, table};
 
 /// Interval of --watch.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Most damaged replicas of a node that are named.
+const DAMAGE_LINES_MAX: usize = 5;
 /// Moves the cursor home and clears the screen (ECMA-48, CUP and ED).
 const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
 
@@ -68,7 +70,9 @@ async fn read_status(client: &Client) -> Result<Document, Failure> {
     let server = client.run_command("admin", doc! { "serverStatus": 1 }).await?;
     // A cluster that is being upgraded may not have the command yet.
     let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
-    let is_outage = text(&health, "level") == "critical" && documents(&health, "silent").next().is_some();
+    let has_damage = documents(&health, "nodes").any(|node| documents(node, "damaged").next().is_some());
+    let lacks_copies = has_damage || documents(&health, "silent").next().is_some();
+    let is_outage = text(&health, "level") == "critical" && lacks_copies;
     let mut seen = doc! { "cluster": cluster, "health": health, "server": server };
     // The sizes would wait for shards that are unavailable.
     if !is_outage {
@@ -88,6 +92,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let mut parts = Vec::from_iter(transactions_table(&cluster));
     parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
     parts.extend(upgrade(&cluster));
+    parts.extend(notices(&cluster));
     parts.extend(verdict(&part("health")));
     let rows: Vec<Vec<String>> = documents(seen, "databases").map(database_row).collect();
     parts.push(match rows.is_empty() {
@@ -170,13 +175,47 @@ fn transactions_table(cluster: &Document) -> Option<String> {
 }
 
 fn shards_table(cluster: &Document) -> String {
+    let copies = Copies::of(cluster);
     let rows: Vec<Vec<String>> =
-        documents(cluster, "shards").map(|shard| shard_row(cluster, shard)).collect();
+        documents(cluster, "shards").map(|shard| shard_row(cluster, &copies, shard)).collect();
     let header = ["shard", "collection", "primary", "secondaries (entries behind)", "term", "log index"];
     table::fitted_rows(&header, &rows, &["log index", "term"], output::table_width())
 }
 
-fn shard_row(cluster: &Document, shard: &Document) -> Vec<String> {
+/// What the nodes say about their own replicas. A primary only knows what these once acknowledged.
+struct Copies<'d> {
+    running: BTreeMap<i64, &'d Document>,
+    damaged: BTreeSet<i64>,
+    nodes_up: BTreeSet<i64>,
+}
+
+impl<'d> Copies<'d> {
+    fn of(cluster: &'d Document) -> Copies<'d> {
+        let all = |name| documents(cluster, "nodes").flat_map(move |node| documents(node, name));
+        let up = documents(cluster, "nodes").filter(|node| text(node, "health") == "up");
+        Copies {
+            running: all("replicas").map(|replica| (execute::number(replica, "replica"), replica)).collect(),
+            damaged: all("damaged").map(|damage| execute::number(damage, "replica")).collect(),
+            nodes_up: up.map(|node| execute::number(node, "node")).collect(),
+        }
+    }
+
+    /// How many committed entries a member lacks, or why that is not known.
+    fn lag(&self, member: &Document, committed: i64) -> String {
+        let (replica, matched) = (execute::number(member, "replica"), execute::number(member, "matched"));
+        match self.running.get(&replica) {
+            // Older programs do not report their last entry.
+            Some(own) => {
+                (committed - own.get_i64("lastIndex").unwrap_or(matched).min(matched)).max(0).to_string()
+            }
+            None if self.damaged.contains(&replica) => "damaged".to_owned(),
+            None if self.nodes_up.contains(&execute::number(member, "node")) => "no data".to_owned(),
+            None => "down".to_owned(),
+        }
+    }
+}
+
+fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<String> {
     let number = execute::number(shard, "shard");
     let collection = shard.get_str("collection").unwrap_or("(catalog)").to_owned();
     let Some((node, primary)) = primary_of(cluster, number) else {
@@ -186,7 +225,7 @@ fn shard_row(cluster: &Document, shard: &Document) -> Vec<String> {
     let own = execute::number(primary, "replica");
     let others = documents(primary, "members").filter(|member| execute::number(member, "replica") != own);
     let other = |member: &Document| {
-        let lag = (committed - execute::number(member, "matched")).max(0);
+        let lag = copies.lag(member, committed);
         let learns = if member.get_bool("votes").unwrap_or(false) { "" } else { ", learner" };
         format!("{} ({lag}{learns})", node_name(cluster, execute::number(member, "node")))
     };
@@ -303,6 +342,31 @@ fn upgrade(cluster: &Document) -> Option<String> {
     })
 }
 
+/// A line for each warning of a node, each damaged replica, and each scrub that runs.
+fn notices(cluster: &Document) -> Option<String> {
+    let mut lines = Vec::new();
+    for node in documents(cluster, "nodes") {
+        let name = text(node, "name");
+        let warnings = node.get_array("warnings").into_iter().flatten().filter_map(Bson::as_str);
+        lines.extend(warnings.map(|warning| format!("Warning of {name}: {warning}")));
+        let count = documents(node, "damaged").count();
+        lines.extend(documents(node, "damaged").take(DAMAGE_LINES_MAX).map(|damage| {
+            let (shard, state) = (execute::number(damage, "shard"), text(damage, "state"));
+            format!("Shard s{shard} is damaged on {name} ({state}): {}", text(damage, "reason"))
+        }));
+        if count > DAMAGE_LINES_MAX {
+            lines.push(format!("{count} shards in all are damaged on {name}; --json lists them"));
+        }
+        if let Ok(scrub) = node.get_document("scrub")
+            && scrub.get_bool("running").unwrap_or(false)
+        {
+            let [done, total] = ["replicasDone", "replicasTotal"].map(|name| execute::number(scrub, name));
+            lines.push(format!("{name} is being scrubbed: {done} of {total} replicas"));
+        }
+    }
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
 /// The verdict of `psdbHealth`: one line, and each problem with its duration and what to do.
 fn verdict(health: &Document) -> Option<String> {
     let mut lines = vec![health.get_str("summary").ok()?.to_owned()];
@@ -401,6 +465,36 @@ mod tests {
         assert!(page(&seen, &mut Rates::default(), 100).contains("s49"));
         let folded = page(&seen, &mut Rates::default(), 40);
         assert!(folded.lines().count() <= 40 && folded.contains("50 of 50 shards"), "{folded}");
+    }
+
+    #[test]
+    fn replicas_are_shown_with_what_they_have_and_nodes_with_their_warnings() {
+        let member = |id: i64| doc! { "replica": id, "node": id, "votes": true, "matched": 300_i64 };
+        let members = Vec::from_iter((1..=5).map(member));
+        let cluster = doc! {
+            "shards": [{ "shard": 7 }],
+            "nodes": [
+                {
+                    "node": 1, "name": "n1", "health": "up", "warnings": ["it has no --auth"],
+                    "replicas": [{ "shard": 7, "replica": 1, "role": "primary", "committed": 300, "members": members }],
+                    "scrub": { "running": true, "replicasDone": 1, "replicasTotal": 2 },
+                },
+                { "node": 2, "name": "n2", "health": "up", "replicas": [{ "shard": 7, "replica": 2, "lastIndex": 10_i64 }] },
+                {
+                    "node": 3, "name": "n3", "health": "up",
+                    "damaged": [{ "shard": 7, "replica": 3, "state": "waiting", "reason": "a checksum is wrong" }],
+                },
+                { "node": 4, "name": "n4", "health": "up" },
+                { "node": 5, "name": "n5", "health": "down" },
+            ],
+        };
+        let row = shard_row(&cluster, &Copies::of(&cluster), &doc! { "shard": 7 });
+        assert_eq!(row[3], "n2 (290), n3 (damaged), n4 (no data), n5 (down)");
+        assert_eq!(
+            notices(&cluster).expect("there are some"),
+            "Warning of n1: it has no --auth\nn1 is being scrubbed: 1 of 2 replicas\n\
+             Shard s7 is damaged on n3 (waiting): a checksum is wrong"
+        );
     }
 
     #[test]

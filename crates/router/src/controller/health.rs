@@ -1,7 +1,8 @@
 //! The health of the cluster: whether the data is safe, what is wrong, and what is being moved.
 //!
 //! Each node reports the shards that it leads ([`report`]). The asked node compares the reports with its copy of the catalog,
-//! which gives a [`Picture`]. [`verdict`] puts it into words, and [`tasks`] finds the moves, reshards and drains in it.
+//! and with what each replica says that it has, which gives a [`Picture`]. [`verdict`] puts it into words, and
+//! [`tasks`] finds the moves, reshards and drains in it.
 //!
 //! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
 //! node can see: a node that it cannot reach counts as down.
@@ -10,16 +11,19 @@ pub(crate) mod report;
 mod tasks;
 mod verdict;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::{MonoTime, NodeId, Result, ShardId};
-use bson::{DateTime, Document, doc};
+use base::id::CATALOG_SHARD;
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, Result, ShardId};
+use bson::{Bson, DateTime, Document, doc};
 use catalog::balance::ZONE_LABEL;
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
+use futures::future::join_all;
 
 use self::report::{CommitMarks, NodeReport, PrimaryReport};
 use super::Controller;
+use super::copies::{CopyReply, CopyRequest};
 use super::status::number;
 use crate::OperationContext;
 use crate::config_database::number_of_hash;
@@ -74,6 +78,10 @@ struct Picture<'c> {
     /// In the order of their ids.
     nodes: Vec<SeenNode<'c>>,
     primaries: BTreeMap<ShardId, (NodeId, PrimaryReport)>,
+    /// The shards that have a damaged replica on a node.
+    damaged: BTreeSet<(ShardId, NodeId)>,
+    /// The nodes whose replicas of the catalog vote, as far as this node knows.
+    catalog_voters: Vec<NodeId>,
     /// How many copies each shard should have.
     copies_wanted: usize,
 }
@@ -107,12 +115,23 @@ impl Controller {
             report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
         });
         let replies = self.cluster.ask_nodes(&nodes, PeerRequest::Health, here).await;
+        // Afterwards, so that a replica which has less than it has acknowledged has lost it.
+        let held = self
+            .ask_held(
+                nodes
+                    .iter()
+                    .zip(&replies)
+                    .filter(|(_, reply)| reply.is_ok())
+                    .map(|(node, _)| node.id)
+                    .collect(),
+            )
+            .await;
         let shards: usize = catalog.active().map(|record| record.shard_map.shards.len()).sum();
         if shards > SERVED_SHARDS_MAX {
             self.cluster.offload(cx).await;
         }
         let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
-        let mut picture = Picture::new(&catalog, self.cluster.clock.wall_ms());
+        let mut picture = Picture::new(&catalog, self.catalog_voters(), self.cluster.clock.wall_ms());
         let mut reply = {
             let sightings = &mut self.health_memory.lock().sightings;
             sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
@@ -120,6 +139,7 @@ impl Controller {
                 let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
                 picture.add(record, reply, outage, sightings);
             }
+            picture.confirm(held.as_ref());
             let mut reply = verdict::of(&picture, sightings);
             reply.insert("tasks", tasks::of(&picture, sightings));
             reply
@@ -132,13 +152,49 @@ impl Controller {
         });
         Ok(reply)
     }
+
+    /// The last entry of each running replica of these nodes. `None` if the cluster's version is too old to ask.
+    async fn ask_held(&self, nodes: Vec<NodeId>) -> Option<BTreeMap<ReplicaId, LogIndex>> {
+        if !self.may_ask_for_copies() {
+            return None;
+        }
+        let asked = nodes.into_iter().map(|node| self.ask_copies(node, CopyRequest::Held, ANSWER_TIMEOUT));
+        let mut all = BTreeMap::new();
+        for reply in join_all(asked).await {
+            if let Ok(CopyReply::Held(held)) = reply {
+                all.extend(held);
+            }
+        }
+        Some(all)
+    }
+
+    fn catalog_voters(&self) -> Vec<NodeId> {
+        let membership = self.cluster.catalog_replica().membership();
+        membership.voters.iter().filter_map(|voter| membership.nodes.get(voter).copied()).collect()
+    }
+}
+
+/// The damaged replicas in the report of a node.
+fn damaged_of(report: &NodeReport) -> impl Iterator<Item = &Document> {
+    report.process.get_array("damaged").into_iter().flatten().filter_map(Bson::as_document)
 }
 
 impl<'c> Picture<'c> {
-    fn new(catalog: &'c Catalog, wall_ms: i64) -> Picture<'c> {
+    fn new(catalog: &'c Catalog, catalog_voters: Vec<NodeId>, wall_ms: i64) -> Picture<'c> {
         let storing = catalog.nodes().filter(|node| node.is_in_use()).count();
         let copies_wanted = storing.min(catalog.cluster().replication_factor as usize);
-        Picture { catalog, wall_ms, nodes: Vec::new(), primaries: BTreeMap::new(), copies_wanted }
+        let (nodes, primaries, damaged) = Default::default();
+        Picture { catalog, wall_ms, nodes, primaries, damaged, catalog_voters, copies_wanted }
+    }
+
+    /// Counts a copy as up to date only if its own node says that it has what it has acknowledged.
+    fn confirm(&mut self, held: Option<&BTreeMap<ReplicaId, LogIndex>>) {
+        let Some(held) = held else { return };
+        for (_, primary) in self.primaries.values_mut() {
+            let Some(acknowledged) = primary.acknowledged.take() else { continue };
+            let kept = acknowledged.iter().filter(|(replica, _, index)| held.get(replica) >= Some(index));
+            primary.up_to_date = kept.map(|(_, node, _)| *node).collect();
+        }
     }
 
     /// Adds the reply of the next node. If two nodes claim to lead a shard, the later term counts.
@@ -158,6 +214,8 @@ impl<'c> Picture<'c> {
                 self.primaries.insert(primary.shard, (record.id, primary));
             }
         }
+        let shards = damaged_of(&report).filter_map(|damage| damage.get_i64("shard").ok());
+        self.damaged.extend(shards.map(|shard| (ShardId(shard.unsigned_abs()), record.id)));
         self.nodes.push(SeenNode { record, report: Ok(report), silence: None });
     }
 
@@ -187,10 +245,15 @@ impl<'c> Picture<'c> {
 
     /// The state of a group, and the number of its copies that are up and known to be up to date.
     fn state(&self, shard: ShardId, placed: &[ReplicaPlacement]) -> (GroupState, usize) {
-        let up = |nodes: &[NodeId]| nodes.iter().filter(|node| self.report(**node).is_some()).count();
+        let is_up =
+            |node: &&NodeId| self.report(**node).is_some() && !self.damaged.contains(&(shard, **node));
+        let up = |nodes: &[NodeId]| nodes.iter().filter(is_up).count();
         let has_quorum = |voters: &[NodeId]| 2 * up(voters) > voters.len();
         let Some(primary) = self.primary(shard) else {
-            let nodes: Vec<NodeId> = placed.iter().map(|replica| replica.node).collect();
+            let nodes: Vec<NodeId> = match shard {
+                CATALOG_SHARD => self.catalog_voters.clone(),
+                _ => placed.iter().map(|replica| replica.node).collect(),
+            };
             return (if has_quorum(&nodes) { GroupState::Leaderless } else { GroupState::NoQuorum }, 0);
         };
         match up(&primary.up_to_date) {

@@ -24,8 +24,8 @@ use router::command::{
     WriteCommand, WriteReply, WriteStatement,
 };
 use router::peer::{
-    Behind, Executed, NodeReport, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest,
-    PrimaryReport, RemoteOperation,
+    Behind, CopyReply, CopyRequest, DigestReport, Executed, GroupReport, NodeReport, Operation,
+    OperationReply, PeerFailure, PeerReply, PeerRequest, PrimaryReport, RemoteOperation,
 };
 use router::read_time::ReadTime;
 use router::transaction::{UniqueEntries, Written};
@@ -420,6 +420,16 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
     let surveys = [ClientRequest::ListLongest, ClientRequest::ListSlowQueries, history, log];
     requests.extend(surveys.map(PeerRequest::ClientOperations));
+    requests.extend(
+        [
+            CopyRequest::Held,
+            CopyRequest::Damaged(vec![(ShardId(2), ReplicaId(3))]),
+            CopyRequest::Digest { shard: ShardId(2), index: LogIndex(4), start: Bytes::from_static(b"d") },
+            CopyRequest::Suspect(ShardId(2)),
+            CopyRequest::Scrub,
+        ]
+        .map(PeerRequest::Copies),
+    );
     requests
 }
 
@@ -616,11 +626,23 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
                 up_to_date: vec![NodeId(1)],
                 documents: 4,
                 bytes: 5,
+                acknowledged: Some(vec![(ReplicaId(8), NodeId(1), LogIndex(9))]),
             }],
             receiving: vec![(ShardId(3), 6)],
             disk_full_s: Some(7),
         }))),
     ]);
+    let (shard, replica, index) = (ShardId(2), ReplicaId(3), LogIndex(4));
+    let group = GroupReport { shard, replica, commit: index, leads: true, voters: vec![vec![replica]] };
+    let digest = replica::scrub::Digest { hash: u64::MAX, bytes: 5, next: Some(Bytes::from_static(b"d")) };
+    let copies = [
+        CopyReply::Held(vec![(replica, index)]),
+        CopyReply::Groups { running: vec![group], damaged: vec![ReplicaId(6)] },
+        CopyReply::Digest(DigestReport { replica, applied: index, digest: Some(digest) }),
+        CopyReply::Nothing,
+        CopyReply::Scrubbed(everything()),
+    ];
+    answers.extend(copies.map(|reply| Ok(PeerReply::Copies(Box::new(reply)))));
     answers
 }
 

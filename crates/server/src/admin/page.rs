@@ -29,6 +29,7 @@ pub(super) fn collect(view: &NodeView) -> Result<String, String> {
         replicas(&mut out, &host.replicas());
         replication(&mut out, &host.metrics());
         snapshots(&mut out, running, &host.metrics());
+        damage(&mut out, host);
         frames(&mut out, running);
         copies(&mut out, running);
         cluster(&mut out, host, running);
@@ -365,6 +366,28 @@ fn snapshots(out: &mut Exposition, running: &Running, metrics: &HostMetrics) {
         "psdb_snapshots_installed_total",
         "Snapshots received from other nodes and installed.",
         load(&metrics.snapshots_installed),
+    );
+}
+
+fn damage(out: &mut Exposition, host: &Host) {
+    let (metrics, damaged) = (host.metrics(), host.damaged());
+    let rebuilding = damaged.iter().filter(|damage| damage.is_set_aside).count();
+    out.gauges(
+        "psdb_replicas_damaged",
+        "Damaged replicas of this node: waiting for a majority of the other copies, or being rebuilt.",
+        "state",
+        [("waiting", (damaged.len() - rebuilding) as f64), ("rebuilding", rebuilding as f64)],
+    );
+    out.counter(
+        "psdb_replica_damages_total",
+        "Replicas that were found damaged.",
+        load(&metrics.damages_found),
+    );
+    out.counter("psdb_scrubs_total", "Complete scrubs of this node.", load(&metrics.scrub_passes));
+    out.counter(
+        "psdb_scrubbed_bytes_total",
+        "Bytes of keys and values that were checked for scrubs of this node and of others.",
+        load(&metrics.scrubbed_bytes),
     );
 }
 

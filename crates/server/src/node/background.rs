@@ -39,6 +39,7 @@ pub(super) fn start(
         tokio::spawn(router.clone().keep_reconciled()),
         tokio::spawn(router.clone().keep_balanced()),
         tokio::spawn(router.clone().keep_expired()),
+        tokio::spawn(router.clone().keep_scrubbed()),
         tokio::spawn(sweep_cursors(router.clone())),
         tokio::spawn(follow_names(host.clone(), recent.clone())),
         tokio::spawn(watch_peers(host.clone(), network.clone())),

@@ -92,6 +92,7 @@ mod psdb_move;
 mod psdb_node;
 mod psdb_operations;
 mod psdb_reshard;
+mod psdb_scrub;
 mod psdb_slow_queries;
 mod psdb_status;
 mod query_settings;
@@ -334,6 +335,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &psdb_node::SPEC,
     &psdb_operations::SPEC,
     &psdb_reshard::SPEC,
+    &psdb_scrub::SPEC,
     &psdb_slow_queries::SPEC,
     &psdb_status::SPEC,
     &refresh_sessions::SPEC,

@@ -1,7 +1,8 @@
 //! What one node reports for the health of the cluster.
 //!
 //! Only primaries are reported, so the reports of all nodes together have each shard once. Under load, a follower is always a
-//! few entries behind. It counts as up to date if it lacks few entries, and none that was committed several seconds ago.
+//! few entries behind. It counts as up to date if it lacks few entries, and none that was committed several seconds ago. That
+//! is by its acknowledgements. The node that is asked for the health then checks that it still has them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,6 +59,10 @@ pub struct PrimaryReport {
     /// Their bytes.
     #[n(5)]
     pub bytes: u64,
+    /// The voters that are up to date, each with its node and the last committed entry that it has acknowledged. Since
+    /// the cluster's version 4.
+    #[n(6)]
+    pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
 }
 
 /// The commit indexes of earlier reports. Those in `older` are at least [`LAG_MAX`] old.
@@ -97,7 +102,9 @@ impl Controller {
             let receiving =
                 self.cluster.host.receiving().into_iter().map(|(shard, _, bytes)| (shard, bytes)).collect();
             let disk_full_s = self.shards.disk_full_for().map(|duration| duration.as_secs());
-            Box::new(NodeReport { process: (self.describe)(), primaries, receiving, disk_full_s })
+            let mut process = (self.describe)();
+            process.extend(self.describe_copies());
+            Box::new(NodeReport { process, primaries, receiving, disk_full_s })
         })
     }
 
@@ -111,13 +118,18 @@ impl Controller {
         let (progress, membership) = (replica.progress().await, replica.membership());
         let node = |voter: &ReplicaId| membership.nodes.get(voter).copied();
         let is_current = |voter: &&ReplicaId| progress.get(voter).is_some_and(|matched| *matched >= required);
+        let acknowledged = |voter: &ReplicaId| {
+            Some((*voter, node(voter)?, replica.commit_index().min(*progress.get(voter)?)))
+        };
+        let current = || membership.voters.iter().filter(is_current);
         (!progress.is_empty()).then(|| PrimaryReport {
             shard,
             term: replica.term().get(),
             voters: membership.voters.iter().filter_map(node).collect(),
-            up_to_date: membership.voters.iter().filter(is_current).filter_map(node).collect(),
+            up_to_date: current().filter_map(node).collect(),
             documents: 0,
             bytes: 0,
+            acknowledged: self.may_ask_for_copies().then(|| current().filter_map(acknowledged).collect()),
         })
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use base::NodeId;
 use base::id::CATALOG_SHARD;
-use bson::{Document, doc};
+use bson::{Bson, Document, doc};
 
-use super::{GroupState, Picture, SeenNode, Sightings};
+use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
 
 /// A group without a leader is critical after this time. Elections are much shorter.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
@@ -44,6 +44,8 @@ pub(super) fn of(picture: &Picture<'_>, sightings: &mut Sightings) -> Document {
         without_primary(picture, sightings),
         catalog_without_leader(picture, sightings),
         full_disks(picture),
+        damaged(picture),
+        differing(picture, sightings),
         degraded(picture, sightings),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
@@ -88,11 +90,71 @@ fn without_quorum(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Pr
         what: format!("{} unavailable: too few copies are reachable", affected.subject("is", "are")),
         // The node that was lost last has taken the majority with it.
         duration: affected.silences(picture).min().unwrap_or_default().max(sightings.see("no quorum", 0).0),
+        advice: regain_quorum(picture, &affected.silent),
+        command: None,
+    })
+}
+
+/// The advice for groups without a majority. Nothing can be copied to new nodes then.
+fn regain_quorum(picture: &Picture<'_>, silent: &BTreeSet<NodeId>) -> String {
+    const RECOVER: &str =
+        "stop the remaining nodes and run `psdb recover --data DIR`, which first says what may be lost.";
+    if silent.is_empty() {
+        return format!("Too many copies are damaged to rebuild them: {RECOVER}");
+    }
+    format!(
+        "Bring back {}, and keep the data directories: the data is served again once a majority of its copies is started. Only if \
+         the missing nodes are gone for good, {RECOVER}",
+        listed(silent.iter().map(|node| picture.name(*node)).collect())
+    )
+}
+
+fn damaged(picture: &Picture<'_>) -> Option<Problem> {
+    let of = |seen: &'_ SeenNode<'_>| {
+        Vec::from_iter(seen.report.iter().flat_map(|report| damaged_of(report)).cloned())
+    };
+    let nodes = Vec::from_iter(picture.nodes.iter().filter(|seen| !of(seen).is_empty()));
+    let all = Vec::from_iter(nodes.iter().flat_map(|seen| of(seen)));
+    let seconds = all.iter().map(|damage| damage.get_i64("seconds").unwrap_or_default()).max()?;
+    let collections = BTreeSet::from_iter(all.iter().filter_map(|damage| damage.get_str("collection").ok()));
+    let collections = match collections.is_empty() {
+        true => String::new(),
+        false => format!(" of {}", listed(collections.into_iter().map(str::to_owned).collect())),
+    };
+    let repair = match all
+        .iter()
+        .all(|damage| damage.get_str("state").is_ok_and(|state| state == "rebuilding"))
+    {
+        true => "It is being rebuilt from the other copies.",
+        false => {
+            "It is rebuilt as soon as a majority of its shard runs without it: start the nodes that are down."
+        }
+    };
+    let (copies, verb) = (counted(all.len(), "copy", "copies"), if all.len() == 1 { "is" } else { "are" });
+    Some(Problem {
+        is_critical: false,
+        what: format!("{copies}{collections} on {} {verb} damaged", names(&nodes)),
+        duration: Duration::from_secs(seconds.unsigned_abs()),
         advice: format!(
-            "Bring back {}, and keep the data directories. A shard serves again as soon as a majority of its copies is up.",
-            listed(affected.silent.iter().map(|node| picture.name(*node)).collect())
+            "A damaged copy serves nothing. {repair} Check the disk; the node's log says what was found."
         ),
         command: None,
+    })
+}
+
+/// Copies that a scrub has found to differ, without a majority that says which one is right.
+fn differing(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let reports = picture.nodes.iter().filter_map(|seen| seen.report.as_ref().ok());
+    let lists =
+        reports.filter_map(|report| report.process.get_document("scrub").ok()?.get_array("differing").ok());
+    let shards = BTreeSet::from_iter(lists.flatten().filter_map(Bson::as_i64));
+    (!shards.is_empty()).then(|| Problem {
+        is_critical: false,
+        what: format!("The copies of {} differ", listed(shards.iter().map(|shard| format!("s{shard}")).collect())),
+        duration: sightings.see("differing", 0).0,
+        advice: "It takes a majority of three or more copies to tell which one is damaged. Scrub again when these run."
+            .to_owned(),
+        command: Some("psdb scrub".to_owned()),
     })
 }
 
@@ -135,13 +197,19 @@ fn catalog_without_leader(picture: &Picture<'_>, sightings: &mut Sightings) -> O
         GroupState::NoQuorum => picture.nodes.iter().filter_map(|seen| seen.silence).min(),
     };
     let duration = sightings.see("catalog", 0).0.max(lost.unwrap_or_default());
+    let mut advice =
+        "It elects one as soon as a majority of its voters is up. No lost copy is rebuilt until then."
+            .to_owned();
+    // Otherwise the problem of the shards has this advice.
+    if lost.is_some() && affected(picture, GroupState::NoQuorum).is_none() {
+        let silent = picture.catalog_voters.iter().copied().filter(|node| picture.report(*node).is_none());
+        advice = format!("{advice} {}", regain_quorum(picture, &silent.collect()));
+    }
     Some(Problem {
         is_critical: lost.is_some() || duration > ELECTION_TIME_MAX,
         what: "The catalog has no leader: collections, indexes and users cannot be changed".to_owned(),
         duration,
-        advice:
-            "It elects one as soon as a majority of its voters is up. No lost copy is rebuilt until then."
-                .to_owned(),
+        advice,
         command: None,
     })
 }
@@ -155,7 +223,11 @@ fn silent_nodes(picture: &Picture<'_>) -> Option<Problem> {
     let replaced = silent.iter().find(is_replaced).map(|seen| &seen.record.facts.name);
     let remaining =
         picture.nodes.iter().filter(|seen| seen.report.is_ok() && seen.record.is_in_use()).count();
+    let lacks_quorum = affected(picture, GroupState::NoQuorum).is_some()
+        || picture.state(CATALOG_SHARD, &picture.catalog.cluster().catalog).0 == GroupState::NoQuorum;
+    let replaced = replaced.filter(|_| !lacks_quorum);
     let otherwise = match replaced {
+        None if lacks_quorum => "Without a majority, no copy can be rebuilt elsewhere.".to_owned(),
         Some(name) => format!("{name} has no copies any more: remove it if it will not return."),
         None if remaining < picture.copies_wanted => {
             "If a machine is lost, add a node to rebuild its copies on.".to_owned()
