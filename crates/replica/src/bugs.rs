@@ -113,11 +113,19 @@ pub enum Bug {
     StatementEvaluatedTwice,
     /// The commit of a transaction does not ask the other shards for its keys of global unique indexes.
     UniqueCheckedAtSnapshot,
+    /// Nodes accept one that runs on an old disk. Done by the simulator.
+    OldDirectoryAdmitted,
+    /// Of two copies of a disk, the one with more writes counts as the newer one.
+    ForkJudgedByCount,
+    /// A node tells others of writes that are not fsynced, so that it looks old after a power failure.
+    CountToldBeforeFsync,
+    /// A fenced process replaces the one that runs as the same node.
+    RunningNodeReplaced,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 47] = [
+    pub const ALL: [(&'static str, Bug); 51] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -165,6 +173,10 @@ impl Bug {
         ("remove-with-commit-record", Bug::RemoveWithCommitRecord),
         ("statement-evaluated-twice", Bug::StatementEvaluatedTwice),
         ("unique-checked-at-snapshot", Bug::UniqueCheckedAtSnapshot),
+        ("old-directory-admitted", Bug::OldDirectoryAdmitted),
+        ("fork-judged-by-count", Bug::ForkJudgedByCount),
+        ("count-told-before-fsync", Bug::CountToldBeforeFsync),
+        ("running-node-replaced", Bug::RunningNodeReplaced),
     ];
 
     /// Whether it takes a scenario to find it.
@@ -186,6 +198,10 @@ impl Bug {
                 | Bug::RemoveWithCommitRecord
                 | Bug::StatementEvaluatedTwice
                 | Bug::UniqueCheckedAtSnapshot
+                | Bug::OldDirectoryAdmitted
+                | Bug::ForkJudgedByCount
+                | Bug::CountToldBeforeFsync
+                | Bug::RunningNodeReplaced
         )
     }
 

@@ -42,6 +42,7 @@ mod fault;
 mod flush;
 mod group;
 mod handle;
+pub mod history;
 mod host;
 mod host_context;
 mod install;

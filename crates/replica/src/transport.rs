@@ -3,7 +3,7 @@
 //! Owner loops call it, so it must not block. Messages may be lost, delayed, duplicated or reordered, but not changed.
 //! Snapshots are sent separately, because they are large: see [`crate::snapshot`].
 
-pub mod history;
+pub use crate::history;
 
 use base::{NodeId, ShardId};
 use raft::eraftpb::{Message, MessageType};

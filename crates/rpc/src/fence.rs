@@ -1,5 +1,5 @@
 //! Keeps out processes that have a valid certificate and must not take part: those on an old or copied directory
-//! (`replica::transport::history`), nodes that were replaced, and nodes from the other side of a recovery.
+//! (`replica::history`), nodes that were replaced, and nodes from the other side of a recovery.
 //!
 //! Both ends of a connection check the other's hello. The end that learns that it is the outdated one is fenced: it accepts
 //! nothing more, and tells its [`Local`] node, which stops. Always holds: only a node with a certificate of the cluster can
@@ -14,7 +14,7 @@ use base::{BootId, NodeId};
 use catalog::Catalog;
 use minicbor::{Decode, Encode};
 use parking_lot::{Mutex, RwLock};
-use replica::transport::history::{Mark, Witness};
+use replica::history::{Mark, Witness};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 

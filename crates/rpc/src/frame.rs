@@ -31,7 +31,7 @@ pub(crate) struct Frame {
     /// The numbers of requests that the caller cancels. From the caller only.
     #[cbor(n(5), default)]
     pub(crate) cancelled: Vec<u64>,
-    /// The number of writes to the sender's Raft log (`replica::transport::history`). From the caller only. Since version 4.
+    /// The number of writes to the sender's Raft log (`replica::history`). From the caller only. Since version 4.
     #[n(6)]
     pub(crate) writes: Option<u64>,
 }

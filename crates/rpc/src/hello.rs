@@ -7,7 +7,7 @@
 use base::versions::{SUPPORTED, Versions};
 use base::{BootId, NodeId};
 use minicbor::{Decode, Encode};
-use replica::transport::history::{History, Mark};
+use replica::history::{History, Mark};
 use tonic::Status;
 
 /// Maximum number of characters of another cluster's id in an error message.

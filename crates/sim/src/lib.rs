@@ -14,6 +14,7 @@ mod checks_at_end;
 mod client;
 mod cluster;
 mod faults;
+mod fence;
 mod groups;
 mod history;
 mod large;

@@ -86,6 +86,12 @@ impl SimulatedNode {
         self.clock.correct_time();
     }
 
+    /// Replaces the disk by a copy or a snapshot, whose bound of the clock may be older.
+    pub(crate) fn replace_disk(&self, disk: MemoryDisk) {
+        *self.disk.lock() = disk;
+        *self.told.lock() = Timestamp::default();
+    }
+
     /// Sets the wall clock to a wrong time. Returns how far it is ahead, or `None` if the disk is new: with a clock that
     /// is far behind and nothing on its disk, a node would refuse all others until somebody corrects the clock.
     pub(crate) fn set_wrong_time(&self, world: &World) -> Option<i64> {

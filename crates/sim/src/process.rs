@@ -12,10 +12,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use base::{HybridClock, NodeId, ReplicaId, ShardId};
+use base::{BootId, HybridClock, NodeId, ReplicaId, ShardId};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
+use replica::history::Witness;
 use replica::snapshot::SnapshotOffer;
 use replica::spawn::{Spawner, Work};
 use replica::trace::{Event, TraceSink};
@@ -46,6 +47,8 @@ pub(crate) struct Process {
     pub(crate) host: Host,
     /// Identifies the process within the run.
     pub(crate) boot: u64,
+    /// The history of its disk, in a whole cluster.
+    pub(crate) witness: Option<Arc<Witness>>,
     /// The router for clients of a whole cluster. It is set when the process has a copy of the catalog.
     router: OnceLock<Arc<Router>>,
     environment: Arc<Environment>,
@@ -134,11 +137,22 @@ impl Process {
             },
             Kind::Large(_) => CompactionPolicy::default(),
         };
+        let witness = match world.options.kind() {
+            Kind::Cluster | Kind::Scenario => {
+                let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
+                Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
+            }
+            Kind::Groups | Kind::Large(_) => None,
+        };
+        let log_writer: Arc<dyn LogWriter> = match &witness {
+            Some(witness) => witness.clone(),
+            None => environment.clone(),
+        };
         let started = Host::start(HostOptions {
             node,
             store,
             raft_log: Arc::new(log),
-            log_writer: environment.clone(),
+            log_writer,
             clock: environment.clock.clone(),
             entropy: world.clone(),
             spawner: environment.clone(),
@@ -148,9 +162,13 @@ impl Process {
             bug: world.options.bug,
         });
         match started.await {
-            Ok(host) => {
-                Ok(Process { host, boot: world.history.lock().now(), router: OnceLock::new(), environment })
-            }
+            Ok(host) => Ok(Process {
+                host,
+                boot: world.history.lock().now(),
+                witness,
+                router: OnceLock::new(),
+                environment,
+            }),
             Err(fault) => {
                 environment.end();
                 Err(fault)
@@ -391,7 +409,7 @@ impl LogWriter for Environment {
 
 impl Transport for Environment {
     fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, urgency: Urgency) {
-        if !self.has_ended() {
+        if !self.has_ended() && self.world.shake_hands(self.node, to) {
             let clock = self.world.tell_clock(self.node, &self.clock);
             self.world.send_frame(self.node, to, shard, Frame { clock, messages }, urgency);
         }

@@ -88,6 +88,9 @@ impl PeerConnections {
         let Some(process) = self.world.node(to).process() else {
             return Err(PeerFailure::Unreachable(format!("{to} does not accept connections")));
         };
+        if !self.world.shake_hands(self.from, to) {
+            return Err(PeerFailure::Unreachable(format!("{to} refuses this node")));
+        }
         let duplicated = may_repeat(&request) && self.world.network.duplicates(&self.world);
         if duplicated {
             // Simulate a retry while the first attempt is still running. The answer to the first attempt is lost.

@@ -71,6 +71,7 @@ pub(super) struct Image {
 
 /// One record. Records of a stream reach the disk in order, but streams may overtake each other, as tables and journals
 /// do.
+#[derive(Clone)]
 struct Record {
     stream: Option<KeyspaceName>,
     bytes: Bytes,
@@ -102,6 +103,17 @@ impl MemoryDisk {
         let mut disk = self.shared.lock();
         disk.store.crash(choose);
         disk.log.crash(choose);
+    }
+
+    /// Another disk with the records that this one has now, like a snapshot or a copy of the directory.
+    pub fn copy(&self) -> MemoryDisk {
+        let (disk, copy) = (self.shared.lock(), MemoryDisk::new());
+        let copied = |image: &Image| {
+            let records = image.records.clone();
+            Image { records, synced: image.synced, bytes: image.bytes, ..Image::default() }
+        };
+        *copy.shared.lock() = Disk { store: copied(&disk.store), log: copied(&disk.log), ..Disk::default() };
+        copy
     }
 
     /// Makes the next fsync of `part` fail. A crash afterwards may or may not lose the unsynced records.

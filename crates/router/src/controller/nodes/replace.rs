@@ -11,6 +11,7 @@ use base::id::CATALOG_SHARD;
 use base::{Code, Error, NodeId, Result, ShardId};
 use bson::{Bson, Document};
 use catalog::{Catalog, Command, NodeFacts, NodeRecord};
+use replica::bugs::Bug;
 
 use crate::controller::Controller;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -34,7 +35,9 @@ impl Controller {
             return Err(Error::bad_value(format!("the directory belongs to {name}, not to {}", facts.name)));
         }
         catalog.check_supports(facts.versions)?;
-        self.check_silent(member).await?;
+        if !self.cluster.has_bug(Bug::RunningNodeReplaced) {
+            self.check_silent(member).await?;
+        }
         self.check_majorities(&catalog, member.id).await?;
         // The catalog replaces the member that has the name and the address of a joining node.
         let facts = NodeFacts { name, ..facts };

@@ -4,6 +4,7 @@
 //! prepared transaction or a commit record.
 
 mod commits;
+mod directories;
 mod fixture;
 mod reshards;
 mod snapshots;
@@ -53,6 +54,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     statements::a_validator_overtakes_an_ordered_insert,
     reshards::a_node_reads_that_has_missed_a_split,
     reshards::a_node_writes_that_has_missed_a_split,
+    directories::a_disk_snapshot_is_restored,
+    directories::a_copy_runs_before_the_original,
 ];
 
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.

@@ -20,6 +20,8 @@ use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
 use storage::{Fault, LogBatch, LogWriter, RaftLog, WriteDone};
 
+use crate::bugs::{Bug, InjectedBug};
+
 /// Keys among the node's values in the Raft log: the history at the last start, the count since then, and the marks of
 /// other nodes.
 const HISTORY_KEY: &str = "history";
@@ -90,6 +92,7 @@ pub struct Witness {
     submitted: Mutex<u64>,
     durable: Arc<AtomicU64>,
     peers: Mutex<Peers>,
+    bug: InjectedBug,
 }
 
 struct Peers {
@@ -116,7 +119,14 @@ impl Witness {
             submitted: Mutex::new(writes),
             durable: Arc::new(AtomicU64::new(writes)),
             peers: Mutex::new(Peers { marks, is_stored: true }),
+            bug: InjectedBug::default(),
         })
+    }
+
+    /// The same witness with the bug that a simulation injects.
+    #[must_use]
+    pub fn with_bug(self, bug: InjectedBug) -> Witness {
+        Witness { bug, ..self }
     }
 
     /// The number of fsynced writes. Read it after the message that it accompanies is complete.
@@ -145,6 +155,7 @@ impl Witness {
             let mut peers = self.peers.lock();
             if let Some(known) = peers.marks.get(&node).filter(|known| known.boot != history.boot())
                 && !history.contains(*known)
+                && !(self.bug.is(Bug::ForkJudgedByCount) && history.newest.writes >= known.writes)
             {
                 return Err(*known);
             }
@@ -183,6 +194,9 @@ impl LogWriter for Witness {
         let mut submitted = self.submitted.lock();
         *submitted += 1;
         let (writes, durable) = (*submitted, self.durable.clone());
+        if self.bug.is(Bug::CountToldBeforeFsync) {
+            durable.fetch_max(writes, Ordering::SeqCst);
+        }
         // The bound of the clock is a batch without replicas, and is written every few seconds.
         if batch.replicas.is_empty() || writes.is_multiple_of(PEERS_EVERY_WRITES) {
             batch.node.extend(self.take_peers());
@@ -274,7 +288,8 @@ mod tests {
     fn a_node_that_has_restarted_very_often_is_admitted_by_one_that_was_away() {
         let (witness, log) = (start(&new_log(), 0), new_log());
         assert_eq!(witness.admit(PEER, &start(&log, 1).history()), Ok(()));
-        let history = (2..300).map(|boot| start(&log, boot).history()).last().expect("some starts");
+        (2..300).for_each(|boot| drop(start(&log, boot)));
+        let history = start(&log, 300).history();
         assert_eq!(history.earlier.len(), PROCESSES_MAX);
         assert_eq!(witness.admit(PEER, &history), Ok(()));
     }

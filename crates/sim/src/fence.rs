@@ -1,0 +1,42 @@
+//! Simulates the handshake between nodes, in which each checks the history of the other's directory.
+//!
+//! The simulated network has no connections, so every message of a whole cluster begins with one. A fenced process stops
+//! with a fault, which is a violation unless a scenario expects it. So every run checks that no crash, torn write or failed
+//! fsync looks like an old directory.
+
+use base::NodeId;
+use replica::bugs::Bug;
+use replica::history::Witness;
+use storage::Fault;
+
+use crate::process::Process;
+use crate::run::Kind;
+use crate::world::World;
+
+impl World {
+    /// Whether the processes of two nodes accept each other. Fences one whose directory lacks what the other has seen.
+    pub(crate) fn shake_hands(&self, from: NodeId, to: NodeId) -> bool {
+        if self.network.is_blocked(from, to) || self.options.bug.is(Bug::OldDirectoryAdmitted) {
+            return true;
+        }
+        let (Some(one), Some(other)) = (self.node(from).process(), self.node(to).process()) else {
+            // In a whole cluster, a process that starts later must not get the message without a handshake.
+            return matches!(self.options.kind(), Kind::Groups | Kind::Large(_));
+        };
+        admits(&other, &one) && admits(&one, &other)
+    }
+}
+
+fn admits(judge: &Process, judged: &Process) -> bool {
+    let (Some(witness), Some(own)) = (&judge.witness, &judged.witness) else { return true };
+    let is_admitted = is_admitted(witness, judged.node(), own);
+    if !is_admitted {
+        judged.host.fault_latch().set(Fault::corruption(format!("{} has fenced it", judge.node())));
+    }
+    is_admitted
+}
+
+/// Whether a witness accepts the process with the witness `own` as a node.
+pub(crate) fn is_admitted(witness: &Witness, node: NodeId, own: &Witness) -> bool {
+    witness.admit(node, &own.history()).is_ok()
+}
