@@ -158,6 +158,9 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
 /// The part of [`plan`] that only depends on the catalog: it replaces missing replicas and those on dead nodes, and
 /// drains nodes. Every node that is not marked as dead counts as reachable.
 pub fn repairs(catalog: &Catalog) -> Vec<Proposal> {
+    if catalog.cluster().is_read_only {
+        return Vec::new();
+    }
     repair::plan(&mut Model::new(catalog))
 }
 

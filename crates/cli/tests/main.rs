@@ -12,6 +12,7 @@ mod import_export;
 mod literal_properties;
 mod manual;
 mod process;
+mod recover;
 mod refusals;
 mod scripts;
 mod sign_in;

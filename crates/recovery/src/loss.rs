@@ -41,7 +41,7 @@ impl fmt::Display for Loss {
             Loss::Damaged(namespace, shard, documents, damage) => write!(
                 f,
                 "Shard {shard} of {namespace} has only a damaged copy ({damage}). It keeps the {documents} documents that \
-                 can be read, and the others are lost."
+                 can be read, and any others are lost."
             ),
             Loss::Incomplete(namespace, shard) => write!(
                 f,

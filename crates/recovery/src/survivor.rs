@@ -20,6 +20,9 @@ use storage::{Direction, Fault, KeyRange, KeyspaceName, RaftLog, Store, View};
 use crate::Purpose;
 use crate::report::{CatalogCopy, Position, Report, ShardCopy};
 
+/// Bytes of the store that are checked at a time.
+const VERIFIED_BYTES: u64 = 64 << 20;
+
 /// A stopped node.
 pub struct Survivor {
     /// The id of its cluster.
@@ -30,6 +33,12 @@ pub struct Survivor {
     pub store: Arc<dyn Store>,
     /// Its Raft log, if that opens.
     pub log: Option<Arc<dyn RaftLog>>,
+}
+
+/// The keyspace of a replica, and the damage that the store has found in it.
+pub(crate) struct Keyspace {
+    pub(crate) name: KeyspaceName,
+    damage: Option<Fault>,
 }
 
 /// A replica with all entries of its log.
@@ -47,15 +56,17 @@ impl Survivor {
         let clock = self.log.as_deref().and_then(|log| offline::clock(log).ok()).unwrap_or_default();
         let (cluster_id, node, nonce) = (self.cluster_id.clone(), self.node, nonce.cast_signed());
         let mut report = Report { cluster_id, node, nonce, clock, catalog: None, shards: Vec::new() };
-        let damaged: BTreeMap<KeyspaceName, Fault> = self.store.damaged().into_iter().collect();
+        // Damage that concerns no single keyspace shows when they are read.
+        while purpose == Purpose::Recover && self.store.verify(VERIFIED_BYTES) == Ok(false) {}
         let set_aside = self.log.as_deref().and_then(|log| replicas_set_aside(log).ok()).unwrap_or_default();
-        for name in self.keyspaces()?.into_values() {
+        for keyspace in self.keyspaces()?.into_values() {
+            let name = keyspace.name;
             // Nothing is left of it.
-            let Ok(replayed) = self.replay(name) else { continue };
+            let Ok(replayed) = self.replay(&keyspace) else { continue };
             report.clock = report.clock.max(replayed.time);
             let damage = match set_aside.contains(&name.replica) {
                 true => Some("its node has set it aside, and its documents may be wrong".to_owned()),
-                false => damaged.get(&name).filter(|_| replayed.uses_store).map(Fault::to_string),
+                false => keyspace.damage.filter(|_| replayed.uses_store).map(|fault| fault.message),
             };
             if name.shard == CATALOG_SHARD {
                 report.catalog = catalog_copy(&replayed).or(report.catalog);
@@ -72,13 +83,22 @@ impl Survivor {
         Ok(report)
     }
 
-    pub(crate) fn keyspaces(&self) -> storage::Result<BTreeMap<base::ReplicaId, KeyspaceName>> {
+    pub(crate) fn keyspaces(&self) -> storage::Result<BTreeMap<base::ReplicaId, Keyspace>> {
         let names = offline::keyspaces(self.store.as_ref(), self.log.as_deref())?;
-        Ok(names.into_iter().map(|name| (name.replica, name)).collect())
+        let mut damaged: BTreeMap<KeyspaceName, Fault> = self.store.damaged().into_iter().collect();
+        Ok(names
+            .into_iter()
+            .map(|name| (name.replica, Keyspace { name, damage: damaged.remove(&name) }))
+            .collect())
     }
 
-    pub(crate) fn replay(&self, name: KeyspaceName) -> storage::Result<Replayed> {
-        let stored = offline::read(self.store.as_ref(), self.log.as_deref(), name)?;
+    pub(crate) fn replay(&self, keyspace: &Keyspace) -> storage::Result<Replayed> {
+        let stored = offline::read(
+            self.store.as_ref(),
+            self.log.as_deref(),
+            keyspace.name,
+            keyspace.damage.is_some(),
+        )?;
         let uses_store = stored.view.is_some();
         let below = stored.view.unwrap_or_else(|| Arc::new(EmptyView));
         Ok(Replayed {

@@ -25,7 +25,7 @@ impl Plan {
     pub fn size_bytes(&self, survivor: &Survivor) -> storage::Result<u64> {
         let names = survivor.keyspaces()?;
         let kept = self.shards_on(survivor.node).filter_map(|shard| names.get(&shard.copy.as_ref()?.replica));
-        Ok(kept.filter_map(|name| survivor.store.size_bytes(*name).ok()).sum())
+        Ok(kept.filter_map(|keyspace| survivor.store.size_bytes(keyspace.name).ok()).sum())
     }
 
     /// Writes the survivor's part.
@@ -65,7 +65,7 @@ impl Plan {
             let mut last = KvBatch::default();
             if let Some(copy) = &shard.copy {
                 let gone = || Fault::corruption(format!("the copy of {} is no longer there", copy.shard));
-                last = fill(shard, name, survivor.replay(*names.get(&copy.replica).ok_or_else(gone)?)?.view)?;
+                last = fill(shard, name, survivor.replay(names.get(&copy.replica).ok_or_else(gone)?)?.view)?;
             }
             last.ops.extend(shard.state.initial_batch().ops);
             shard.group.complete(store, name.replica, last)?;

@@ -51,11 +51,12 @@ pub fn keyspaces(store: &dyn Store, log: Option<&dyn RaftLog>) -> storage::Resul
     Ok(names.into_values().collect())
 }
 
-/// Reads a replica. Faults if neither the store nor the Raft log has its beginning.
+/// Reads a replica, whose keyspace may be known to be damaged. Faults if neither the store nor the Raft log has its beginning.
 pub fn read(
     store: &dyn Store,
     log: Option<&dyn RaftLog>,
     name: KeyspaceName,
+    is_damaged: bool,
 ) -> storage::Result<StoredReplica> {
     let logged = log.and_then(|log| Some((log, log.state(name.replica).ok()??)));
     // A log that was never compacted does not depend on the keyspace, which may be damaged or not durable yet.
@@ -66,9 +67,8 @@ pub fn read(
     });
     let stored =
         store.view(name).and_then(|view| Ok(StoredReplica::at(Some(view.clone()), view.applied_index()?)));
-    let is_damaged = || store.damaged().iter().any(|(damaged, _)| *damaged == name);
     let mut replica = match (stored, from_log) {
-        (Ok(stored), Some(from_log)) if stored.index < from_log.index || is_damaged() => from_log,
+        (Ok(stored), Some(from_log)) if stored.index < from_log.index || is_damaged => from_log,
         (Err(_), Some(from_log)) => from_log,
         (stored, _) => stored?,
     };

@@ -17,6 +17,7 @@ use storage::DataDirectory;
 use tls::NodeTls;
 
 use crate::certificates::now_s;
+use crate::node::rebuild::{FENCED_FILE, SUCCESSOR_FILE};
 use crate::stopped::{self, StoppedNode};
 use crate::{Failure, OsEntropy};
 
@@ -98,8 +99,9 @@ impl Recovery {
         for (node, replacement) in self.pending.into_iter().zip(replacements) {
             let StoppedNode { mut directory, survivor } = node;
             drop(survivor);
+            // The recovered node must not wait to be rebuilt by the nodes that it has given up.
+            [FENCED_FILE, SUCCESSOR_FILE].iter().try_for_each(|name| directory.unsave(name))?;
             kept.push(directory.replace(replacement, "psdb recover has replaced this data")?);
-            ["fenced", "successor"].iter().try_for_each(|name| directory.unsave(name))?;
         }
         Ok(kept)
     }
@@ -117,7 +119,8 @@ impl Recovery {
             )));
         }
         let (store, log) = (stopped::open_store(&replacement, None)?, stopped::open_log(&replacement)?);
-        self.plan.write(&node.survivor, store.as_ref(), log.as_ref())?;
+        self.plan.write(&node.survivor, store.as_ref(), &log)?;
+        log.begin_recording()?;
         Ok(replacement)
     }
 

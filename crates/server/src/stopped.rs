@@ -32,7 +32,7 @@ impl StoppedNode {
         let identity = directory.identity().cloned().ok_or_else(|| no_node(path))?;
         let store = open_store(&directory, cache_bytes)?;
         let log = match directory.check_raft_log().and_then(|()| open_log(&directory)) {
-            Ok(log) => Some(log),
+            Ok(log) => Some(Arc::new(log) as Arc<dyn RaftLog>),
             Err(fault) if fault.kind == FaultKind::Io => return Err(fault.into()),
             Err(_) => None,
         };
@@ -72,6 +72,6 @@ pub(crate) fn open_store(
     Ok(Arc::new(DiskStore::open(&directory.store_path(), options)?))
 }
 
-pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<Arc<dyn RaftLog>> {
-    Ok(Arc::new(EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())?))
+pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<EngineRaftLog> {
+    EngineRaftLog::open(&directory.raft_path(), &LogOptions::default())
 }

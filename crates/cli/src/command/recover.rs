@@ -54,6 +54,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             "nothing was changed. To follow this plan, repeat the command with --yes",
         ));
     }
+    output::say("Writing the recovered data. This takes about as long as copying it.")?;
     for folder in recovery.apply().await? {
         output::say(format!(
             "The old data is kept in {}. Delete it when you no longer need it.",

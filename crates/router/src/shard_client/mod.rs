@@ -105,6 +105,13 @@ impl ShardClient {
         asked: Asked,
     ) -> Result<(NodeId, OperationReply)> {
         let Asked { place, node, operation } = asked;
+        if place.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
+            let message = format!(
+                "This read-only node has no copy of shard {} of {}. Read the directory of another node.",
+                place.shard, place.record.namespace
+            );
+            return Err(Error::new(Code::SHARD_NOT_FOUND, message));
+        }
         if node.is_none() && cx.reads.mode != ReadMode::Primary {
             return self.read_by_preference(cx, &place, operation).await;
         }

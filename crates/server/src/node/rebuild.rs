@@ -30,9 +30,9 @@ use crate::place::{JoiningNode, Place, joined, random_id};
 use crate::{Failure, certificates};
 
 /// The saved file of a node that was fenced.
-const FENCED_FILE: &str = "fenced";
+pub(crate) const FENCED_FILE: &str = "fenced";
 /// The saved file of a node that the cluster has replaced, until it has its new identity.
-const SUCCESSOR_FILE: &str = "successor";
+pub(crate) const SUCCESSOR_FILE: &str = "successor";
 /// The variable in which a process tells its next program the number of rebuilds in a row, a space, and the fault.
 const FAULT_VARIABLE: &str = "PSDB_INTERNAL_REBUILD";
 /// A node that needs more rebuilds in a row has a bad disk. Each one leaves a copy of its data behind.
