@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
-use catalog::Catalog;
+use catalog::{Catalog, NodeFacts};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use router::Host;
@@ -54,6 +54,8 @@ pub(crate) struct Locator {
 pub(crate) struct State {
     /// What the catalog says.
     listed: Addresses,
+    /// The addresses for clients of the same members.
+    listed_for_clients: Addresses,
     /// Members that this node's copy of the catalog lacks, for as long as it may be outdated.
     unlisted: Addresses,
     /// Where members have answered. These addresses come before all others.
@@ -130,15 +132,23 @@ impl Locator {
         let connected = self.connected();
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        for (node, address) in listed.iter().filter(|(node, _)| **node != own) {
-            let Some(former) = state.listed.get(node).filter(|former| *former != address) else { continue };
-            let name = catalog.node(*node).map_or("", |record| &record.facts.name);
-            let text =
-                format!("node {name} has changed its address for other nodes from {former} to {address}");
+        for record in catalog.nodes().filter(|record| record.id != own && listed.contains_key(&record.id)) {
+            let (node, NodeFacts { name, listen, peer, .. }) = (record.id, &record.facts);
+            let former_listen = state.listed_for_clients.insert(node, listen.clone());
+            let (Some(former_listen), Some(former_peer)) = (former_listen, state.listed.get(&node)) else {
+                continue;
+            };
+            if (&former_listen, former_peer) == (listen, peer) {
+                continue;
+            }
+            let text = format!(
+                "node {name} has changed its address from {former_listen} to {listen} (for other nodes: from \
+                 {former_peer} to {peer})"
+            );
             self.warnings.set(&format!("moved {node}"), text);
-            state.moved.insert(*node, Instant::now());
-            if !connected.contains_key(node) {
-                state.found.remove(node);
+            state.moved.insert(node, Instant::now());
+            if !connected.contains_key(&node) {
+                state.found.remove(&node);
             }
         }
         state.gone = catalog.nodes().map(|node| node.id).filter(|node| !listed.contains_key(node)).collect();

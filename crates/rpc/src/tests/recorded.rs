@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use base::NodeId;
 use base::cbor::{decode, encode};
 use base::versions::SUPPORTED;
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -20,6 +21,7 @@ use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use super::samples;
 use crate::codec::Message;
 use crate::frame::{Frame, Ping, Pong};
+use crate::introduction::{Introduction, KnownAddresses};
 use crate::member::{Greeting, JoinAnswer, JoinRequest};
 use crate::raft_message::RaftMessage;
 use crate::snapshot::{SnapshotAnswer, SnapshotPart};
@@ -36,6 +38,9 @@ fn kind<T: Message>(samples: Vec<T>) -> Kind {
 }
 
 fn kinds() -> BTreeMap<&'static str, Kind> {
+    let (cluster_id, address) = ("blue".to_owned(), "db1:27117".to_owned());
+    let known = KnownAddresses { members: [(NodeId(1), address.clone())].into() };
+    let introduction = Introduction { cluster_id, from: NodeId(1), to: NodeId(2), address };
     BTreeMap::from([
         ("request", kind::<PeerRequest>(samples::requests())),
         ("answer", kind::<Result<PeerReply, PeerFailure>>(samples::answers())),
@@ -48,6 +53,8 @@ fn kinds() -> BTreeMap<&'static str, Kind> {
         ("join-request", kind::<JoinRequest>(samples::join_requests())),
         ("join-answer", kind::<JoinAnswer>(samples::join_answers())),
         ("greeting", kind::<Greeting>(samples::greetings())),
+        ("introduction", kind(vec![introduction])),
+        ("known-addresses", kind(vec![KnownAddresses::default(), known])),
     ])
 }
 
