@@ -14,7 +14,7 @@ use base::{Generation, HybridClock, LogIndex, NodeId, ReplicaId, ShardId, Term, 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use storage::{Fault, KeyspaceName, KvBatch, LogBatch, ReplicaLogState};
+use storage::{Fault, KeyspaceName, KvBatch, LogBatch, Progress, ReplicaLogState};
 use tokio::sync::oneshot;
 
 use crate::clock_bound;
@@ -85,6 +85,14 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// there may be no leaders yet. Damaged replicas of shards are not opened. Faults if anything else on disk is
     /// damaged or inconsistent.
     pub fn start(options: HostOptions) -> BoxFuture<'static, storage::Result<Self>> {
+        Self::start_with_progress(options, Arc::default())
+    }
+
+    /// The same, and reports each replica that is opened.
+    pub fn start_with_progress(
+        options: HostOptions,
+        progress: Arc<Progress>,
+    ) -> BoxFuture<'static, storage::Result<Self>> {
         Box::pin(async move {
             let context = Arc::new(HostContext::new(options));
             let host = HostOf {
@@ -120,6 +128,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 open::remove(&context, name).await?;
             }
             let known = KnownDamage::read(&context)?;
+            let mut shards = BTreeMap::new();
+            progress.begin("opening the replicas", found.len());
             for (replica, state) in found {
                 if state.shard == CATALOG_SHARD {
                     known
@@ -127,9 +137,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                         .into_iter()
                         .for_each(|opened| host.list_catalog(opened));
                 } else if let Some(opened) = known.open(&context, replica, &state)? {
-                    host.list_shard(state.shard, opened);
+                    shards.insert(state.shard, Running { handle: opened.handle, shared: opened.shared });
                 }
+                progress.step();
             }
+            host.inner.shards.store(Arc::new(shards));
             host.check_repairable()?;
             host.start_flushing();
             Ok(host)
