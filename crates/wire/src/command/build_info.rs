@@ -32,6 +32,6 @@ fn run(_call: &Call<'_>) -> Result<Reply> {
     reply.i32("bits", i32::try_from(usize::BITS).unwrap_or(64));
     reply.bool("debug", cfg!(debug_assertions));
     reply.count("maxBsonObjectSize", DOCUMENT_BYTES_MAX as u64);
-    reply.values("storageEngines", &[bson::Bson::String("fjall".to_owned())]);
+    reply.values("storageEngines", &[bson::Bson::String("psdb".to_owned())]);
     Ok(reply.ok())
 }

@@ -82,7 +82,7 @@ pub(super) fn status(state: &WireState) -> Document {
         },
         "metrics": work(state),
         "transactions": transactions(state),
-        "storageEngine": { "name": "fjall", "persistent": true, "supportsCommittedReads": true },
+        "storageEngine": { "name": "psdb", "persistent": true, "supportsCommittedReads": true },
         "psdb": state.facts.status(),
     }
 }
