@@ -29,6 +29,9 @@ const TRACE_LINES_MAX: u64 = 1_000_000;
 /// Most nodes that a cluster has in a run, including those that replace lost ones.
 const CLUSTER_NODES_MAX: u32 = 9;
 
+/// The ids of the nodes that join after a scenario has recovered its five nodes. A recovery skips a thousand ids.
+const JOINING_AFTER_RECOVERY: std::ops::Range<u32> = 1_006..1_008;
+
 /// The shared state of a run.
 pub(crate) struct World {
     pub(crate) options: Options,
@@ -87,6 +90,7 @@ impl World {
             Kind::Groups | Kind::Large(_) => numbers(total).map(|node| (node, node.get())).collect(),
             Kind::Cluster | Kind::Scenario => BTreeMap::new(),
         };
+        let after_recovery = JOINING_AFTER_RECOVERY.map(NodeId).filter(|_| options.kind() == Kind::Scenario);
         let started = Instant::now();
         World {
             options,
@@ -95,7 +99,10 @@ impl World {
             network: Network::default(),
             gates: Gates::default(),
             founders: numbers(founders).collect(),
-            nodes: numbers(total).map(|id| (id, SimulatedNode::new(id, started))).collect(),
+            nodes: numbers(total)
+                .chain(after_recovery)
+                .map(|id| (id, SimulatedNode::new(id, started)))
+                .collect(),
             members: Mutex::new(members),
             joined: AtomicU32::new(0),
             is_faulting: AtomicBool::new(true),

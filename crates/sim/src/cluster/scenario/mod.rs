@@ -6,6 +6,7 @@
 mod commits;
 mod directories;
 mod fixture;
+mod recoveries;
 mod reshards;
 mod snapshots;
 mod statements;
@@ -56,6 +57,10 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     reshards::a_node_writes_that_has_missed_a_split,
     directories::a_disk_snapshot_is_restored,
     directories::a_copy_runs_before_the_original,
+    recoveries::the_longest_log_is_not_the_newest,
+    recoveries::nodes_are_lost_during_transactions_and_a_split,
+    recoveries::a_prepared_shard_is_older_than_its_anchor,
+    recoveries::the_catalog_is_older_than_the_shards,
 ];
 
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
