@@ -3,8 +3,6 @@
 //! Owner loops call it, so it must not block. Messages may be lost, delayed, duplicated or reordered, but not changed.
 //! Snapshots are sent separately, because they are large: see [`crate::snapshot`].
 
-pub use crate::history;
-
 use base::{NodeId, ShardId};
 use raft::eraftpb::{Message, MessageType};
 use tokio::time::Instant;

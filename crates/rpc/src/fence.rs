@@ -28,8 +28,8 @@ pub trait Local: Send + Sync + 'static {
     /// This node's copy of the catalog, if it has one.
     fn catalog(&self) -> Option<Arc<Catalog>>;
 
-    /// Stops this node. Called at most once, with a sentence for the operator.
-    fn fence(&self, reason: String);
+    /// Stops this node. Called at most once, with a sentence for the operator, and whether a recovery has left it behind.
+    fn fence(&self, reason: String, is_left_behind: bool);
 }
 
 /// See the module's comment. It checks nothing until it is started.
@@ -191,7 +191,7 @@ impl Started {
             Refusal::Lacks(_) | Refusal::Recoveries(_) => return,
         };
         if !self.is_fenced.swap(true, Ordering::SeqCst) {
-            self.local.fence(reason);
+            self.local.fence(reason, matches!(said, Refusal::Recoveries(_)));
         }
     }
 
@@ -218,4 +218,88 @@ impl Admitted {
 
 fn refusal(code: Code, message: String, refusal: &Refusal) -> Status {
     Status::with_details(code, message, base::cbor::encode(refusal).expect("numbers always encode").into())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use storage::memory::{MemoryDisk, MemoryLogWriter};
+    use storage::{LogBatch, LogWriter};
+
+    use super::*;
+    use crate::hello::Identity;
+
+    /// A node without a catalog that records why it was fenced.
+    #[derive(Default)]
+    struct Reasons(Mutex<Vec<String>>);
+
+    impl Local for Reasons {
+        fn catalog(&self) -> Option<Arc<Catalog>> {
+            None
+        }
+
+        fn fence(&self, reason: String, _: bool) {
+            self.0.lock().push(reason);
+        }
+    }
+
+    struct Node {
+        identity: Identity,
+        fence: Fence,
+        witness: Arc<Witness>,
+        reasons: Arc<Reasons>,
+    }
+
+    impl Node {
+        fn start(node: u32, boot: u64, disk: &MemoryDisk) -> Node {
+            let log = Arc::new(disk.open().expect("intact").1);
+            let writer = Arc::new(MemoryLogWriter::new(log.clone()));
+            let witness = Arc::new(Witness::open(log.as_ref(), writer, BootId(boot)).expect("opens"));
+            let (fence, reasons) = (Fence::default(), Arc::new(Reasons::default()));
+            fence.start(witness.clone(), reasons.clone());
+            let identity = Identity { cluster_id: "blue".to_owned(), node: NodeId(node), boot: BootId(boot) };
+            Node { identity, fence, witness, reasons }
+        }
+
+        fn hello(&self, to: u32) -> Hello {
+            self.fence.complete(self.identity.hello(NodeId(to)))
+        }
+
+        fn is_fenced(&self) -> bool {
+            !self.reasons.0.lock().is_empty()
+        }
+    }
+
+    /// A hello with all fields.
+    pub(crate) fn hello_after_restart() -> Hello {
+        let disk = MemoryDisk::new();
+        drop(Node::start(1, 5, &disk));
+        let seen = Some(Mark { boot: BootId(u64::MAX), writes: 7 });
+        Hello { seen, recoveries: Some(vec![-3]), ..Node::start(1, 6, &disk).hello(2) }
+    }
+
+    #[test]
+    fn only_an_authenticated_node_can_fence_this_one() {
+        let node = Node::start(2, 1, &MemoryDisk::new());
+        assert!(node.fence.check(&hello_after_restart(), false).is_ok() && !node.is_fenced());
+        assert_eq!(node.witness.mark_of(NodeId(1)), None);
+        assert!(node.fence.check(&hello_after_restart(), true).is_err() && node.is_fenced());
+    }
+
+    #[tokio::test]
+    async fn a_fresh_copy_waits_while_the_original_is_heard_and_is_fenced_after_its_next_write() {
+        let (judge, disk) = (Node::start(1, 1, &MemoryDisk::new()), MemoryDisk::new());
+        tokio::time::pause();
+        let original = Node::start(2, 2, &disk);
+        let stream = judge.fence.check(&original.hello(1), true).expect("admitted");
+        let copy = Node::start(2, 3, &disk.copy());
+        let call = || {
+            copy.fence.refused(NodeId(1), &judge.fence.check(&copy.hello(1), true).err().expect("refused"))
+        };
+        call();
+        assert!(!copy.is_fenced(), "the original may have just crashed");
+        original.witness.submit(LogBatch::default(), Box::new(drop));
+        stream.hear(original.fence.writes()).expect("it is still the node");
+        call();
+        assert!(copy.is_fenced() && !original.is_fenced());
+    }
 }

@@ -702,13 +702,18 @@ pub(super) fn frames() -> Vec<Frame> {
             ..Frame::default()
         },
         Frame { clock, answers: vec![numbered(1)], ..Frame::default() },
+        Frame {
+            hello: Some(crate::fence::tests::hello_after_restart()),
+            writes: Some(9),
+            ..Frame::default()
+        },
     ]
 }
 
 pub(super) fn pings() -> Vec<Ping> {
     vec![
         Ping { hello: Some(hello()), number: 0, writes: None },
-        Ping { hello: None, number: u64::MAX, writes: None },
+        Ping { hello: None, number: u64::MAX, writes: Some(9) },
     ]
 }
 

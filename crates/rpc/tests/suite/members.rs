@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use super::support::{LONG, Node, without_certificate};
 
-fn request(cluster_name: Option<&str>) -> JoinRequest {
+pub(crate) fn request(cluster_name: Option<&str>) -> JoinRequest {
     JoinRequest {
         name: "new".to_owned(),
         listen: "a:1".to_owned(),

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base::{Code, NodeId};
 use router::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
 use rpc::{MemberSecurity, NetworkOptions, Security, greet};
-use tls::{Authority, NodeTls, node_name};
+use tls::{Authority, Expected, NodeTls, node_name};
 use tokio::task::JoinHandle;
 
 use super::support::{LONG, NOW_MS, Node, clock, eventually, identity, patient, without_certificate};
@@ -98,6 +98,27 @@ async fn without_a_certificate_a_caller_can_only_greet_and_join() {
         refused(&other, member.id, "").await;
     }
     assert!(member.service.received().is_empty());
+}
+
+#[tokio::test]
+async fn only_the_certificate_of_a_node_can_ask_for_its_replacement() {
+    let authority = authority();
+    let (member, two) = (certified(&authority, 1, 1).await, certified(&authority, 2, 2).await);
+    let ask = async |security: &Arc<Security>, expected: Expected, former: u32| {
+        let request = super::members::request(None);
+        format!(
+            "{:?}",
+            rpc::replace(&member.address, security, expected, NodeId(former), request, LONG).await
+        )
+    };
+    let expected = Expected::Node(node_name("blue", member.id));
+    let reaches_service = ask(&two.security, expected.clone(), 2).await;
+    assert!(reaches_service.contains("cannot replace n2"), "{reaches_service}");
+    for refused in
+        [ask(&two.security, expected, 3).await, ask(&without_certificate(), Expected::Anyone, 3).await]
+    {
+        assert!(refused.contains("the certificate is not that of n3"), "{refused}");
+    }
 }
 
 #[tokio::test]

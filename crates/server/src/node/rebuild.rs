@@ -46,12 +46,16 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The interval in which a recovered cluster calls the nodes that it has given up.
 const DISMISSAL_INTERVAL: Duration = Duration::from_secs(5);
+const JOIN_ADVICE: &str =
+    "To use this machine again, move the data directory away and start the node with --join";
 
 /// The contents of [`FENCED_FILE`].
 #[derive(Serialize, Deserialize)]
 struct Fenced {
     identity: Identity,
     reason: String,
+    /// Whether the cluster was recovered without this directory.
+    is_left_behind: bool,
 }
 
 /// The contents of [`SUCCESSOR_FILE`].
@@ -77,9 +81,9 @@ impl rpc::Local for LocalNode {
         self.host.catalog_state()
     }
 
-    fn fence(&self, reason: String) {
+    fn fence(&self, reason: String, is_left_behind: bool) {
         let reason = format!("{} is fenced, because {reason}", self.identity.node_id);
-        let fenced = Fenced { identity: self.identity.clone(), reason: reason.clone() };
+        let fenced = Fenced { identity: self.identity.clone(), reason: reason.clone(), is_left_behind };
         let saved = save(&self.directory, FENCED_FILE, &fenced);
         self.host.fault_latch().set(saved.err().unwrap_or_else(|| Fault::corruption(reason)));
     }
@@ -159,12 +163,12 @@ pub(crate) async fn if_needed(
         None => {
             let Some(former) = directory.identity().cloned() else { return Ok(None) };
             let fenced = load::<Fenced>(directory, FENCED_FILE)?.filter(|fenced| fenced.identity == former);
-            let is_fenced = fenced.is_some();
-            let Some(reason) = fenced.map(|fenced| fenced.reason).or(inherited().map(|(_, fault)| fault))
+            let Some(reason) =
+                fenced.as_ref().map(|fenced| fenced.reason.clone()).or(inherited().map(|(_, fault)| fault))
             else {
                 return Ok(None);
             };
-            let place = ask_for_successor(directory, node, &former, &reason, is_fenced).await?;
+            let place = ask_for_successor(directory, node, &former, &reason, fenced).await?;
             let certificate =
                 place.certificate.map(|(credential, authority)| (credential.to_pem(), authority));
             let successor =
@@ -207,7 +211,7 @@ async fn ask_for_successor(
     node: &JoiningNode<'_>,
     former: &Identity,
     reason: &str,
-    is_fenced: bool,
+    fenced: Option<Fenced>,
 ) -> Result<Place, Failure> {
     let data = directory.path().display();
     let stop = |advice: String| Failure::Storage(Fault::directory(sentences(reason, &advice)));
@@ -216,7 +220,7 @@ async fn ask_for_successor(
     let seeds = node.settings.join.iter().chain(&node.settings.others).cloned();
     let mut members: BTreeSet<String> = members.into_values().chain(seeds).collect();
     // The node that has fenced this one calls again.
-    if members.is_empty() && !is_fenced {
+    if members.is_empty() && fenced.is_none() {
         return Err(stop(format!(
             "This node knows no other node to be rebuilt from, and has changed nothing. If its cluster has other nodes, \
              start it with --join. Otherwise restore a backup, or keep what is intact with 'psdb recover --data {data}'"
@@ -244,22 +248,23 @@ async fn ask_for_successor(
             tokio::time::sleep(PAUSE).await;
         }
     };
-    match tokio::time::timeout(PATIENCE, asking).await {
+    // Such a node was most likely given up, and may not know where the survivors are.
+    let is_left_behind = fenced.is_some_and(|fenced| fenced.is_left_behind);
+    match tokio::time::timeout(if is_left_behind { PATIENCE / 5 } else { PATIENCE }, asking).await {
         Ok(Ok(reply)) => joined(reply, private_key),
         Ok(Err(refusal)) => {
             let advice = match refusal.code {
                 Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     "To put this process in its place, stop that one and start this one again: it is then rebuilt"
                 }
-                Code::NODE_NOT_FOUND => {
-                    "To use this machine again, move the data directory away and start the node with --join"
-                }
+                Code::NODE_NOT_FOUND => JOIN_ADVICE,
                 _ => "Start it with the options and the program of that node",
             };
             let advice =
                 format!("It is not rebuilt, because {}. Nothing was changed. {advice}", refusal.message);
             Err(Failure::Start(sentences(reason, &advice)))
         }
+        Err(_) if is_left_behind => Err(Failure::Start(sentences(reason, JOIN_ADVICE))),
         Err(_) => Err(stop(format!(
             "It cannot be rebuilt without a majority on other nodes ({obstacle}), and has changed nothing. Start the other \
              nodes, and then this one again. If they are gone for good or were all rolled back, use \
