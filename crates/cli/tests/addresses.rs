@@ -11,7 +11,7 @@ use crate::process::{Finished, NodeFiles, NodeProcess, run, run_with_password};
 
 const PASSWORD: &str = "secret";
 /// Timeout for all waits, far longer than necessary.
-const TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Three machines, with the files of a node each.
 struct Machines {

@@ -4,6 +4,7 @@
 //! first, then stops the replicas, and then the engines. Each of them completes its pending writes.
 
 mod background;
+mod first_node;
 mod foundation;
 mod parts;
 pub(crate) mod rebuild;
@@ -81,7 +82,7 @@ impl Server {
         ground.identify(&place.identity);
         let mut locating = Box::pin(locator.run());
         tokio::select! {
-            awaited = ground.await_catalog(&host, &place) => awaited?,
+            awaited = ground.await_cluster(&host, &place) => awaited?,
             () = &mut locating => {}
             fault = host.faulted() => return Err(fault.into()),
         }
@@ -98,11 +99,11 @@ impl Server {
             spill: Some(spill),
         });
         ground.check_belonging(&router, &place)?;
-        if host.catalog_state().is_some_and(|catalog| catalog.nodes().count() == 1) {
-            certificates.found(&router, &host).await?;
-        }
-        let (cluster, opened) = (&place.identity.cluster_id, ground.opened);
-        let founding = Founding::guard(&router, &ground.settings, &ground.security, cluster, opened).await;
+        let founding = tokio::select! {
+            founding = ground.complete_founding(&router, &host, &certificates, &place) => founding?,
+            () = &mut locating => unreachable!("the locator runs for as long as the node"),
+            fault = host.faulted() => return Err(fault.into()),
+        };
         ground.service.set_router(router.clone());
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
