@@ -26,6 +26,8 @@ mod options;
 mod ordered;
 #[path = "router/pipelines.rs"]
 mod pipelines;
+#[path = "router/repair.rs"]
+mod repair;
 #[path = "router/searches.rs"]
 mod searches;
 #[path = "router/shards.rs"]
