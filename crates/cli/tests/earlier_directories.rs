@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use base::versions::SUPPORTED;
 use bson::{Bson, Document, doc};
@@ -31,19 +32,31 @@ fn unpack(recorded: &Document) -> NodeFiles {
     files
 }
 
+async fn check_reads(node: &NodeProcess, recorded: &Document, name: &str) -> Client {
+    let client = Client::new(ConnectionString::parse(&node.uri()).expect("a connection string"));
+    for read in documents(recorded, "reads") {
+        let command = read.get_document("command").expect("a command");
+        let reply = client.run_command("shop", command.clone()).await.expect("the command succeeds");
+        let found = reply.get_document("cursor").expect("a cursor").get("firstBatch");
+        assert_eq!(found, read.get("documents"), "{name}: {command}");
+    }
+    client
+}
+
 async fn check(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/directories/{name}.bson.gz"));
     let compressed = File::open(path).expect("every version has a recorded directory");
     let recorded = Document::from_reader(GzDecoder::new(compressed)).expect("a document");
-    let node = NodeProcess::start_in(&unpack(&recorded), &[]);
-    let client = Client::new(ConnectionString::parse(&node.uri()).expect("a connection string"));
-    let run = async |command| client.run_command("shop", command).await.expect("the command succeeds");
-    for read in documents(&recorded, "reads") {
-        let command = read.get_document("command").expect("a command");
-        let reply = run(command.clone()).await;
-        let found = reply.get_document("cursor").expect("a cursor").get("firstBatch");
-        assert_eq!(found, read.get("documents"), "{name}: {command}");
+    let files = unpack(&recorded);
+    let node = NodeProcess::start_in(&files, &[]);
+    check_reads(&node, &recorded, name).await;
+    // The cluster's version rises at once, so the store is migrated.
+    while files.data().join("store/fjall").exists() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    let node = NodeProcess::start_in(&node.kill(), &[]);
+    let client = check_reads(&node, &recorded, name).await;
+    let run = async |command| client.run_command("shop", command).await.expect("the command succeeds");
     node.ok(&["insert", "shop.orders", "{_id: 100, customer: 1, number: 100}"]);
     let duplicate = node.run(&["insert", "shop.orders", "{_id: 101, customer: 1, number: 1}"], "");
     assert!(duplicate.stderr.contains("duplicate key"), "{name}: {}", duplicate.stderr);
