@@ -118,8 +118,8 @@ impl Foundation {
             compaction: CompactionPolicy::default(),
             bug: Default::default(),
         };
-        let runtime = tokio::runtime::Handle::current();
-        let start = move || Ok(runtime.block_on(Host::start(options))?);
+        let (runtime, progress) = (tokio::runtime::Handle::current(), self.view.startup.progress.clone());
+        let start = move || Ok(runtime.block_on(Host::start_with_progress(options, progress))?);
         let host: Host = self.view.startup.run("opening the replicas", start).await?;
         let (identity, directory) = (place.identity.clone(), self.directory.clone());
         self.security.fence().start(witness, Arc::new(LocalNode { identity, directory, host: host.clone() }));
