@@ -46,6 +46,7 @@ async fn a_survivor_is_dumped_and_recovered_and_grows_to_three_copies() {
         ("shop", doc! { "listIndexes": "orders" }, "customer"),
         ("shop", doc! { "aggregate": "orders", "pipeline": [{ "$count": "n" }], "cursor": {} }, "21"),
         ("shop", doc! { "find": "missing" }, "firstBatch"),
+        ("shop", doc! { "collStats": "orders" }, "21"),
         ("admin", doc! { "find": "system.users" }, "firstBatch"),
     ] {
         let reply = secondary.run_command(database, command).await.expect("needs no quorum").to_string();

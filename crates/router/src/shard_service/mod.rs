@@ -124,7 +124,7 @@ impl ShardService {
                 OperationReply::Document(self.explain_here(cx, place, &command, verbosity).await?)
             }
             Operation::CollectionStats(_) => {
-                OperationReply::CollectionStats(self.collection_stats_here(place).await?)
+                OperationReply::CollectionStats(self.collection_stats_here(cx, place).await?)
             }
             Operation::Reconcile => {
                 if let Some(place) = place {

@@ -18,9 +18,15 @@ const SAMPLED_ENTRIES: usize = 200;
 
 impl ShardService {
     /// `collStats` of this node's replica of a shard.
-    pub(crate) async fn collection_stats_here(&self, place: Option<&Place>) -> Result<CollectionStats> {
+    pub(crate) async fn collection_stats_here(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+    ) -> Result<CollectionStats> {
+        // Statistics are never those of a snapshot, but they may be those of a secondary.
+        let now = OperationContext { source: cx.source, ..OperationContext::default() };
         let Some(place) = place else { return Ok(CollectionStats::default()) };
-        let Some((view, _)) = self.view(&OperationContext::default(), place).await? else {
+        let Some((view, _)) = self.view(&now, place).await? else {
             return Ok(CollectionStats::default());
         };
         let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
