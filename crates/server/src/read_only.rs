@@ -29,6 +29,11 @@ const CURSOR_SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_sec
 
 /// Serves a directory for reading until SIGTERM or SIGINT. The result is as that of [`crate::main`].
 pub fn read_only_main(options: &Options) -> Result<(), Failure> {
+    if options.admin.as_ref().is_some_and(|admin| admin != "off") {
+        return Err(Failure::Options(
+            "a node with --read-only has no console and no metrics: leave out --admin".to_owned(),
+        ));
+    }
     let settings = options.resolve()?;
     let recent = Arc::new(RecentLog::default());
     logging::start(settings.log_format, &recent);

@@ -49,7 +49,8 @@ pub(super) struct Arguments {
     name: Option<String>,
     /// Only read the directory, for example a copy or a backup. The node refuses writes, never contacts its cluster, and has no
     /// console.
-    #[arg(long, conflicts_with_all = ["join", "peer_listen", "admin", "name", "config", "cluster_secret_file", "enable_test_commands", "fsync_delay_us"])]
+    #[arg(long, conflicts_with_all = ["join", "peer_listen", "advertise", "name", "config", "cluster_secret_file"])]
+    #[arg(conflicts_with_all = ["enable_test_commands", "fsync_delay_us"])]
     read_only: bool,
     /// A configuration file. Command line options override it.
     #[arg(long, value_name = "FILE")]
