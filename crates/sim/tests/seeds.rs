@@ -91,3 +91,11 @@ fn an_injected_bug_is_detected() {
         assert!((0..1_000).any(is_noticed), "{bug:?} was not detected");
     }
 }
+
+#[test]
+fn a_recovery_from_the_longest_log_is_detected() {
+    let bug = InjectedBug(Some(Bug::RecoverFromLongestLog));
+    let mut reports =
+        (20..38).map(|seed| run(Options { kind: Some(Kind::Scenario), bug, ..Options::new(seed) }));
+    assert!(reports.any(|report| report.violations.iter().any(|what| what.contains("the_longest_log"))));
+}
