@@ -420,6 +420,8 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
     let surveys = [ClientRequest::ListLongest, ClientRequest::ListSlowQueries, history, log];
     requests.extend(surveys.map(PeerRequest::ClientOperations));
+    requests
+        .push(PeerRequest::ClientOperations(ClientRequest::RefreshSessions(vec![base::SessionId([7; 16])])));
     requests.extend(
         [
             CopyRequest::Held,
