@@ -14,6 +14,7 @@ mod manual;
 mod process;
 mod recover;
 mod refusals;
+mod repair;
 mod scripts;
 mod sign_in;
 mod system_variables;
