@@ -136,7 +136,7 @@ fn cut_off(folder: &Path, Newest { file, end, torn }: Newest) -> Result<Point> {
         let kept = keep_torn(folder, &torn)?;
         tracing::warn!(
             file = %path.display(), from_byte = end.offset, bytes = torn.len(), kept_in = %kept.display(),
-            "the Raft log has an unreadable end after its last durable point; it is taken for a torn write and set aside"
+            "the Raft log has unreadable bytes after its last durable point, from a torn write or a recycled file; they are set aside"
         );
     }
     let writable = io("opening", path, File::options().write(true).open(path))?;

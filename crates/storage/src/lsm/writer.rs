@@ -100,7 +100,7 @@ impl<'a> TableWriter<'a> {
 
     /// Adds an entry whose key is above all earlier ones.
     pub(super) fn push(&mut self, (key, value): Entry) -> Result<()> {
-        debug_assert!(key > self.last, "the keys of a table ascend");
+        assert!(key > self.last, "the keys of a table ascend");
         // A large value gets a block of its own, so that reads of its neighbours do not pay for it.
         if value.as_ref().is_some_and(|value| value.len() >= self.options.block_bytes) {
             self.end_block()?;
