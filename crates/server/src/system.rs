@@ -1,24 +1,26 @@
 //! The clocks and the random numbers of the operating system.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+mod uptime;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base::{Clock, Entropy, MonoTime};
 
 /// The operating system's clocks.
 #[derive(Debug)]
 pub struct SystemClock {
-    started: Instant,
+    started: Duration,
 }
 
 impl Default for SystemClock {
     fn default() -> SystemClock {
-        SystemClock { started: Instant::now() }
+        SystemClock { started: uptime::now() }
     }
 }
 
 impl Clock for SystemClock {
     fn monotonic(&self) -> MonoTime {
-        MonoTime(self.started.elapsed())
+        MonoTime(uptime::now().saturating_sub(self.started))
     }
 
     fn wall_ms(&self) -> i64 {
