@@ -6,6 +6,7 @@ mod administer;
 mod architecture;
 mod earlier_directories;
 mod end_to_end;
+mod fencing;
 mod first_steps;
 mod hostile;
 mod import_export;
