@@ -147,10 +147,14 @@ fn truncated_input_is_reported() {
         ("json", "[{\"_id\": 1}, {\"_id\": 2}] {\"_id\": 3}", "record 3: there is more input after the end"),
         ("csv", "_id,b\n1,x\n2,\"5\"\" y\"\n3,\"z\n4,w\n", "record 3: a quote is never closed"),
     ] {
-        let import = node.run(&["import", "shop.cut", "--drop", "--format", format], input);
-        assert_eq!(import.code, 1, "{input}");
-        assert!(import.stderr.contains(reason), "{input}: {}", import.stderr);
-        assert_eq!(node.ok(&["count", "shop.cut"]), "2\n", "{input}");
+        // Without `--drop` the first two records are inserted. With it, nothing changes.
+        for options in [&[][..], &["--drop"]] {
+            let import = node.run(&[&["import", "shop.cut", "--format", format], options].concat(), input);
+            assert_eq!(import.code, 1, "{input}");
+            assert!(import.stderr.contains(reason), "{input}: {}", import.stderr);
+            assert_eq!(node.ok(&["count", "shop.cut"]), "2\n", "{input}");
+        }
+        assert_eq!(node.shell(&[], "use shop\ndb.cut.drop()\n").code, 0);
     }
     let twice = node.run(&["import", "shop.twice", "--format", "csv"], "a,b,a\n1,2,3\n");
     assert_eq!(twice.code, 1);

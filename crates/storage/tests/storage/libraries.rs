@@ -31,18 +31,20 @@ pub(crate) fn journal_with_two_versions(store: &Path) -> (PathBuf, u64, u64) {
     (store.join("fjall/0.jnl"), 6, 0)
 }
 
-/// A store with one table. Returns the place in its list of tables that has their number.
+/// A store with one table. Returns the place in its list of tables that has the number of levels.
 pub(crate) fn list_of_tables(store: &Path) -> (PathBuf, u64) {
     let (database, tree) = tree(store, 1);
     tree.insert("key", "value").and_then(|()| tree.rotate_memtable_and_wait()).expect("written");
+    tree.major_compact().expect("compacted");
     drop((tree, database));
     let folder = store.join("fjall/keyspaces/1");
     let current = std::fs::read(folder.join("current")).expect("readable");
     let list = folder.join(format!("v{}", u64::from_le_bytes(*current.first_chunk().expect("a number"))));
-    // Seven levels, and one of them has one run of one table.
-    let pattern = [1, 1, 0, 0, 0];
-    let run = data_of(&list).expect("readable").windows(5).position(|bytes| bytes == pattern).expect("a run");
-    (list, run as u64 + 1)
+    // Seven levels, and the last one has one run of one table.
+    let pattern = [7, 0, 0, 0, 0, 0, 0, 1, 1, 0, 0, 0];
+    let levels =
+        data_of(&list).expect("readable").windows(12).position(|bytes| bytes == pattern).expect("levels");
+    (list, levels as u64)
 }
 
 /// A store of trees that each have a table in level 0, and newer changes in the journal. Creating that many trees with `fjall`
