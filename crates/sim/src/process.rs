@@ -72,6 +72,8 @@ struct Environment {
     gate: Arc<PauseGate>,
     /// Whether a disk fault is being injected, so that the process may stop with a fault.
     expects_fault: AtomicBool,
+    /// Whether a bit of its disk was flipped.
+    expects_damage: AtomicBool,
     /// Whether the process has ended. Requests from clients that still hold its host are then dropped.
     ended: AtomicBool,
 }
@@ -124,6 +126,7 @@ impl Process {
             tasks: Mutex::default(),
             gate: Arc::default(),
             expects_fault: AtomicBool::new(false),
+            expects_damage: AtomicBool::new(false),
             ended: AtomicBool::new(false),
         });
         world.ledger.lock().read_disk(&log)?;
@@ -195,9 +198,13 @@ impl Process {
             let fault = tokio::select! {
                 biased;
                 fault = host.faulted() => fault,
-                // No simulated fault damages a single replica, and its repair would hide a bug.
+                // Only a flipped bit damages a single replica. Any other repair would hide a bug.
                 damaged = host.await_damage() => {
-                    return world.violation(format!("{node} stopped a replica by itself: {damaged:?}"));
+                    if !environment.expects_damage.load(Ordering::SeqCst) {
+                        return world.violation(format!("{node} stopped a replica by itself: {damaged:?}"));
+                    }
+                    world.trace(&format!("{node} stops a damaged replica"));
+                    host.faulted().await
                 }
             };
             match environment.expects_fault.load(Ordering::SeqCst) {
@@ -231,6 +238,11 @@ impl Process {
     /// Allows the process to stop with a fault, because a disk fault will be injected.
     pub(crate) fn expect_fault(&self) {
         self.environment.expects_fault.store(true, Ordering::SeqCst);
+    }
+
+    /// Allows the process to stop a damaged replica.
+    pub(crate) fn expect_damage(&self) {
+        self.environment.expects_damage.store(true, Ordering::SeqCst);
     }
 
     /// The node of the process.

@@ -96,11 +96,12 @@ async fn flip_a_bit(world: &Arc<World>, node: NodeId) -> bool {
     process.expect_fault();
     let (replica, applied) = (member.replica(), member.applied());
     drop(member);
-    drop(process);
     let index = LogIndex(applied.get().saturating_sub(world.choose(5)));
     if !place.disk().flip_log_bit(replica, index, 40) {
         return false;
     }
+    process.expect_damage();
+    drop(process);
     world.schedule(&format!("{node}: a bit of entry {index} of {replica} flips"));
     world.pause(500).await;
     place.kill();
