@@ -1,7 +1,7 @@
 //! Measures a catalog with 10,000 shards: how long it takes to open, change, copy (as every node does for each change),
 //! look up and balance.
 //!
-//! `cargo run --release -p catalog --example many_shards`. Prints the best and the worst of several repetitions, in
+//! `cargo run --release -p psdb-catalog --example many_shards`. Prints the best and the worst of several repetitions, in
 //! milliseconds, or in nanoseconds for lookups. The catalog has 30 nodes with 1,000 replicas each, 90 collections of
 //! 100 shards, and one of 1,000.
 

@@ -2,7 +2,7 @@
 //!
 //! A line `> text` is the input. For a literal, the output is the value in the shell's format and as canonical Extended
 //! JSON. For a statement, it is the command on the wire and how its reply is interpreted. To update the outputs, run
-//! `UPDATE_GOLDENFILES=1 cargo test -p cli`.
+//! `UPDATE_GOLDENFILES=1 cargo test -p psdb-cli`.
 
 use std::error::Error;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
 //! The tests of the crate's public interface, as one binary. The scripts are in `tests/scripts/<area>/`. To update
-//! their expected output, run `UPDATE_GOLDENFILES=1 cargo test -p document`, and review the changes.
+//! their expected output, run `UPDATE_GOLDENFILES=1 cargo test -p psdb-document`, and review the changes.
 
 mod collation;
 mod corpus;

@@ -1,5 +1,5 @@
 //! The tests of the crate's public interface, as one binary. Scripts are in `tests/scripts/<area>/`. To update their
-//! expected output, run `UPDATE_GOLDENFILES=1 cargo test -p query`, and review the changes.
+//! expected output, run `UPDATE_GOLDENFILES=1 cargo test -p psdb-query`, and review the changes.
 
 mod capped;
 mod copying;

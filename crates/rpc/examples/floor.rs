@@ -1,7 +1,7 @@
 //! The lower bound for the duration of a replicated write by a single client on this machine: two empty round trips
 //! on the stream between nodes, and one fdatasync while two other files are synced.
 //!
-//! Run `cargo run --release -p rpc --example floor -- DIRECTORY`, and compare the result with
+//! Run `cargo run --release -p psdb-rpc --example floor -- DIRECTORY`, and compare the result with
 //! `psdb bench --workload insert --clients 1` on three nodes whose data is in the same file system. Prints medians in
 //! microseconds.
 

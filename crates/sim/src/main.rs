@@ -222,7 +222,7 @@ fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         report.violations.iter().try_for_each(|violation| writeln!(out, "  VIOLATION: {violation}"))?;
-        writeln!(out, "  repeat: cargo run --release -p sim -- --seed {seed} --faults {faults}")?;
+        writeln!(out, "  repeat: cargo run --release -p psdb-sim -- --seed {seed} --faults {faults}")?;
     }
     Ok(())
 }

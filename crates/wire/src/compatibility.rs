@@ -19,7 +19,7 @@ const INTRODUCTION: &str = "\
 # Compatibility
 
 The commands and operators of MongoDB 8.0 that PSDB supports. This page is generated from the tables in the code with
-`PSDB_UPDATE_DOCS=1 cargo test -p wire`, except for its last section. A test fails if it is out of date.
+`PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire`, except for its last section. A test fails if it is out of date.
 
 Unsupported commands, fields, operators and stages result in MongoDB's error for unknown ones, or in an error that names an
 alternative. [Decision 032](decisions/032-deliberate-refusals.md) has the reasons. Fields that are accepted but have no effect are

@@ -17,6 +17,6 @@ fn the_compatibility_page_is_up_to_date() {
     }
     assert!(
         generated == wanted,
-        "docs/COMPATIBILITY.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p wire"
+        "docs/COMPATIBILITY.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire"
     );
 }

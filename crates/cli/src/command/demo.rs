@@ -26,7 +26,7 @@ use crate::shell::session::{Session, View};
 use crate::shell::{execute, request};
 
 /// GeoNames cities with more than 15,000 people (geonames.org, CC BY 4.0), one JSON document a line.
-const CITIES: &[u8] = include_bytes!("../../../../data/cities.jsonl");
+const CITIES: &[u8] = include_bytes!("../../data/cities.jsonl");
 const DATABASE: &str = "demo";
 const COLLECTION: &str = "cities";
 

@@ -6,7 +6,7 @@
 //! (`base::versions`), or no release has this version yet. In the second case, record the messages again:
 //!
 //! ```text
-//! PSDB_RECORD=1 cargo test -p rpc recorded
+//! PSDB_RECORD=1 cargo test -p psdb-rpc recorded
 //! ```
 
 use std::collections::BTreeMap;

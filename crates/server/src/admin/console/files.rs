@@ -1,4 +1,4 @@
-//! The files of the page, which the bundler has written to `console/dist`. They are part of the binary.
+//! The files of the page, which the bundler has written through the link `console/dist`. They are part of the binary.
 //!
 //! A file is compressed once, when it is first requested. Browsers ask whether their copy is current, so that they never use the
 //! page of another release.
@@ -36,7 +36,7 @@ macro_rules! embed {
         PageFile {
             name: $name,
             content_type: $content_type,
-            content: include_bytes!(concat!("../../../../../console/dist/", $name)),
+            content: include_bytes!(concat!("../../../console/", $name)),
             prepared: OnceLock::new(),
         }
     };

@@ -1,0 +1,5 @@
+//! The `psdb` binary. The `cli` library has its implementation.
+
+fn main() -> std::process::ExitCode {
+    cli::main()
+}
