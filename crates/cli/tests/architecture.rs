@@ -31,6 +31,40 @@ fn every_crate_depends_only_on_crates_above_it() {
 }
 
 #[test]
+fn every_package_is_named_after_its_folder_and_embeds_only_its_own_files() {
+    for member in members().iter().filter(|member| member.starts_with("crates/")) {
+        let folder = root().join(member).canonicalize().expect("a crate's folder");
+        let name = member.replace("crates/", "psdb-");
+        assert_eq!(table(&folder.join("Cargo.toml"))["package"]["name"].as_str(), Some(&*name));
+        for path in source_files(&folder.join("src")) {
+            let text = std::fs::read_to_string(&path).expect("a readable source file");
+            for embedding in
+                ["include_bytes!(", "include_str!("].iter().flat_map(|call| text.split(call).skip(1))
+            {
+                let embedded = path.with_file_name(embedding.split('"').nth(1).expect("a literal path"));
+                let embedded = embedded.canonicalize().expect("an embedded file");
+                assert!(
+                    embedded.starts_with(&folder),
+                    "a package of {name} would lack {}",
+                    embedded.display()
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_packaged_build_has_overflow_checks() {
+    let manifest = table(&root().join("Cargo.toml"));
+    assert_eq!(
+        manifest["package"]["name"].as_str(),
+        Some("psdb"),
+        "only a package's own profiles are packaged"
+    );
+    assert_eq!(manifest["profile"]["release"]["overflow-checks"].as_bool(), Some(true));
+}
+
+#[test]
 fn every_source_file_starts_with_its_purpose_and_is_short() {
     for member in members() {
         for path in source_files(&root().join(&member).join("src")) {

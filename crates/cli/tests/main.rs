@@ -12,6 +12,7 @@ mod hostile;
 mod import_export;
 mod literal_properties;
 mod manual;
+mod module_order;
 mod process;
 mod recover;
 mod refusals;

@@ -216,7 +216,10 @@ async fn the_documentation_lists_all_metrics() {
         std::fs::write(&path, &wanted).expect("the page can be written");
         return;
     }
-    assert!(page == wanted, "docs/OPERATING.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-server");
+    assert!(
+        page == wanted,
+        "docs/OPERATING.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-server"
+    );
 }
 
 /// The unit of a metric, according to its name.
