@@ -1,0 +1,17 @@
+// The rules of `.ci/lint` for JavaScript. Paths are relative to the root of the repository, where it runs ESLint.
+
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [
+  js.configs.recommended,
+  { rules: { eqeqeq: ["error", "smart"], "no-eval": "error", "no-var": "error", "prefer-const": "error" } },
+  { files: ["**/*.jsx"], languageOptions: { parserOptions: { ecmaFeatures: { jsx: true } } } },
+  { ignores: ["console/src/**"], languageOptions: { globals: globals.node } },
+  // The console's tests contain functions that run in the page.
+  { files: ["console/src/**", "tests/console/**"], languageOptions: { globals: globals.browser } },
+  {
+    files: ["tests/drivers/mongosh/**"],
+    languageOptions: { sourceType: "script", globals: { ...globals.mongo, MinKey: "readonly", MaxKey: "readonly" } },
+  },
+];
