@@ -25,6 +25,8 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from cluster import Cluster, await_complete, connect
 
+# The 8.0 and 8.3 servers of this channel are debug builds.
+INSTALL_MONGODB = "micromamba create --prefix DIRECTORY --channel conda-forge mongodb=7.0.34"
 CLIENTS = 16
 # The number of accounts, for low and for high contention.
 ACCOUNTS = (10_000, 20)
@@ -105,6 +107,12 @@ def initiate(client, hosts):
             raise RuntimeError("the replica set has elected no primary")
         time.sleep(0.1)
     client.bench.command("create", "ready", writeConcern={"w": len(hosts), "wtimeout": 60_000})
+
+
+def refuse_debug_build(servers):
+    if servers.client.server_info().get("debug"):
+        remedy = "Build it with `cargo build --release`." if servers.has_shards else f"Use a release build: {INSTALL_MONGODB}"
+        sys.exit(f"{servers.version} is a debug build (buildInfo.debug), whose extra checks would distort every timing. {remedy}")
 
 
 def transfers(options, servers):
@@ -231,14 +239,19 @@ def show(columns):
 def main():
     arguments = argparse.ArgumentParser(prog="compare_transactions", description=__doc__)
     arguments.add_argument("psdb")
-    arguments.add_argument("mongod", nargs="?", help="without it, only PSDB is measured")
+    arguments.add_argument("mongod", nargs="?", help=f"without it, only PSDB is measured; to get one: {INSTALL_MONGODB}")
     arguments.add_argument("--only", choices=PARTS, action="append")
     arguments.add_argument("--seconds", type=int, default=6, help="duration of each run of transfers")
     arguments.add_argument("--port", type=int, default=29500, help="the first of 103 free ports")
     options = arguments.parse_args()
+    starts = (psdb, mongodb) if options.mongod else (psdb,)
+    # Only a running server says how it was built. Ask both before anything is measured.
+    for start in reversed(starts):
+        with tempfile.TemporaryDirectory() as directory, start(options, directory, 1) as servers:
+            refuse_debug_build(servers)
     columns = []
     for nodes in (1, 3):
-        for start in (psdb, mongodb) if options.mongod else (psdb,):
+        for start in starts:
             with tempfile.TemporaryDirectory() as directory, start(options, directory, nodes) as servers:
                 print(f"measuring {servers.version}, nodes: {nodes}", file=sys.stderr)
                 column = {"server": servers.version, "nodes": str(nodes), "durability": f"fsync on {nodes // 2 + 1} of {nodes}"}
