@@ -33,12 +33,21 @@ pub fn found_cluster<'a>(
                 host.create_catalog(FIRST_REPLICA, &membership, storage::KvBatch::default()).await?
             }
         };
-        if catalog.state().nodes().next().is_none() {
-            catalog.write(found()).await?;
-            // After this read, this node's copy of the catalog has the cluster.
-            catalog.read().await?;
+        // After a crash, the state is empty until the Raft log is replayed, and another node may lead by then.
+        catalog.applied(catalog.commit_index()).await;
+        let exists = || catalog.state().nodes().next().is_some();
+        if exists() {
+            return Ok(());
         }
-        Ok(())
+        // After the read, this node's copy of the catalog has the cluster.
+        let founded = async {
+            catalog.write(found()).await?;
+            catalog.read().await
+        };
+        match founded.await {
+            Err(_) if catalog.membership().nodes.len() > 1 && exists() => Ok(()),
+            founded => founded.map(drop),
+        }
     })
 }
 
