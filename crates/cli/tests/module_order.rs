@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The exceptions: a crate, and modules of it that may use each other because the query language is recursive.
-const RECURSIVE: (&str, &[&str]) = ("document", &["expression", "filter"]);
+const RECURSIVE: (&str, &[&str]) = ("document", &[]);
 
 #[test]
 fn every_module_uses_only_modules_above_it() {

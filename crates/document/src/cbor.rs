@@ -1,6 +1,6 @@
 //! The encoding of BSON in messages between nodes: CBOR byte strings with documents.
 //!
-//! [`DocBuf`] and [`ShardKey`] have encodings of their own. Fields with types of other crates (`Bson`, `Document`,
+//! [`DocBuf`] and [`ShardKey`](crate::ShardKey) have encodings of their own. Fields with types of other crates (`Bson`, `Document`,
 //! `base::Error`), alone or in lists, need the attribute `#[cbor(with = "document::cbor")]`. Always holds: received
 //! bytes are validated before they are used.
 
@@ -12,7 +12,6 @@ use minicbor::data::Type;
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
-use crate::shard_key::{ShardKey, check_fields};
 use crate::validate::{into_document, validate_nested};
 use crate::value::DocBuf;
 
@@ -44,7 +43,7 @@ pub fn decode_stored<C>(decoder: &mut Decoder<'_>, _: &mut C) -> Result<DocBuf, 
     into_document(Bytes::copy_from_slice(decoder.bytes()?)).map_err(invalid)
 }
 
-fn invalid(error: Error) -> minicbor::decode::Error {
+pub(crate) fn invalid(error: Error) -> minicbor::decode::Error {
     minicbor::decode::Error::message(error.message)
 }
 
@@ -69,32 +68,6 @@ impl<'b, C> Decode<'b, C> for DocBuf {
         validate_nested(bytes, PEER_NESTING_MAX).map_err(invalid)?;
         Ok(DocBuf::from_validated(Bytes::copy_from_slice(bytes)))
     }
-}
-
-impl<C> Encode<C> for ShardKey {
-    fn encode<W: Write>(
-        &self,
-        encoder: &mut Encoder<W>,
-        context: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        Vec::from(self.clone()).encode(encoder, context)
-    }
-}
-
-impl<'b, C> Decode<'b, C> for ShardKey {
-    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<ShardKey, minicbor::decode::Error> {
-        decode_shard_key(decoder, context).map(ShardKey::from)
-    }
-}
-
-/// Decodes the fields of a shard key.
-pub fn decode_shard_key<C>(
-    decoder: &mut Decoder<'_>,
-    context: &mut C,
-) -> Result<Vec<String>, minicbor::decode::Error> {
-    let fields = Vec::decode(decoder, context)?;
-    check_fields(&fields).map_err(invalid)?;
-    Ok(fields)
 }
 
 impl BsonField for Document {
@@ -210,6 +183,7 @@ mod tests {
     use bson::doc;
 
     use super::*;
+    use crate::ShardKey;
 
     /// A message with one field.
     #[derive(Debug, PartialEq, Encode, Decode)]

@@ -6,15 +6,18 @@
 //! Invariant: work that grows with the size of a document, an array or a string is counted before it is done. So an
 //! evaluation ends soon after its operation was cancelled. The memory of all values that it holds at a time is limited.
 
+mod folding;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Code, Error, Interrupt, MemoryBudget, Reservation, Result, SpillArea, StepCounter, limits};
 use bson::{Bson, Document};
 
+pub(crate) use self::folding::Folding;
 use crate::DocBuf;
 use crate::collation::Collation;
-use crate::expression::{Folding, memory_bytes};
+use crate::memory::memory_bytes;
 use crate::metadata::{CurrentMetadata, Metadata};
 use crate::random::Random;
 use crate::text::TextFields;

@@ -34,14 +34,27 @@ pub fn encode_descending(value: &Value<'_>, out: &mut Vec<u8>) {
     encode_descending_by(value, Collation::simple(), out);
 }
 
+impl Collation {
+    /// Appends the ascending key of a value: as `key::encode`, but keys compare by this collation.
+    #[inline]
+    pub fn encode(&self, value: &Value<'_>, out: &mut Vec<u8>) {
+        encode_by(value, self, out);
+    }
+
+    /// Appends the descending key of a value.
+    pub fn encode_descending(&self, value: &Value<'_>, out: &mut Vec<u8>) {
+        encode_descending_by(value, self, out);
+    }
+}
+
 /// Appends the ascending encoding of a value, with sort keys in place of its strings.
-pub(crate) fn encode_by(value: &Value<'_>, collation: &Collation, out: &mut Vec<u8>) {
+fn encode_by(value: &Value<'_>, collation: &Collation, out: &mut Vec<u8>) {
     out.push(type_rank(value));
     encode_payload(value, collation, out);
 }
 
 /// Appends the descending encoding, with sort keys in place of strings.
-pub(crate) fn encode_descending_by(value: &Value<'_>, collation: &Collation, out: &mut Vec<u8>) {
+fn encode_descending_by(value: &Value<'_>, collation: &Collation, out: &mut Vec<u8>) {
     let start = out.len();
     encode_by(value, collation, out);
     invert(out, start);

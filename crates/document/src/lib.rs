@@ -5,35 +5,48 @@
 //! source of random numbers from their context. `query` (the work of one shard) and `router` (merging, pipelines) use
 //! it.
 
-pub mod cbor;
-pub mod collation;
-pub mod context;
+// Values: their bytes, numbers and paths.
+pub mod value;
+pub mod validate;
 pub mod display;
-pub mod expression;
-pub mod external_sort;
-pub mod filter;
-pub mod geo;
-mod hash_range;
-mod index_hash;
+pub mod memory;
+pub mod number;
+pub mod path;
+pub mod record;
+pub mod cbor;
+
+// Order, keys and hashes.
+pub mod collation;
+pub mod order;
 pub mod key;
 pub mod key_values;
+mod index_hash;
+mod hash_range;
+mod ranking;
+
+// What an evaluation knows besides the document, and sorts.
 pub mod metadata;
-pub mod number;
-pub mod order;
-pub mod path;
-pub mod pipeline;
-pub mod projection;
 mod random;
-pub mod record;
-pub mod schema;
-pub mod shard_key;
-pub mod sort;
 pub mod text;
-pub mod update;
-pub mod validate;
-pub mod validator;
-pub mod value;
+pub mod context;
+pub mod sort;
+pub mod external_sort;
+
+// Patterns, geometry and vectors, which operators search with.
+mod regex;
+pub mod geo;
 pub mod vector;
+
+// The query language. Each part can contain those before it.
+pub mod expression;
+pub mod filter;
+pub mod projection;
+pub mod pipeline;
+pub mod update;
+
+// Rules of a collection that are built on filters.
+pub mod shard_key;
+pub mod validator;
 
 pub use collation::Collation;
 pub use context::{EvalContext, Variables};

@@ -14,9 +14,11 @@ use crate::value::Value;
 
 pub mod arithmetic;
 mod decimal;
+pub(crate) mod digest;
 mod fixed;
 pub mod summation;
 mod transcendental;
+pub(crate) mod variance;
 
 pub use arithmetic::Numeric;
 

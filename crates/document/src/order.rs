@@ -39,8 +39,22 @@ pub fn compare(a: &Value<'_>, b: &Value<'_>) -> Ordering {
     compare_by(a, b, Collation::simple())
 }
 
+impl Collation {
+    /// Compares two values: BSON order, but strings by this collation.
+    #[inline]
+    pub fn compare(&self, a: &Value<'_>, b: &Value<'_>) -> Ordering {
+        compare_by(a, b, self)
+    }
+
+    /// Whether two values compare equal.
+    #[inline]
+    pub fn equal(&self, a: &Value<'_>, b: &Value<'_>) -> bool {
+        self.compare(a, b).is_eq()
+    }
+}
+
 /// Compares two values, and strings by the collation.
-pub(crate) fn compare_by(a: &Value<'_>, b: &Value<'_>, collation: &Collation) -> Ordering {
+fn compare_by(a: &Value<'_>, b: &Value<'_>, collation: &Collation) -> Ordering {
     let (a_rank, b_rank) = (type_rank(a), type_rank(b));
     if a_rank != b_rank {
         return a_rank.cmp(&b_rank);

@@ -99,6 +99,40 @@ impl Path {
     }
 }
 
+/// Parses and checks a path as expressions, stages and sorts name it, without its `$`.
+pub fn parse_field_path(text: &str) -> Result<Path> {
+    if text.is_empty() {
+        return Err(Error::new(Code(40352), "FieldPath cannot be constructed with empty string"));
+    }
+    if text.ends_with('.') {
+        return Err(Error::new(Code(40353), "FieldPath must not end with a '.'."));
+    }
+    let path = Path::parse_bounded(text)?;
+    for part in path.parts() {
+        check_field_name(&part.name)?;
+    }
+    Ok(path)
+}
+
+/// Checks one field name of a path or an object literal.
+pub(crate) fn check_field_name(name: &str) -> Result<()> {
+    if name.is_empty() {
+        return Err(Error::new(Code(15998), "FieldPath field names may not be empty strings."));
+    }
+    // The fields of a reference to another document (DBRef).
+    let is_of_reference = matches!(name, "$id" | "$ref" | "$db");
+    if name.starts_with('$') && !is_of_reference {
+        return Err(Error::new(
+            Code(16410),
+            "FieldPath field names may not start with '$'. Consider using $getField or $setField.",
+        ));
+    }
+    if name.contains('\0') {
+        return Err(Error::new(Code(16411), "FieldPath field names may not contain '\0'."));
+    }
+    Ok(())
+}
+
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, part) in self.parts.iter().enumerate() {

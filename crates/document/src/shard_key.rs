@@ -8,8 +8,11 @@
 
 use base::{Code, Error, Result};
 use bson::Bson;
+use minicbor::encode::Write;
+use minicbor::{Decode, Decoder, Encode, Encoder};
 use serde::{Deserialize, Serialize};
 
+use crate::cbor;
 use crate::collation::Collation;
 use crate::filter::{Filter, Node, Predicate};
 use crate::key;
@@ -117,12 +120,30 @@ impl ShardKey {
 }
 
 /// Checks fields that come from outside. Fails with `FailedToParse` (9).
-pub(crate) fn check_fields(fields: &[String]) -> Result<()> {
+fn check_fields(fields: &[String]) -> Result<()> {
     if fields.is_empty() || fields.len() > SHARD_KEY_FIELDS_MAX {
         let message = format!("a shard key has 1 to {SHARD_KEY_FIELDS_MAX} fields, not {}", fields.len());
         return Err(Error::failed_to_parse(message));
     }
     fields.iter().try_for_each(|field| Path::parse_bounded(field).map(drop))
+}
+
+impl<C> Encode<C> for ShardKey {
+    fn encode<W: Write>(
+        &self,
+        encoder: &mut Encoder<W>,
+        context: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        Vec::from(self.clone()).encode(encoder, context)
+    }
+}
+
+impl<'b, C> Decode<'b, C> for ShardKey {
+    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<ShardKey, minicbor::decode::Error> {
+        let fields: Vec<String> = Vec::decode(decoder, context)?;
+        check_fields(&fields).map_err(cbor::invalid)?;
+        Ok(ShardKey::from(fields))
+    }
 }
 
 impl From<Vec<String>> for ShardKey {

@@ -18,12 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::collation::Collation;
 use crate::display::show_value;
-use crate::expression;
 use crate::key_values::{self, Others};
 use crate::metadata::{Metadata, MetadataField};
 use crate::number::Number;
 use crate::number::arithmetic::{Numeric, Rounding};
-use crate::path::{self, Part, Path};
+use crate::path::{self, Part, Path, parse_field_path};
 use crate::value::{DocRef, Value};
 
 /// The direction of one field of a sort or an index.
@@ -70,7 +69,7 @@ impl SortSpec {
                 return Err(Error::new(Code(13_103), message));
             }
             let direction = parse_direction(name, &value)?;
-            let path = expression::field::parse(name)?;
+            let path = parse_field_path(name)?;
             if keys.iter().any(|(earlier, _)| *earlier == path) {
                 let message = format!("$sort key must not contain duplicate keys: {name}");
                 return Err(Error::new(Code(7_472_500), message));

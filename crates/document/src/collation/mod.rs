@@ -2,7 +2,8 @@
 //!
 //! Commands, collections and indexes name one. What is parsed for a command gets it from its
 //! [`Variables`](crate::Variables), and what compares values gets it from the [`EvalContext`](crate::EvalContext). Names
-//! of fields, regular expressions and operators on strings do not use it.
+//! of fields, regular expressions and operators on strings do not use it. `order` has the methods that compare whole values,
+//! and `key` those that encode them.
 //!
 //! Invariants: a collation only affects comparisons of strings with strings, however deeply documents and arrays contain
 //! them. The simple collation compares bytes, and costs nothing. For a collation `c`, `c.compare(a, b)` is the binary
@@ -25,8 +26,7 @@ use serde::{Deserialize, Serialize};
 use self::options::Options;
 use self::rules::Rules;
 pub use self::rules::{SORT_KEYS, show_sort_text};
-use crate::value::{DocRef, Value};
-use crate::{key, order};
+use crate::value::DocRef;
 
 /// How strings compare. The default is the simple collation, which compares their bytes. Cheap to clone.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -62,29 +62,6 @@ impl Collation {
             None => options::simple_document(),
             Some(rules) => rules.options.to_document(),
         }
-    }
-
-    /// Compares two values: BSON order, but strings by this collation.
-    #[inline]
-    pub fn compare(&self, a: &Value<'_>, b: &Value<'_>) -> Ordering {
-        order::compare_by(a, b, self)
-    }
-
-    /// Whether two values compare equal.
-    #[inline]
-    pub fn equal(&self, a: &Value<'_>, b: &Value<'_>) -> bool {
-        self.compare(a, b).is_eq()
-    }
-
-    /// Appends the ascending key of a value: as `key::encode`, but keys compare by this collation.
-    #[inline]
-    pub fn encode(&self, value: &Value<'_>, out: &mut Vec<u8>) {
-        key::encode_by(value, self, out);
-    }
-
-    /// Appends the descending key of a value.
-    pub fn encode_descending(&self, value: &Value<'_>, out: &mut Vec<u8>) {
-        key::encode_descending_by(value, self, out);
     }
 
     /// Whether comparisons with this value may depend on the collation, because it is or contains a string.

@@ -3,6 +3,7 @@
 use bson::{Bson, bson, doc};
 
 use super::*;
+use crate::{Value, order};
 
 fn collation(document: Document) -> Collation {
     Collation::parse(DocRef::Tree(&document)).expect("valid")

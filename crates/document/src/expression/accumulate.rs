@@ -7,7 +7,7 @@ use base::Result;
 use super::{Call, Operand, Outcome, null, value};
 use crate::number::Numeric;
 use crate::number::summation::Summation;
-use crate::pipeline::accumulator::Variance;
+use crate::number::variance::Variance;
 use crate::value::Value;
 
 pub(crate) fn sum<'a>(call: &Call<'a>) -> Outcome<'a> {

@@ -1,49 +1,14 @@
 //! Field paths of expressions: `$a.b`, and paths that follow the name of a variable.
 //!
-//! The parser checks paths here, and the evaluator reads their values in place. In contrast to filters, a numeric part
+//! `path::parse_field_path` checks them, and the evaluator reads their values in place. In contrast to filters, a numeric part
 //! is always a field name and never an array index. A path through an array returns an array with the values of its
 //! documents.
 
-use base::{Code, Error, Result};
 use bson::Bson;
 
 use super::operand::Operand;
-use crate::path::{Part, Path};
+use crate::path::Part;
 use crate::value::{ArrayRef, DocRef, Value};
-
-/// Parses and checks a path without its `$`.
-pub fn parse(text: &str) -> Result<Path> {
-    if text.is_empty() {
-        return Err(Error::new(Code(40352), "FieldPath cannot be constructed with empty string"));
-    }
-    if text.ends_with('.') {
-        return Err(Error::new(Code(40353), "FieldPath must not end with a '.'."));
-    }
-    let path = Path::parse_bounded(text)?;
-    for part in path.parts() {
-        check_name(&part.name)?;
-    }
-    Ok(path)
-}
-
-/// Checks one field name of a path or an object literal.
-pub(crate) fn check_name(name: &str) -> Result<()> {
-    if name.is_empty() {
-        return Err(Error::new(Code(15998), "FieldPath field names may not be empty strings."));
-    }
-    // The fields of a reference to another document (DBRef).
-    let is_of_reference = matches!(name, "$id" | "$ref" | "$db");
-    if name.starts_with('$') && !is_of_reference {
-        return Err(Error::new(
-            Code(16410),
-            "FieldPath field names may not start with '$'. Consider using $getField or $setField.",
-        ));
-    }
-    if name.contains('\0') {
-        return Err(Error::new(Code(16411), "FieldPath field names may not contain '\0'."));
-    }
-    Ok(())
-}
 
 /// The value at `parts`.
 pub(crate) fn read<'a>(document: DocRef<'a>, parts: &[Part]) -> Option<Operand<'a>> {

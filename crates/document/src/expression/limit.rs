@@ -8,6 +8,7 @@ use base::{Code, Error, Result, limits};
 use bson::Bson;
 
 use super::{Call, Operand};
+use crate::memory::memory_bytes;
 
 /// Deepest nesting of a computed value. The stages of a pipeline may nest deeper than stored documents.
 const DEPTH_MAX: usize = 2 * limits::NESTING_MAX;
@@ -41,23 +42,6 @@ pub(crate) fn check_string_len(operator: &str, len: usize) -> Result<()> {
     let limit = limits::DOCUMENT_BYTES_MAX;
     let message = format!("{operator}: a string of {len} bytes is too long. It must be shorter than {limit}");
     Err(Error::new(Code(16493), message))
-}
-
-/// Approximate memory that a field of a document takes, in addition to its value and twice its name.
-pub(crate) const FIELD_BYTES: usize = 40;
-
-/// Approximate memory that a value takes, in bytes.
-pub fn memory_bytes(value: &Bson) -> usize {
-    let content = match value {
-        Bson::String(text) | Bson::Symbol(text) | Bson::JavaScriptCode(text) => text.len(),
-        Bson::Binary(binary) => binary.bytes.len(),
-        Bson::Array(array) => array.iter().map(memory_bytes).sum(),
-        Bson::Document(document) => {
-            document.iter().map(|(name, value)| 2 * name.len() + FIELD_BYTES + memory_bytes(value)).sum()
-        }
-        _ => 0,
-    };
-    size_of::<Bson>() + content
 }
 
 /// Limits the memory of one operator's result while the operator builds it.

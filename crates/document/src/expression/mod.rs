@@ -53,9 +53,6 @@ use base::Result;
 use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
-pub use field::parse as parse_field_path;
-pub(crate) use folding::Folding;
-pub use limit::memory_bytes;
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -68,7 +65,9 @@ pub(crate) use variable::check_name as check_variable_name;
 pub use variable::command_variables;
 
 use crate::context::{EvalContext, Variables};
+use crate::memory::{FIELD_BYTES, memory_bytes};
 use crate::path::Path;
+pub use crate::path::parse_field_path;
 use crate::value::{DocRef, Value};
 
 /// A parsed expression.
@@ -247,7 +246,7 @@ impl Expression {
                 let mut document = Document::new();
                 for (name, value) in fields {
                     if let Some(value) = value.eval(scope)? {
-                        scope.cx.hold(limit::FIELD_BYTES + 2 * name.len())?;
+                        scope.cx.hold(FIELD_BYTES + 2 * name.len())?;
                         document.insert(name.clone(), value.keep(scope.cx)?);
                     }
                 }

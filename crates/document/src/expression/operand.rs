@@ -5,8 +5,8 @@
 use base::Result;
 use bson::Bson;
 
-use super::memory_bytes;
 use crate::context::EvalContext;
+use crate::memory::memory_bytes;
 use crate::number::Numeric;
 use crate::value::{ArrayRef, Kind, Value};
 

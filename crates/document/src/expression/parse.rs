@@ -13,7 +13,7 @@ use super::operators::{self, Arguments, Failure, Form, Operator};
 use super::{Expression, ExpressionNode, Operand, field, limit};
 use crate::context::{EvalContext, Variables};
 use crate::display::{show_document, show_value};
-use crate::path::Path;
+use crate::path::{Path, check_field_name, parse_field_path};
 use crate::value::{DocRef, Value};
 
 /// Steps for parsing one node of the tree.
@@ -130,12 +130,12 @@ impl<'v> Parser<'v> {
             if path.is_empty() {
                 return Err(Error::new(Code(16872), "'$' by itself is not a valid FieldPath"));
             }
-            return self.variable("CURRENT", Some(field::parse(path)?));
+            return self.variable("CURRENT", Some(parse_field_path(path)?));
         };
         let (name, path) = match variable.split_once('.') {
             Some(("", _)) => ("", None),
             Some((_, "")) => return Err(Error::new(Code(40353), "FieldPath must not end with a '.'.")),
-            Some((name, path)) => (name, Some(field::parse(path)?)),
+            Some((name, path)) => (name, Some(parse_field_path(path)?)),
             None => (variable, None),
         };
         match name.chars().next() {
@@ -197,7 +197,7 @@ impl<'v> Parser<'v> {
     fn object(&mut self, document: DocRef<'_>) -> Result<ExpressionNode> {
         let (mut fields, mut names) = (Vec::<(String, Expression)>::new(), BTreeSet::new());
         for (name, value) in document.iter() {
-            field::check_name(name)?;
+            check_field_name(name)?;
             if name.contains('.') {
                 return Err(Error::new(
                     Code(16412),

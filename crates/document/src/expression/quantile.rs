@@ -7,8 +7,7 @@ use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome, value};
 use crate::context::Variables;
 use crate::display::{show_bson, show_value};
-use crate::number::Numeric;
-use crate::pipeline::accumulator::digest;
+use crate::number::{Numeric, digest};
 use crate::value::Value;
 
 /// The percentiles that are requested, as fractions from 0 to 1.

@@ -9,7 +9,7 @@ use super::limit::Budget;
 use super::operators::{Arguments, optional, required};
 use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome, is_nullish, null, value};
-use crate::filter::Regex;
+use crate::regex::Regex;
 use crate::value::Value;
 
 static ARGUMENTS: Arguments = Arguments {

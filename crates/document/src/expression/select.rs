@@ -8,7 +8,7 @@ use super::{Call, Expression, Operand, Outcome, value};
 use crate::context::Variables;
 use crate::display::{show_bson, show_value};
 use crate::number::Number;
-use crate::pipeline::accumulator::ranking::{End, Ranking};
+use crate::ranking::{End, Ranking};
 use crate::value::{ArrayRef, Value};
 
 /// The arguments of an operator that returns a number of values.

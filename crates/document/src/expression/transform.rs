@@ -12,6 +12,7 @@ use super::parse::{Parser, not_an_object};
 use super::variable::check_name;
 use super::{Call, Expression, Operand, Outcome, field, is_nullish, kind_name, null, value};
 use crate::collation::Collation;
+use crate::memory::memory_bytes;
 use crate::number::Numeric;
 use crate::sort::{SortDirection, SortSpec};
 use crate::value::Value;
@@ -160,7 +161,7 @@ pub(crate) fn reduce<'a>(call: &Call<'a>) -> Outcome<'a> {
             Budget::new(call).add(accumulated)?;
         }
         // The previous value is gone.
-        call.context().release_to(before, accumulated.as_ref().map_or(0, limit::memory_bytes))?;
+        call.context().release_to(before, accumulated.as_ref().map_or(0, memory_bytes))?;
     }
     Ok(accumulated.map(Operand::Owned))
 }

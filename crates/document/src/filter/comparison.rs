@@ -9,11 +9,11 @@ use std::cmp::Ordering;
 
 use bson::Bson;
 
-use super::regex::Regex;
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::number::Number;
 use crate::order;
+use crate::regex::Regex;
 use crate::value::Value;
 
 /// A comparison operator.

@@ -15,30 +15,30 @@ mod matching;
 mod modulo;
 mod order;
 mod parse;
-mod pcre;
-mod regex;
+pub mod schema;
 mod search;
+mod text;
 
 use std::sync::Arc;
 
 use bson::Bson;
 
+use self::schema::Schema;
 use crate::collation::Collation;
 use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::geo::{GeoCondition, Near};
 use crate::path::Path;
-use crate::schema::Schema;
-use crate::text::TextQuery;
 use crate::value::DocRef;
 
 pub use self::bits::{BitMask, BitTest};
 pub use self::comparison::{Comparison, InList};
 pub use self::element::TypeSet;
 pub use self::modulo::Modulo;
-pub use self::regex::{Regex, has_regex};
 pub use self::search::is_by_distance;
 pub(crate) use self::search::not_available;
+pub use self::text::{TextQuery, no_text_index};
+pub use crate::regex::{Regex, has_regex};
 
 /// A parsed filter.
 #[derive(Clone, Debug)]

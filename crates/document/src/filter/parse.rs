@@ -12,7 +12,8 @@ use super::bits::{BitMask, BitTest};
 use super::comparison::InList;
 use super::element::TypeSet;
 use super::modulo::Modulo;
-use super::regex::Regex;
+use super::schema::Schema;
+use super::text::{TextQuery, no_text_index};
 use super::{Node, Predicate, is_about_fields, is_operator, is_operator_document, order};
 use crate::context::Variables;
 use crate::display::show_value;
@@ -20,8 +21,7 @@ use crate::expression::Expression;
 use crate::geo::{self, GeoCondition, Near};
 use crate::number::{Number, Numeric};
 use crate::path::Path;
-use crate::schema::Schema;
-use crate::text::{self, TextQuery};
+use crate::regex::Regex;
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// Steps for parsing one field of a filter.
@@ -205,7 +205,7 @@ fn top_level(name: &str, operand: &Value<'_>, level: Level, vars: &Variables) ->
 
 /// Fails with `IndexNotFound` (27) if the collection has no text index. MongoDB checks this before the place of a `$text`.
 fn check_text_index(vars: &Variables) -> Result<()> {
-    if vars.text_fields.is_some() { Ok(()) } else { Err(text::no_index()) }
+    if vars.text_fields.is_some() { Ok(()) } else { Err(no_text_index()) }
 }
 
 /// Parses `$expr`. The equalities that it requires are added as ordinary conditions, which the planner and the router understand.

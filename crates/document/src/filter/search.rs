@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result};
 
+use super::text::TextQuery;
 use super::{Filter, Node, Predicate};
 use crate::context::EvalContext;
-use crate::geo::{Near, is_near};
+use crate::geo::{Cover, Grid, Near, is_near};
 use crate::metadata::{Metadata, MetadataField};
 use crate::path::Path;
 use crate::sort::SortSpec;
-use crate::text::TextQuery;
 use crate::value::{DocRef, Value};
 
 impl Filter {
@@ -133,4 +133,15 @@ pub fn is_by_distance(filter: DocRef<'_>) -> bool {
         }
         _ => false,
     })
+}
+
+impl Predicate {
+    /// The cells of the grid that locations can have if they satisfy the predicate. `None` if it does not limit them.
+    pub fn cover(&self, grid: Grid) -> Option<Cover> {
+        match self {
+            Predicate::Geo(condition) => grid.cover_of_condition(condition),
+            Predicate::Near(near) => grid.cover_of_near(near),
+            _ => None,
+        }
+    }
 }

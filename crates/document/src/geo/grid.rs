@@ -10,9 +10,8 @@ use base::{Code, Error, Result, StepCounter};
 use super::cell::{Cell, Cover};
 use super::parse::{self, Surplus};
 use super::sphere::Vector;
-use super::{Geometry, Part, Position};
+use super::{GeoCondition, Geometry, Near, Part, Position};
 use crate::display::show_value;
-use crate::filter::Predicate;
 use crate::value::Value;
 
 /// A value in the field of a `2dsphere` index that is no location.
@@ -62,18 +61,21 @@ impl Grid {
         }
     }
 
-    /// The cells that locations can have if they satisfy the predicate. `None` if it does not limit them.
-    pub fn cover(&self, predicate: &Predicate) -> Option<Cover> {
-        match (*self, predicate) {
-            (Grid::Sphere, Predicate::Geo(condition)) => condition.cover_on_sphere(),
-            (Grid::Sphere, Predicate::Near(near)) => near.cover_on_sphere(),
-            (Grid::Plane { min, max }, Predicate::Geo(condition)) => {
+    /// The cells that locations can have if they satisfy the condition. `None` if it does not limit them.
+    pub(crate) fn cover_of_condition(&self, condition: &GeoCondition) -> Option<Cover> {
+        match *self {
+            Grid::Sphere => condition.cover_on_sphere(),
+            Grid::Plane { min, max } => {
                 condition.bounds_in_plane().map(|bounds| cover_of_box(bounds, min, max))
             }
-            (Grid::Plane { min, max }, Predicate::Near(near)) => {
-                near.bounds_in_plane().map(|bounds| cover_of_box(bounds, min, max))
-            }
-            _ => None,
+        }
+    }
+
+    /// The cells that locations can have if they are at an allowed distance. `None` if that does not limit them.
+    pub(crate) fn cover_of_near(&self, near: &Near) -> Option<Cover> {
+        match *self {
+            Grid::Sphere => near.cover_on_sphere(),
+            Grid::Plane { min, max } => near.bounds_in_plane().map(|bounds| cover_of_box(bounds, min, max)),
         }
     }
 }
@@ -152,7 +154,7 @@ mod tests {
         let filter = Filter::parse(DocRef::Tree(&filter), &Variables::default()).expect("valid");
         let Node::Field { predicate, .. } = filter.root() else { panic!("one condition") };
         let cells = grid.cells_of(&Value::from(location.get("at").expect("a location"))).expect("a location");
-        let Some(cover) = grid.cover(predicate) else { return true };
+        let Some(cover) = predicate.cover(grid) else { return true };
         let ranges = cover.id_ranges();
         cells.cells().iter().any(|cell| ranges.iter().any(|range| range.contains(&cell.id())))
     }

@@ -6,10 +6,8 @@
 //!
 //! Invariant: the result depends only on the values and their order.
 
-pub(crate) mod digest;
 mod parse;
 pub(crate) mod partial;
-pub(crate) mod ranking;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
@@ -17,13 +15,15 @@ use std::collections::{BTreeSet, VecDeque};
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-use self::digest::Digest;
-use self::ranking::{End, Ranking};
 use crate::collation::Collation;
 use crate::display::show_bson;
-use crate::expression::{Expression, Fractions, memory_bytes};
+use crate::expression::{Expression, Fractions};
+use crate::memory::memory_bytes;
 use crate::number::Numeric;
+use crate::number::digest::Digest;
 use crate::number::summation::Summation;
+use crate::number::variance::Variance;
+use crate::ranking::{End, Ranking};
 use crate::sort::SortSpec;
 use crate::value::Value;
 
@@ -252,15 +252,6 @@ pub(crate) struct Input {
     pub(crate) key: Vec<u8>,
 }
 
-/// Welford's running variance.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Variance {
-    sample: bool,
-    count: u64,
-    mean: f64,
-    squares: f64,
-}
-
 impl AccumulatorState {
     /// Whether another row can change the result. If not, its input is not evaluated, and cannot fail.
     pub(crate) fn needs_input(&self) -> bool {
@@ -387,30 +378,6 @@ impl AccumulatorState {
 impl From<Option<Bson>> for Input {
     fn from(value: Option<Bson>) -> Input {
         Input { value, limit: 1, key: Vec::new() }
-    }
-}
-
-impl Variance {
-    /// Divides by the number of values.
-    pub(crate) fn of_population() -> Variance {
-        Variance { sample: false, ..Variance::default() }
-    }
-
-    /// Divides by one less, because the values are only a sample.
-    pub(crate) fn of_sample() -> Variance {
-        Variance { sample: true, ..Variance::default() }
-    }
-
-    pub(crate) fn add(&mut self, number: f64) {
-        self.count += 1;
-        let delta = number - self.mean;
-        self.mean += delta / self.count as f64;
-        self.squares += delta * (number - self.mean);
-    }
-
-    pub(crate) fn finish(&self) -> Option<f64> {
-        let divisor = if self.sample { self.count.checked_sub(1)? } else { self.count };
-        (divisor > 0).then(|| (self.squares / divisor as f64).sqrt())
     }
 }
 

@@ -1,8 +1,8 @@
 //! Aggregation pipelines: parsed once, run row by row.
 //!
-//! They are used by `router` (parsing, merging, and the stages that need the rows of all shards) and `query` (the
-//! stages that each shard runs). Each stage has its own file under `stage`, with one sorted table of names.
-//! `accumulator` has the accumulators of `$group`, and `runner` passes rows through the stages.
+//! `router` runs them: its shard service the stages that each shard runs, and its coordinator those that need the rows of
+//! all shards. Each stage has its own file under `stage`, with one sorted table of names. `accumulator` has the
+//! accumulators of `$group`, and `runner` passes rows through the stages.
 //!
 //! Invariants: a pipeline without a blocking stage holds at most one row. Blocking stages count the memory of their
 //! rows. Above the limit they use the disk, or fail with code 292 if the context has no place there. `$group` returns its groups in the order in which their keys

@@ -6,7 +6,7 @@ use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 use bytes::Bytes;
 
-use crate::expression::memory_bytes;
+use crate::memory::memory_bytes;
 use crate::metadata::Metadata;
 use crate::value::{DocBuf, DocRef};
 

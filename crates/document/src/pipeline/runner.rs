@@ -1,7 +1,8 @@
 //! Passes rows through stages.
 //!
-//! `query` runs one on each shard, and `router` runs one after merging. The caller must `push` every row until `push`
-//! returns [`Flow::Done`] or there are no more rows, then call `finish`, and then `drain` until it returns false.
+//! The router's shard service runs one on each shard, and its coordinator runs one after merging. The caller must `push`
+//! every row until `push` returns [`Flow::Done`] or there are no more rows, then call `finish`, and then `drain` until it
+//! returns false.
 //!
 //! Invariants: rows come out in the order that the stages define. After an error, the runner must not be used again.
 //! Each call has its own context, because each batch of a cursor belongs to another operation.

@@ -7,7 +7,7 @@ use bson::{Bson, Document};
 
 use super::{FieldAction, Fields, Mode};
 use crate::context::EvalContext;
-use crate::expression::memory_bytes;
+use crate::memory::memory_bytes;
 use crate::value::{ArrayRef, DocBuf, DocRef, RawDoc, Value};
 
 /// Memory limit of the values computed for array elements, in bytes. In memory, a value takes several times its encoded

@@ -8,7 +8,7 @@ use super::{FieldAction, Fields, Mode, Projection};
 use crate::context::Variables;
 use crate::expression::{Expression, is_operator};
 use crate::number::Number;
-use crate::path::Path;
+use crate::path::{Path, parse_field_path};
 use crate::value::{DocRef, Value};
 
 const PATH_COLLISION: Code = Code(31250);
@@ -70,7 +70,7 @@ pub(super) fn unset(fields: &Value<'_>) -> Result<Projection> {
     let mut parser = Parser::new(Dialect::Project, &variables);
     parser.mode = Some(Mode::Exclusion);
     for name in names {
-        let path = crate::expression::field::parse(name).map_err(|error| invalid("$unset", error))?;
+        let path = parse_field_path(name).map_err(|error| invalid("$unset", error))?;
         parser.add(&path, FieldAction::Drop).map_err(|error| invalid("$unset", error))?;
     }
     parser.finish()
@@ -144,7 +144,7 @@ impl<'a> Parser<'a> {
                 );
                 return Err(Error::new(Code(51270), message));
             }
-            let below = crate::expression::field::parse(name)?;
+            let below = parse_field_path(name)?;
             let path = match parent {
                 Some(parent) => parent.child(name),
                 None => below,

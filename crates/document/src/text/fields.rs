@@ -30,10 +30,10 @@ pub struct TextFields {
 
 /// A text in a document.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Text<'a> {
-    pub(super) text: &'a str,
-    pub(super) language: Language,
-    pub(super) weight: u32,
+pub(crate) struct Text<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) language: Language,
+    pub(crate) weight: u32,
 }
 
 type Visit<'v, 'a> = dyn FnMut(Text<'a>) -> Result<()> + 'v;
@@ -65,7 +65,7 @@ impl TextFields {
     }
 
     /// Calls `visit` for every text. `is_strict` says whether an unknown language is an error, or is ignored.
-    pub(super) fn visit<'a>(
+    pub(crate) fn visit<'a>(
         &self,
         document: DocRef<'a>,
         is_strict: bool,
@@ -164,7 +164,7 @@ impl Walk<'_> {
 }
 
 /// The term as an index has it.
-pub(super) fn index_term(mut term: String) -> String {
+pub(crate) fn index_term(mut term: String) -> String {
     if term.len() > TERM_BYTES_MAX {
         let hash = crate::key::hash(term.as_bytes());
         term.truncate(term.floor_char_boundary(TERM_BYTES_MAX));

@@ -77,7 +77,7 @@ impl Language {
     }
 
     /// Whether a word in lower case is too common to be searched for.
-    pub(super) fn is_stop_word(self, word: &str) -> bool {
+    pub(crate) fn is_stop_word(self, word: &str) -> bool {
         let Some((index, (_, _, code, _))) = self.entry() else { return false };
         // MongoDB's code for Norwegian is that of one of its two forms.
         let code = if *code == "nb" { "no" } else { code };
@@ -86,7 +86,7 @@ impl Language {
     }
 
     /// The stem of a word in lower case.
-    pub(super) fn stem(self, word: &str) -> Cow<'_, str> {
+    pub(crate) fn stem(self, word: &str) -> Cow<'_, str> {
         match self.entry() {
             Some((_, (.., algorithm))) => Stemmer::create(*algorithm).stem(word),
             None => Cow::Borrowed(word),

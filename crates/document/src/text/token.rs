@@ -29,26 +29,26 @@ static SEPARATOR_RANGES: LazyLock<Vec<(char, char)>> = LazyLock::new(|| {
 
 /// What differences between words matter to a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sensitivity {
-    pub(super) case: bool,
-    pub(super) diacritics: bool,
+pub(crate) struct Sensitivity {
+    pub(crate) case: bool,
+    pub(crate) diacritics: bool,
 }
 
 impl Sensitivity {
     /// Whether words are compared as the index has them.
-    pub(super) fn is_none(self) -> bool {
+    pub(crate) fn is_none(self) -> bool {
         self == Sensitivity::default()
     }
 
     /// The text with the differences removed that do not matter.
-    pub(super) fn normalize(self, text: &str, language: Language) -> Cow<'_, str> {
+    pub(crate) fn normalize(self, text: &str, language: Language) -> Cow<'_, str> {
         let text = if self.case { Cow::Borrowed(text) } else { Cow::Owned(lower_case(text, language)) };
         if self.diacritics { text } else { without_diacritics(text) }
     }
 }
 
 /// The terms of a text: the stems of its words, without stop words.
-pub(super) fn terms(
+pub(crate) fn terms(
     text: &str,
     language: Language,
     sensitivity: Sensitivity,

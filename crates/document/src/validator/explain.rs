@@ -11,9 +11,9 @@ use base::{Code, Result};
 use bson::{Bson, Document, bson, doc};
 
 use crate::expression::Expression;
+use crate::filter::schema::Schema;
 use crate::filter::{Filter, is_operator_document};
 use crate::path::{self, Leaf, Path};
-use crate::schema::Schema;
 use crate::value::{DocRef, Value};
 use crate::{EvalContext, Variables};
 

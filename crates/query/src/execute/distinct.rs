@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Result};
 use bson::Bson;
-use document::expression::memory_bytes;
+use document::memory::memory_bytes;
 use document::path::{Leaf, Path, walk};
 use document::{DocRef, EvalContext, Value};
 

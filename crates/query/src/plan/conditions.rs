@@ -5,8 +5,7 @@
 //! their bounds may be combined even if documents have arrays.
 
 use document::Collation;
-use document::filter::{Filter, Node, Predicate};
-use document::text::TextQuery;
+use document::filter::{Filter, Node, Predicate, TextQuery};
 
 /// A predicate that every matching document satisfies.
 #[derive(Clone, Debug)]

@@ -8,9 +8,8 @@
 use base::{Code, Error, Result};
 use bson::Bson;
 use catalog::KeyKind;
-use document::filter::{Filter, Node, Predicate};
+use document::filter::{Filter, Node, Predicate, no_text_index};
 use document::geo::Near;
-use document::text;
 
 use super::bounds::{Bounds, Interval};
 use super::conditions::{Condition, Conditions};
@@ -35,7 +34,7 @@ pub(super) fn bounds(index: &ShardIndex, path: &str, kind: KeyKind, conditions: 
         });
     };
     // Each condition may be about another location of the document, so only one of them counts.
-    let covers = on_path(conditions, path).filter_map(|condition| grid.cover(condition.predicate));
+    let covers = on_path(conditions, path).filter_map(|condition| condition.predicate.cover(grid));
     let bounds = covers.map(|cover| {
         let interval = |range: &std::ops::RangeInclusive<i64>| Interval {
             low: Bson::Int64(*range.start()),
@@ -90,7 +89,7 @@ pub(super) fn check(
         let is_hidden = || state.indexes.iter().filter(has_text).any(|index| index.spec.options.hidden);
         let index = indexes.iter().find(has_text).ok_or_else(|| match is_hidden() {
             true => no_plan("need exactly one text index for $text query"),
-            false => text::no_index(),
+            false => no_text_index(),
         })?;
         check_text(index, indexes, filter)?;
     }

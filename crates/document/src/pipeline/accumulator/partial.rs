@@ -9,8 +9,9 @@ use base::{Code, Error, Result};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
 
-use super::{AccumulatorState, Input, Variance, insert};
+use super::{AccumulatorState, Input, insert};
 use crate::number::summation::Summation;
+use crate::number::variance::Variance;
 
 impl AccumulatorState {
     /// The state as a value for `merge_partial`.
@@ -54,7 +55,7 @@ impl AccumulatorState {
                 *count = count.saturating_add(more.cast_unsigned());
             }
             (AccumulatorState::StdDev(variance), partial) => {
-                variance.merge(&Variance::from_partial(&partial)?)
+                variance.merge(&Variance::from_partial(&partial).ok_or_else(invalid_partial)?)
             }
             (
                 state @ (AccumulatorState::Extreme { .. }
@@ -117,38 +118,6 @@ fn limit_to_bson(limit: usize) -> Bson {
 
 fn key_to_bson(bytes: Vec<u8>) -> Bson {
     Bson::Binary(Binary { subtype: BinarySubtype::Generic, bytes })
-}
-
-impl Variance {
-    fn to_partial(&self) -> Bson {
-        let count = Bson::Int64(self.count.cast_signed());
-        Bson::Array(vec![count, Bson::Double(self.mean), Bson::Double(self.squares)])
-    }
-
-    fn from_partial(partial: &Bson) -> Result<Variance> {
-        let parts = partial.as_array().map(Vec::as_slice);
-        let Some([Bson::Int64(count), Bson::Double(mean), Bson::Double(squares)]) = parts else {
-            return Err(invalid_partial());
-        };
-        Ok(Variance { sample: false, count: count.cast_unsigned(), mean: *mean, squares: *squares })
-    }
-
-    /// Combines two variances and the distance of their means (Chan, Golub and LeVeque).
-    fn merge(&mut self, other: &Variance) {
-        if other.count == 0 {
-            return;
-        }
-        if self.count == 0 {
-            *self = Variance { sample: self.sample, ..*other };
-            return;
-        }
-        let count = self.count.saturating_add(other.count);
-        let share = other.count as f64 / count as f64;
-        let delta = other.mean - self.mean;
-        self.squares += other.squares + delta * delta * self.count as f64 * share;
-        self.mean += delta * share;
-        self.count = count;
-    }
 }
 
 fn summation(partial: &Bson) -> Result<Summation> {

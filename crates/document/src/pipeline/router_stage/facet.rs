@@ -6,8 +6,8 @@ use bson::{Bson, Document};
 
 use super::{RouterStage, SubPipeline};
 use crate::context::Variables;
-use crate::expression::field;
 use crate::filter::not_available;
+use crate::path::check_field_name;
 use crate::pipeline::Stage;
 use crate::value::Value;
 
@@ -28,7 +28,7 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
         if pipelines.len() == FACETS_MAX {
             return Err(Error::bad_value(format!("A $facet stage may have at most {FACETS_MAX} pipelines.")));
         }
-        field::check_name(name)?;
+        check_field_name(name)?;
         if name.contains('.') {
             return Err(Error::new(Code(16_412), "FieldPath field names may not contain '.'."));
         }

@@ -11,11 +11,11 @@ use super::lookup::{collection, query_for, values_at};
 use super::{RouterStage, fields};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_document;
-use crate::expression::{Expression, field};
+use crate::expression::Expression;
 use crate::filter::Filter;
 use crate::key;
 use crate::number::Number;
-use crate::path::Path;
+use crate::path::{Path, parse_field_path};
 use crate::pipeline::Stage;
 use crate::pipeline::row::set_path;
 use crate::value::{DocRef, Value};
@@ -124,11 +124,11 @@ pub(crate) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     let lookup = GraphLookup {
         from: from.to_owned(),
         start_with,
-        connect_from: field::parse(connect_from)?,
-        connect_to: field::parse(connect_to)?,
-        as_field: field::parse(as_field)?,
+        connect_from: parse_field_path(connect_from)?,
+        connect_to: parse_field_path(connect_to)?,
+        as_field: parse_field_path(as_field)?,
         max_depth: given.max_depth,
-        depth_field: given.depth_field.map(field::parse).transpose()?,
+        depth_field: given.depth_field.map(parse_field_path).transpose()?,
         restriction: given.restriction,
     };
     out.push(Stage::Router(RouterStage::GraphLookup(Box::new(lookup))));

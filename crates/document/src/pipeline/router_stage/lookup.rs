@@ -11,9 +11,8 @@ use super::{PipelineTarget, RouterStage, RowVariables, SubPipeline, fields};
 use crate::collation::Collation;
 use crate::context::Variables;
 use crate::display::show_value;
-use crate::expression::field;
 use crate::filter::{Filter, InList, Node, Predicate};
-use crate::path::{Part, Path};
+use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::Stage;
 use crate::pipeline::row::{remove_path, set_path};
 use crate::value::{ArrayRef, DocRef, Value};
@@ -170,7 +169,7 @@ pub(crate) fn parse(argument: &Value<'_>, outer: &Variables, out: &mut Vec<Stage
     }
     let as_field = given.as_field.ok_or_else(|| fields::missing(NAME, "as"))?;
     let match_of = |local, foreign| -> Result<FieldMatch> {
-        Ok(FieldMatch { local: field::parse(local)?, foreign: field::parse(foreign)? })
+        Ok(FieldMatch { local: parse_field_path(local)?, foreign: parse_field_path(foreign)? })
     };
     let fields = match (given.local, given.foreign) {
         (Some(local), Some(foreign)) => Some(match_of(local, foreign)?),
@@ -181,7 +180,7 @@ pub(crate) fn parse(argument: &Value<'_>, outer: &Variables, out: &mut Vec<Stage
             return Err(Error::failed_to_parse(message));
         }
     };
-    let as_field = field::parse(as_field)?;
+    let as_field = parse_field_path(as_field)?;
     if given.pipeline.is_none() && given.variables.is_some() {
         return Err(Error::failed_to_parse("$lookup with a 'let' argument must also specify 'pipeline'"));
     }

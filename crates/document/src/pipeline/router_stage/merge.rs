@@ -8,8 +8,8 @@ use bson::Bson;
 use super::{OutputCollection, RouterStage, RowVariables, fields};
 use crate::context::Variables;
 use crate::display::show_value;
-use crate::expression::{Expression, field};
-use crate::path::Path;
+use crate::expression::Expression;
+use crate::path::{Path, parse_field_path};
 use crate::pipeline::Stage;
 use crate::value::{DocRef, Value};
 
@@ -169,7 +169,7 @@ fn into(value: &Value<'_>) -> Result<OutputCollection> {
 
 fn on(value: &Value<'_>) -> Result<Vec<Path>> {
     let elements = match value {
-        Value::String(name) => return Ok(vec![field::parse(name)?]),
+        Value::String(name) => return Ok(vec![parse_field_path(name)?]),
         Value::Array(elements) => elements,
         other => {
             let kind = other.kind().name();
@@ -188,7 +188,7 @@ fn on(value: &Value<'_>) -> Result<Vec<Path>> {
             let kind = element.kind().name();
             Error::new(Code(51_134), format!("$merge 'on' array elements must be strings, but found {kind}"))
         })?;
-        let path = field::parse(name)?;
+        let path = parse_field_path(name)?;
         if !names.insert(name) {
             return Err(Error::new(Code(31_465), format!("Found a duplicate field '{name}'")));
         }

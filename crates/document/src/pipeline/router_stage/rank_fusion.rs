@@ -9,8 +9,8 @@ use bson::{Bson, doc};
 
 use super::{RouterStage, SubPipeline};
 use crate::context::Variables;
-use crate::expression::field;
 use crate::number::arithmetic::Numeric;
+use crate::path::check_field_name;
 use crate::pipeline::Pipeline;
 use crate::pipeline::stage::options::Options;
 use crate::pipeline::stage::rank::{Rank, ranked};
@@ -71,7 +71,7 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
 }
 
 fn input_of(name: &str, value: &Value<'_>, variables: &Variables) -> Result<SubPipeline> {
-    field::check_name(name)?;
+    check_field_name(name)?;
     if name.contains('.') {
         return Err(Error::new(Code(16_412), "FieldPath field names may not contain '.'."));
     }

@@ -18,7 +18,7 @@ use crate::collation::Collation;
 use crate::context::{EvalContext, Variables};
 use crate::expression::{Operand, TimeUnit, field};
 use crate::number::Numeric;
-use crate::path::Path;
+use crate::path::{Path, parse_field_path};
 use crate::pipeline::row::{Row, set_path};
 use crate::pipeline::runner::{Emit, Flow};
 use crate::sort::{SortDirection, SortSpec};
@@ -67,11 +67,11 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
     let options = Options::of_stage("$densify", argument, &["field", "partitionByFields", "range"])?;
     let range = options.require("range", options.document("range")?)?;
     let range = Options::new("$densify.range", range, &["bounds", "step", "unit"])?;
-    let field = field::parse(options.require("field", options.string("field")?)?)?;
+    let field = parse_field_path(options.require("field", options.string("field")?)?)?;
     let mut partition_by = Vec::new();
     for name in options.array("partitionByFields")?.iter().flat_map(|names| names.iter()) {
         let name = name.as_str().ok_or_else(|| options.wrong_type("partitionByFields", &name, "string"))?;
-        partition_by.push(field::parse(name)?);
+        partition_by.push(parse_field_path(name)?);
     }
     let (step, bounds) = parse_range(&range)?;
     if matches!(bounds, Bounds::Partition) && partition_by.is_empty() {

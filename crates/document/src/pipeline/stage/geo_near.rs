@@ -8,11 +8,11 @@ use bson::Bson;
 
 use super::{Stage, Step};
 use crate::context::{EvalContext, Variables};
-use crate::expression::{Expression, Operand, field};
+use crate::expression::{Expression, Operand};
 use crate::filter::{Filter, Node, Predicate};
 use crate::geo::{self, Grid, Near};
 use crate::metadata::MetadataField;
-use crate::path::Path;
+use crate::path::{Path, parse_field_path};
 use crate::pipeline::row::{Row, set_path};
 use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
@@ -134,7 +134,7 @@ fn constant(value: &Value<'_>, vars: &Variables, code: i32) -> Result<Bson> {
 
 fn output_field(name: &str, value: &Value<'_>, code: i32) -> Result<Path> {
     let wrong = || Error::new(Code(code), format!("$geoNear requires that '{name}' option is a String"));
-    let path = field::parse(value.as_str().ok_or_else(wrong)?)?;
+    let path = parse_field_path(value.as_str().ok_or_else(wrong)?)?;
     if path.parts().len() > OUTPUT_PARTS_MAX {
         let message = format!("The '{name}' of $geoNear has more than {OUTPUT_PARTS_MAX} parts");
         return Err(Error::new(Code(5_984_700), message));
@@ -152,7 +152,7 @@ fn key_field(value: &Value<'_>) -> Result<Path> {
     if name.is_empty() {
         return Err(Error::bad_value("$geoNear parameter 'key' cannot be the empty string"));
     }
-    let path = field::parse(name)?;
+    let path = parse_field_path(name)?;
     if path.parts().len() > KEY_PARTS_MAX {
         let message = format!("The 'key' of $geoNear has more than {KEY_PARTS_MAX} parts");
         return Err(Error::new(Code(5_729_100), message));

@@ -5,8 +5,7 @@ use bson::{Bson, Document};
 
 use super::{Stage, Step};
 use crate::context::{EvalContext, Variables};
-use crate::expression::field;
-use crate::path::Path;
+use crate::path::{Path, parse_field_path};
 use crate::pipeline::row::{Row, remove_path, set_path};
 use crate::pipeline::runner::{Emit, Flow};
 use crate::value::{DocRef, Value};
@@ -91,10 +90,10 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
             );
             return refuse(28822, message);
         }
-        Some(text) => Some(field::parse(text)?),
+        Some(text) => Some(parse_field_path(text)?),
         None => None,
     };
-    out.push(Stage::Unwind(Unwind { path: field::parse(path)?, preserves_empty, index_field }));
+    out.push(Stage::Unwind(Unwind { path: parse_field_path(path)?, preserves_empty, index_field }));
     Ok(())
 }
 

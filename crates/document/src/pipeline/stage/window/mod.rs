@@ -23,8 +23,9 @@ use super::options::Options;
 use super::queue::RowQueue;
 use super::{Stage, Step};
 use crate::context::{EvalContext, Variables};
-use crate::expression::{Expression, field, memory_bytes};
-use crate::path::{Part, Path};
+use crate::expression::Expression;
+use crate::memory::memory_bytes;
+use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::accumulator::Input;
 use crate::pipeline::row::Row;
 use crate::pipeline::runner::{Emit, Flow};
@@ -92,7 +93,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     let scope = function::Scope { sort_by: sort_by.as_ref(), vars };
     let mut fields: Vec<WindowField> = Vec::new();
     for (name, value) in output.iter() {
-        let path = field::parse(name)?;
+        let path = parse_field_path(name)?;
         vars.step(fields.len() as u64)?;
         if fields.iter().any(|earlier| earlier.path.conflicts_with(&path)) {
             let message = "$setWindowFields 'output' specification contains two conflicting paths";

@@ -18,7 +18,8 @@ use super::removable::{
 };
 use crate::collation::Collation;
 use crate::context::EvalContext;
-use crate::expression::{Fractions, TimeUnit, memory_bytes};
+use crate::expression::{Fractions, TimeUnit};
+use crate::memory::memory_bytes;
 use crate::number::{Decimal, Numeric};
 use crate::order;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, Input};

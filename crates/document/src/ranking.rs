@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bson::Bson;
 
-use crate::expression::memory_bytes;
+use crate::memory::memory_bytes;
 
 /// Approximate memory of an entry, in addition to its key and its value.
 const ENTRY_BYTES: usize = 64;

@@ -13,10 +13,8 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result};
 
-use super::Language;
-use super::fields::{Text, TextFields, index_term};
-use super::token::{Sensitivity, terms};
 use crate::context::{EvalContext, Variables};
+use crate::text::{Language, Sensitivity, Text, TextFields, index_term, terms};
 use crate::value::{DocRef, Value};
 
 /// A search.
@@ -121,7 +119,7 @@ impl TextQuery {
     /// The document's score. `None` if it does not match. Fails with `IndexNotFound` (27) if the collection has no text
     /// index.
     pub fn score(&self, document: DocRef<'_>, cx: &EvalContext) -> Result<Option<f64>> {
-        let bound = self.bound.as_deref().ok_or_else(no_index)?;
+        let bound = self.bound.as_deref().ok_or_else(no_text_index)?;
         if bound.terms.is_empty() {
             return Ok(None);
         }
@@ -138,7 +136,7 @@ impl TextQuery {
 }
 
 /// `IndexNotFound` (27), for a search in a collection without a text index.
-pub fn no_index() -> Error {
+pub fn no_text_index() -> Error {
     Error::new(Code::INDEX_NOT_FOUND, "text index required for $text query")
 }
 

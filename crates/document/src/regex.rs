@@ -1,18 +1,19 @@
-//! Regular expressions in filters: `$regex` with `$options`, and regular expression values.
+//! Regular expressions: `$regex` with `$options`, and regular expression values.
 //!
-//! `parse` and `matching` use it. Patterns without look-around and backreferences run in linear time. The others
+//! Filters and expressions use it. Patterns without look-around and backreferences run in linear time. The others
 //! backtrack, up to a limit.
 //!
 //! Invariant: the length of a pattern (`limits::REGEX_BYTES_MAX`) and the size of its compiled form are bounded. The
 //! steps of compiling it, and the memory of its compiled form, are counted.
 
+mod pcre;
+
 use std::sync::{Arc, OnceLock};
 
 use base::{Code, Error, Result, StepCounter, limits};
 
-use super::pcre::{TextKind, translate};
-use crate::context::BYTES_PER_STEP;
-use crate::context::{EvalContext, Variables};
+use self::pcre::{TextKind, translate};
+use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
 use crate::value::{RawDoc, Value};
 
 /// The sizes that a compiled pattern may have. The first one that suffices is used, so that its memory is known: the
@@ -185,7 +186,7 @@ impl Regex {
     }
 
     /// Whether the value is a string that matches, or the same regular expression.
-    pub(super) fn matches(&self, value: Option<&Value<'_>>, cx: &EvalContext) -> Result<bool> {
+    pub(crate) fn matches(&self, value: Option<&Value<'_>>, cx: &EvalContext) -> Result<bool> {
         match value {
             Some(Value::String(text) | Value::Symbol(text)) => {
                 cx.read(&Value::String(text))?;
