@@ -20,7 +20,6 @@ mod model;
 mod primaries;
 mod repair;
 mod resize;
-mod settings;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +30,6 @@ use crate::{Catalog, Command};
 
 pub(crate) use model::Model;
 pub use model::ZONE_LABEL;
-pub use settings::BalancerSettings;
 
 /// The size and load of a shard, as reported by its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

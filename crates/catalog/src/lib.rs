@@ -8,24 +8,31 @@
 //! Invariants: this crate does no I/O, reads no clock and draws no random numbers. Equal catalogs and equal commands
 //! give equal batches.
 
-pub mod access;
-pub mod balance;
-mod cbor;
-pub mod command;
+// What the catalog stores.
 pub mod index;
 pub mod options;
-pub mod placement;
-pub mod record;
-pub mod reshard;
 pub mod search_index;
+pub mod record;
+pub mod access;
 pub mod settings;
-pub mod state;
 pub mod trust;
 pub mod view;
 
+// The catalog in memory, and the commands that change it.
+pub mod state;
+pub mod command;
+mod cbor;
+
+// Where replicas belong.
+pub mod balance;
+pub mod placement;
+
+// What each command writes.
+mod evaluate;
+
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
-pub use balance::BalancerSettings;
 pub use command::{Command, Reply, ReshardStep, Sharding};
+pub use evaluate::NewIds;
 pub use index::{
     IndexOptions, IndexSpec, KeyKind, PartialFilter, PlaneSquare, WildcardProjection, WildcardScope,
     key_document,
@@ -34,12 +41,12 @@ pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };
 pub use record::{
-    Birth, ClusterRecord, CollectionRecord, CollectionState, Failure, IndexFailure, IndexState, NodeFacts,
-    NodeRecord, NodeState, RecoveryId, ReplicaPlacement, Revision, ShardMap, ShardPlacement,
+    BalancerSettings, Birth, ClusterRecord, CollectionRecord, CollectionState, Failure, IndexFailure,
+    IndexState, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement, Reshard, ReshardOutcome,
+    ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
 };
-pub use reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
 pub use search_index::SearchIndexRecord;
 pub use settings::{SettingChange, Settings};
-pub use state::{Catalog, NewIds};
+pub use state::Catalog;
 pub use trust::{AuthorityRecord, InvitationRecord, Trust, TrustChange};
 pub use view::{ResolvedView, ViewRecord};

@@ -3,6 +3,9 @@
 //! The value of a record is `[format version u8][crc32 u32 LE][BSON]`. Fields may be added with default values, but a
 //! field's name must never be reused.
 
+mod balancer;
+mod reshard;
+
 use std::collections::BTreeMap;
 
 use base::versions::Versions;
@@ -13,9 +16,10 @@ use document::{Collation, HashRange};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::balancer::BalancerSettings;
+pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
 use crate::index::IndexSpec;
-use crate::reshard::{Reshard, ReshardOutcome, first_epoch};
-use crate::{BalancerSettings, CollectionOptions, SearchIndexRecord};
+use crate::{CollectionOptions, SearchIndexRecord};
 
 /// The format version that this program writes.
 const FORMAT_VERSION: u8 = 1;
@@ -612,4 +616,9 @@ mod serde_uuid {
         let binary = bson::Binary::deserialize(deserializer)?;
         binary.bytes.try_into().map_err(|_| serde::de::Error::custom("a UUID has 16 bytes"))
     }
+}
+
+/// The version of the shard map in which the first shard of a collection serves.
+pub(crate) fn first_epoch() -> Epoch {
+    Epoch(1)
 }

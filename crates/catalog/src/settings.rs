@@ -10,20 +10,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use base::versions::ACCESS_CONTROL;
-use base::{Code, Error, Result};
+use base::{Error, Result};
 use bson::{Binary, Bson, Document, doc, spec::BinarySubtype};
 use document::DocBuf;
 use serde::{Deserialize, Serialize};
-use storage::{Fault, KvBatch};
+use storage::Fault;
 
-use crate::record::encode;
-use crate::{Catalog, Reply};
-
-/// Most settings that differ from their defaults.
-const SETTINGS_MAX: usize = 1_000;
-/// The largest setting, in bytes.
-const SETTING_BYTES_MAX: usize = 64 * 1024;
 /// The first byte of a setting's key. Its name follows.
 pub(crate) const SETTING_TAG: u8 = b'g';
 
@@ -115,7 +107,7 @@ impl Number {
 /// The settings that differ from their defaults, by name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
-    values: BTreeMap<String, Bson>,
+    pub(crate) values: BTreeMap<String, Bson>,
 }
 
 impl Settings {
@@ -178,7 +170,7 @@ pub struct SettingChange {
     /// Its name.
     pub name: String,
     /// The new value in an encoded document, because it may contain documents of users. `None` for the default.
-    value: Option<Binary>,
+    pub(crate) value: Option<Binary>,
 }
 
 impl SettingChange {
@@ -206,35 +198,7 @@ fn read(encoded: &[u8]) -> Result<Bson, String> {
 /// A setting as stored.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SettingRecord {
-    value: Binary,
-}
-
-impl Catalog {
-    /// Evaluates `Command::ChangeSettings`.
-    pub(crate) fn change_settings(&self, batch: &mut KvBatch, changes: &[SettingChange]) -> Result<Reply> {
-        if self.cluster().version < ACCESS_CONTROL {
-            let message = "settings need all nodes to run this release: upgrade the others first";
-            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-        }
-        let added = changes.iter().filter(|change| self.settings().get(&change.name).is_none()).count();
-        if added > 0 && self.settings().values.len() + added > SETTINGS_MAX {
-            let message = format!("the cluster has {SETTINGS_MAX} settings, the maximum: reset some of them");
-            return Err(Error::bad_value(message));
-        }
-        for change in changes {
-            let key = [&[SETTING_TAG], change.name.as_bytes()].concat();
-            match &change.value {
-                Some(value) if value.bytes.len() > SETTING_BYTES_MAX => {
-                    let message =
-                        format!("the setting '{}' has more than {SETTING_BYTES_MAX} bytes", change.name);
-                    return Err(Error::bad_value(message));
-                }
-                Some(value) => batch.put(key, encode(&SettingRecord { value: value.clone() })),
-                None => batch.delete(key),
-            }
-        }
-        Ok(Reply::Done)
-    }
+    pub(crate) value: Binary,
 }
 
 #[cfg(test)]

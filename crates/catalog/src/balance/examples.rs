@@ -3,9 +3,9 @@
 use base::{Code, NodeId, ReplicaId, ShardId};
 
 use super::testing::{Cluster, spread};
-use super::{Action, BalancerSettings, ShardLoad};
+use super::{Action, ShardLoad};
 use crate::placement::for_new_shards;
-use crate::{Command, NodeState};
+use crate::{BalancerSettings, Command, NodeState};
 
 const GIB: u64 = 1 << 30;
 

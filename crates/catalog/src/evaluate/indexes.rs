@@ -10,7 +10,8 @@ use document::display::show_document;
 use document::{Collation, DocRef};
 use storage::KvBatch;
 
-use super::{Catalog, index_rules, moved_on, put_collection};
+use super::{index_rules, moved_on};
+use crate::state::{Catalog, put_collection};
 use crate::{CollectionRecord, IndexFailure, IndexOptions, IndexSpec, IndexState, Reply, ShardPlacement};
 
 impl Catalog {
@@ -206,7 +207,7 @@ impl Catalog {
     }
 
     /// Fails when a node could not keep the index unique over several shards with this shard key.
-    pub(crate) fn check_enforceable(&self, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
+    pub(super) fn check_enforceable(&self, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
         if self.cluster.version >= GLOBAL_UNIQUE_INDEXES || spec.is_unique_by_shard(shard_key) {
             return Ok(());
         }

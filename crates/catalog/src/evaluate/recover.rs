@@ -9,8 +9,8 @@ use base::{CollectionId, NodeId, ReplicaId, ShardId};
 use storage::KvBatch;
 
 use super::nodes::new_replica;
-use super::{CLUSTER_KEY, Catalog, Counters, collection_key, put_collection, put_counters, put_node};
 use crate::record::encode;
+use crate::state::{CLUSTER_KEY, Catalog, Counters, collection_key, put_collection, put_counters, put_node};
 use crate::{
     ClusterRecord, CollectionRecord, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement,
 };

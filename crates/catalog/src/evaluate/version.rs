@@ -7,8 +7,8 @@ use base::versions::Versions;
 use base::{Code, Error, Result};
 use storage::KvBatch;
 
-use super::{CLUSTER_KEY, Catalog};
 use crate::record::encode;
+use crate::state::{CLUSTER_KEY, Catalog};
 use crate::{ClusterRecord, NodeFacts};
 
 impl Catalog {

@@ -1,6 +1,7 @@
 //! Tests of views: creating, changing, resolving and dropping them.
 
-use bson::doc;
+use bson::{Bson, doc};
+use document::Collation;
 
 use super::*;
 use crate::{Command, NodeFacts};

@@ -8,7 +8,8 @@ use base::versions::COLLECTION_OPTIONS;
 use base::{Code, CollectionId, Epoch, Error, Namespace, Result};
 use storage::KvBatch;
 
-use super::{Catalog, Counters, moved_on, nodes, put_collection, put_counters};
+use super::{moved_on, nodes};
+use crate::state::{Catalog, Counters, put_collection, put_counters};
 use crate::{CollectionOptions, CollectionRecord, CollectionState, Reply};
 
 /// The collection that a command changes, and what identifies the command.

@@ -15,112 +15,18 @@
 //! range of a shard never changes.
 
 use base::{Code, CollectionId, Epoch, Error, IndexId, ReplicaId, ReshardId, Result, ShardId};
-use bson::Document;
 use document::HashRange;
-use serde::{Deserialize, Serialize};
 use storage::KvBatch;
 
-use crate::state::nodes::forget_retired;
+use super::nodes::forget_retired;
 use crate::state::{Counters, put_collection, put_counters};
 use crate::{
-    Birth, Catalog, CollectionOptions, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement,
-    Reply, ReshardStep, ShardPlacement, placement,
+    Birth, Catalog, CollectionRecord, Failure, IndexSpec, IndexState, ReplicaPlacement, Reply, Reshard,
+    ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, placement,
 };
 
-/// A running reshard.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Reshard {
-    /// Its id.
-    pub id: ReshardId,
-    /// The shards to replace, in the order of the shard map.
-    pub sources: Vec<ShardId>,
-    /// The shards that replace them, in the order of their hashes.
-    pub targets: Vec<ShardPlacement>,
-    /// The shard key of the targets.
-    pub shard_key: Vec<String>,
-    /// The shard key as the client wrote it.
-    pub key_pattern: Document,
-    /// Its progress.
-    pub phase: ReshardPhase,
-    /// Sources with few changes left to copy.
-    pub caught_up: Vec<ShardId>,
-    /// Sources that are sealed and completely copied.
-    pub complete: Vec<ShardId>,
-    /// The new minimum number of shards of the collection, if it changes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shards_min: Option<u32>,
-    /// The token of its plan.
-    #[serde(default)]
-    pub token: u64,
-    /// The new options of the collection, if they change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub options: Option<CollectionOptions>,
-    /// Whether a user has paused copying.
-    pub paused: bool,
-}
-
-/// The phase of a reshard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReshardPhase {
-    /// Documents are copied while the sources serve clients.
-    Copying,
-    /// The sources are sealed while the last changes are copied.
-    Sealing,
-}
-
-/// The outcome of a reshard.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ReshardOutcome {
-    /// Its id.
-    pub id: ReshardId,
-    /// Why it was aborted; `None` if it succeeded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failure: Option<Failure>,
-    /// The token of its plan.
-    #[serde(default)]
-    pub token: u64,
-}
-
-/// The shards to replace, and their replacements.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ReshardPlan {
-    /// Neighbouring shards in the order of the shard map. A new shard key needs all of them.
-    pub sources: Vec<ShardId>,
-    /// The hash ranges of the targets, in order. Together, they equal those of the sources.
-    pub targets: Vec<HashRange>,
-    /// The shard key of the targets, and the same as the client wrote it.
-    pub shard_key: Vec<String>,
-    /// See `shard_key`.
-    pub key_pattern: Document,
-    /// The new minimum number of shards. A client that requests shards does not want them to be merged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shards_min: Option<u32>,
-    /// A random token of the proposer, below 2^63, so that a repeated plan finds the reshard that it started. 0 for
-    /// none.
-    #[serde(default)]
-    pub token: u64,
-    /// New options of the collection. They need a plan for all of its shards.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub options: Option<CollectionOptions>,
-}
-
-impl ReshardPlan {
-    /// A plan that keeps the shard key.
-    pub fn of_key(record: &CollectionRecord, sources: Vec<ShardId>, targets: Vec<HashRange>) -> ReshardPlan {
-        let (shard_key, key_pattern) = (record.shard_key.clone(), record.key_pattern.clone());
-        ReshardPlan { sources, targets, shard_key, key_pattern, shards_min: None, token: 0, options: None }
-    }
-
-    /// The same plan, but the collection then keeps the resulting number of shards.
-    #[must_use]
-    pub fn to_stay(self, record: &CollectionRecord) -> ReshardPlan {
-        let shards = record.shard_map.shards.len() - self.sources.len() + self.targets.len();
-        ReshardPlan { shards_min: u32::try_from(shards).ok(), ..self }
-    }
-}
-
 impl Catalog {
-    pub(crate) fn begin_reshard(
+    pub(super) fn begin_reshard(
         &self,
         batch: &mut KvBatch,
         collection: CollectionId,
@@ -143,7 +49,7 @@ impl Catalog {
             put_collection(batch, &record);
             return Ok(Reply::Done);
         }
-        let mut counters = self.counters();
+        let mut counters = self.counters;
         let targets = self.new_shards(&mut counters, record.shard_map.epoch.next(), &plan.targets)?;
         note_birth(&mut record, plan);
         record.reshards += 1;
@@ -168,7 +74,7 @@ impl Catalog {
     }
 
     /// Places new shards for these hashes, which are used from the epoch `since` on.
-    pub(crate) fn new_shards(
+    pub(super) fn new_shards(
         &self,
         counters: &mut Counters,
         since: Epoch,
@@ -200,7 +106,7 @@ impl Catalog {
         Ok(shards.collect())
     }
 
-    pub(crate) fn step_reshard(
+    pub(super) fn step_reshard(
         &self,
         batch: &mut KvBatch,
         collection: CollectionId,
@@ -226,7 +132,7 @@ impl Catalog {
     }
 
     /// Records that a replica of a retired shard was removed.
-    pub(crate) fn retired_replica_gone(
+    pub(super) fn retired_replica_gone(
         &self,
         batch: &mut KvBatch,
         record: &CollectionRecord,
@@ -385,9 +291,4 @@ fn check_plan(catalog: &Catalog, record: &CollectionRecord, plan: &ReshardPlan) 
 /// The shards with these ids, in the order of the shard map.
 fn sources<'a>(record: &'a CollectionRecord, ids: &[ShardId]) -> Vec<&'a ShardPlacement> {
     record.shard_map.shards.iter().filter(|shard| ids.contains(&shard.shard)).collect()
-}
-
-/// The version of the shard map in which the first shard of a collection serves.
-pub(crate) fn first_epoch() -> Epoch {
-    Epoch(1)
 }

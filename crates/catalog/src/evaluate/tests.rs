@@ -1,5 +1,8 @@
 //! Tests of the catalog's commands: their effects, and the errors of invalid ones.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use base::versions::{SUPPORTED, Versions};
 use base::{Epoch, ReshardId};
 use document::HashRange;
@@ -7,8 +10,8 @@ use document::HashRange;
 use super::*;
 
 use crate::{
-    AuthorityRecord, Failure, IndexOptions, KeyKind, ReshardOutcome, ReshardPhase, ReshardPlan, ReshardStep,
-    TrustChange, balance, placement,
+    AuthorityRecord, Failure, IndexOptions, InvitationRecord, KeyKind, ReplicaPlacement, ReshardOutcome,
+    ReshardPhase, ReshardPlan, ReshardStep, ShardPlacement, TrustChange, balance, placement,
 };
 
 fn namespace() -> Namespace {

@@ -7,9 +7,9 @@ use base::id::CATALOG_SHARD;
 use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
-use super::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::balance::Model;
 use crate::record::encode;
+use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::{
     BalancerSettings, ClusterRecord, CollectionRecord, CollectionState, Command, NodeRecord, NodeState,
     ReplicaPlacement, Reply, ShardPlacement,
@@ -118,13 +118,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// All replicas of shards that are placed on a node or leaving it, with their shards. Includes dropped collections.
-    pub fn replicas_on(&self, node: NodeId) -> impl Iterator<Item = (ShardId, &ReplicaPlacement)> {
-        let shards = self.collections.values().flat_map(|record| record.all_shards());
-        let members = shards.flat_map(|shard| shard.members().map(|placed| (shard.shard, placed)));
-        members.filter(move |(_, placed)| placed.node == node)
-    }
-
     /// Places the replicas of a dead node on other nodes, as far as possible.
     fn reassign_replicas(
         &self,
@@ -163,7 +156,7 @@ impl Catalog {
 
     /// Whether a replica is on a node that was removed from the cluster. Such a replica may be a member of its group
     /// for a while, and never reports its own removal.
-    pub(crate) fn is_on_former_node(&self, placed: &ReplicaPlacement) -> bool {
+    pub(super) fn is_on_former_node(&self, placed: &ReplicaPlacement) -> bool {
         self.nodes.get(&placed.node).is_none_or(|node| !node.is_member())
     }
 
@@ -220,11 +213,6 @@ impl Catalog {
         batch.put(COUNTERS_KEY, encode(&counters));
         put_collection(batch, &record);
         Ok(())
-    }
-
-    /// Number of cancelled moves of a shard's replicas.
-    pub fn cancels(&self, shard: ShardId) -> u32 {
-        self.placement(shard).map_or(0, |(_, placement)| placement.cancels)
     }
 
     fn check_cancels(&self, shard: ShardId, seen: u32) -> Result<()> {
@@ -324,13 +312,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// The intended number of replicas of each shard: the replication factor, or the number of nodes in use if there
-    /// are fewer. A dead node counts, so that its loss does not lower the number.
-    pub fn replicas_wanted(&self) -> usize {
-        let factor = usize::try_from(self.cluster.replication_factor).unwrap_or(usize::MAX);
-        factor.min(self.nodes.values().filter(|node| node.is_in_use()).count())
-    }
-
     fn replica_left(&self, batch: &mut KvBatch, shard: ShardId, replica: ReplicaId, cancels_seen: u32) {
         if shard == CATALOG_SHARD {
             let mut cluster = self.cluster.as_ref().clone();
@@ -392,7 +373,7 @@ pub(super) fn forget_replicas(
 
 /// Removes replicas from the records of retired shards, and each of these shards with its last one. Returns whether
 /// there were any.
-pub(crate) fn forget_retired(
+pub(super) fn forget_retired(
     record: &mut CollectionRecord,
     is_gone: impl Fn(&ReplicaPlacement) -> bool,
 ) -> bool {

@@ -4,23 +4,12 @@ use base::versions::ACCESS_CONTROL;
 use base::{Code, Error, Result};
 use storage::KvBatch;
 
-use super::{Catalog, put_node};
 use crate::record::encode;
+use crate::state::{Catalog, put_node};
 use crate::trust::{AUTHORITIES_KEY, AUTHORITIES_MAX, Authorities, invitation_key};
-use crate::{InvitationRecord, NodeFacts, NodeRecord, Reply, Trust, TrustChange};
+use crate::{InvitationRecord, NodeFacts, NodeRecord, Reply, TrustChange};
 
 impl Catalog {
-    /// Whom the nodes trust.
-    pub fn trust(&self) -> &Trust {
-        &self.trust
-    }
-
-    /// Whether every node accepts connections with TLS, so that no other connections between nodes are needed.
-    pub fn is_every_node_certified(&self) -> bool {
-        let mut members = self.nodes.values().filter(|node| node.is_member());
-        self.trust.authority().is_some() && members.all(|node| node.certified)
-    }
-
     pub(super) fn change_trust(&self, batch: &mut KvBatch, change: &TrustChange) -> Result<Reply> {
         if self.cluster.version < ACCESS_CONTROL {
             let message =

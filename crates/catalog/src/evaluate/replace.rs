@@ -9,9 +9,9 @@ use base::{Code, Error, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
 use super::nodes::new_replica;
-use super::{COUNTERS_KEY, Catalog, put_collection};
 use crate::Reply;
 use crate::record::encode;
+use crate::state::{COUNTERS_KEY, Catalog, put_collection};
 
 impl Catalog {
     pub(super) fn replace_replica(

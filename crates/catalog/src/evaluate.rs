@@ -1,0 +1,346 @@
+//! Evaluates commands: [`Catalog::evaluate`] returns the keys and values that a command writes, and its reply.
+//!
+//! This file has the commands that found and join a cluster, create and drop collections, and change users and roles. Each
+//! other family of commands has its own file. Invariant: an evaluation only reads the catalog.
+
+mod index_rules;
+mod indexes;
+mod nodes;
+mod recover;
+mod replace;
+mod reshard;
+mod revise;
+mod search_indexes;
+mod settings;
+mod trust;
+mod version;
+mod views;
+
+use base::{Code, CollectionId, Error, IndexId, Namespace, NodeId, ReplicaId, Result, ShardId};
+use document::HashRange;
+use storage::KvBatch;
+
+pub use self::recover::NewIds;
+use crate::record::{encode, first_epoch};
+use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Counters, put_collection, put_node};
+use crate::{
+    AccessChange, Birth, Catalog, ClusterRecord, CollectionOptions, CollectionRecord, CollectionState,
+    Command, IndexSpec, IndexState, NodeFacts, NodeRecord, Reply, Revision, ShardMap, Sharding,
+};
+
+impl Catalog {
+    /// Returns the batch and the result of a command. [`Catalog::apply`] applies the batch to the catalog.
+    pub fn evaluate(&self, command: &Command) -> Result<(KvBatch, Reply)> {
+        let mut batch = KvBatch::default();
+        let reply = match command {
+            Command::Found { name, replication_factor, node } => {
+                self.found(&mut batch, name, *replication_factor, node)
+            }
+            Command::JoinNode { token, facts } => self.join_node(&mut batch, token, facts)?,
+            Command::RenewNode { node, facts } => self.renew_node(&mut batch, *node, facts),
+            Command::CreateCollection { namespace, uuid, options, sharding, drops_seen } => self
+                .create_collection(&mut batch, namespace, *uuid, options, sharding.as_deref(), *drops_seen)?,
+            Command::DropCollection { collection } => self.drop_collection(&mut batch, *collection),
+            Command::RenameCollection { collection, revision_seen, token, to, drop_target } => {
+                let change = revise::Change { collection: *collection, seen: *revision_seen, token: *token };
+                self.rename_collection(&mut batch, &change, to, *drop_target)?
+            }
+            Command::ChangeOptions { collection, revision_seen, token, options } => {
+                let change = revise::Change { collection: *collection, seen: *revision_seen, token: *token };
+                self.change_options(&mut batch, &change, options)?
+            }
+            Command::ReplicaGone { collection, replica } => {
+                self.replica_gone(&mut batch, *collection, *replica)
+            }
+            Command::ClosedReplicaGone { shard, replica } => {
+                self.closed_replica_gone(&mut batch, *shard, *replica)
+            }
+            Command::ReplaceReplica { shard, replica } => {
+                self.replace_replica(&mut batch, *shard, *replica)?
+            }
+            Command::PlaceReplica { .. }
+            | Command::DrainNode { .. }
+            | Command::CancelDrain { .. }
+            | Command::RemoveNode { .. }
+            | Command::MarkDead { .. }
+            | Command::MarkAlive { .. }
+            | Command::MoveReplica { .. }
+            | Command::CancelMove { .. }
+            | Command::RetireReplica { .. }
+            | Command::ReplicaLeft { .. }
+            | Command::SetBalancer { .. }
+            | Command::ChangeBalancerSettings { .. }
+            | Command::RaiseVersion { .. } => self.evaluate_nodes(&mut batch, command)?,
+            Command::AddIndexes { collection, indexes, drops_seen } => {
+                self.add_indexes(&mut batch, *collection, indexes, *drops_seen)?
+            }
+            Command::ChangeIndex { collection, index, options } => {
+                self.change_index(&mut batch, *collection, *index, options)?
+            }
+            Command::IndexReady { collection, index, shard } => {
+                self.index_ready(&mut batch, *collection, *index, *shard)?
+            }
+            Command::IndexFailed { collection, failure } => {
+                self.index_failed(&mut batch, *collection, failure)
+            }
+            Command::DropIndexes { collection, indexes } => {
+                self.drop_indexes(&mut batch, *collection, indexes)?
+            }
+            Command::ForgetIndexes { collection, indexes } => {
+                self.forget_indexes(&mut batch, *collection, indexes)
+            }
+            Command::BeginReshard { collection, reshards_seen, plan } => {
+                self.begin_reshard(&mut batch, *collection, *reshards_seen, plan)?
+            }
+            Command::StepReshard { collection, reshard, step } => {
+                self.step_reshard(&mut batch, *collection, *reshard, step)
+            }
+            Command::ChangeAccess { seen, change } => self.change_access(&mut batch, *seen, change)?,
+            Command::ChangeTrust(change) => self.change_trust(&mut batch, change)?,
+            Command::ChangeSettings { changes } => self.change_settings(&mut batch, changes)?,
+            Command::JoinInvited { token, facts, secret_hash, now_ms } => {
+                self.join_invited(&mut batch, token, facts, &secret_hash.bytes, *now_ms)?
+            }
+            Command::PutView { view, drops_seen } => self.put_view(&mut batch, view, *drops_seen)?,
+            Command::DropView { view } => self.drop_view(&mut batch, view),
+            Command::ChangeSearchIndexes { collection, changes_seen, indexes } => {
+                self.change_search_indexes(&mut batch, *collection, *changes_seen, indexes)?
+            }
+        };
+        Ok((batch, reply))
+    }
+
+    fn found(&self, batch: &mut KvBatch, name: &str, replication_factor: u32, facts: &NodeFacts) -> Reply {
+        if let Some(first) = self.nodes.values().next() {
+            // A founding node that restarts may repeat its request before it has applied the first one.
+            return Reply::Node(Box::new(first.as_ref().clone()));
+        }
+        let (name, version) = (name.to_owned(), facts.versions.max);
+        let cluster = ClusterRecord { name, replication_factor, version, ..ClusterRecord::default() };
+        batch.put(CLUSTER_KEY, encode(&cluster));
+        let node = NodeRecord::new(NodeId(1), self.with_name(NodeId(1), facts), String::new());
+        put_node(batch, &node);
+        Reply::Node(Box::new(node))
+    }
+
+    fn join_node(&self, batch: &mut KvBatch, token: &str, facts: &NodeFacts) -> Result<Reply> {
+        if let Some(joined) = self.nodes.values().find(|node| node.token == token) {
+            return Ok(Reply::Node(Box::new(joined.as_ref().clone())));
+        }
+        self.check_supports(facts.versions)?;
+        let facts = &self.with_name(self.counters.node, facts);
+        let named = self.nodes.values().find(|node| node.is_member() && node.facts.name == facts.name);
+        if let Some(other) = named.filter(|other| other.facts.peer != facts.peer) {
+            let message = format!(
+                "the cluster already has a node named '{}' at {}; choose another name for this one",
+                facts.name, other.facts.peer
+            );
+            return Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message));
+        }
+        let mut counters = self.counters;
+        // From the first authority on, every node gets a certificate when it joins.
+        let certified = self.trust.authority().is_some();
+        let node = NodeRecord::new(counters.node, facts.clone(), token.to_owned());
+        let node = NodeRecord { certified, ..node };
+        counters.node = counters.node.next();
+        let mut cluster = self.cluster.as_ref().clone();
+        if let Some(gone) = named {
+            cluster.catalog.retain(|placed| placed.node != gone.id);
+            self.replace_node(batch, &mut counters, gone, node.id);
+        }
+        cluster.catalog.push(nodes::new_replica(&mut counters, node.id));
+        batch.put(COUNTERS_KEY, encode(&counters));
+        batch.put(CLUSTER_KEY, encode(&cluster));
+        put_node(batch, &node);
+        Ok(Reply::Node(Box::new(node)))
+    }
+
+    /// The facts of a new node, with a short name if the operator has chosen none: that of the member which had its address, and
+    /// has lost its data, or else its id.
+    fn with_name(&self, id: NodeId, facts: &NodeFacts) -> NodeFacts {
+        let members = || self.nodes.values().filter(|node| node.is_member()).map(|node| &node.facts);
+        let former = members().find(|other| other.peer == facts.peer && other.listen == facts.listen);
+        let free = Some(id.to_string()).filter(|name| members().all(|other| other.name != *name));
+        match former.map(|former| former.name.clone()).or(free) {
+            Some(name) if !facts.is_named() => NodeFacts { name, ..facts.clone() },
+            _ => facts.clone(),
+        }
+    }
+
+    /// Replaces all replicas of a node that returned without its data by new ones on the same node.
+    fn replace_node(&self, batch: &mut KvBatch, counters: &mut Counters, gone: &NodeRecord, node: NodeId) {
+        put_node(batch, &NodeRecord { replaced_by: Some(node), ..gone.clone() });
+        for record in self.collections.values() {
+            let mut record = record.as_ref().clone();
+            if record.state == CollectionState::Dropping {
+                nodes::forget_replicas(batch, &mut record, |placed| placed.node == gone.id);
+                continue;
+            }
+            // Its replicas of retired shards were lost with its data.
+            let mut changed = nodes::forget_retired(&mut record, |placed| placed.node == gone.id);
+            for shard in record.all_shards_mut() {
+                for placed in shard.replicas.iter_mut().filter(|placed| placed.node == gone.id) {
+                    let replica = counters.replica;
+                    let lost = std::mem::replace(placed, nodes::new_replica(counters, node)).replica;
+                    let taken = shard.leaving.iter_mut().filter(|leaving| leaving.successor == Some(lost));
+                    taken.for_each(|leaving| leaving.successor = Some(replica));
+                    changed = true;
+                }
+            }
+            if changed {
+                put_collection(batch, &record);
+            }
+        }
+    }
+
+    fn renew_node(&self, batch: &mut KvBatch, node: NodeId, facts: &NodeFacts) -> Reply {
+        if let Some(known) = self.nodes.get(&node)
+            && known.is_member()
+            && known.facts != *facts
+        {
+            put_node(batch, &NodeRecord { facts: facts.clone(), ..known.as_ref().clone() });
+        }
+        Reply::Done
+    }
+
+    fn create_collection(
+        &self,
+        batch: &mut KvBatch,
+        namespace: &Namespace,
+        uuid: [u8; 16],
+        options: &CollectionOptions,
+        sharding: Option<&Sharding>,
+        drops_seen: u64,
+    ) -> Result<Reply> {
+        if let Some(existing) = self.find(namespace) {
+            if existing.uuid == uuid {
+                return Ok(Reply::Collection(Box::new(existing.as_ref().clone())));
+            }
+            let message = format!("Collection {namespace} already exists.");
+            return Err(Error::new(Code::NAMESPACE_EXISTS, message));
+        }
+        self.check_no_view(namespace)?;
+        if drops_seen != self.counters.drops {
+            return Err(moved_on("collections were dropped"));
+        }
+        if !options.is_empty() || sharding.is_some() {
+            self.check_collection_options()?;
+        }
+        let indexes = self.first_indexes(&options.collation)?;
+        let count = sharding.map_or(1, |sharding| sharding.shards.max(1));
+        let ranges = HashRange::WHOLE.split(count as usize);
+        let mut counters = self.counters;
+        let shards = self.new_shards(&mut counters, first_epoch(), &ranges)?;
+        let shard_key =
+            sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
+        let record = CollectionRecord {
+            id: self.counters.collection,
+            uuid,
+            namespace: namespace.clone(),
+            revision: Revision::default(),
+            options: options.clone(),
+            state: CollectionState::Active,
+            index_drops: 0,
+            failures: Vec::new(),
+            next_index: IndexId(u32::try_from(indexes.len()).unwrap_or(u32::MAX)),
+            births: first_birth(options, &shard_key, &indexes).into_iter().collect(),
+            indexes,
+            shard_key,
+            shards_min: count,
+            key_pattern: sharding.map(|sharding| sharding.key_pattern.clone()).unwrap_or_default(),
+            shard_map: ShardMap { epoch: first_epoch(), shards },
+            built: Vec::new(),
+            reshard: None,
+            reshards: 0,
+            last_reshard: None,
+            retired: Vec::new(),
+            closed: Vec::new(),
+            search_indexes: Vec::new(),
+            search_index_changes: 0,
+        };
+        counters.collection = record.id.next();
+        batch.put(COUNTERS_KEY, encode(&counters));
+        put_collection(batch, &record);
+        Ok(Reply::Collection(Box::new(record)))
+    }
+
+    fn drop_collection(&self, batch: &mut KvBatch, collection: CollectionId) -> Reply {
+        if let Some(record) = self.collections.get(&collection)
+            && record.state == CollectionState::Active
+        {
+            let counters = Counters { drops: self.counters.drops + 1, ..self.counters };
+            batch.put(COUNTERS_KEY, encode(&counters));
+            let mut record = record.as_ref().clone();
+            record.state = CollectionState::Dropping;
+            nodes::forget_replicas(batch, &mut record, |placed| self.is_on_former_node(placed));
+            return Reply::Collection(Box::new(record));
+        }
+        Reply::Done
+    }
+
+    fn replica_gone(&self, batch: &mut KvBatch, collection: CollectionId, replica: ReplicaId) -> Reply {
+        let Some(record) = self.collections.get(&collection) else { return Reply::Done };
+        if record.state != CollectionState::Dropping {
+            self.retired_replica_gone(batch, record, replica);
+            return Reply::Done;
+        }
+        let mut record = record.as_ref().clone();
+        nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+        Reply::Done
+    }
+
+    fn closed_replica_gone(&self, batch: &mut KvBatch, shard: ShardId, replica: ReplicaId) -> Reply {
+        if let Some((record, _)) =
+            self.placement(shard).filter(|(record, _)| record.state == CollectionState::Dropping)
+        {
+            let mut record = record.as_ref().clone();
+            record.closed.extend(record.must_close(shard).then_some(shard));
+            nodes::forget_replicas(batch, &mut record, |placed| placed.replica == replica);
+        }
+        Reply::Done
+    }
+
+    fn change_access(&self, batch: &mut KvBatch, seen: u64, change: &AccessChange) -> Result<Reply> {
+        if self.cluster.version < base::versions::ACCESS_CONTROL {
+            let message = "users and roles need all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        if self.access.includes(change) {
+            return Ok(Reply::Done);
+        }
+        if seen != self.access.version {
+            return Err(moved_on("users or roles were changed"));
+        }
+        change.write(batch, seen + 1);
+        Ok(Reply::Done)
+    }
+
+    fn active_collection(&self, id: CollectionId) -> Result<CollectionRecord> {
+        let record = self.collections.get(&id).filter(|record| record.state == CollectionState::Active);
+        let record = record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
+        Ok(record.as_ref().clone())
+    }
+}
+
+/// The initial state of the first shard of a collection. `None` if it needs no options.
+fn first_birth(
+    options: &CollectionOptions,
+    shard_key: &[String],
+    indexes: &[(IndexSpec, IndexState)],
+) -> Option<Birth> {
+    (!options.is_empty() || shard_key != ["_id"]).then(|| Birth {
+        since: first_epoch(),
+        sources: Vec::new(),
+        shard_key: shard_key.to_vec(),
+        indexes: indexes.iter().map(|(spec, _)| spec).filter(|spec| spec.id != IndexId(0)).cloned().collect(),
+        options: options.clone(),
+    })
+}
+
+/// The error for a command whose proposer read an old catalog.
+fn moved_on(what: &str) -> Error {
+    Error::new(Code::WRITE_CONFLICT, format!("{what} since the proposer read the catalog"))
+}
+
+#[cfg(test)]
+mod tests;

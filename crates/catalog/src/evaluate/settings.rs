@@ -1,0 +1,42 @@
+//! Evaluates the command that changes settings, and limits their number and their size.
+
+use base::versions::ACCESS_CONTROL;
+use base::{Code, Error, Result};
+use storage::KvBatch;
+
+use crate::record::encode;
+use crate::settings::{SETTING_TAG, SettingRecord};
+use crate::{Catalog, Reply, SettingChange};
+
+/// Most settings that differ from their defaults.
+const SETTINGS_MAX: usize = 1_000;
+/// The largest setting, in bytes.
+const SETTING_BYTES_MAX: usize = 64 * 1024;
+
+impl Catalog {
+    /// Evaluates `Command::ChangeSettings`.
+    pub(super) fn change_settings(&self, batch: &mut KvBatch, changes: &[SettingChange]) -> Result<Reply> {
+        if self.cluster().version < ACCESS_CONTROL {
+            let message = "settings need all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        let added = changes.iter().filter(|change| self.settings().get(&change.name).is_none()).count();
+        if added > 0 && self.settings().values.len() + added > SETTINGS_MAX {
+            let message = format!("the cluster has {SETTINGS_MAX} settings, the maximum: reset some of them");
+            return Err(Error::bad_value(message));
+        }
+        for change in changes {
+            let key = [&[SETTING_TAG], change.name.as_bytes()].concat();
+            match &change.value {
+                Some(value) if value.bytes.len() > SETTING_BYTES_MAX => {
+                    let message =
+                        format!("the setting '{}' has more than {SETTING_BYTES_MAX} bytes", change.name);
+                    return Err(Error::bad_value(message));
+                }
+                Some(value) => batch.put(key, encode(&SettingRecord { value: value.clone() })),
+                None => batch.delete(key),
+            }
+        }
+        Ok(Reply::Done)
+    }
+}
