@@ -1,48 +1,13 @@
-//! The encoding of hints and of keys of a shard's keyspace in messages between nodes. Decoding validates them.
+//! The encoding of keys of a shard's keyspace in messages between nodes. Decoding validates them.
 //!
 //! The functions are named in attributes of fields, here and in `router`.
 
 use base::limits::KEY_BYTES_MAX;
 use base::{Error, Result};
 use bytes::Bytes;
-use minicbor::data::Type;
-use minicbor::encode::Write;
-use minicbor::{Decode, Decoder, Encode, Encoder};
-use storage::Direction;
+use minicbor::Decoder;
 
 use crate::encoding::{TAG_DOCUMENT, TAG_INDEX, TAG_META, TAG_RETRY, check_value, parse_retry_key};
-use crate::read::Hint;
-
-/// A name is text, a key pattern is bytes, and a direction is a number. The encoding is not derived, because an
-/// optional field ignores an unknown variant of a derived encoding, and a read must not lose its hint.
-impl<C> Encode<C> for Hint {
-    fn encode<W: Write>(
-        &self,
-        encoder: &mut Encoder<W>,
-        context: &mut C,
-    ) -> Result<(), minicbor::encode::Error<W::Error>> {
-        match self {
-            Hint::Name(name) => name.encode(encoder, context),
-            Hint::Key(key) => document::cbor::encode(key, encoder, context),
-            Hint::Natural(Direction::Forward) => 1_i8.encode(encoder, context),
-            Hint::Natural(Direction::Reverse) => (-1_i8).encode(encoder, context),
-        }
-    }
-}
-
-impl<'b, C> Decode<'b, C> for Hint {
-    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<Hint, minicbor::decode::Error> {
-        match decoder.datatype()? {
-            Type::String => Decode::decode(decoder, context).map(Hint::Name),
-            Type::Bytes => document::cbor::decode(decoder, context).map(Hint::Key),
-            _ => match i8::decode(decoder, context)? {
-                1 => Ok(Hint::Natural(Direction::Forward)),
-                -1 => Ok(Hint::Natural(Direction::Reverse)),
-                other => Err(minicbor::decode::Error::message(format!("{other} is not a direction"))),
-            },
-        }
-    }
-}
 
 /// Checks that this is the key of a document.
 fn check_document_key(key: &Bytes) -> Result<()> {

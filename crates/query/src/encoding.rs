@@ -9,7 +9,7 @@ use bytes::Bytes;
 use document::{DocBuf, Value, key};
 use storage::{Fault, KeyRange, Result};
 
-use crate::transaction::TransactionId;
+use crate::transaction_id::TransactionId;
 
 /// Tag of the shard's own records: its state and its counters.
 pub const TAG_META: u8 = b'm';

@@ -4,21 +4,33 @@
 //! Always holds: this crate writes nothing. An evaluation returns keys and values, which its caller replicates and
 //! applies.
 
-pub mod cbor;
-pub mod copy;
-pub mod encoding;
-pub mod evaluate;
-pub mod execute;
-pub mod explain;
+// A shard's keyspace: its keys and values, and views of it.
 pub mod failure;
-pub mod index;
+mod transaction_id;
+pub mod encoding;
+pub mod cbor;
+mod reader;
 pub mod layered;
-pub mod plan;
+
+// What a shard stores: index entries, transactions and its state.
+pub mod index;
+pub mod transaction;
+pub mod state;
+
+// Requests.
 pub mod position;
+mod scope;
 pub mod read;
 pub mod shape;
-pub mod state;
-pub mod transaction;
 pub mod write;
+
+// Reads.
+pub mod plan;
+pub mod execute;
+pub mod explain;
+
+// Writes, and copies to other shards.
+pub mod evaluate;
+pub mod copy;
 
 pub use failure::Failure;

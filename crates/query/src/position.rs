@@ -12,8 +12,6 @@ use base::{Error, IndexId, Result};
 use bytes::{BufMut, Bytes};
 use storage::Direction;
 
-use crate::plan::{Access, IndexAccess};
-
 /// The version of the encoding.
 const VERSION: u8 = 1;
 const AT_START: u8 = 0;
@@ -94,22 +92,6 @@ impl Position {
         Position::default()
     }
 
-    /// The position after the document that `access` found at `mark`.
-    pub(crate) fn in_scan(access: &Access, mark: &Mark) -> Position {
-        let (scanned, direction) = match access {
-            Access::Nothing | Access::Document { .. } => (Scanned::Documents, Direction::Forward),
-            Access::Collection { direction, by_insertion: true } => (Scanned::Insertions, *direction),
-            Access::Collection { direction, .. } => (Scanned::Documents, *direction),
-            Access::Index(access) if access.is_on_id() => (Scanned::Documents, access.direction),
-            Access::Index(access) => (Scanned::Index(UsedIndex::of(access)), access.direction),
-            Access::Union { or, accesses } => {
-                let indexes = accesses.iter().map(UsedIndex::of).collect();
-                (Scanned::Union { or: *or, indexes }, Direction::Forward)
-            }
-        };
-        Position(Place::Scan(ScanPlace { scanned, direction, mark: mark.clone() }))
-    }
-
     /// The encoded position.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![VERSION];
@@ -135,10 +117,6 @@ impl Position {
 }
 
 impl UsedIndex {
-    fn of(access: &IndexAccess) -> UsedIndex {
-        UsedIndex { id: access.index.spec.id, multikey: access.index.multikey.clone() }
-    }
-
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_u32(self.id.get());
         out.put_u16(length(self.multikey.len()));

@@ -15,11 +15,13 @@ use document::number::Number;
 use document::projection::Projection;
 use document::sort::SortSpec;
 use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
-use minicbor::{Decode, Encode};
+use minicbor::data::Type;
+use minicbor::encode::Write;
+use minicbor::{Decode, Decoder, Encode, Encoder};
 use storage::Direction;
 
-use crate::execute::HashScope;
 use crate::position::Position;
+use crate::scope::HashScope;
 
 /// A read as a client wrote it. The default reads all documents of a collection.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -273,5 +275,36 @@ impl Hint {
             _ => return Err(Error::bad_value("$natural hint cannot be set to a value other than -1 or 1.")),
         };
         Ok(Some(Hint::Natural(direction)))
+    }
+}
+
+/// A name is text, a key pattern is bytes, and a direction is a number. The encoding is not derived, because an
+/// optional field ignores an unknown variant of a derived encoding, and a read must not lose its hint.
+impl<C> Encode<C> for Hint {
+    fn encode<W: Write>(
+        &self,
+        encoder: &mut Encoder<W>,
+        context: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        match self {
+            Hint::Name(name) => name.encode(encoder, context),
+            Hint::Key(key) => document::cbor::encode(key, encoder, context),
+            Hint::Natural(Direction::Forward) => 1_i8.encode(encoder, context),
+            Hint::Natural(Direction::Reverse) => (-1_i8).encode(encoder, context),
+        }
+    }
+}
+
+impl<'b, C> Decode<'b, C> for Hint {
+    fn decode(decoder: &mut Decoder<'b>, context: &mut C) -> Result<Hint, minicbor::decode::Error> {
+        match decoder.datatype()? {
+            Type::String => Decode::decode(decoder, context).map(Hint::Name),
+            Type::Bytes => document::cbor::decode(decoder, context).map(Hint::Key),
+            _ => match i8::decode(decoder, context)? {
+                1 => Ok(Hint::Natural(Direction::Forward)),
+                -1 => Ok(Hint::Natural(Direction::Reverse)),
+                other => Err(minicbor::decode::Error::message(format!("{other} is not a direction"))),
+            },
+        }
     }
 }

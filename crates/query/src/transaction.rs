@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use storage::{Result, View};
 
 use crate::encoding;
-use crate::evaluate::Reader;
+use crate::reader::Reader;
+pub use crate::transaction_id::TransactionId;
 
 /// Most bytes that a transaction can write: keys and values of its documents and index entries.
 const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
@@ -30,18 +31,6 @@ pub fn check_size(keys: usize, bytes: usize) -> base::Result<()> {
         return Err(Error::new(Code::TRANSACTION_TOO_LARGE, message));
     }
     Ok(())
-}
-
-/// Identifies a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
-#[cbor(map)]
-pub struct TransactionId {
-    /// The client's session.
-    #[n(0)]
-    pub session: SessionId,
-    /// The transaction's number in the session.
-    #[n(1)]
-    pub number: i64,
 }
 
 /// Names a shard even after others have replaced it: then the owner of its first hash answers in its place.

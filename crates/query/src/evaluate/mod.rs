@@ -33,7 +33,7 @@ use catalog::{CollectionOptions, IndexOptions, IndexSpec};
 use document::filter::Filter;
 use document::update::Update;
 use document::{Collation, DocBuf, Variables};
-use storage::{Direction, Fault, KeyRange, KvBatch, View};
+use storage::{Fault, KvBatch};
 
 use self::evaluator::Records;
 use self::locks::Locks;
@@ -43,6 +43,7 @@ use crate::encoding::{Count, CountChange};
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
 
+pub use crate::reader::Reader;
 pub use evaluator::Evaluator;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
@@ -51,33 +52,6 @@ pub use retry::sum as sum_outcomes;
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
-
-/// A view of the shard's keyspace that includes all changes that were proposed before.
-pub trait Reader {
-    /// The value of `key`.
-    fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>>;
-
-    /// The keys of `range` with their values, in order.
-    fn scan<'a>(
-        &'a self,
-        range: KeyRange,
-        direction: Direction,
-    ) -> Box<dyn Iterator<Item = storage::Result<(Bytes, Bytes)>> + 'a>;
-}
-
-impl Reader for Arc<dyn View> {
-    fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
-        View::get(self.as_ref(), key)
-    }
-
-    fn scan<'a>(
-        &'a self,
-        range: KeyRange,
-        direction: Direction,
-    ) -> Box<dyn Iterator<Item = storage::Result<(Bytes, Bytes)>> + 'a> {
-        View::scan(self.as_ref(), range, direction)
-    }
-}
 
 /// A command to a shard.
 #[derive(Clone, Debug)]

@@ -9,7 +9,6 @@
 mod distinct;
 mod duplicates;
 mod expired;
-mod scope;
 mod sorter;
 mod source;
 mod validate;
@@ -30,10 +29,10 @@ use crate::read::ReadRequest;
 use sorter::{Sorted, Sorter};
 use source::{Found, Next, Source};
 
+pub use crate::scope::HashScope;
 pub use distinct::Distinct;
 pub use duplicates::duplicates;
 pub use expired::{expired, expiry_filter};
-pub use scope::HashScope;
 pub use validate::{ValidationReport, count_non_compliant, validate};
 
 /// The steps for fetching a document, in addition to those for its bytes.

@@ -1,4 +1,4 @@
-//! Plans a read that continues after a position of another scan.
+//! Plans a read that continues after a position of another scan, and describes an access path for such a position.
 //!
 //! Always holds: the access path visits the same entries in the same order as that of the position, for documents that
 //! have not changed since. Its bounds therefore depend on the arrays that the earlier plan knew of, not on those that
@@ -13,7 +13,7 @@ use storage::Direction;
 use super::conditions::Conditions;
 use super::{Access, IndexAccess, Plan, by_id, is_readable, without_empty};
 use crate::Failure;
-use crate::position::{ScanPlace, Scanned, UsedIndex};
+use crate::position::{Mark, Place, Position, ScanPlace, Scanned, UsedIndex};
 use crate::state::{ShardIndex, ShardState};
 
 /// The plan that continues after `place`. Fails with `QueryPlanKilled` (175) if one of its indexes does not exist or is
@@ -105,4 +105,28 @@ fn gone() -> Failure {
 /// The error for a position that does not belong to this filter and sort.
 pub(super) fn foreign() -> Failure {
     Error::bad_value("The position does not belong to a read with this filter and sort").into()
+}
+
+impl Position {
+    /// The position after the document that `access` found at `mark`.
+    pub(crate) fn in_scan(access: &Access, mark: &Mark) -> Position {
+        let (scanned, direction) = match access {
+            Access::Nothing | Access::Document { .. } => (Scanned::Documents, Direction::Forward),
+            Access::Collection { direction, by_insertion: true } => (Scanned::Insertions, *direction),
+            Access::Collection { direction, .. } => (Scanned::Documents, *direction),
+            Access::Index(access) if access.is_on_id() => (Scanned::Documents, access.direction),
+            Access::Index(access) => (Scanned::Index(UsedIndex::of(access)), access.direction),
+            Access::Union { or, accesses } => {
+                let indexes = accesses.iter().map(UsedIndex::of).collect();
+                (Scanned::Union { or: *or, indexes }, Direction::Forward)
+            }
+        };
+        Position(Place::Scan(ScanPlace { scanned, direction, mark: mark.clone() }))
+    }
+}
+
+impl UsedIndex {
+    fn of(access: &IndexAccess) -> UsedIndex {
+        UsedIndex { id: access.index.spec.id, multikey: access.index.multikey.clone() }
+    }
 }
