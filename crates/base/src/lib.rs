@@ -3,19 +3,26 @@
 //! This crate depends on no other crate of the workspace and does no I/O. [`Clock`] and [`Entropy`] are traits:
 //! `server` has the real implementations, `sim` the simulated ones.
 
-pub mod cbor;
-pub mod clock;
-pub mod error;
-pub mod histogram;
-pub mod hybrid_clock;
-pub mod id;
-pub mod interrupt;
+// Constants and errors.
 pub mod limits;
-pub mod memory;
-pub mod namespace;
-pub mod spill;
-pub mod timestamp;
 pub mod versions;
+pub mod error;
+
+// Names and ids, and the encoding of messages.
+pub mod cbor;
+pub mod id;
+pub mod namespace;
+
+// Time.
+pub mod clock;
+pub mod timestamp;
+pub mod hybrid_clock;
+pub mod histogram;
+
+// The resources of an operation.
+pub mod interrupt;
+pub mod memory;
+pub mod spill;
 
 pub use clock::{Clock, Entropy, MonoTime};
 pub use error::{Code, Error, Result};

@@ -2,11 +2,10 @@
 //!
 //! The certificate comes from files, which are read again when they change, or from the cluster's authority.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use arc_swap::ArcSwapOption;
 use rustls::ServerConfig;
@@ -14,9 +13,10 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use crate::credential::read_authorities;
+use crate::credential::{read, read_authorities};
 use crate::nodes::{cannot_use, optional_client_check};
-use crate::{Credential, Fingerprint, Result, Stream, provider, read, starts_tls};
+use crate::provider::provider;
+use crate::{Credential, Fingerprint, Result, Stream, starts_tls};
 
 /// How long a client may take for its first bytes and the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

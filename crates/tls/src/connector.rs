@@ -1,9 +1,8 @@
 //! The client side of TLS, for connections to any server of the MongoDB protocol.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -12,8 +11,9 @@ use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::credential::read_authorities;
 use crate::nodes::cannot_use;
+use crate::provider::provider;
 use crate::server_check::{ServerCheck, Trust};
-use crate::{Credential, Error, Result, Stream, provider};
+use crate::{Credential, Error, Result, Stream};
 
 /// The environment variable that names a file with trusted authorities, as in OpenSSL.
 const AUTHORITIES_VARIABLE: &str = "SSL_CERT_FILE";

@@ -10,7 +10,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::{Error, Result, provider, read};
+use crate::provider::provider;
+use crate::{Error, Result};
 
 /// A certificate with its private key.
 pub struct Credential {
@@ -140,4 +141,8 @@ fn pem_error(error: &rustls::pki_types::pem::Error) -> String {
         rustls::pki_types::pem::Error::NoItemsFound => "the file has none".to_owned(),
         other => other.to_string(),
     }
+}
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| Error::new(&format!("cannot read {}", path.display()), error))
 }

@@ -12,60 +12,30 @@
 //! output. All cryptography is that of `rustls`, `rcgen` and `ring`; the provider is chosen here, and not for the
 //! process.
 
-mod acceptor;
-mod authority;
-mod connector;
+// What all parts use.
+mod error;
+mod provider;
+mod stream;
+
+// Certificates, and how they are checked.
 mod credential;
 mod invitation;
-mod nodes;
+mod authority;
 mod server_check;
-mod stream;
+
+// Connections.
+mod nodes;
+mod acceptor;
+mod connector;
+
 #[cfg(test)]
 mod tests;
-
-use std::fmt;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
 
 pub use acceptor::{Accepted, AcceptorFiles, ClientAcceptor};
 pub use authority::{Authority, new_key_pair};
 pub use connector::{Connector, ConnectorOptions};
 pub use credential::{Credential, certificates_from_pem, certificates_to_pem};
+pub use error::{Error, Result};
 pub use invitation::{Fingerprint, Invitation, random_bytes};
 pub use nodes::{Admission, Expected, NodeTls, Peer, is_valid_for, node_name};
 pub use stream::{Stream, starts_tls};
-
-/// What is wrong with a certificate, a key or a file, as a sentence for the operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Error(pub String);
-
-impl Error {
-    fn new(what: &str, cause: impl fmt::Display) -> Error {
-        Error(format!("{what}: {cause}"))
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Error {}
-
-/// The result of everything in this crate that can fail.
-pub type Result<T> = std::result::Result<T, Error>;
-
-/// The cryptography.
-fn provider() -> &'static Arc<rustls::crypto::CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<rustls::crypto::CryptoProvider>> = OnceLock::new();
-    #[expect(
-        deprecated,
-        reason = "the other provider, which has post-quantum algorithms, takes minutes to build"
-    )]
-    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).map_err(|error| Error::new(&format!("cannot read {}", path.display()), error))
-}

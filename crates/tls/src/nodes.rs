@@ -3,10 +3,9 @@
 //! A node of a cluster has a certificate of the cluster's authority, and only trusts such certificates. A node that is
 //! joining has none yet. It recognises the cluster by its invitation, or by an [`Admission`].
 
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use base::NodeId;
@@ -24,8 +23,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::credential::{read_authorities, trusted};
+use crate::provider::provider;
 use crate::server_check::{ServerCheck, Trust};
-use crate::{Authority, Credential, Error, Fingerprint, Result, Stream, provider};
+use crate::{Authority, Credential, Error, Fingerprint, Result, Stream};
 
 /// The server name by which a joining node asks for the certificate of the [`Admission`].
 const ADMISSION_NAME: &str = "admission.psdb.internal";

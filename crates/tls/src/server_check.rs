@@ -9,7 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme};
 
-use crate::{Fingerprint, provider};
+use crate::Fingerprint;
+use crate::provider::provider;
 
 /// Which authorities may have signed the certificate.
 #[derive(Clone, Debug)]

@@ -1,0 +1,13 @@
+//! The choice of the library that does the cryptography.
+
+use std::sync::{Arc, OnceLock};
+
+/// The cryptography.
+pub(crate) fn provider() -> &'static Arc<rustls::crypto::CryptoProvider> {
+    static PROVIDER: OnceLock<Arc<rustls::crypto::CryptoProvider>> = OnceLock::new();
+    #[expect(
+        deprecated,
+        reason = "the other provider, which has post-quantum algorithms, takes minutes to build"
+    )]
+    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
+}
