@@ -11,13 +11,18 @@
 //! Invariants: equal reports give equal plans, on any machine. A survivor's own store and Raft log are only read. This crate
 //! reads no clock and draws no random number.
 
-mod collection;
-mod in_memory;
-mod loss;
-mod plan;
+// What survivors have, and what is lost.
 mod report;
+mod loss;
+
+// The plan, a pure function of the reports.
+mod collection;
+mod plan;
+
+// Reading a survivor, and writing its part of the plan.
 mod survivor;
 mod write;
+mod in_memory;
 
 pub use loss::Loss;
 pub use plan::{Member, Plan, Purpose, ShardPlan};

@@ -15,68 +15,12 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::fjall_store::{self, FjallStore};
 use crate::lsm::LsmStore;
-use crate::{Fault, KeyspaceName, KvBatch, Progress, Result, Store, View};
+use crate::{Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View};
 
 pub use self::migration::MigrationLimits;
 
 const LSM_FOLDER: &str = "lsm";
 const MIGRATED_FILE: &str = "migrated";
-
-/// Settings of the store on disk.
-#[derive(Clone, Debug)]
-pub struct StoreOptions {
-    /// Size of the block cache, shared by all keyspaces.
-    pub cache_bytes: u64,
-    /// Limit for the memtables of all keyspaces together. From half of it on, the largest ones are written to tables.
-    pub memtable_bytes_max: u64,
-    /// Size of a block of a table: what one cache miss reads.
-    pub block_bytes: usize,
-    /// Size from which a table ends.
-    pub table_bytes: u64,
-    /// Number of files of tables that stay open.
-    pub open_tables_max: usize,
-    /// Where opening reports what it does.
-    pub progress: Arc<Progress>,
-}
-
-impl Default for StoreOptions {
-    fn default() -> StoreOptions {
-        StoreOptions {
-            cache_bytes: 256 << 20,
-            memtable_bytes_max: 96 << 20,
-            block_bytes: 16 << 10,
-            table_bytes: 32 << 20,
-            open_tables_max: 900,
-            progress: Arc::default(),
-        }
-    }
-}
-
-impl StoreOptions {
-    /// Smaller tables share their files.
-    pub(crate) fn small_table_bytes(&self) -> u64 {
-        self.table_bytes / 32
-    }
-}
-
-/// Sizes and counters of the store. Read with [`DiskStore::statistics`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StoreStatistics {
-    /// Size of the cached blocks.
-    pub cache_bytes: u64,
-    /// Capacity of the block cache.
-    pub cache_bytes_max: u64,
-    /// Size of the changes that are in no table yet.
-    pub memtable_bytes: u64,
-    /// Size of the tables on disk, over all keyspaces.
-    pub table_bytes: u64,
-    /// Files of the store's journal. Only format 1 has one.
-    pub journals: u64,
-    /// Running compactions.
-    pub compactions_active: u64,
-    /// Completed compactions since the start.
-    pub compactions: u64,
-}
 
 /// The [`Store`] on disk. Dropping it stops its background work. Views may outlive it.
 pub struct DiskStore {

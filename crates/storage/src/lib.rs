@@ -8,24 +8,34 @@
 //! Invariant: every error from this crate is a [`Fault`]. A node that gets one rebuilds what is damaged from other copies, or
 //! stops. Only [`TemporaryFiles`] return other errors, because no data is lost with them.
 
-mod codec;
-pub mod directory;
-mod disk_store;
-pub mod engine_log;
+// What the crates above use: faults, and the interfaces of the store and of the Raft log.
 pub mod fault;
-mod files;
-mod fjall_store;
-pub mod group_commit;
-pub mod kv;
-pub mod log;
-mod lsm;
-pub mod memory;
 mod progress;
+pub mod kv;
 pub mod store;
+pub mod log;
+
+// Files, their encoding, and the data directory.
+mod codec;
+mod files;
+pub mod directory;
 pub mod temporary;
 
+// The Raft log on disk.
+pub mod engine_log;
+pub mod group_commit;
+
+// The store on disk: its two engines, and the choice between them.
+mod store_options;
+mod lsm;
+mod fjall_store;
+mod disk_store;
+
+// The store and the Raft log in memory, with injected faults.
+pub mod memory;
+
 pub use directory::{DataDirectory, Format, Identity};
-pub use disk_store::{DiskStore, MigrationLimits, StoreOptions, StoreStatistics};
+pub use disk_store::{DiskStore, MigrationLimits};
 pub use engine_log::{EngineRaftLog, LogOptions};
 pub use fault::{Fault, FaultKind, Result};
 pub use fjall_store::{FjallOptions, FjallStore};
@@ -35,4 +45,5 @@ pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWr
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
 pub use store::{KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
+pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;
