@@ -18,12 +18,10 @@ use crate::entry;
 use crate::fault::FaultLatch;
 use crate::host_context::HostContext;
 use crate::machine::StateMachine;
+use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
 use crate::shared::Shared;
 use crate::trace::Event;
-
-/// The key of the membership at the applied index of the keyspace. The keys of state machines begin with larger bytes.
-pub(crate) const MEMBERSHIP_KEY: &[u8] = b"\x01membership";
 
 /// A committed entry.
 pub(crate) struct Committed {

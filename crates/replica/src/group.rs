@@ -7,6 +7,7 @@
 
 mod check;
 mod fault_injection;
+pub(crate) mod log_store;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,10 +17,11 @@ use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use raft::{RawNode, ReadState, StateRole};
 use storage::{Fault, LogEntry};
 
-pub(crate) use self::check::term_max;
+use self::log_store::{LogStore, to_log};
 use crate::bugs::Bug;
-use crate::log_store::{LogStore, to_log};
 use crate::membership::{MemberChange, conf_change, decode_conf_change};
+
+pub(crate) use self::check::term_max;
 
 /// Length of a tick in milliseconds. Ticks that were missed are never caught up.
 pub(crate) const TICK_MS: u64 = 50;

@@ -4,6 +4,8 @@
 //! entries, a read costs a few atomic loads and a view of the store. Clones of a handle are cheap. After the end of the
 //! replica they return errors.
 
+mod read_at;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,62 +13,22 @@ use std::time::Duration;
 
 use base::{Code, Error, LogIndex, MonoTime, NodeId, ReplicaId, ShardId, Term};
 use raft::eraftpb::Message;
-use storage::{Fault, View};
+use storage::Fault;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 
 use crate::host_context::HostContext;
-use crate::machine::StateMachine;
+use crate::inbox::{Control, InboxSender, Request};
+use crate::machine::{ReadView, StateMachine};
 use crate::membership::{MemberChange, Membership};
 use crate::metrics::count;
-use crate::owner::{InboxSender, nanos};
-use crate::shared::Shared;
+use crate::shared::{Shared, nanos};
 
 /// How long [`ReplicaHandle::changed`] takes on a replica that has ended.
 const ENDED_PAUSE: Duration = Duration::from_millis(10);
 
 /// How long a read waits for a leader before it is refused, in milliseconds.
 const LEADER_WAIT_MS: u64 = 5_000;
-
-/// A command, and where its answer goes.
-pub(crate) struct Request<M: StateMachine> {
-    pub(crate) command: M::Command,
-    pub(crate) answer: Answer<M::Reply>,
-}
-
-/// A message of a peer, or a request that concerns the replica's Raft group.
-pub(crate) enum Control {
-    /// A peer's message, and the node that sent it.
-    Receive(NodeId, Message),
-    /// Changes of the given membership. The answer is the index of their entry, once that is committed.
-    ChangeMembership(Arc<Membership>, Vec<MemberChange>, Answer<LogIndex>),
-    /// Transfers leadership to this voter.
-    TransferTo(ReplicaId),
-    /// Transfers leadership to the most advanced voter.
-    TransferLeadership,
-    /// Starts an election if nobody leads.
-    Campaign,
-    /// The leader's node is lost or was restarted. A quiesced group would not notice.
-    PeerLost,
-    /// On the leader: up to which index each member's log is known to match.
-    Progress(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
-    /// The same, for live members only.
-    ProgressOfLive(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
-    /// Wakes the group if it is quiesced.
-    Wake,
-    /// Closes the shard at the current time of the node's clock. The answer is the index up to which there are entries
-    /// with earlier times.
-    Close(Answer<LogIndex>),
-}
-
-/// The channel of an answer.
-pub(crate) type Answer<R> = oneshot::Sender<base::Result<R>>;
-
-/// Answers that are not sent yet, with their channels.
-pub(crate) type Answers<R> = Vec<(Answer<R>, base::Result<R>)>;
-
-/// A view of the shard's keyspace, and the published state at the same applied index.
-pub type ReadView<S> = (Arc<dyn View>, Arc<S>);
 
 /// Access to one replica.
 pub struct ReplicaHandle<M: StateMachine> {

@@ -4,6 +4,10 @@
 //! replicas from it. Always holds: the owner loop of a listed replica runs, unless the node has a fault. Damaged
 //! replicas are not listed (`damage`).
 
+mod damaged;
+pub(crate) mod flush;
+pub(crate) mod install;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,10 +21,10 @@ use parking_lot::Mutex;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, Progress, ReplicaLogState};
 use tokio::sync::oneshot;
 
+use self::damaged::KnownDamage;
+use self::flush::Flushed;
 use crate::clock_bound;
-use crate::damage::KnownDamage;
 use crate::fault::FaultLatch;
-use crate::flush::{self, Flushed};
 use crate::handle::ReplicaHandle;
 use crate::host_context::{HostContext, HostOptions};
 use crate::machine::StateMachine;

@@ -16,64 +16,70 @@
 //!    the clients.
 //! 6. [`apply`]: the changes and the applied index go to the store in one atomic batch, without an fsync. After a
 //!    restart, the Raft log is replayed from the applied index that the store has durably ([`open`]).
-//! 7. [`flush`]: from time to time the store is flushed. Then the owner loop compacts the Raft log up to that point.
+//! 7. [`host::flush`]: from time to time the store is flushed. Then the owner loop compacts the Raft log up to that point.
 //!
 //! A read does not pass through the owner loop. The leader answers it from a view of the store while it holds a
-//! [`lease`], and otherwise after a round of heartbeats.
+//! lease, and otherwise after a round of heartbeats.
 //!
-//! A snapshot read gets the state of the shard at a time in the past: [`read_times`], [`read_at`].
+//! A snapshot read gets the state of the shard at a time in the past: [`read_times`], [`ReplicaHandle::read_at`].
 //!
 //! The replicas of a group exchange messages through a [`transport`]. [`membership`] says which replicas belong to the
-//! group. A replica that is new, or too far behind for the Raft log, gets a [`snapshot`], which [`install`] puts in
-//! place.
+//! group. A replica that is new, or too far behind for the Raft log, gets a [`snapshot`], which [`host::install`] puts
+//! in place.
 //!
 //! A replica of a shard whose data is wrong is stopped alone ([`damage`]). A [`scrub`] looks for such replicas.
 //!
 //! Always holds: no write is answered with success before a majority has it durably. After any other
 //! [`storage::Fault`] the node answers nothing with success.
 
-mod apply;
+// Faults, counters, and the bugs that a simulation injects.
 pub mod bugs;
-mod catalog_machine;
-mod clock_bound;
-pub mod damage;
-pub mod entry;
 mod fault;
-mod flush;
-mod group;
-mod handle;
-pub mod history;
-mod host;
-mod host_context;
-mod install;
-mod lease;
-mod log_store;
-pub mod machine;
-mod membership;
 mod metrics;
-pub mod offline;
-mod open;
-pub mod overlay;
-mod owner;
-pub mod pace;
-mod query_threads;
-mod read_at;
-mod read_times;
-pub mod scrub;
-mod shared;
+
+// What a group replicates, and the state machines that give it a meaning.
+pub mod entry;
+mod membership;
 pub mod snapshot;
+pub mod overlay;
+pub mod machine;
+mod catalog_machine;
+
+// A node's surroundings: threads, other nodes, the trace, and the history of its directory.
 pub mod spawn;
-pub mod trace;
+pub mod pace;
 pub mod transport;
+pub mod trace;
+pub mod history;
+
+// What all replicas of a node share.
+pub mod damage;
+mod read_times;
+mod host_context;
+
+// One replica: its state, its Raft group, its owner loop, and the handle for its users.
+mod shared;
+mod inbox;
+mod group;
+mod apply;
+mod owner;
+mod handle;
+mod open;
+
+// All replicas of a node, running or stopped.
+mod clock_bound;
+mod host;
+pub mod scrub;
+pub mod offline;
 
 pub use catalog_machine::CatalogMachine;
 pub use fault::FaultLatch;
 pub use group::LEASE_MAX;
-pub use handle::{ReadView, ReplicaHandle};
+pub use handle::ReplicaHandle;
+pub use host::install::SnapshotReceiver;
 pub use host::{HostOf, ReplicaStatus};
 pub use host_context::{CompactionPolicy, HostOptions};
-pub use install::SnapshotReceiver;
-pub use machine::{EvaluateContext, StateMachine};
+pub use machine::{EvaluateContext, ReadView, StateMachine};
 pub use membership::{MemberChange, Membership};
 pub use metrics::HostMetrics;
 pub use spawn::{Spawner, ThreadSpawner};

@@ -4,10 +4,15 @@
 //! with it. Every replica uses it to read the published state. Evaluation depends only on the reader, the context and
 //! the machine's own state.
 
+use std::sync::Arc;
+
 use base::Timestamp;
 use storage::{KvBatch, View};
 
 use crate::overlay::OverlayReader;
+
+/// A view of the shard's keyspace, and the published state at the same applied index.
+pub type ReadView<S> = (Arc<dyn View>, Arc<S>);
 
 /// The input of an evaluation besides the command.
 #[derive(Clone, Copy, Debug)]

@@ -15,6 +15,9 @@ use storage::Fault;
 
 const VERSION: u8 = 2;
 
+/// The key of the membership at the applied index of the keyspace. The keys of state machines begin with larger bytes.
+pub(crate) const MEMBERSHIP_KEY: &[u8] = b"\x01membership";
+
 /// See the module's comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
@@ -321,6 +324,11 @@ fn decode_nodes(stored: &[u8]) -> Option<Nodes<'_>> {
         rest = after;
     }
     Some((nodes, rest))
+}
+
+/// The membership that a keyspace holds as of its applied index.
+pub(crate) fn stored_membership(view: &dyn storage::View) -> storage::Result<Option<Membership>> {
+    view.get(MEMBERSHIP_KEY)?.map(|stored| Membership::decode(&stored)).transpose()
 }
 
 #[cfg(test)]

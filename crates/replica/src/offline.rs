@@ -11,7 +11,7 @@ use base::{LogIndex, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use storage::{KeyspaceName, KvBatch, LogBatch, RaftLog, ReplicaLogState, ReplicaWrites, Store, View};
 
-use crate::apply::MEMBERSHIP_KEY;
+use crate::membership::MEMBERSHIP_KEY;
 use crate::open::FIRST_GENERATION;
 use crate::{Membership, clock_bound, entry};
 

@@ -16,16 +16,16 @@ use raft::eraftpb::HardState;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites};
 
 use crate::bugs::Bug;
-use crate::damage::ReplicaFaults;
 use crate::entry::{self, EntryBuilder};
 use crate::group::Group;
+use crate::group::log_store::{LogStore, LogStoreOptions};
 use crate::handle::ReplicaHandle;
 use crate::host_context::HostContext;
-use crate::log_store::{LogStore, LogStoreOptions};
+use crate::inbox::Inbox;
 use crate::machine::StateMachine;
-use crate::membership::Membership;
-use crate::owner::{Inbox, Owner, OwnerOptions, stored_membership};
-use crate::shared::Shared;
+use crate::membership::{Membership, stored_membership};
+use crate::owner::{Owner, OwnerOptions};
+use crate::shared::{ReplicaFaults, Shared};
 use crate::snapshot::SnapshotHeader;
 use crate::trace::Event;
 

@@ -16,7 +16,7 @@ use base::limits::{READ_TIME_BYTES_MAX, READ_TIME_IDLE_MS_MAX, READ_TIMES_MAX};
 use base::{HybridClock, MonoTime, ShardId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::ReadView;
+use crate::machine::ReadView;
 
 /// A view of a replica with its published state, whose type depends on the replica's state machine.
 type Kept = ReadView<dyn Any + Send + Sync>;

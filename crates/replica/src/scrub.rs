@@ -5,21 +5,18 @@
 //! apply side ends a batch there. Always holds: a digest is of exactly that index, or there is none. Making one writes
 //! nothing, and wakes no quiesced group.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::LogIndex;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use parking_lot::Mutex;
 use storage::{Direction, KeyRange, KvBatch, View};
-use tokio::sync::oneshot;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::apply::MEMBERSHIP_KEY;
 use crate::handle::ReplicaHandle;
 use crate::host::HostOf;
 use crate::machine::StateMachine;
+use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
 
 /// A digest ends with the first pair that reaches this many bytes. Part of the protocol between nodes.
@@ -49,40 +46,6 @@ pub enum Files {
     Store,
     /// Those of the Raft log.
     RaftLog,
-}
-
-type ViewSender = oneshot::Sender<Arc<dyn View>>;
-
-/// The indexes at which digests wait for a view of one replica.
-#[derive(Default)]
-pub(crate) struct WantedViews(Mutex<Vec<(LogIndex, ViewSender)>>);
-
-impl WantedViews {
-    pub(crate) fn indexes(&self) -> Vec<LogIndex> {
-        self.0.lock().iter().map(|(index, _)| *index).collect()
-    }
-
-    /// Gives a view to all who wait for an index up to `applied`.
-    pub(crate) fn serve(
-        &self,
-        applied: LogIndex,
-        view: impl Fn() -> storage::Result<Arc<dyn View>>,
-    ) -> storage::Result<()> {
-        let reached: Vec<_> = self.0.lock().extract_if(.., |(index, _)| *index <= applied).collect();
-        for (_, sender) in reached {
-            // The digest may have stopped waiting.
-            let _ = sender.send(view()?);
-        }
-        Ok(())
-    }
-
-    fn add(&self, index: LogIndex) -> oneshot::Receiver<Arc<dyn View>> {
-        let (sender, receiver) = oneshot::channel();
-        let mut wanted = self.0.lock();
-        wanted.retain(|(_, sender)| !sender.is_closed());
-        wanted.push((index, sender));
-        receiver
-    }
 }
 
 impl<M: StateMachine> ReplicaHandle<M> {
@@ -154,7 +117,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             Files::RaftLog => raft_log.verify(bytes_max),
         });
         let is_complete = verified.await.map_err(|fault| self.fail(fault))?;
-        crate::flush::report_damaged(context, || self.inner.flushed());
+        crate::host::flush::report_damaged(context, || self.inner.flushed());
         Ok(is_complete)
     }
 }

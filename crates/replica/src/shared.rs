@@ -5,20 +5,24 @@
 //! answered. So a reader that sees an applied index at or above the commit index gets a view with every write that was
 //! answered before.
 
+mod faults;
+mod lease;
+mod wanted_views;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use base::{LogIndex, ReplicaId, Term, Timestamp};
+use base::{LogIndex, MonoTime, ReplicaId, Term, Timestamp};
 use parking_lot::Mutex;
 use storage::{Fault, KeyspaceName};
 use tokio::sync::Notify;
 
-use crate::damage::ReplicaFaults;
-use crate::lease::Lease;
+pub(crate) use self::faults::ReplicaFaults;
+use self::lease::Lease;
+use self::wanted_views::WantedViews;
 use crate::membership::Membership;
-use crate::scrub::WantedViews;
 
 /// A number that only increases.
 #[derive(Debug, Default)]
@@ -44,6 +48,11 @@ impl Mark {
     pub(crate) fn time(&self) -> Timestamp {
         Timestamp::from_u64(self.get())
     }
+}
+
+/// A time as it is stored in the shared marks of a replica.
+pub(crate) fn nanos(time: MonoTime) -> u64 {
+    u64::try_from(time.0.as_nanos()).expect("a process runs for less than centuries")
 }
 
 /// See the module's comment.

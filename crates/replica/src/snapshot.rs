@@ -14,7 +14,7 @@ use minicbor::{Decode, Encode};
 use raft::eraftpb::{Message, MessageType};
 use storage::{Direction, Fault, KeyRange, KvBatch, Scan, View};
 
-use crate::apply::MEMBERSHIP_KEY;
+use crate::membership::MEMBERSHIP_KEY;
 
 /// The approximate size of keys and values in one chunk.
 pub const CHUNK_BYTES: usize = 256 * 1024;

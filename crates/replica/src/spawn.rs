@@ -2,12 +2,14 @@
 //!
 //! Servers use [`ThreadSpawner`]. The simulator has a spawner with a single thread.
 
+mod query_threads;
+
 use std::sync::mpsc;
 
 use base::ReplicaId;
 use futures::future::BoxFuture;
 
-use crate::query_threads::QueryThreads;
+use self::query_threads::QueryThreads;
 
 /// A piece of work that may block on the disk.
 pub type Work = Box<dyn FnOnce() + Send>;

@@ -7,7 +7,7 @@ use base::{Code, Error, LogIndex, Timestamp};
 use raft::eraftpb::Entry;
 
 use super::{Owner, send};
-use crate::apply::{Change, MEMBERSHIP_KEY};
+use crate::apply::Change;
 use crate::bugs::Bug;
 use crate::machine::StateMachine;
 use crate::membership::{MemberChange, Membership};
@@ -124,9 +124,4 @@ impl<M: StateMachine> Owner<M> {
             send(answer, Ok(index));
         }
     }
-}
-
-/// The membership that a keyspace holds as of its applied index.
-pub(crate) fn stored_membership(view: &dyn storage::View) -> storage::Result<Option<Membership>> {
-    view.get(MEMBERSHIP_KEY)?.map(|stored| Membership::decode(&stored)).transpose()
 }

@@ -11,10 +11,10 @@ use raft::eraftpb::{EntryType, Message};
 use storage::{Fault, KEY_BYTES_MAX};
 
 use super::Owner;
-use crate::apply::MEMBERSHIP_KEY;
 use crate::entry;
 use crate::group::term_max;
 use crate::machine::StateMachine;
+use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
 use crate::trace::Event;
 

@@ -7,7 +7,7 @@ use base::{LogIndex, ReplicaId};
 
 use super::{Owner, send};
 use crate::bugs::Bug;
-use crate::handle::Control;
+use crate::inbox::Control;
 use crate::machine::StateMachine;
 
 impl<M: StateMachine> Owner<M> {

@@ -16,7 +16,7 @@ use super::leader::AwaitingCommit;
 use super::{Owner, send};
 use crate::bugs::Bug;
 use crate::entry::{EntryBuilder, SENDABLE_BYTES_MAX};
-use crate::handle::Answers;
+use crate::inbox::Answers;
 use crate::machine::{EvaluateContext, StateMachine};
 use crate::metrics::count;
 use crate::overlay::{Overlay, OverlayReader};

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use storage::{Direction, KeyRange, ReplicaLogState, Scan, View};
 
 use super::Owner;
-use super::peers::nanos;
 use crate::apply::{Change, Committed};
 use crate::bugs::Bug;
 use crate::group::{LEASE, Logging};
 use crate::machine::StateMachine;
 use crate::overlay::Overlay;
+use crate::shared::nanos;
 
 /// The whole election timeout of a voter.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);

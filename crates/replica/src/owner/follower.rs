@@ -7,6 +7,7 @@ use raft::eraftpb::Message;
 
 use super::Owner;
 use crate::machine::StateMachine;
+use crate::shared::nanos;
 
 /// Ticks without a leader after which waiting commands are refused, so that their senders look for the primary
 /// elsewhere.
@@ -82,7 +83,7 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn note_leader_commit(&mut self, commit: LogIndex) {
         self.peers.leader_commit = commit.max(self.peers.leader_commit);
         if self.applied >= self.peers.leader_commit {
-            self.shared.fresh_ns.raise(super::nanos(self.context.options.clock.monotonic()));
+            self.shared.fresh_ns.raise(nanos(self.context.options.clock.monotonic()));
         }
     }
 }

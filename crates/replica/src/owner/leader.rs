@@ -9,7 +9,7 @@ use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
 use base::{Error, LogIndex, MonoTime, Term};
 
 use super::send;
-use crate::handle::{Answer, Answers};
+use crate::inbox::{Answer, Answers};
 use crate::machine::StateMachine;
 use crate::overlay::Overlay;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use base::id::CATALOG_SHARD;
-use base::{LogIndex, MonoTime, NodeId, ReplicaId, Term};
+use base::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Owner, ticks};
@@ -198,9 +198,4 @@ fn supersedes(message: &Message, earlier: &Message) -> bool {
     let is_heartbeat = |message: &Message| message.get_msg_type() == MessageType::MsgHeartbeat;
     (is_heartbeat(message) && is_heartbeat(earlier) && message.term == earlier.term)
         || repeats_commit(message, earlier)
-}
-
-/// A time as it is stored in the shared marks of a replica.
-pub(crate) fn nanos(time: MonoTime) -> u64 {
-    u64::try_from(time.0.as_nanos()).expect("a process runs for less than centuries")
 }

@@ -11,11 +11,10 @@ use base::{Code, Error, LogIndex, MonoTime};
 
 use super::Owner;
 use super::leader::{AwaitingClose, AwaitingProof};
-use super::peers::nanos;
 use crate::group::{Group, GroupOutput, LEASE};
-use crate::handle::{Answer, Answers};
+use crate::inbox::{Answer, Answers};
 use crate::machine::StateMachine;
-use crate::shared::Shared;
+use crate::shared::{Shared, nanos};
 use crate::trace::Event;
 
 impl<M: StateMachine> Owner<M> {

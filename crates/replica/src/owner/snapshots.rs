@@ -1,9 +1,9 @@
 //! When a leader offers a snapshot: to each replica that needs entries which are no longer in the Raft log.
 
 use super::Owner;
-use super::changes::stored_membership;
 use crate::group::GroupOutput;
 use crate::machine::StateMachine;
+use crate::membership::stored_membership;
 use crate::snapshot::{DoneGuard, SnapshotHeader, SnapshotOffer};
 use crate::trace::Event;
 

@@ -13,7 +13,7 @@ use base::{MonoTime, Timestamp};
 
 use super::Owner;
 use crate::entry;
-use crate::handle::Request;
+use crate::inbox::Request;
 use crate::machine::StateMachine;
 
 /// How long a session may be idle.

@@ -3,21 +3,63 @@
 //! Commands wait in their channel while the leader cannot evaluate more of them, so that clients are slowed down.
 //! Controls are always received.
 
-use base::limits::MAILBOX_REQUESTS_MAX;
-use tokio::sync::mpsc;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::handle::{Control, Request};
+use base::limits::MAILBOX_REQUESTS_MAX;
+use base::{LogIndex, NodeId, ReplicaId};
+use raft::eraftpb::Message;
+use tokio::sync::{mpsc, oneshot};
+
 use crate::machine::StateMachine;
+use crate::membership::{MemberChange, Membership};
 
 /// Commands evaluated in one turn at most.
 const TURN_COMMANDS_MAX: usize = 1_024;
 /// Controls that wait for one replica, at most.
 const CONTROLS_MAX: usize = 1_024;
 
+/// A command, and where its answer goes.
+pub(crate) struct Request<M: StateMachine> {
+    pub(crate) command: M::Command,
+    pub(crate) answer: Answer<M::Reply>,
+}
+
+/// A message of a peer, or a request that concerns the replica's Raft group.
+pub(crate) enum Control {
+    /// A peer's message, and the node that sent it.
+    Receive(NodeId, Message),
+    /// Changes of the given membership. The answer is the index of their entry, once that is committed.
+    ChangeMembership(Arc<Membership>, Vec<MemberChange>, Answer<LogIndex>),
+    /// Transfers leadership to this voter.
+    TransferTo(ReplicaId),
+    /// Transfers leadership to the most advanced voter.
+    TransferLeadership,
+    /// Starts an election if nobody leads.
+    Campaign,
+    /// The leader's node is lost or was restarted. A quiesced group would not notice.
+    PeerLost,
+    /// On the leader: up to which index each member's log is known to match.
+    Progress(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
+    /// The same, for live members only.
+    ProgressOfLive(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
+    /// Wakes the group if it is quiesced.
+    Wake,
+    /// Closes the shard at the current time of the node's clock. The answer is the index up to which there are entries
+    /// with earlier times.
+    Close(Answer<LogIndex>),
+}
+
+/// The channel of an answer.
+pub(crate) type Answer<R> = oneshot::Sender<base::Result<R>>;
+
+/// Answers that are not sent yet, with their channels.
+pub(crate) type Answers<R> = Vec<(Answer<R>, base::Result<R>)>;
+
 /// The receiving end, in the owner loop.
 pub(crate) struct Inbox<M: StateMachine> {
-    pub(super) commands: Queue<Request<M>>,
-    pub(super) controls: Queue<Control>,
+    pub(crate) commands: Queue<Request<M>>,
+    pub(crate) controls: Queue<Control>,
 }
 
 /// The sending end, in the replica's handles.
@@ -46,15 +88,15 @@ impl<M: StateMachine> Inbox<M> {
     }
 
     /// Whether all handles are gone and everything they sent was received.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         self.controls.receiver.is_closed() && self.controls.receiver.is_empty()
     }
 }
 
 /// A channel, and the items that were received and not handled yet.
-pub(super) struct Queue<T> {
+pub(crate) struct Queue<T> {
     receiver: mpsc::Receiver<T>,
-    pub(super) waiting: Vec<T>,
+    pub(crate) waiting: Vec<T>,
     /// Items received at a time.
     batch_max: usize,
 }
@@ -66,7 +108,7 @@ impl<T> Queue<T> {
 
     /// Waits for items and receives them. Returns 0 if all senders are gone. No item is lost when the future is
     /// dropped.
-    pub(super) async fn receive(&mut self) -> usize {
+    pub(crate) async fn receive(&mut self) -> usize {
         if self.waiting.capacity() == 0 {
             // Usually one item comes. Room for four commands would be more than the allocator keeps ready.
             self.waiting.reserve_exact(2);
@@ -75,7 +117,7 @@ impl<T> Queue<T> {
     }
 
     /// Receives the items that are there already, up to one batch.
-    pub(super) fn receive_ready(&mut self) {
+    pub(crate) fn receive_ready(&mut self) {
         while self.waiting.len() < self.batch_max
             && let Ok(item) = self.receiver.try_recv()
         {
@@ -84,7 +126,7 @@ impl<T> Queue<T> {
     }
 
     /// Lets nobody send any more, and receives all that was sent.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.receiver.close();
         while let Ok(item) = self.receiver.try_recv() {
             self.waiting.push(item);

@@ -14,15 +14,13 @@ use storage::fault::FaultKind;
 use storage::{Fault, KEY_BYTES_MAX, KeyspaceName, KvBatch, LogBatch, RaftLog, ReplicaLogState, View};
 use tokio::sync::oneshot;
 
-use crate::apply::MEMBERSHIP_KEY;
+use super::HostOf;
 use crate::group::term_max;
-use crate::host::HostOf;
 use crate::host_context::HostContext;
 use crate::machine::StateMachine;
-use crate::membership::Membership;
+use crate::membership::{MEMBERSHIP_KEY, Membership, stored_membership};
 use crate::metrics::count;
 use crate::open;
-use crate::owner::stored_membership;
 use crate::snapshot::{Chunk, NotInstalled, SnapshotHeader};
 use crate::transport::Urgency;
 

@@ -16,7 +16,7 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 use storage::{Fault, LogEntry, RaftLog};
 
 use crate::bugs::{Bug, InjectedBug};
-use crate::damage::ReplicaFaults;
+use crate::shared::ReplicaFaults;
 
 /// Bytes of entries that are read at a time while a replica is opened.
 const OPEN_CHUNK_BYTES: usize = 4 * 1024 * 1024;

@@ -7,9 +7,10 @@
 use base::{Code, Error, LogIndex, NodeId, ReplicaId, Timestamp};
 use tokio::sync::oneshot;
 
+use super::ReplicaHandle;
 use crate::bugs::Bug;
-use crate::handle::{Control, ReadView, ReplicaHandle};
-use crate::machine::StateMachine;
+use crate::inbox::Control;
+use crate::machine::{ReadView, StateMachine};
 use crate::membership::Membership;
 
 impl<M: StateMachine> ReplicaHandle<M> {
