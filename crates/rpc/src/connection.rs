@@ -15,11 +15,11 @@ use hyper_util::rt::TokioIo;
 use tls::{Expected, Peer, starts_tls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tonic::Status;
 use tonic::codegen::{Service, http::Uri};
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::link::innermost;
 use crate::security::{Caller, Security};
 
 /// How long the first bytes and the handshake of a connection may take.
@@ -30,6 +30,12 @@ const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKES_PER_MACHINE_MAX: usize = 64;
 /// The delay after a failed accept, usually because there are no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Maximum bytes on one stream that were sent and not yet processed by the receiver.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+
+/// The same for all streams of a connection.
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 
 /// Whom to connect to, and how.
 #[derive(Clone)]
@@ -58,6 +64,42 @@ impl Destination {
             opened => opened,
         }
     }
+}
+
+/// Opens a connection that ends if the other end is silent for too long. Fails with the reason.
+pub(crate) async fn connect(to: Destination, patience: Duration) -> Result<Channel, String> {
+    to.connect(&kept_alive(endpoint(&to.address, patience)?, patience)).await
+}
+
+/// Ends a connection after its other end has been silent for `patience` to one and a half times that.
+pub(crate) fn kept_alive(endpoint: Endpoint, patience: Duration) -> Endpoint {
+    endpoint.http2_keep_alive_interval(patience / 2).keep_alive_timeout(patience).keep_alive_while_idle(true)
+}
+
+pub(crate) fn endpoint(address: &str, patience: Duration) -> Result<Endpoint, String> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    let endpoint = endpoint.map_err(|error| format!("{address} is not an address: {error}"))?;
+    Ok(endpoint
+        .connect_timeout(patience)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
+}
+
+/// Why a stream could not be opened: what the other node says, or why its connection has failed.
+pub(crate) fn reason_of(status: Status) -> String {
+    match std::error::Error::source(&status) {
+        Some(cause) => innermost(cause),
+        None => status.message().to_owned(),
+    }
+}
+
+/// The innermost cause of an error. The outer errors do not help an operator.
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    cause.to_string()
 }
 
 /// Opens connections to one address.

@@ -18,7 +18,7 @@ use replica::history::{Mark, Witness};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::hello::Hello;
+use crate::messages::hello::Hello;
 
 /// A process with an open stream counts as running until it has been silent for this long. It pings about once a second.
 const RUNNING_SILENCE_MAX: Duration = Duration::from_millis(2_500);
@@ -226,7 +226,7 @@ pub(crate) mod tests {
     use storage::{LogBatch, LogWriter};
 
     use super::*;
-    use crate::hello::Identity;
+    use crate::messages::hello::Identity;
 
     /// A node without a catalog that records why it was fenced.
     #[derive(Default)]

@@ -21,11 +21,11 @@ use tonic::{Status, Streaming};
 
 use crate::clock::{hear, tell};
 use crate::fence::Admitted;
-use crate::frame::{Frame, Numbered};
-use crate::hello::Hello;
 use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
+use crate::messages::frame::{Frame, Numbered};
+use crate::messages::hello::Hello;
+use crate::messages::raft_message::RaftMessage;
 use crate::presence::Presence;
-use crate::raft_message::RaftMessage;
 use crate::service::Service;
 
 /// The reading side of a stream.

@@ -21,9 +21,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::clock::tell;
-use crate::frame::{Frame, Numbered, RaftMessages};
-use crate::hello::Hello;
-use crate::raft_message::RaftMessage;
+use crate::messages::frame::{Frame, Numbered, RaftMessages};
+use crate::messages::hello::Hello;
+use crate::messages::raft_message::RaftMessage;
 
 /// Bytes that are counted for each Raft message, and for each entry in it, in addition to their data.
 const RAFT_OVERHEAD_BYTES: usize = 128;
@@ -396,7 +396,7 @@ mod tests {
     use raft::eraftpb::{Entry, MessageType};
 
     use super::*;
-    use crate::hello::Identity;
+    use crate::messages::hello::Identity;
 
     struct Still;
 

@@ -25,36 +25,53 @@
 //!
 //! Snapshots (`snapshot`) have connections of their own and a limited rate, so that they delay nothing else.
 
-mod clock;
+// Messages and their encoding.
 mod codec;
-mod connection;
-mod fence;
-mod frame;
-mod grpc;
-mod hello;
-mod incoming;
-mod introduction;
-mod lane;
-mod link;
-mod member;
-mod network;
+mod messages;
+
+// What a node knows of the others, and whom it admits.
+mod clock;
 mod presence;
-mod raft_message;
+mod fence;
+mod callers;
 mod security;
-mod server;
+
+// Connections, and the gRPC methods on them.
+mod connection;
+mod grpc;
+
+// What a node does with the messages that it receives, as a trait.
 mod service;
+
+// The lasting connection to another node.
+mod lane;
+mod context;
+mod link;
+
+// Calls with a connection of their own.
+mod member;
+mod introduction;
 mod snapshot;
+
+// The two sides of a node: it calls all others, and serves them.
+mod network;
+mod incoming;
+mod server;
+
 #[cfg(test)]
 mod tests;
 
+pub use callers::{Call, Callers};
+pub use context::{NetworkOptions, SnapshotCounts};
 pub use fence::{Fence, Local};
-pub use hello::Identity;
-pub use introduction::{Call, Callers, Introducer};
+pub use introduction::Introducer;
 pub use lane::FrameCounts;
-pub use member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest, greet, join, replace};
-pub use network::{Network, NetworkOptions, PeerHealth};
+pub use link::PeerHealth;
+pub use member::{greet, join, replace};
+pub use messages::hello::Identity;
+pub use messages::member::{Applicant, Greeting, InvitationSecret, JoinReply, JoinRequest};
+pub use network::Network;
 pub use presence::Presence;
 pub use security::{MemberSecurity, Security};
 pub use server::serve;
 pub use service::Service;
-pub use snapshot::SnapshotCounts;

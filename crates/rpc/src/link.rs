@@ -4,35 +4,30 @@
 //! identified itself as the expected one, and was heard recently.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::{
     PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX, PEER_REQUEST_BYTES_MAX, PEER_REQUEST_BYTES_MIN,
 };
-use base::{BootId, Code, Entropy, Error, HybridClock, NodeId, ShardId, Timestamp};
+use base::{BootId, Code, Error, NodeId, ShardId, Timestamp};
 use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::Urgency;
 use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest};
-use tokio::sync::{Notify, Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
 use crate::clock::hear;
-use crate::connection::Destination;
-use crate::frame::{Frame, Ping, Pong};
+use crate::connection::{endpoint, kept_alive, reason_of};
+use crate::context::{Context, NetworkOptions};
 use crate::grpc::PeerClient;
-use crate::hello::{Hello, Identity};
-use crate::lane::{CloseOnDrop, FrameCounts, Lane};
-use crate::network::{NetworkOptions, PeerHealth};
-use crate::presence::Presence;
-use crate::security::Security;
-use crate::snapshot::SnapshotCounts;
+use crate::lane::{CloseOnDrop, Lane};
+use crate::messages::frame::{Frame, Ping, Pong};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// Short, because a node that would create a cluster listens only briefly for members that call its address.
@@ -41,32 +36,28 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 const CONNECTED_WAIT: Duration = Duration::from_millis(500);
 /// Maximum time for which an abandoned connection stays open.
 const LINGER: Duration = Duration::from_secs(60);
-/// Maximum bytes on one stream that were sent and not yet processed by the receiver.
-pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// The same for all streams of a connection.
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The unit in which requests take up room, because a semaphore counts in 32 bits.
 pub(crate) const ROOM_UNIT_BYTES: usize = 1024;
 /// Maximum size of a request or reply, which shares its frame with others.
 pub(crate) const SINGLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 2 * PEER_FRAME_BYTES;
 
-/// What all links of a node share.
-pub(crate) struct Context {
-    pub(crate) identity: Identity,
-    pub(crate) clock: Arc<HybridClock>,
-    pub(crate) entropy: Arc<dyn Entropy>,
-    pub(crate) options: NetworkOptions,
-    pub(crate) snapshots: SnapshotCounts,
-    pub(crate) frames: Arc<FrameCounts>,
-    pub(crate) presence: Arc<Presence>,
-    pub(crate) security: Arc<Security>,
-    /// Whether another node has last refused this one because it was removed from the cluster.
-    pub(crate) is_removed: AtomicBool,
-    /// Notified when another node is connected, lost or restarted.
-    pub(crate) news: Notify,
-    /// The start of the ping intervals. All links ping at the same moments, so that an idle node wakes up only once
-    /// for all of them.
-    pub(crate) started: Instant,
+/// What is known about a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerHealth {
+    /// Its address.
+    pub address: String,
+    /// Whether there is a connection on which it was heard recently.
+    pub connected: bool,
+    /// Why there is no connection, as a sentence.
+    pub reason: Option<String>,
+    /// How long ago it was last heard on this connection.
+    pub heard_ago: Option<Duration>,
+    /// The duration of the last ping that it answered.
+    pub round_trip: Option<Duration>,
+    /// The id of its process. A new id means that the node was restarted.
+    pub boot: Option<BootId>,
+    /// Number of Raft messages that were dropped because there was no room or no connection.
+    pub dropped_messages: u64,
 }
 
 /// See the module's comment.
@@ -413,59 +404,6 @@ impl Silence {
 pub(crate) fn request_units(bytes: usize) -> u32 {
     let units = bytes.max(PEER_REQUEST_BYTES_MIN).div_ceil(ROOM_UNIT_BYTES);
     u32::try_from(units).unwrap_or(u32::MAX)
-}
-
-impl Context {
-    /// This node's hello to another one.
-    pub(crate) fn hello(&self, peer: NodeId) -> Hello {
-        self.security.fence().complete(self.identity.hello(peer))
-    }
-
-    /// A node of the cluster.
-    pub(crate) fn destination(&self, peer: NodeId, address: &str) -> Destination {
-        Destination {
-            address: address.to_owned(),
-            security: self.security.clone(),
-            expected: self.security.expected(&self.identity, peer),
-            is_plain_allowed: !self.security.is_tls_only(),
-        }
-    }
-}
-
-/// Opens a connection that ends if the other end is silent for too long. Fails with the reason.
-pub(crate) async fn connect(to: Destination, patience: Duration) -> Result<Channel, String> {
-    to.connect(&kept_alive(endpoint(&to.address, patience)?, patience)).await
-}
-
-/// Ends a connection after its other end has been silent for `patience` to one and a half times that.
-fn kept_alive(endpoint: Endpoint, patience: Duration) -> Endpoint {
-    endpoint.http2_keep_alive_interval(patience / 2).keep_alive_timeout(patience).keep_alive_while_idle(true)
-}
-
-fn endpoint(address: &str, patience: Duration) -> Result<Endpoint, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.map_err(|error| format!("{address} is not an address: {error}"))?;
-    Ok(endpoint
-        .connect_timeout(patience)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
-}
-
-/// Why a stream could not be opened: what the other node says, or why its connection has failed.
-pub(crate) fn reason_of(status: Status) -> String {
-    match std::error::Error::source(&status) {
-        Some(cause) => innermost(cause),
-        None => status.message().to_owned(),
-    }
-}
-
-/// The innermost cause of an error. The outer errors do not help an operator.
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]

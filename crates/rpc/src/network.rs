@@ -10,8 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base::limits::{SNAPSHOT_BYTES_PER_SECOND_DEFAULT, SNAPSHOTS_AT_A_TIME};
-use base::{BootId, Entropy, HybridClock, NodeId, ShardId};
+use base::limits::SNAPSHOTS_AT_A_TIME;
+use base::{Entropy, HybridClock, NodeId, ShardId};
 use parking_lot::RwLock;
 use raft::eraftpb::Message;
 use replica::pace::Pace;
@@ -22,57 +22,18 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
+use crate::connection;
+use crate::context::{Context, NetworkOptions, SnapshotCounts};
 use crate::fence::Refusal;
-use crate::frame::Ping;
 use crate::grpc::PeerClient;
-use crate::hello::Identity;
 use crate::lane::FrameCounts;
-use crate::link::{self, Context, Link};
+use crate::link::{Link, PeerHealth};
+use crate::messages::frame::Ping;
+use crate::messages::hello::Identity;
 use crate::presence::Presence;
 use crate::security::Security;
 use crate::service::Service;
-use crate::snapshot::{Sender, SnapshotCounts};
-
-/// The timing and the limits of a network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NetworkOptions {
-    /// The interval between pings to a peer that sends nothing else.
-    pub ping_every: Duration,
-    /// How long a peer may be silent before its connection ends. A single connection may be silent for twice as long
-    /// while the peer is heard on others. This is also the timeout for connecting.
-    pub dead_after: Duration,
-    /// The maximum rate at which snapshots are sent, for all of them together.
-    pub snapshot_bytes_per_second: u64,
-}
-
-impl Default for NetworkOptions {
-    fn default() -> NetworkOptions {
-        NetworkOptions {
-            ping_every: Duration::from_millis(200),
-            dead_after: Duration::from_secs(1),
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND_DEFAULT,
-        }
-    }
-}
-
-/// What is known about a peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerHealth {
-    /// Its address.
-    pub address: String,
-    /// Whether there is a connection on which it was heard recently.
-    pub connected: bool,
-    /// Why there is no connection, as a sentence.
-    pub reason: Option<String>,
-    /// How long ago it was last heard on this connection.
-    pub heard_ago: Option<Duration>,
-    /// The duration of the last ping that it answered.
-    pub round_trip: Option<Duration>,
-    /// The id of its process. A new id means that the node was restarted.
-    pub boot: Option<BootId>,
-    /// Number of Raft messages that were dropped because there was no room or no connection.
-    pub dropped_messages: u64,
-}
+use crate::snapshot::Sender;
 
 /// See the module's comment. Clones share the same network.
 #[derive(Clone)]
@@ -201,7 +162,7 @@ impl Network {
         let patience = context.options.dead_after;
         let ping = Ping { hello: Some(context.hello(node)), number: 0, writes: None };
         let refusal = async {
-            let channel = link::connect(context.destination(node, address), patience).await.ok()?;
+            let channel = connection::connect(context.destination(node, address), patience).await.ok()?;
             PeerClient::new(channel).beat(futures::stream::iter([ping])).await.err()
         };
         let refusal = tokio::time::timeout(patience * 2, refusal).await.ok().flatten();

@@ -15,9 +15,9 @@ use tls::{Expected, NodeTls, Peer, node_name};
 use tokio::sync::watch;
 use tonic::Status;
 
+use crate::callers::Callers;
 use crate::fence::{Admitted, Fence};
-use crate::hello::{Hello, Identity};
-use crate::introduction::Callers;
+use crate::messages::hello::{Hello, Identity};
 
 /// What the catalog says about the connections between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

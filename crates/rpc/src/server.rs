@@ -3,6 +3,8 @@
 //! `server` starts it once, for a node's whole life. Always holds: a stream is served only after its first message
 //! has shown that it is meant for this node, and that it comes from the node whose certificate the connection has.
 
+mod dispatch;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
@@ -19,19 +21,20 @@ use tokio::sync::{Semaphore, watch};
 use tonic::transport::Server;
 use tonic::{Status, Streaming};
 
+use self::dispatch::PeerServer;
 use crate::clock::hear;
-use crate::connection::accepted;
-use crate::frame::{Frame, Ping, Pong};
-use crate::grpc::PeerServer;
-use crate::hello::Identity;
+use crate::connection::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, accepted, innermost};
 use crate::incoming::{Answers, Incoming, stopping};
-use crate::introduction::{self, Introduction, KnownAddresses};
-use crate::link::{CONNECTION_WINDOW_BYTES, ROOM_UNIT_BYTES, STREAM_WINDOW_BYTES, innermost};
-use crate::member::{Applicant, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
+use crate::link::ROOM_UNIT_BYTES;
+use crate::messages::frame::{Frame, Ping, Pong};
+use crate::messages::hello::Identity;
+use crate::messages::introduction::{Introduction, KnownAddresses};
+use crate::messages::member::{Applicant, Greeting, JoinAnswer, JoinRequest, ReplaceRequest};
+use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
-use crate::snapshot::{self, SnapshotAnswer, SnapshotPart};
+use crate::{introduction, snapshot};
 
 /// How long the first message of a stream may take.
 const HELLO_WAIT: Duration = Duration::from_secs(5);

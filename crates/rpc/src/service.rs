@@ -8,7 +8,7 @@ use replica::snapshot::{NotInstalled, SnapshotHeader};
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use storage::Fault;
 
-use crate::member::{Applicant, Greeting, JoinReply, JoinRequest};
+use crate::messages::member::{Applicant, Greeting, JoinReply, JoinRequest};
 
 /// `server` implements it. [`crate::serve`] calls it for everything that arrives, and [`crate::Network`] for the
 /// replies to snapshots.

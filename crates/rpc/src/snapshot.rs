@@ -6,24 +6,24 @@
 //! dropped, and the leader offers another snapshot.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::{HybridClock, MonoTime, NodeId, Timestamp};
-use minicbor::{Decode, Encode};
+use base::{HybridClock, MonoTime, NodeId};
 use replica::SnapshotReceiver;
 use replica::pace::Pace;
-use replica::snapshot::{Chunk, NotInstalled, SnapshotHeader, SnapshotOffer};
+use replica::snapshot::{Chunk, NotInstalled, SnapshotOffer};
 use storage::Fault;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming};
 
 use crate::clock::{hear, tell};
+use crate::connection;
+use crate::context::Context;
 use crate::grpc::PeerClient;
-use crate::hello::Hello;
-use crate::link::{self, Context};
-use crate::raft_message::RaftMessage;
+use crate::messages::raft_message::RaftMessage;
+use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::security::StreamCheck;
 use crate::service::Service;
 
@@ -33,57 +33,6 @@ const CHUNKS_AHEAD: usize = 2;
 const PART_WAIT: Duration = Duration::from_secs(30);
 /// How long the other node may take to install a complete snapshot.
 const INSTALL_WAIT: Duration = Duration::from_secs(120);
-
-/// One part of a snapshot: the start, a chunk, or the end. Without the end, the snapshot is incomplete.
-#[derive(Clone, Debug, Encode, Decode)]
-#[cbor(map)]
-pub(crate) enum SnapshotPart {
-    /// The first part: the sender, the receiver, and the snapshot.
-    #[n(0)]
-    Start {
-        #[n(0)]
-        hello: Hello,
-        /// The sender's clock, as in every frame.
-        #[n(1)]
-        clock: Timestamp,
-        #[n(2)]
-        header: SnapshotHeader,
-    },
-    /// Keys and values.
-    #[n(1)]
-    Chunk(#[n(0)] Chunk),
-    /// The last part.
-    #[n(2)]
-    End {
-        /// The number of chunks that were sent.
-        #[n(0)]
-        chunks: u64,
-    },
-}
-
-/// The reply to a snapshot.
-#[derive(Clone, Debug, Encode, Decode)]
-#[cbor(map)]
-pub(crate) enum SnapshotAnswer {
-    /// The snapshot was installed, or was not needed. The message tells the sender's replica how far the receiving
-    /// one is.
-    #[n(0)]
-    Progress(#[n(0)] RaftMessage),
-    /// The snapshot was damaged or incomplete, and may be sent again.
-    #[n(1)]
-    Damaged,
-}
-
-/// The snapshots that this node has tried to send since it started, for the metrics page.
-#[derive(Debug, Default)]
-pub struct SnapshotCounts {
-    /// Number of snapshots that have arrived.
-    pub sent: AtomicU64,
-    /// Number of attempts that failed.
-    pub failed: AtomicU64,
-    /// Bytes of keys and values that were sent, including those of failed attempts.
-    pub bytes: AtomicU64,
-}
 
 /// One attempt to send a snapshot to another node.
 pub(crate) struct Sender {
@@ -115,7 +64,7 @@ impl Sender {
 
     async fn attempt(&self, offer: &SnapshotOffer) -> Result<raft::eraftpb::Message, String> {
         let destination = self.context.destination(self.peer, &self.address);
-        let channel = link::connect(destination, self.context.options.dead_after).await?;
+        let channel = connection::connect(destination, self.context.options.dead_after).await?;
         let mut client = PeerClient::new(channel);
         let (parts, mut outgoing) = mpsc::channel(1);
         let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));

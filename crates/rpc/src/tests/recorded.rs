@@ -20,11 +20,11 @@ use router::peer::{PeerFailure, PeerReply, PeerRequest};
 
 use super::samples;
 use crate::codec::Message;
-use crate::frame::{Frame, Ping, Pong};
-use crate::introduction::{Introduction, KnownAddresses};
-use crate::member::{Greeting, JoinAnswer, JoinRequest};
-use crate::raft_message::RaftMessage;
-use crate::snapshot::{SnapshotAnswer, SnapshotPart};
+use crate::messages::frame::{Frame, Ping, Pong};
+use crate::messages::introduction::{Introduction, KnownAddresses};
+use crate::messages::member::{Greeting, JoinAnswer, JoinRequest};
+use crate::messages::raft_message::RaftMessage;
+use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 
 /// A kind of message: what this program sends, and a check whether it understands some bytes.
 struct Kind {

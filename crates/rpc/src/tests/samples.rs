@@ -32,11 +32,11 @@ use router::transaction::{UniqueEntries, Written};
 use router::{ClientRequest, PlanStatistics, SessionSelection};
 use storage::Direction;
 
-use crate::frame::{Frame, Numbered, Ping, Pong, RaftMessages};
-use crate::hello::{Hello, Identity};
-use crate::member::{Greeting, JoinAnswer, JoinReply, JoinRequest};
-use crate::raft_message::RaftMessage;
-use crate::snapshot::{SnapshotAnswer, SnapshotPart};
+use crate::messages::frame::{Frame, Numbered, Ping, Pong, RaftMessages};
+use crate::messages::hello::{Hello, Identity};
+use crate::messages::member::{Greeting, JoinAnswer, JoinReply, JoinRequest};
+use crate::messages::raft_message::RaftMessage;
+use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 
 /// A document with every type that BSON has.
 pub(super) fn everything() -> Document {
@@ -758,7 +758,7 @@ pub(super) fn join_requests() -> Vec<JoinRequest> {
         token: "t".to_owned(),
         versions: SUPPORTED,
         public_key: Some(vec![1, 2].into()),
-        secret: Some(crate::member::InvitationSecret(vec![3].into())),
+        secret: Some(crate::messages::member::InvitationSecret(vec![3].into())),
     }]
 }
 

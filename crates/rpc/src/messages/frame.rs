@@ -7,7 +7,7 @@ use base::{BootId, ShardId, Timestamp};
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 
-use crate::hello::Hello;
+use super::hello::Hello;
 
 /// Messages that are sent together.
 #[derive(Clone, Debug, Default, Encode, Decode)]
