@@ -10,11 +10,9 @@ mod client;
 mod cursors;
 mod drain;
 mod faults;
-pub(crate) mod gates;
 mod invariants;
 mod journals;
 mod nodes;
-mod peers;
 mod quiet;
 pub(crate) mod scenario;
 mod shards;
@@ -23,11 +21,10 @@ mod transactions;
 
 use std::sync::Arc;
 
-use crate::run::{clients, end_in_time, run_faults};
+use crate::phases::{clients, end_in_time, run_faults};
 use crate::world::World;
 
 pub(crate) use check::catalog as catalog_of_leader;
-pub(crate) use nodes::{begin, facts, router};
 
 /// Runs a cluster from its creation to the checks at the end.
 pub(crate) async fn run(world: &Arc<World>) {

@@ -10,11 +10,10 @@ use std::time::Duration;
 use base::NodeId;
 use storage::memory::DiskPart;
 
-use crate::groups::{self, SHARD};
-use crate::network::NetworkConditions;
-use crate::process::Process;
-use crate::world::World;
-use crate::{repair, targeted};
+use crate::world::network::NetworkConditions;
+use crate::world::process::Process;
+use crate::world::{World, sleep_ms};
+use crate::{boot, groups};
 
 /// How a process is stopped.
 #[derive(Clone, Copy, Debug)]
@@ -36,30 +35,6 @@ const ENDINGS: [Ending; 7] = [
     Ending::Shutdown,
 ];
 
-/// Runs one fault from its start to its end.
-pub(crate) async fn inject(world: Arc<World>) {
-    match world.choose(30) {
-        0..=3 => restart_node(&world, target(&world)).await,
-        4 => restart_several_nodes(&world).await,
-        5..=6 => pause(&world, target(&world)).await,
-        7 => stall(&world, target(&world)).await,
-        8..=11 => partition(&world, target(&world)).await,
-        12 => degrade_network(&world).await,
-        13 => set_wrong_clock(&world, target(&world)),
-        14..=15 => targeted::fail_new_leader(&world).await,
-        16..=17 => targeted::fail_over_during_reads(&world).await,
-        18 => transfer_leadership(&world).await,
-        19..=20 => repair::change_replicas(&world).await,
-        21 => repair::lose_a_disk(&world, false).await,
-        22 => repair::lose_a_disk(&world, true).await,
-        23 => targeted::delay_responses(&world).await,
-        24 => targeted::alternate_leaders(&world).await,
-        25 => targeted::return_leadership(&world).await,
-        26 => targeted::remove_voters_in_two_terms(&world).await,
-        _ => targeted::isolate_leader_during_reads(&world).await,
-    }
-}
-
 /// Random network conditions for the whole run.
 pub(crate) fn random_conditions(world: &World) -> NetworkConditions {
     NetworkConditions {
@@ -70,17 +45,6 @@ pub(crate) fn random_conditions(world: &World) -> NetworkConditions {
         duplicate_percent: world.pick(&[0, 2, 20]),
         keeps_order: false,
     }
-}
-
-/// A node for a fault: often that of the leader.
-fn target(world: &World) -> NodeId {
-    let nodes = world.members();
-    let leader = groups::leader_node(world, SHARD).filter(|_| world.chance(50));
-    leader.unwrap_or_else(|| world.pick(&nodes))
-}
-
-pub(crate) async fn sleep_ms(ms: u64) {
-    tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
 /// A random duration: usually short, sometimes longer than every timeout.
@@ -116,7 +80,7 @@ pub(crate) async fn restart_after(world: &Arc<World>, node: NodeId, ending: Endi
 
 /// Starts a node's process. A failure to start is a violation.
 pub(crate) async fn start(world: &Arc<World>, node: NodeId) {
-    if let Err(what) = world.node(node).start(world).await {
+    if let Err(what) = boot::start(world, node).await {
         world.violation(what);
     }
 }

@@ -15,7 +15,6 @@ use replica::{CatalogHandle, MemberChange, Membership, ReplicaStatus};
 use router::{Host, ShardHandle};
 use storage::KvBatch;
 
-use crate::client;
 use crate::world::World;
 
 /// The shard that clients write to.
@@ -25,7 +24,7 @@ pub(crate) const EPOCH: Epoch = Epoch(1);
 /// Both groups.
 pub(crate) const GROUPS: [ShardId; 2] = [SHARD, CATALOG_SHARD];
 /// Timeout of an administrative request, in milliseconds.
-const TIMEOUT_MS: u64 = 3_000;
+pub(crate) const TIMEOUT_MS: u64 = 3_000;
 
 /// The id of a group's first replica on a founding node.
 pub(crate) fn first_replica(shard: ShardId, node: NodeId) -> ReplicaId {
@@ -157,7 +156,7 @@ impl Member {
     }
 
     /// Waits until this replica has applied all entries that any leader has acknowledged.
-    async fn catch_up(&self) -> bool {
+    pub(crate) async fn catch_up(&self) -> bool {
         match self {
             Member::Shard(handle) => handle.read().await.is_ok(),
             Member::Catalog(handle) => handle.read().await.is_ok(),
@@ -197,18 +196,6 @@ pub(crate) async fn transfer(world: &World, shard: ShardId, to: ReplicaId) {
     world.schedule(&format!("transfer the leadership of {shard} from {} to {to}", leader.replica()));
     // A paused process does not answer.
     let _ = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS), leader.transfer_to(to)).await;
-}
-
-/// The membership of a group, once all earlier proposals are committed or lost, so that no change is pending. `None`
-/// when that takes too long.
-pub(crate) async fn settled_membership(world: &Arc<World>, shard: ShardId) -> Option<Membership> {
-    let settled = async {
-        client::barrier(world, shard).await;
-        let leader = leader(world, shard)?;
-        leader.catch_up().await.then(|| Membership::clone(&leader.membership()))
-    };
-    let settled = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS), settled).await;
-    settled.ok().flatten().filter(|membership| !membership.is_joint())
 }
 
 /// Whether the replica runs on its node and has almost caught up with the leader.

@@ -19,21 +19,9 @@ use tokio::time::Instant;
 
 use self::counts::Counts;
 use self::layout::Layout;
-use crate::network::NetworkConditions;
+use crate::options::Size;
 use crate::world::World;
-
-/// The size of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size {
-    /// Number of nodes, at least four.
-    pub nodes: u32,
-    /// Number of shards, each with three replicas, at least `led`.
-    pub shards: u32,
-    /// Number of shards whose primary is on the node that will be lost.
-    pub led: u32,
-    /// Whether the run continues until all replicas are rebuilt and balanced.
-    pub rebuilds: bool,
-}
+use crate::world::network::NetworkConditions;
 
 /// A good network between nearby machines, with one stream for each pair, which keeps the order of messages.
 const CONDITIONS: NetworkConditions = NetworkConditions {

@@ -15,7 +15,7 @@ use replica::trace::Event;
 use storage::memory::{MemoryRaftLog, MemoryStore};
 use storage::{Direction, KeyRange, KeyspaceName, LogBatch, LogEntry, RaftLog, Store, View};
 
-use crate::world::fnv;
+use crate::hash::fnv;
 
 /// States are compared if the applied index is a multiple of this.
 const COMPARED_EVERY: u64 = 3;

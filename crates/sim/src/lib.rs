@@ -9,26 +9,30 @@
 //! Invariant: a seed and a commit replay a run exactly, which the hash of its trace proves. The binary and this crate's
 //! tests call it.
 
-mod check;
-mod checks_at_end;
-mod client;
-mod cluster;
-mod faults;
-mod fence;
-mod groups;
+// The settings of a run, and its records.
+mod options;
+mod hash;
 mod history;
-mod large;
 mod ledger;
-mod network;
-mod node;
-mod process;
-mod register;
-mod repair;
-mod request;
-mod rpc;
-mod run;
-mod targeted;
-mod world;
 
-pub use large::Size;
-pub use run::{Kind, Options, Report, run};
+// The simulated nodes, processes and network, and the calls of clients to them.
+mod world;
+mod rpc;
+
+// What all kinds of runs share: groups, requests, starts, faults and checks.
+mod groups;
+mod request;
+mod boot;
+mod faults;
+mod phases;
+mod register;
+mod check;
+
+// The kinds of runs, and the choice between them.
+mod groups_run;
+mod cluster;
+mod large;
+mod run;
+
+pub use options::{Kind, Options, Size};
+pub use run::{Report, run};

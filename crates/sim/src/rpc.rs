@@ -11,8 +11,8 @@ use router::Host;
 use router::Router;
 use tokio::sync::oneshot;
 
-use crate::process::Process;
 use crate::world::World;
+use crate::world::process::Process;
 
 /// Why a request has no result.
 #[derive(Debug)]

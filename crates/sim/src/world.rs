@@ -3,6 +3,12 @@
 //! All parts of a run share it. All random numbers come from here, and the scheduler has only one thread. So a run can
 //! be replayed.
 
+pub(crate) mod fence;
+pub(crate) mod gates;
+pub(crate) mod network;
+pub(crate) mod node;
+pub(crate) mod process;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -15,13 +21,14 @@ use rand::{RngCore, SeedableRng};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::cluster::gates::Gates;
+use self::gates::Gates;
+use self::network::Network;
+use self::node::SimulatedNode;
+use self::process::Process;
+use crate::hash::fnv;
 use crate::history::History;
 use crate::ledger::Ledger;
-use crate::network::Network;
-use crate::node::SimulatedNode;
-use crate::process::Process;
-use crate::run::{Kind, Options};
+use crate::options::{Kind, Options};
 
 /// Number of trace lines above which a run counts as endless: a hundred times the usual number.
 const TRACE_LINES_MAX: u64 = 1_000_000;
@@ -265,7 +272,6 @@ impl Entropy for World {
     }
 }
 
-/// The FNV-1a hash, continued from `hash`.
-pub(crate) fn fnv(hash: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3))
+pub(crate) async fn sleep_ms(ms: u64) {
+    tokio::time::sleep(Duration::from_millis(ms)).await;
 }

@@ -18,8 +18,8 @@ use router::{Backend, Router};
 use storage::{Direction, KeyRange};
 
 use super::client::THINGS;
-use super::nodes::NEWER;
 use super::shards;
+use crate::boot::NEWER;
 use crate::groups::{self, Member};
 use crate::rpc::call_router;
 use crate::world::World;

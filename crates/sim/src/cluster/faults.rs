@@ -66,7 +66,7 @@ fn target(world: &World) -> NodeId {
 
 /// The shards that running processes lead, with their nodes.
 fn leaders(world: &World) -> Vec<(base::ShardId, NodeId)> {
-    let of = |(node, process): (NodeId, Arc<crate::process::Process>)| {
+    let of = |(node, process): (NodeId, Arc<crate::world::process::Process>)| {
         let led = process.host.replicas().into_iter().filter(|status| status.is_leader);
         led.map(move |status| (status.name.shard, node)).collect::<Vec<_>>()
     };
@@ -90,7 +90,7 @@ async fn crash_isolated_leader(world: &Arc<World>) {
     let blocked_ms = 500 + random_span_ms(world);
     let wait_ms = world.choose(400);
     futures::join!(block_for(world, isolation(world, node), blocked_ms), async {
-        crate::faults::sleep_ms(wait_ms).await;
+        crate::world::sleep_ms(wait_ms).await;
         restart_after(world, node, Ending::PowerOff, random_span_ms(world)).await;
     });
 }

@@ -14,8 +14,8 @@ use base::{CollectionId, Epoch, LogIndex, NodeId, ShardId, Term};
 use catalog::{Catalog, CollectionRecord};
 
 use crate::groups;
-use crate::process::Process;
 use crate::world::World;
+use crate::world::process::Process;
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(40);

@@ -12,7 +12,7 @@ use replica::Membership;
 use storage::{KvBatch, KvOp};
 
 use super::Size;
-use crate::cluster::facts;
+use crate::boot::facts;
 
 /// Voters of the catalog.
 const CATALOG_VOTERS: usize = 3;

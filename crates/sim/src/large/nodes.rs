@@ -12,9 +12,9 @@ use router::Host;
 use tokio::time::Instant;
 
 use super::layout::Layout;
-use crate::cluster::router;
-use crate::process::Process;
+use crate::boot::{self, router};
 use crate::world::World;
+use crate::world::process::Process;
 
 /// Longest interval between two pings to a node, in milliseconds.
 const PING_MS: u64 = 200;
@@ -27,7 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) async fn start_all(world: &Arc<World>, layout: &Layout) {
     let (membership, first) = (layout.membership(), layout.first_state());
     for node in world.members() {
-        let process = match world.node(node).start(world).await {
+        let process = match boot::start(world, node).await {
             Ok(process) => process,
             Err(what) => return world.violation(what),
         };

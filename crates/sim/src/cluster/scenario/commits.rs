@@ -15,8 +15,8 @@ use super::fixture::{
     insertion, open_after,
 };
 use crate::cluster::client::{encode, namespace};
-use crate::cluster::gates::Effect;
 use crate::faults;
+use crate::world::gates::Effect;
 
 const STEPS: [fn(&TransactionStep) -> bool; 4] = [
     |step| matches!(step, Prepare(_)),

@@ -12,10 +12,11 @@ use super::Outcome;
 use super::fixture::{
     ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, expect, increment,
 };
-use crate::cluster::nodes;
-use crate::faults::{self, Ending, isolation, sleep_ms};
-use crate::fence::is_admitted;
+use crate::boot;
+use crate::faults::{self, Ending, isolation};
 use crate::rpc::CallFailure;
+use crate::world::fence::is_admitted;
+use crate::world::sleep_ms;
 
 /// Longer than a message is under way, and than an election takes.
 const DOWN_MS: u64 = 3_000;
@@ -107,7 +108,7 @@ async fn start_on(fixture: &Fixture, node: NodeId, disk: MemoryDisk) -> Outcome 
     place.kill();
     sleep_ms(DOWN_MS).await;
     place.replace_disk(disk);
-    place.start(world).await?.expect_fault();
+    boot::start(world, node).await?.expect_fault();
     Ok(())
 }
 
@@ -129,7 +130,7 @@ async fn await_fenced(fixture: &Fixture, node: NodeId) -> Outcome {
 }
 
 async fn ask_for_successor(fixture: &Fixture, node: NodeId) -> Result<NodeId, CallFailure> {
-    let facts = NodeFacts { peer: "elsewhere:27117".to_owned(), ..nodes::facts(node.get()) };
+    let facts = NodeFacts { peer: "elsewhere:27117".to_owned(), ..boot::facts(node.get()) };
     let replaced = fixture.call(OTHER_ROUTER, |router| async move {
         router.replace_node(node, "successor".to_owned(), facts).await
     });

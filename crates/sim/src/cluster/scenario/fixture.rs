@@ -18,14 +18,14 @@ use router::read_time::{ReadAt, TransactionStatement};
 use router::{Backend, FIRST_NODE, OperationContext, Router, ShardSelector, aborts_transaction};
 
 use super::Outcome;
+use crate::boot::{self, peers::PeerConnections};
 use crate::cluster::client::{encode, namespace, update_statement};
-use crate::cluster::gates::{Effect, Gate};
-use crate::cluster::peers::PeerConnections;
 use crate::cluster::{check, nodes};
-use crate::faults::{self, Ending, sleep_ms};
-use crate::network::NetworkConditions;
+use crate::faults::{self, Ending};
 use crate::rpc::{CallFailure, call_router};
-use crate::world::World;
+use crate::world::gates::{Effect, Gate};
+use crate::world::network::NetworkConditions;
+use crate::world::{World, sleep_ms};
 
 /// The collection whose shard prepares a transaction that writes to both, and the node of its primary.
 pub(super) const PARTICIPANT: &str = "participant";
@@ -81,7 +81,7 @@ impl Fixture {
     /// Adds a node, and waits until it serves.
     pub(super) async fn join(&self, machine: u32, storage: bool) -> Outcome<NodeId> {
         let node =
-            nodes::join_with(&self.world, machine, NodeFacts { storage, ..nodes::facts(machine) }).await;
+            nodes::join_with(&self.world, machine, NodeFacts { storage, ..boot::facts(machine) }).await;
         self.await_replicas().await?;
         sleep_ms(100).await;
         Ok(node)
@@ -89,7 +89,7 @@ impl Fixture {
 
     /// Raises a cluster of the previous version to the current one.
     pub(super) async fn upgrade(&self) -> Outcome {
-        let facts = nodes::facts(FIRST_NODE.get());
+        let facts = boot::facts(FIRST_NODE.get());
         self.call(FIRST_NODE, |router| async move { router.renew_node(facts).await }).await?;
         let behind = || {
             let processes = self.world.processes().into_iter();
@@ -124,7 +124,7 @@ impl Fixture {
 
     pub(super) async fn move_primary(&self, collection: &str, hash: u64, to: NodeId) -> Outcome {
         let (namespace, shard, name) =
-            (namespace(collection), ShardSelector::Hash(hash), nodes::facts(to.get()).name);
+            (namespace(collection), ShardSelector::Hash(hash), boot::facts(to.get()).name);
         self.command(|router, cx| async move { router.move_shard(&cx, &namespace, &shard, &name).await })
             .await
     }

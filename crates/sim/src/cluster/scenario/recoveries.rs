@@ -23,11 +23,11 @@ use super::fixture::{
     ANCHOR, ANCHOR_NODE, Fixture, OTHER_ROUTER, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment,
     insertion,
 };
-use crate::cluster::gates::Effect;
 use crate::cluster::{check, nodes};
-use crate::faults::{self, sleep_ms};
+use crate::faults;
 use crate::ledger::Ledger;
-use crate::world::World;
+use crate::world::gates::Effect;
+use crate::world::{World, sleep_ms};
 
 const STORING: [NodeId; 3] = [FIRST_NODE, ANCHOR_NODE, PARTICIPANT_NODE];
 /// Longer than any message is on its way. The handshake of real nodes keeps messages from before a recovery out.

@@ -9,8 +9,8 @@ use router::read_time::ReadAt;
 
 use super::Outcome;
 use super::fixture::{Fixture, PARTICIPANT, PARTICIPANT_NODE, expect, increment};
-use crate::cluster::gates::Effect;
-use crate::faults::sleep_ms;
+use crate::world::gates::Effect;
+use crate::world::sleep_ms;
 
 /// How long the node gets no entries of the catalog.
 const BEHIND_MS: u64 = 2_500;

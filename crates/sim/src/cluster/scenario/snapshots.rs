@@ -13,10 +13,11 @@ use router::{FIRST_NODE, OperationContext};
 use super::Outcome;
 use super::fixture::{ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment};
 use crate::cluster::check;
-use crate::cluster::gates::Effect;
-use crate::faults::{isolation, sleep_ms};
+use crate::faults::isolation;
 use crate::groups::{self, Member};
 use crate::rpc::CallFailure;
+use crate::world::gates::Effect;
+use crate::world::sleep_ms;
 
 /// How far a clock is ahead: further than the others get during an election.
 const AHEAD_MS: i64 = 60_000;

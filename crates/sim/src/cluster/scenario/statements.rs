@@ -16,7 +16,7 @@ use super::fixture::{
     ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment, insertion, open_after,
 };
 use crate::cluster::client::{encode, namespace, update_statement};
-use crate::cluster::gates::Effect;
+use crate::world::gates::Effect;
 
 /// A collection with two shards by `side`, and a unique index on `seat`.
 const HALVES: &str = "halves";

@@ -12,10 +12,8 @@ use parking_lot::Mutex;
 use storage::memory::MemoryDisk;
 use tokio::time::Instant;
 
-use crate::cluster;
-use crate::process::Process;
-use crate::run::Kind;
-use crate::world::World;
+use super::World;
+use super::process::Process;
 
 /// Wall-clock time at the start of every run, in milliseconds.
 const WALL_START_MS: i64 = 1_700_000_000_000;
@@ -113,8 +111,9 @@ impl SimulatedNode {
         self.process.lock().clone()
     }
 
-    /// Starts a process on the disk. Fails with the error that the process would report.
-    pub(crate) async fn start(&self, world: &Arc<World>) -> Result<Arc<Process>, String> {
+    /// Starts a process on the disk, with only a replica host; [`crate::boot`] adds the rest. Fails with the error
+    /// that the process would report.
+    pub(crate) async fn start_host(&self, world: &Arc<World>) -> Result<Arc<Process>, String> {
         world.trace(&format!("{} starts", self.id));
         self.clock.set_drift(world);
         let started = Process::start(world, self.id).await;
@@ -123,20 +122,6 @@ impl SimulatedNode {
         let process = Arc::new(process);
         *self.process.lock() = Some(process.clone());
         process.watch();
-        match world.options.kind() {
-            // The caller has already created its catalog.
-            Kind::Large(_) => {}
-            Kind::Cluster | Kind::Scenario => {
-                process.watch_peers();
-                cluster::begin(world, &process, self.id);
-            }
-            Kind::Groups => {
-                process.watch_peers();
-                if world.founders.contains(&self.id) && !self.is_founded.load(Ordering::SeqCst) {
-                    process.found();
-                }
-            }
-        }
         Ok(process)
     }
 

@@ -9,9 +9,9 @@ use replica::bugs::Bug;
 use replica::history::Witness;
 use storage::Fault;
 
-use crate::process::Process;
-use crate::run::Kind;
-use crate::world::World;
+use super::World;
+use super::process::Process;
+use crate::options::Kind;
 
 impl World {
     /// Whether the processes of two nodes accept each other. Fences one whose directory lacks what the other has seen.

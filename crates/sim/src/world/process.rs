@@ -28,10 +28,9 @@ use storage::{Fault, LogBatch, LogWriter, Store, WriteDone};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use crate::groups;
-use crate::network::Frame;
-use crate::run::Kind;
-use crate::world::World;
+use super::World;
+use super::network::Frame;
+use crate::options::Kind;
 
 /// Number of tasks above which finished ones are removed from the list.
 const TASKS_KEPT: usize = 64;
@@ -177,17 +176,6 @@ impl Process {
                 Err(fault)
             }
         }
-    }
-
-    /// Creates the missing first replicas of a founding node, in the background.
-    pub(crate) fn found(&self) {
-        let (host, world, node) = (self.host.clone(), self.environment.world.clone(), self.environment.node);
-        self.spawn(Box::pin(async move {
-            // A storage fault ends the process and is reported there.
-            if groups::found(&host, &world, node).await.is_ok() {
-                world.node(node).is_founded.store(true, Ordering::SeqCst);
-            }
-        }));
     }
 
     /// Reports when the process stops by itself, which is only allowed after an injected disk fault.

@@ -21,7 +21,7 @@ use router::Host;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::world::World;
+use super::World;
 
 /// Number of pairs in a chunk of a simulated snapshot. It is small, so that there are many chunks.
 const CHUNK_PAIRS: usize = 40;

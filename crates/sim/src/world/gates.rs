@@ -8,11 +8,11 @@ use base::NodeId;
 use parking_lot::Mutex;
 use router::peer::PeerRequest;
 
-use crate::faults::sleep_ms;
+use super::sleep_ms;
 
 /// What a gate does to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     /// The request waits until the gate is dropped.
     Hold,
     /// The answer waits until the gate is dropped.
@@ -29,7 +29,7 @@ pub(super) enum Effect {
 type Selector = Box<dyn Fn(NodeId, &PeerRequest) -> bool + Send + Sync>;
 
 /// See the module's comment.
-pub(super) struct Gate {
+pub(crate) struct Gate {
     effect: Effect,
     selects: Selector,
     /// The first request that it has acted on, with its receiver.
@@ -42,7 +42,7 @@ pub(crate) struct Gates(Mutex<Vec<Weak<Gate>>>);
 
 impl Gate {
     /// Waits until the gate has acted on a request. Returns it with its receiver.
-    pub(super) async fn reached(&self) -> (NodeId, PeerRequest) {
+    pub(crate) async fn reached(&self) -> (NodeId, PeerRequest) {
         loop {
             if let Some(first) = self.first.lock().clone() {
                 return first;
@@ -53,7 +53,7 @@ impl Gate {
 }
 
 impl Gates {
-    pub(super) fn add(
+    pub(crate) fn add(
         &self,
         effect: Effect,
         selects: impl Fn(NodeId, &PeerRequest) -> bool + Send + Sync + 'static,
@@ -64,7 +64,7 @@ impl Gates {
     }
 
     /// Whether a gate has this effect on the request now.
-    pub(super) fn act(&self, effect: Effect, to: NodeId, request: &PeerRequest) -> bool {
+    pub(crate) fn act(&self, effect: Effect, to: NodeId, request: &PeerRequest) -> bool {
         let gates = self.0.lock();
         let mut gates = gates.iter().filter_map(Weak::upgrade);
         let Some(gate) = gates.find(|gate| gate.effect == effect && (gate.selects)(to, request)) else {

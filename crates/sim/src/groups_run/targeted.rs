@@ -1,7 +1,7 @@
 //! Faults that target critical moments of a leader: just after its election, during its replacement, and with entries
 //! that only it has. Random faults seldom reach these situations.
 //!
-//! [`crate::faults`] calls these functions. Invariant: each one removes the partitions that it created.
+//! The run calls these functions. Invariant: each one removes the partitions that it created.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use std::time::Duration;
 use base::{NodeId, ReplicaId};
 use replica::MemberChange;
 
+use super::{client, repair};
 use crate::faults::{
-    Ending, block_for, isolation, others, random_span_ms, restart_after, sleep_ms, transfer_leadership,
+    Ending, block_for, isolation, others, random_span_ms, restart_after, transfer_leadership,
 };
 use crate::groups::{self, Member, SHARD};
-use crate::world::World;
-use crate::{client, repair};
+use crate::world::{World, sleep_ms};
 
 /// How long a fault waits for an election or for a committed entry, in milliseconds.
 const WAIT_MS: u64 = 3_000;
@@ -166,7 +166,7 @@ pub(crate) async fn remove_voters_in_two_terms(world: &Arc<World>) {
     if !repair::is_founded(world) {
         return;
     }
-    let Some(membership) = groups::settled_membership(world, SHARD).await else { return };
+    let Some(membership) = repair::settled_membership(world, SHARD).await else { return };
     let Some(leader) = groups::leader_node(world, SHARD) else { return };
     let on = |node: NodeId| {
         membership.voters.iter().copied().find(|voter| membership.nodes.get(voter) == Some(&node))

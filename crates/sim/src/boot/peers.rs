@@ -12,18 +12,17 @@ use base::{Code, Error, Interrupt, InterruptReason, NodeId, Timestamp};
 use router::peer::{Operation, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::sync::oneshot;
 
-use super::gates::Effect;
-use crate::faults::sleep_ms;
-use crate::process::Process;
-use crate::world::World;
+use crate::world::gates::Effect;
+use crate::world::process::Process;
+use crate::world::{World, sleep_ms};
 
 /// Longest time until a broken connection is detected, in milliseconds.
 const DETECTION_MS_MAX: u64 = 800;
 
 /// The connections of one node to the others.
-pub(super) struct PeerConnections {
-    pub(super) world: Arc<World>,
-    pub(super) from: NodeId,
+pub(crate) struct PeerConnections {
+    pub(crate) world: Arc<World>,
+    pub(crate) from: NodeId,
 }
 
 #[async_trait]

@@ -6,15 +6,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use replica::bugs::Bug;
 use replica::{MemberChange, Membership};
 use storage::RaftLog;
 
-use crate::groups::{self, GROUPS, Member, SHARD};
+use super::client;
+use crate::faults;
+use crate::groups::{self, GROUPS, Member, SHARD, TIMEOUT_MS};
 use crate::world::World;
-use crate::{client, faults};
 
 /// Number of attempts for a membership change, which faults may prevent.
 const ATTEMPTS_MAX: u64 = 400;
@@ -25,7 +27,7 @@ pub(crate) async fn change_replicas(world: &Arc<World>) {
     if !is_founded(world) {
         return;
     }
-    let Some(membership) = groups::settled_membership(world, SHARD).await else { return };
+    let Some(membership) = settled_membership(world, SHARD).await else { return };
     let taken: Vec<NodeId> = membership.nodes.values().copied().collect();
     let free: Vec<NodeId> = world.nodes.keys().copied().filter(|node| !taken.contains(node)).collect();
     let old = world.pick(&membership.replicas());
@@ -46,7 +48,7 @@ pub(crate) async fn lose_a_disk(world: &Arc<World>, flips: bool) {
     let mut lost = Vec::new();
     for shard in GROUPS {
         let membership = match is_founded(world) {
-            true => groups::settled_membership(world, shard).await,
+            true => settled_membership(world, shard).await,
             false => None,
         };
         let Some(membership) = membership.filter(|membership| membership.voters.len() >= 3) else { return };
@@ -151,7 +153,7 @@ async fn add(world: &Arc<World>, shard: ShardId, node: NodeId, instead_of: Optio
     let waits = world.chance(80);
     for _ in 0..ATTEMPTS_MAX {
         world.pause(200).await;
-        let Some(membership) = groups::settled_membership(world, shard).await else { continue };
+        let Some(membership) = settled_membership(world, shard).await else { continue };
         let old = instead_of.filter(|old| membership.nodes.contains_key(old));
         if membership.voters.contains(&new) && old.is_none() {
             return drop_removed_replicas(world).await;
@@ -174,7 +176,7 @@ async fn add(world: &Arc<World>, shard: ShardId, node: NodeId, instead_of: Optio
 async fn remove(world: &Arc<World>, old: ReplicaId) {
     for _ in 0..ATTEMPTS_MAX {
         world.pause(200).await;
-        let Some(membership) = groups::settled_membership(world, SHARD).await else { continue };
+        let Some(membership) = settled_membership(world, SHARD).await else { continue };
         if !membership.nodes.contains_key(&old) {
             return drop_removed_replicas(world).await;
         }
@@ -202,7 +204,7 @@ async fn transfer_away(
 
 /// Drops replicas of the shard that were removed from the group, on all reachable nodes and once no change is pending.
 pub(crate) async fn drop_removed_replicas(world: &Arc<World>) {
-    if let Some(membership) = groups::settled_membership(world, SHARD).await {
+    if let Some(membership) = settled_membership(world, SHARD).await {
         // A replica that acknowledges this entry knows that the membership is committed, and no longer needs the
         // removed replicas.
         client::barrier(world, SHARD).await;
@@ -225,4 +227,16 @@ pub(crate) fn drop_all_but(world: &Arc<World>, membership: &Membership) {
             let _ = host.drop_replica(SHARD).await;
         }));
     }
+}
+
+/// The membership of a group, once all earlier proposals are committed or lost, so that no change is pending. `None`
+/// when that takes too long.
+pub(crate) async fn settled_membership(world: &Arc<World>, shard: ShardId) -> Option<Membership> {
+    let settled = async {
+        client::barrier(world, shard).await;
+        let leader = groups::leader(world, shard)?;
+        leader.catch_up().await.then(|| Membership::clone(&leader.membership()))
+    };
+    let settled = tokio::time::timeout(Duration::from_millis(TIMEOUT_MS), settled).await;
+    settled.ok().flatten().filter(|membership| !membership.is_joint())
 }

@@ -13,10 +13,11 @@ use query::encoding::retry_range;
 use replica::{Membership, ReplicaStatus};
 use storage::{Direction, KeyRange, View};
 
+use super::repair;
 use crate::check;
+use crate::faults;
 use crate::groups::{self, GROUPS, Member, SHARD};
 use crate::world::World;
-use crate::{faults, repair};
 
 /// Simulated time within which a healed cluster must serve again and its replicas must catch up, in seconds.
 const RECOVERY_SECONDS_MAX: u64 = 60;
@@ -71,7 +72,7 @@ async fn recover(world: &Arc<World>, memberships: &mut BTreeMap<ShardId, Members
 async fn recover_group(world: &Arc<World>, shard: ShardId) -> Option<Membership> {
     let recovered = async {
         loop {
-            if let Some(membership) = groups::settled_membership(world, shard).await
+            if let Some(membership) = repair::settled_membership(world, shard).await
                 && let Some(target) = groups::leader(world, shard).map(|leader| leader.applied())
             {
                 while !have_applied(world, shard, &membership, target) {
@@ -94,7 +95,7 @@ fn have_applied(world: &World, shard: ShardId, membership: &Membership, target: 
 }
 
 fn statuses(world: &World) -> String {
-    let of = |(node, process): &(NodeId, Arc<crate::process::Process>)| {
+    let of = |(node, process): &(NodeId, Arc<crate::world::process::Process>)| {
         let replicas: Vec<ReplicaStatus> = process.host.replicas();
         format!("{node}: {replicas:?}")
     };

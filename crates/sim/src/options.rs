@@ -1,0 +1,85 @@
+//! The settings of a run, and the kind of run that a seed selects.
+
+use replica::bugs::InjectedBug;
+
+/// The kind of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Two Raft groups whose replicas clients and administrators use directly. This tests the behaviour within a group.
+    Groups,
+    /// A whole cluster: nodes join, the catalog places replicas, and clients use routers.
+    Cluster,
+    /// A whole cluster without random faults, in which one arranged history of transactions happens.
+    Scenario,
+    /// A large cluster that loses the node with the most primaries. Seeds never select it.
+    Large(Size),
+}
+
+/// The size of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Size {
+    /// Number of nodes, at least four.
+    pub nodes: u32,
+    /// Number of shards, each with three replicas, at least `led`.
+    pub shards: u32,
+    /// Number of shards whose primary is on the node that will be lost.
+    pub led: u32,
+    /// Whether the run continues until all replicas are rebuilt and balanced.
+    pub rebuilds: bool,
+}
+
+/// The settings of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// The seed of all random numbers.
+    pub seed: u64,
+    /// The kind of run; `None` if the seed selects it.
+    pub kind: Option<Kind>,
+    /// Largest number of concurrent clients.
+    pub clients: u8,
+    /// Smallest number of operations of each client. Clients continue until the faults are over.
+    pub operations: u64,
+    /// Number of faults.
+    pub faults: u64,
+    /// Number of lines at the end of the trace that the report contains.
+    pub trace_lines: usize,
+    /// The known bug to inject.
+    pub bug: InjectedBug,
+}
+
+/// One of this many seeds runs a whole cluster, which takes longer.
+const CLUSTER_SEED_EVERY: u64 = 5;
+/// One of this many seeds runs a scenario. It has no divisor in common with their number, so that each gets its turn.
+const SCENARIO_SEED_EVERY: u64 = 20;
+
+impl Options {
+    /// The kind of run. A bug is injected into the kind that can detect it.
+    pub(crate) fn kind(&self) -> Kind {
+        if let Some(bug) = self.bug.0 {
+            return match bug {
+                _ if bug.is_of_scenarios() => Kind::Scenario,
+                _ if bug.is_of_clusters() => Kind::Cluster,
+                _ => Kind::Groups,
+            };
+        }
+        let said = match self.seed.is_multiple_of(CLUSTER_SEED_EVERY) {
+            true => Kind::Cluster,
+            false if self.seed % SCENARIO_SEED_EVERY == 1 => Kind::Scenario,
+            false => Kind::Groups,
+        };
+        self.kind.unwrap_or(said)
+    }
+
+    /// The default settings for a seed.
+    pub fn new(seed: u64) -> Options {
+        Options {
+            seed,
+            kind: None,
+            clients: 6,
+            operations: 20,
+            faults: 10,
+            trace_lines: 120,
+            bug: InjectedBug::default(),
+        }
+    }
+}
