@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::buckets::check_not_buckets;
+use crate::command::buckets::check_not_buckets;
+use crate::command::config_database::PROFILE_COLLECTION;
 use crate::command::{
     AggregateCommand, ChangeIndexCommand, ChangedIndex, CollectionInfo, CollectionStats, CountCommand,
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, CreateViewCommand, CursorId, CursorReply,
@@ -14,9 +15,8 @@ use crate::command::{
     FindCommand, GetMoreCommand, IndexSelector, OperationContext, OptionsChange, ReadSpec, RenameCommand,
     Verbosity, ViewChange, WriteCommand, WriteReply,
 };
-use crate::config_database::PROFILE_COLLECTION;
+use crate::context::read_time::ReadAt;
 use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
-use crate::read_time::ReadAt;
 use crate::{
     ClientRequest, CursorMetrics, ExpiryMetrics, NodeProgress, QueryMetrics, Router, SearchIndexChange,
     ShardRequest, ShardSelector, Survey,

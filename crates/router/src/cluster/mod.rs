@@ -4,14 +4,17 @@
 //! All three roles of the router share it. It has no state of single operations.
 
 pub(crate) mod catalog;
+pub(crate) mod client_operations;
 pub(crate) mod collation;
 mod fault_injection;
 mod first_use;
 pub(crate) mod leadership;
-pub mod offload;
+mod query_threads;
 mod read_at;
 pub(crate) mod resolve;
 pub(crate) mod retry;
+pub(crate) mod shard_machine;
+pub(crate) mod survey;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

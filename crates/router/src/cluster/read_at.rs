@@ -17,8 +17,8 @@ use crate::OperationContext;
 use crate::cluster::catalog::unanswered;
 use crate::cluster::leadership::{not_here, refused};
 use crate::cluster::retry::{Attempts, unavailable};
+use crate::context::read_time::ReadTime;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
-use crate::read_time::ReadTime;
 
 /// How long a read waits until a replica has applied the entries up to its time. After that, another one is tried.
 const CATCH_UP_MS_MAX: u64 = 1_000;

@@ -11,7 +11,7 @@ use document::text::TextFields;
 use query::read::ReadSpec;
 
 use super::Cluster;
-use crate::buckets::check_not_buckets;
+use crate::command::buckets::check_not_buckets;
 use crate::{OperationContext, ShardHandle};
 use catalog::{Catalog, IndexSpec};
 

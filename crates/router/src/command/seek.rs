@@ -1,31 +1,11 @@
 //! The search for the document of a write in all shards, because its filter does not determine the shard.
 
 use base::Namespace;
-use bson::Bson;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use query::evaluate::{Ballot, Fence};
 
 use super::ReadSpec;
-
-/// For a single-document write without the shard key: the result of the search in all shards.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-#[cbor(map)]
-pub struct Found {
-    /// The shard's permission to execute the statement. `None` if its retries are recognised without one.
-    #[n(0)]
-    pub fence: Option<Fence>,
-    /// The key of the document. `None` if no document matches.
-    #[cbor(
-        n(1),
-        encode_with = "base::cbor::bytes::encode",
-        decode_with = "query::cbor::decode_document_key"
-    )]
-    pub key: Option<Bytes>,
-    /// The `_id` of the document that an upsert inserts.
-    #[cbor(n(2), with = "document::cbor")]
-    pub upsert_id: Option<Bson>,
-}
 
 /// Asks a shard for the best match of a single-document write, and for permission to execute it
 /// (`query::evaluate::probe`).

@@ -17,14 +17,14 @@ use catalog::{
 use super::Controller;
 use super::views::describe_view;
 use crate::OperationContext;
-use crate::buckets::check_not_buckets;
 use crate::cluster::resolve::Place;
 use crate::cluster::resolve::{counted_indexes, live_indexes};
 use crate::cluster::retry::{Attempts, unavailable};
+use crate::command::buckets::check_not_buckets;
+use crate::command::config_database::{self, CONFIG_DATABASE, check_not_catalog_view};
 use crate::command::{
     CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, IndexSelector,
 };
-use crate::config_database::{self, CONFIG_DATABASE, check_not_catalog_view};
 use crate::peer::Operation;
 
 /// How often a wait for the catalog checks whether the operation was cancelled.

@@ -7,7 +7,7 @@
 //! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
 //! node can see: a node that it cannot reach counts as down.
 
-pub(crate) mod report;
+mod report;
 mod tasks;
 mod verdict;
 
@@ -21,14 +21,13 @@ use catalog::balance::ZONE_LABEL;
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
 use futures::future::join_all;
 
-use self::report::{CommitMarks, NodeReport, PrimaryReport};
+use self::report::CommitMarks;
 use super::Controller;
-use super::copies::{CopyReply, CopyRequest};
 use super::status::number;
 use crate::OperationContext;
-use crate::config_database::number_of_hash;
-use crate::peer::{PeerReply, PeerRequest};
-use crate::survey::{self, ANSWER_TIMEOUT};
+use crate::cluster::survey::{self, ANSWER_TIMEOUT};
+use crate::command::config_database::number_of_hash;
+use crate::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
 
 /// The advised pause between two requests, for each shard of the cluster.
 const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);

@@ -9,9 +9,9 @@ use catalog::{Catalog, CollectionRecord, Command};
 
 use super::Controller;
 use crate::OperationContext;
-use crate::buckets::check_not_buckets;
+use crate::command::buckets::check_not_buckets;
+use crate::command::config_database::check_not_catalog_view;
 use crate::command::{RenameCommand, RenameTarget};
-use crate::config_database::check_not_catalog_view;
 
 impl Controller {
     /// Errors:

@@ -20,10 +20,10 @@ use storage::Fault;
 use tokio::time::timeout;
 
 use super::Controller;
-use super::copies::{CopyReply, CopyRequest, GroupReport};
 use super::status::number;
 use crate::OperationContext;
 use crate::cluster::resolve::name_of;
+use crate::peer::{CopyReply, CopyRequest, GroupReport};
 
 /// The pause between two rounds while replicas are damaged.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);

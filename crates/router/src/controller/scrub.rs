@@ -24,9 +24,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::compare::Comparison;
 use super::Controller;
-use super::copies::{CopyReply, CopyRequest};
 use super::status::number;
-use crate::{OperationContext, survey};
+use crate::OperationContext;
+use crate::cluster::survey;
+use crate::peer::{CopyReply, CopyRequest};
 
 /// The time from the node's start to the first pass.
 const FIRST_DELAY: Duration = Duration::from_secs(3);

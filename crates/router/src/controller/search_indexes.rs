@@ -7,7 +7,7 @@ use bson::Bson;
 use catalog::{Command, SearchIndexRecord};
 
 use super::Controller;
-use crate::search_index::{SearchIndexChange, SearchIndexSelector};
+use crate::command::search_index::{SearchIndexChange, SearchIndexSelector};
 
 impl Controller {
     /// Returns the search indexes that were created. Errors:

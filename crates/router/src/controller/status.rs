@@ -12,7 +12,7 @@ use replica::{Membership, ReplicaHandle, StateMachine};
 
 use super::Controller;
 use crate::ShardHandle;
-use crate::config_database::number_of_hash;
+use crate::command::config_database::number_of_hash;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// How long a node may take to report its status.

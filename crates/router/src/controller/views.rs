@@ -8,9 +8,9 @@ use bson::spec::BinarySubtype;
 use catalog::{CollectionOptions, Command, ViewRecord};
 
 use super::Controller;
-use crate::buckets::check_not_buckets;
+use crate::command::buckets::check_not_buckets;
+use crate::command::config_database::check_not_catalog_view;
 use crate::command::{CollectionInfo, CreateViewCommand, ViewChange, ViewDefinition};
-use crate::config_database::check_not_catalog_view;
 
 impl Controller {
     /// `create` with `viewOn`. Succeeds if the same view exists. Fails with `NamespaceExists` (48) if the name is in use,

@@ -16,8 +16,8 @@ use query::execute::Distinct;
 
 use super::Coordinator;
 use crate::cluster::resolve::name_of;
+use crate::command::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
 use crate::command::{AggregateCommand, CountCommand, CursorReply, DistinctCommand, FindCommand, ReadSpec};
-use crate::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
 use crate::{ClientRequest, OperationContext};
 
 impl Coordinator {

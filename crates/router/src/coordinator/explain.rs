@@ -12,9 +12,9 @@ use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, places_of, places_of_read};
 use crate::command::{CountCommand, ExplainCommand, Verbosity};
-use crate::divide::divide;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
+use crate::shard_service::divide::divide;
 
 impl Coordinator {
     /// Asks every affected shard for its plan, and combines the plans.

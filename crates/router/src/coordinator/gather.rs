@@ -26,10 +26,10 @@ use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of};
 use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
 use crate::command::{CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
-use crate::divide::Divided;
+use crate::context::read_time::ReadAt;
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::ReadAt;
 use crate::shard_client::{Asked, ShardClient, unexpected};
+use crate::shard_service::divide::Divided;
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;

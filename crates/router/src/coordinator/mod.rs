@@ -40,27 +40,27 @@ use catalog::CollectionRecord;
 use document::DocBuf;
 use futures::future::BoxFuture;
 
-use crate::buckets::is_buckets;
 use crate::cluster::Cluster;
 use crate::cluster::collation::use_default;
 use crate::cluster::resolve::{Place, places_of_read, sole_place};
 use crate::cluster::retry::{is_refusal, is_stale};
+use crate::command::buckets::is_buckets;
+use crate::command::config_database::is_catalog_view;
 use crate::command::{
     CollectionStats, CountCommand, CursorId, CursorReply, DistinctCommand, ExplainCommand,
     FindAndModifyCommand, FindAndModifyReply, FindCommand, GetMoreCommand, ReadMode, ScanCommand, ScanReply,
     Tailable, Verbosity, WriteCommand, WriteReply, WriteStatement,
 };
-use crate::config_database::is_catalog_view;
+use crate::context::read_time::ReadAt;
+use crate::context::transaction::Claims;
 use crate::controller::Controller;
 use crate::coordinator::gather::Gather;
 use crate::coordinator::get_more::{first_batch, scan_of};
 use crate::cursor::Registry;
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::ReadAt;
 use crate::shard_client::ShardClient;
 use crate::shard_client::unexpected;
 use crate::shard_service::ShardService;
-use crate::transaction::Claims;
 use aggregate::AggregateCursor;
 use base::limits::{CURSORS_MAX, CURSORS_PER_CONNECTION_MAX};
 use own_transactions::moves_document;

@@ -22,8 +22,8 @@ use crate::OperationContext;
 use crate::cluster::resolve::{Place, place_of, shard_key};
 use crate::cluster::retry::is_stale;
 use crate::command::{WriteCommand, WriteReply, WriteStatement};
-use crate::read_time::ReadTime;
-use crate::transaction::WriteBuffer;
+use crate::context::read_time::ReadTime;
+use crate::context::transaction::WriteBuffer;
 
 /// Most documents of a run, and their bytes.
 const RUN_MAX: usize = 20_000;

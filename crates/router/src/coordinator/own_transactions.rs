@@ -19,10 +19,10 @@ use crate::cluster::retry::{aborts_transaction, ends_command, is_refusal, is_sta
 use crate::command::{
     FindAndModifyCommand, FindAndModifyReply, ReadPreference, WriteCommand, WriteReply, WriteStatement,
 };
+use crate::context::read_time::{ReadAt, ReadTime};
+use crate::context::transaction::WriteBuffer;
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::{ReadAt, ReadTime};
 use crate::shard_client::unexpected;
-use crate::transaction::WriteBuffer;
 
 /// The longest pause before a document is moved again after a conflict, in milliseconds.
 const CONFLICT_PAUSE_MS_MAX: u64 = 8;

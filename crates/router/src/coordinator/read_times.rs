@@ -21,8 +21,8 @@ use super::transactions::Chosen;
 use crate::OperationContext;
 use crate::cluster::retry::is_stale;
 use crate::command::{AggregateCommand, CursorReply, DistinctCommand, DistinctReply, FindCommand};
+use crate::context::read_time::{ReadAt, ReadTime, TransactionStatement};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
-use crate::read_time::{ReadAt, ReadTime, TransactionStatement};
 
 /// How long a node may take to open a time. After that, the snapshot does without it.
 const ANSWER_MS_MAX: u64 = 200;

@@ -7,9 +7,9 @@ use replica::bugs::Bug;
 
 use super::Coordinator;
 use crate::OperationContext;
-use crate::buckets::check_not_buckets;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::{Attempts, is_refusal, unavailable};
+use crate::command::buckets::check_not_buckets;
 use crate::peer::{Operation, OperationReply};
 
 impl Coordinator {

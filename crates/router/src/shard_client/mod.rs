@@ -6,6 +6,7 @@
 //! - A shard's reply comes from a node that led the shard when it replied, unless the read preference allows a
 //!   secondary.
 
+mod needed;
 mod read_preference;
 pub(crate) mod settle;
 
@@ -23,12 +24,12 @@ use crate::cluster::resolve::Place;
 use crate::cluster::retry::graver;
 use crate::command::CursorId;
 use crate::command::ReadMode;
+use crate::context::transaction::Written;
 use crate::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
 use crate::shard_service::ShardService;
 use crate::shard_service::unique::OtherShards;
-use crate::transaction::Written;
 use base::{LogIndex, MonoTime};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -216,7 +217,11 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = place.revision();
-        let written = cx.at.writes().map(|writes| writes.message_for(&place.record, place.shard, &operation));
+        let written = cx.at.writes().map(|writes| {
+            writes.message_for(&place.record, place.shard, |changes| {
+                needed::pairs(changes, &place.record, &operation)
+            })
+        });
         RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
     }
 

@@ -14,9 +14,9 @@ use crate::OperationContext;
 use crate::cluster::resolve::{Place, place_of};
 use crate::cluster::retry::Attempts;
 use crate::command::ReadPreference;
+use crate::context::read_time::{ReadAt, ReadTime};
 use crate::peer::Operation;
 use crate::peer::OperationReply;
-use crate::read_time::{ReadAt, ReadTime};
 
 /// What a shard that took part in a transaction has become.
 pub(crate) enum Found {

@@ -14,7 +14,7 @@ use super::ShardService;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
-use crate::divide::divide_on_shard;
+use crate::shard_service::divide::divide_on_shard;
 
 /// Is called for each document that an explained read finds.
 pub(super) type Observe<'o> = &'o mut (dyn FnMut(&DocBuf) -> Result<()> + Send);

@@ -9,7 +9,7 @@ use query::execute::FindExecutor;
 use query::plan::{Access, Plan};
 
 use crate::OperationContext;
-use crate::plan_statistics::PlanStage;
+use crate::context::plan_statistics::PlanStage;
 
 /// What the operations on this node's replicas have done since it started. A read of several shards counts once for each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,6 +13,7 @@
 mod copies;
 mod definition;
 mod disk_space;
+pub(crate) mod divide;
 mod expire;
 mod explain;
 mod explain_change;
@@ -43,13 +44,13 @@ use query::evaluate::{ShardCommand, ShardReply};
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::leadership::{check_fresh, not_here, refused};
-use crate::cluster::offload::{self, Offload};
 use crate::cluster::resolve::Place;
 use crate::command::ReadSource;
+use crate::context::offload::{self, Offload};
+use crate::context::read_time::ReadAt;
+use crate::context::transaction::WriteBuffer;
 use crate::cursor::Registry;
 use crate::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
-use crate::read_time::ReadAt;
-use crate::transaction::WriteBuffer;
 use arc_swap::ArcSwapOption;
 use scan::ScanCursor;
 

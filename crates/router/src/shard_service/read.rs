@@ -10,7 +10,7 @@ use super::ShardService;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CountCommand, DistinctCommand};
-use crate::plan_statistics::PlanStage;
+use crate::context::plan_statistics::PlanStage;
 
 impl ShardService {
     /// `count` on this node's replica.

@@ -24,7 +24,7 @@ use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::cursor::OpenCursor;
-use crate::divide::divide_on_shard;
+use crate::shard_service::divide::divide_on_shard;
 
 /// The rest of a scan.
 pub(crate) struct ScanCursor {

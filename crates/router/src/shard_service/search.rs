@@ -20,7 +20,7 @@ use super::ShardService;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::is_stale;
 use crate::command::ReadSource;
-use crate::read_time::ReadTime;
+use crate::context::read_time::ReadTime;
 use crate::shard_service::write::WriteContext;
 use crate::{OperationContext, ShardHandle};
 

@@ -26,8 +26,8 @@ use super::ShardService;
 use super::prepare::exceeded_step_limit;
 use super::search::gone;
 use crate::cluster::resolve::Place;
-use crate::read_time::{ReadAt, ReadTime};
-use crate::transaction::WriteBuffer;
+use crate::context::read_time::{ReadAt, ReadTime};
+use crate::context::transaction::WriteBuffer;
 use crate::{OperationContext, ShardHandle};
 
 /// How long an operation waits for the decision of a transaction that is being committed. Usually it takes milliseconds, and if

@@ -17,8 +17,8 @@ use super::search::gone;
 use super::transaction::DECISION_WAIT;
 use crate::cluster::resolve::{Place, all_places};
 use crate::cluster::retry::is_stale;
+use crate::context::read_time::ReadAt;
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::ReadAt;
 use crate::{OperationContext, ShardHandle};
 
 /// The first and the longest pause before a command asks again for a key that another write is about to add or remove.

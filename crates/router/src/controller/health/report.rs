@@ -7,63 +7,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{LogIndex, MonoTime, NodeId, ReplicaId, ShardId};
-use bson::Document;
+use base::{LogIndex, MonoTime, ReplicaId, ShardId};
 use futures::future::BoxFuture;
-use minicbor::{Decode, Encode};
 use replica::{ReplicaHandle, StateMachine};
 
 use crate::controller::Controller;
+use crate::peer::{NodeReport, PrimaryReport};
 
 /// How far an up-to-date follower may be behind.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 const LAG_MAX: Duration = Duration::from_secs(5);
-
-/// The report of a node.
-#[derive(Clone, Debug, Default, Encode, Decode)]
-#[cbor(map)]
-pub struct NodeReport {
-    /// The description of its process.
-    #[cbor(n(0), with = "document::cbor")]
-    pub process: Document,
-    /// The groups that it leads, including the catalog's.
-    #[n(1)]
-    pub primaries: Vec<PrimaryReport>,
-    /// The shards whose snapshots it is receiving, with the bytes so far.
-    #[n(2)]
-    pub receiving: Vec<(ShardId, u64)>,
-    /// For how many seconds its disk has been too full for writes.
-    #[n(3)]
-    pub disk_full_s: Option<u64>,
-}
-
-/// A group as its leader sees it.
-#[derive(Clone, Debug, Encode, Decode)]
-#[cbor(map)]
-pub struct PrimaryReport {
-    /// The shard.
-    #[n(0)]
-    pub shard: ShardId,
-    /// The leader's term.
-    #[n(1)]
-    pub term: u64,
-    /// The nodes whose replicas vote.
-    #[n(2)]
-    pub voters: Vec<NodeId>,
-    /// Those of them that are up to date.
-    #[n(3)]
-    pub up_to_date: Vec<NodeId>,
-    /// The number of documents.
-    #[n(4)]
-    pub documents: u64,
-    /// Their bytes.
-    #[n(5)]
-    pub bytes: u64,
-    /// The voters that are up to date, each with its node and the last committed entry that it has acknowledged. Since
-    /// the cluster's version 4.
-    #[n(6)]
-    pub acknowledged: Option<Vec<(ReplicaId, NodeId, LogIndex)>>,
-}
 
 /// The commit indexes of earlier reports. Those in `older` are at least [`LAG_MAX`] old.
 #[derive(Default)]

@@ -13,9 +13,9 @@ use bson::{Bson, Document};
 use catalog::{Catalog, Command, NodeFacts, NodeRecord};
 use replica::bugs::Bug;
 
+use crate::cluster::survey::ANSWER_TIMEOUT;
 use crate::controller::Controller;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
-use crate::survey::ANSWER_TIMEOUT;
 
 impl Controller {
     /// See [`crate::Router::replace_node`].

@@ -17,7 +17,8 @@ use replica::{ReplicaHandle, StateMachine};
 use storage::Fault;
 
 use crate::controller::Controller;
-use crate::controller::copies::{CopyReply, CopyRequest, DigestReport, digest_report, group_report};
+use crate::controller::copies::{digest_report, group_report};
+use crate::peer::{CopyReply, CopyRequest, DigestReport};
 
 /// How long another node may take for a digest.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);

@@ -20,8 +20,8 @@ use crate::cluster::resolve::live_indexes;
 use crate::command::{
     ReadPreference, ReadSource, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement,
 };
+use crate::context::read_time::ReadAt;
 use crate::coordinator::Coordinator;
-use crate::read_time::ReadAt;
 
 /// The most rows that are written together.
 const ROWS_MAX: usize = 1_000;

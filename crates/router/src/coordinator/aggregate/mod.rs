@@ -39,9 +39,9 @@ use super::Cursor;
 use crate::OperationContext;
 use crate::cluster::collation::{check_views, use_collation_of_view, use_default};
 use crate::command::{AggregateCommand, CursorReply, ReadSpec, array_overhead};
+use crate::context::read_time::ReadAt;
 use crate::coordinator::gather::BatchSize;
 use crate::coordinator::get_more::first_batch;
-use crate::read_time::ReadAt;
 use open::{PipelineInput, PipelineScope};
 use stream::{RowStream, SLICE_ROWS};
 

@@ -21,11 +21,11 @@ use super::search::vector_search;
 use super::stream::{RowStream, SLICE_ROWS};
 use super::union_with::UnionStream;
 use crate::OperationContext;
+use crate::command::config_database::is_catalog_view;
 use crate::command::{AggregateCommand, ReadSpec, ScanCommand, ScanSize};
-use crate::config_database::is_catalog_view;
+use crate::context::plan_statistics::PlanStage;
 use crate::coordinator::Coordinator;
-use crate::divide::divide;
-use crate::plan_statistics::PlanStage;
+use crate::shard_service::divide::divide;
 
 /// The collection of a pipeline on a whole database.
 const NO_COLLECTION: &str = "$cmd.aggregate";

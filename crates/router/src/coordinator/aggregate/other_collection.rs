@@ -19,10 +19,10 @@ use storage::View;
 
 use super::open::{PipelineInput, PipelineScope};
 use crate::OperationContext;
-use crate::buckets::is_buckets;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::is_stale;
-use crate::config_database::is_catalog_view;
+use crate::command::buckets::is_buckets;
+use crate::command::config_database::is_catalog_view;
 use crate::coordinator::Coordinator;
 
 /// See the module's comment.

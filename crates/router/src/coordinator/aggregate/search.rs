@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use super::open::{PipelineInput, PipelineScope};
 use super::stream::RowStream;
 use crate::OperationContext;
-use crate::buckets::check_not_buckets;
+use crate::command::buckets::check_not_buckets;
 use crate::coordinator::Coordinator;
 
 impl Coordinator {

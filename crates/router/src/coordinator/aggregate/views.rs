@@ -12,7 +12,7 @@ use query::execute::Distinct;
 
 use super::open::{PipelineInput, PipelineScope};
 use crate::OperationContext;
-use crate::buckets::{self, series_of};
+use crate::command::buckets::{self, series_of};
 use crate::command::{
     AggregateCommand, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindCommand, ReadSpec,
     Verbosity,

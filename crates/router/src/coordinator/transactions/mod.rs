@@ -1,7 +1,7 @@
 //! Multi-document transactions of this node's clients.
 //!
 //! The first statement chooses a snapshot (`read_times`). All statements read it, with the transaction's own writes on top
-//! (`crate::transaction`). At the end, the shards commit them, if their documents have not changed since (`query::transaction`).
+//! (`crate::context::transaction`). At the end, the shards commit them, if their documents have not changed since (`query::transaction`).
 //! Until then, the transaction exists only here.
 //!
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
@@ -27,12 +27,12 @@ use crate::command::{
     CreateCommand, CreateIndexesCommand, CreateIndexesReply, FindAndModifyCommand, FindAndModifyReply,
     FindCommand, GetMoreCommand, ReadPreference, ReadSpec, WriteCommand, WriteReply, WriteStatement,
 };
+use crate::context::read_time::{ReadAt, ReadTime, TransactionStatement};
+use crate::context::transaction::WriteBuffer;
 use crate::coordinator::read_times::Repeats;
 use crate::peer::{Operation, OperationReply};
-use crate::read_time::{ReadAt, ReadTime, TransactionStatement};
 use crate::shard_client::settle::Found;
 use crate::shard_client::unexpected;
-use crate::transaction::WriteBuffer;
 pub(super) use registry::Transactions;
 pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
 use registry::{Phase, Running};

@@ -13,9 +13,9 @@ use tokio::sync::OwnedMutexGuard;
 use super::{aborted, committed};
 use crate::OperationContext;
 use crate::command::CursorId;
+use crate::context::read_time::ReadTime;
 use crate::coordinator::Cursor;
 use crate::cursor::Registry;
-use crate::read_time::ReadTime;
 
 /// How long a transaction may take.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);

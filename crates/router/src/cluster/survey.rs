@@ -13,8 +13,8 @@ use catalog::{Catalog, NodeRecord};
 use futures::future::{BoxFuture, join_all};
 
 use crate::ClientRequest;
-use crate::client_operations::listed;
 use crate::cluster::Cluster;
+use crate::cluster::client_operations::listed;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// How long a node may take to answer. A busy node is not down, and the connection to one that hangs ends earlier.

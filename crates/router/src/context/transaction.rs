@@ -3,8 +3,6 @@
 //! The coordinator keeps it. Each operation comes to a shard's node with what the transaction has written there, which the node
 //! lays over the snapshot. So the shards hold nothing for open transactions.
 
-mod needed;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -21,8 +19,6 @@ use query::evaluate::conflict;
 use query::layered::Changes;
 use query::transaction::{Retried, ShardAddress, check_size};
 use storage::KvBatch;
-
-use crate::peer::Operation;
 
 /// The memory of a key in the map of changes, without the bytes of the key and its value.
 const KEY_OVERHEAD_BYTES: usize = 128;
@@ -380,20 +376,19 @@ impl WriteBuffer {
         all.filter(|entries| !entries.added.is_empty() || !entries.removed.is_empty()).collect()
     }
 
-    /// What an operation on another node needs of what was written to a shard.
+    /// What an operation on another node needs of what was written to a shard. `needed` selects from its changes.
     pub(crate) fn message_for(
         &self,
         record: &CollectionRecord,
         shard: ShardId,
-        operation: &Operation,
+        needed: impl FnOnce(&Changes) -> Vec<(Bytes, Option<Bytes>)>,
     ) -> Written {
         let unique = self.unique_entries(record, shard);
         let state = self.state.lock();
         let is_new = state.new.contains(&record.id);
         match state.shards.get(&shard) {
             Some(writes) => {
-                let (pairs, retried) =
-                    (needed::pairs(&writes.changes, record, operation), state.retried.clone());
+                let (pairs, retried) = (needed(&writes.changes), state.retried.clone());
                 Written { shard: Some(writes.address), pairs, is_new, moved: Vec::new(), retried, unique }
             }
             None => Written { is_new, unique, ..Written::default() },

@@ -7,7 +7,7 @@ use catalog::Catalog;
 use minicbor::{Decode, Encode};
 use tokio::sync::OnceCell;
 
-use crate::transaction::WriteBuffer;
+use crate::context::transaction::WriteBuffer;
 
 /// At which time a read sees the data.
 #[derive(Clone, Debug, Default)]

@@ -11,16 +11,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use base::{Interrupt, InterruptReason, Result};
+use base::{Interrupt, InterruptReason};
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::Cluster;
-use crate::OperationContext;
-use crate::plan_statistics::{PlanRecorder, PlanStatistics};
-
-/// Limit of the steps of a read on the serving threads: about half a millisecond.
-const SERVING_STEPS_MAX: u64 = 10_000;
+use crate::context::plan_statistics::{PlanRecorder, PlanStatistics};
 
 /// The operation has requested to be moved. Zero before that.
 const LEAVING: u8 = 1;
@@ -58,12 +53,12 @@ impl Offload {
     }
 
     /// Whether the operation runs on a serving thread and can be moved.
-    fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.place.load(Ordering::Relaxed) != OFFLOADED)
     }
 
     /// Requests the move, and resolves on a query thread. Resolves at once if the operation cannot be moved.
-    async fn leave(&self, time_left_ms: u64) {
+    pub(crate) async fn leave(&self, time_left_ms: u64) {
         let Some(shared) = &self.shared else { return };
         poll_fn(|context| {
             if shared.place.load(Ordering::Relaxed) == OFFLOADED {
@@ -136,38 +131,6 @@ where
     };
     watched.has_outcome = true;
     outcome.ok()
-}
-
-impl Cluster {
-    /// Runs a task on the query threads, where it may compute for any time between two awaits.
-    pub(crate) fn spawn_query(&self, task: BoxFuture<'static, ()>) {
-        self.spawner.spawn_query(task);
-    }
-
-    /// Moves an operation to the query threads, if it is not there yet.
-    pub(crate) async fn offload(&self, cx: &OperationContext) {
-        if cx.offload.is_serving() {
-            let now = self.clock.monotonic();
-            let left = cx.deadline.map(|deadline| u64::try_from(deadline.since(now).as_millis()));
-            cx.offload.leave(left.map_or(u64::MAX, |left| left.unwrap_or(u64::MAX))).await;
-        }
-    }
-
-    /// Called between two slices of a long operation. Yields, moves the operation to the query threads if necessary,
-    /// and fails if it was cancelled or its deadline has passed.
-    pub(crate) async fn yield_and_check_deadline(&self, cx: &OperationContext) -> Result<()> {
-        if cx.offload.is_serving() {
-            self.offload(cx).await;
-        } else {
-            tokio::task::yield_now().await;
-        }
-        cx.check(self.clock.monotonic())
-    }
-
-    /// The step limit for the first slice of a read. `None` on the query threads, which have no limit.
-    pub(crate) fn steps_allowed(&self, cx: &OperationContext) -> Option<u64> {
-        cx.offload.is_serving().then_some(SERVING_STEPS_MAX)
-    }
 }
 
 #[cfg(test)]

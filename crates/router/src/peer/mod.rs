@@ -4,6 +4,10 @@
 //! replica of the shard, or of the catalog, does not lead. Always holds: a request that may write has an identity, so
 //! that it is executed once even if it is sent several times and to several nodes.
 
+mod clients;
+mod copies;
+mod health;
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,16 +17,17 @@ use document::filter::has_regex;
 use minicbor::{Decode, Decoder, Encode};
 use query::transaction::{Decision, TransactionStep};
 
+pub use self::clients::{ClientRequest, SessionSelection};
+pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
+pub use self::health::{NodeReport, PrimaryReport};
+use crate::PlanStatistics;
 use crate::command::{
     CollectionStats, CountCommand, CursorId, DistinctCommand, ExplainCommand, FindAndModifyCommand,
     FindAndModifyReply, Found, ReadSpec, ScanCommand, ScanReply, ScanSize, SeekCommand, SeekReply, Verbosity,
     WriteCommand, WriteReply, WriteStatement,
 };
-pub use crate::controller::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
-pub use crate::controller::health::report::{NodeReport, PrimaryReport};
-use crate::read_time::ReadTime;
-use crate::transaction::Written;
-use crate::{ClientRequest, PlanStatistics};
+use crate::context::read_time::ReadTime;
+use crate::context::transaction::Written;
 
 /// Maximum number of operations in one request. No collection has as many shards.
 const OPERATIONS_MAX: u64 = 16_384;

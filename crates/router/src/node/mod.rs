@@ -1,0 +1,120 @@
+//! The [`Router`] of a node: it puts the roles together, and is what `server` and `rpc` call. Client commands reach it through
+//! `backend`.
+
+mod first_use;
+mod members;
+mod serve;
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use base::{BootId, Entropy, MemoryBudget, NodeId, SpillArea};
+use futures::future::BoxFuture;
+use replica::spawn::Spawner;
+
+use crate::cluster::Cluster;
+use crate::controller::Controller;
+use crate::coordinator::Coordinator;
+use crate::peer::Peers;
+use crate::shard_client::ShardClient;
+use crate::shard_service::ShardService;
+use crate::{ClientOperations, Host};
+
+/// The parts that a router needs.
+pub struct RouterOptions {
+    /// This node.
+    pub node: NodeId,
+    /// The replicas of this node, including one of the catalog, and its clock.
+    pub host: Arc<Host>,
+    /// The connections to other nodes.
+    pub peers: Arc<dyn Peers>,
+    /// Describes this process, for [`Router::cluster_status`].
+    pub describe: Arc<dyn Fn() -> bson::Document + Send + Sync>,
+    /// Randomness, for UUIDs and cursor ids.
+    pub entropy: Arc<dyn Entropy>,
+    /// Runs index builds and other background tasks.
+    pub spawner: Arc<dyn Spawner>,
+    /// The memory for this node's clients.
+    pub memory: MemoryBudget,
+    /// Where pipelines put what exceeds the memory of their stages. Without it, they fail.
+    pub spill: Option<&'static dyn SpillArea>,
+}
+
+/// Executes commands. Each node has one, which all connections share.
+pub struct Router {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) shards: Arc<ShardService>,
+    pub(crate) controller: Arc<Controller>,
+    pub(crate) coordinator: Coordinator,
+}
+
+impl Router {
+    /// A router without cursors. [`Router::keep_reconciled`] must run in the background.
+    pub fn new(options: RouterOptions) -> Arc<Router> {
+        let RouterOptions { node, host, peers, describe, entropy, spawner, memory, spill } = options;
+        let boot = BootId(entropy.next_u64());
+        let cluster = Arc::new(Cluster {
+            node,
+            clock: host.clock().clone(),
+            host,
+            peers,
+            boot,
+            seeds: AtomicU64::new(boot.0),
+            entropy,
+            spawner,
+            memory,
+            spill,
+            clients: std::sync::OnceLock::new(),
+            use_check: std::sync::OnceLock::new(),
+            requests: AtomicU64::new(0),
+            unreconciled: tokio::sync::Notify::new(),
+        });
+        let client = Arc::new_cyclic(|client: &Weak<ShardClient>| {
+            ShardClient::new(cluster.clone(), Arc::new(ShardService::new(cluster.clone(), client.clone())))
+        });
+        let shards = Arc::clone(client.service());
+        let controller = Controller::new(cluster.clone(), shards.clone(), client.clone(), describe);
+        let coordinator = Coordinator::new(cluster.clone(), shards.clone(), client, controller.clone());
+        Arc::new(Router { cluster, shards, controller, coordinator })
+    }
+
+    /// Makes this node's replicas match the catalog whenever it changes, and replaces damaged ones, until the task is
+    /// dropped.
+    pub fn keep_reconciled(&self) -> BoxFuture<'static, ()> {
+        self.controller.clone().keep_reconciled()
+    }
+
+    /// Balances the cluster while this node leads the catalog, until the task is dropped.
+    pub fn keep_balanced(&self) -> BoxFuture<'static, ()> {
+        self.controller.clone().keep_balanced()
+    }
+
+    /// Deletes expired documents of the shards that this node leads, until the task is dropped.
+    pub fn keep_expired(&self) -> BoxFuture<'static, ()> {
+        self.controller.clone().keep_expired()
+    }
+
+    /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.
+    pub fn keep_scrubbed(&self) -> BoxFuture<'static, ()> {
+        self.controller.clone().keep_scrubbed()
+    }
+
+    /// Sets where the operations of this node's clients are found. Call it before clients are served.
+    pub fn set_client_operations(&self, clients: Weak<dyn ClientOperations>) {
+        assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");
+    }
+
+    /// Closes cursors that have been idle for too long, and forgets dropped shards. Call it about once a minute.
+    pub fn expire_cursors(&self) {
+        self.coordinator.forget_dropped_shards();
+        let now = self.cluster.clock.monotonic();
+        self.coordinator.cursors().expire(now);
+        self.coordinator.expire_transactions(now);
+        self.shards.cursors().expire(now);
+    }
+
+    /// The number of cursors that this node holds for routers. Each is for one shard.
+    pub fn open_cursor_parts(&self) -> usize {
+        self.shards.cursors().len()
+    }
+}
