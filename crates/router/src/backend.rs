@@ -287,7 +287,7 @@ impl Backend for Router {
     }
 
     fn cursor_inputs(&self, cursor: CursorId) -> Option<Arc<Vec<Namespace>>> {
-        self.coordinator.cursors().inputs(cursor)
+        self.coordinator.cursors.registry().inputs(cursor)
     }
 
     async fn kill_cursors(
@@ -296,7 +296,7 @@ impl Backend for Router {
         cursors: &[CursorId],
         may_close: &(dyn for<'n> Fn(&'n str) -> bool + Send + Sync),
     ) -> Result<Vec<CursorId>> {
-        self.coordinator.kill_cursors(cx, cursors, may_close).await
+        self.coordinator.cursors.kill_for_client(cx, cursors, may_close)
     }
 
     async fn count(&self, cx: &OperationContext, command: CountCommand) -> Result<u64> {
@@ -360,19 +360,22 @@ impl Backend for Router {
             let request = ClientRequest::ForgetProfile(namespace.database);
             return self.cluster.client_operations(None, request).await.map(|_| 1);
         }
-        self.coordinator.close_cursors(|name| name == namespace.to_string());
+        self.coordinator.cursors.registry().end_namespaces(|name| name == namespace.to_string());
         self.controller.drop_collection(cx, namespace).await
     }
 
     async fn drop_database(&self, cx: &OperationContext, database: &str) -> Result<()> {
-        self.coordinator.close_cursors(|name| name.split_once('.').is_some_and(|(of, _)| of == database));
+        self.coordinator
+            .cursors
+            .registry()
+            .end_namespaces(|name| name.split_once('.').is_some_and(|(of, _)| of == database));
         self.controller.drop_database(cx, database).await
     }
 
     async fn rename_collection(&self, cx: &OperationContext, command: RenameCommand) -> Result<()> {
         let names = [command.from.full_name(), command.to.full_name()];
         self.controller.rename_collection(cx, command).await?;
-        self.coordinator.close_cursors(|name| names.iter().any(|closed| closed == name));
+        self.coordinator.cursors.registry().end_namespaces(|name| names.iter().any(|closed| closed == name));
         Ok(())
     }
 
@@ -608,29 +611,29 @@ impl Backend for Router {
     }
 
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
-        self.coordinator.end_transactions(ended);
-        self.coordinator.cursors().kill_sessions(ended);
+        self.coordinator.transactions.end_sessions(ended);
+        self.coordinator.cursors.registry().kill_sessions(ended);
         self.shards.cursors().kill_sessions(ended);
     }
 
     async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.coordinator.commit_transaction(cx, token).await
+        self.coordinator.transactions.commit(cx, token).await
     }
 
     async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.coordinator.abort_transaction(cx, token).await
+        self.coordinator.transactions.abort(cx, token).await
     }
 
     fn fail_transaction(&self, cx: &OperationContext) {
-        self.coordinator.fail_transaction(cx);
+        self.coordinator.transactions.fail(cx);
     }
 
     fn recovery_token(&self, cx: &OperationContext) -> Document {
-        self.coordinator.recovery_token(cx)
+        self.coordinator.transactions.recovery_token(cx)
     }
 
     fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
-        self.coordinator.committed_namespaces(cx)
+        self.coordinator.transactions.committed_namespaces(cx)
     }
 
     async fn await_copies(&self, cx: &OperationContext, namespace: &Namespace, copies: usize) -> Result<()> {
@@ -642,11 +645,11 @@ impl Backend for Router {
     }
 
     fn open_cursors(&self) -> usize {
-        self.coordinator.cursors().len()
+        self.coordinator.cursors.registry().len()
     }
 
     fn cursor_metrics(&self) -> CursorMetrics {
-        self.coordinator.cursors().metrics()
+        self.coordinator.cursors.registry().metrics()
     }
 
     fn query_metrics(&self) -> QueryMetrics {
@@ -658,10 +661,10 @@ impl Backend for Router {
     }
 
     fn transaction_metrics(&self) -> TransactionMetrics {
-        self.coordinator.transaction_metrics()
+        self.coordinator.transactions.metrics()
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
-        self.coordinator.open_transactions()
+        self.coordinator.transactions.list()
     }
 }

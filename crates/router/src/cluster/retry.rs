@@ -172,6 +172,18 @@ pub(crate) fn unavailable(what: &dyn Display, error: Error) -> Error {
     Error { message, ..error }
 }
 
+impl Cluster {
+    /// If no node serves a shard, the shard may have been dropped. Then this node's copy of the catalog is behind,
+    /// and must catch up.
+    pub(crate) async fn note_unserved(&self, error: &Error) -> Result<()> {
+        if error.code == Code::STALE_CONFIG {
+            self.unreconciled.notify_one();
+            self.catalog_now().await?;
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -40,7 +40,7 @@ impl Coordinator {
         };
         let mut reply = self.aggregate_rows(cx, &over, rows, stages, context).await?;
         if single_batch && let Some(cursor) = reply.cursor.take() {
-            self.cursors.kill(cursor);
+            self.cursors.registry().kill(cursor);
         }
         Ok(reply)
     }

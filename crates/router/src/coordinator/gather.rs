@@ -21,7 +21,6 @@ use document::pipeline::Row;
 use document::{DocBuf, HashRange, ShardKey};
 use query::execute::HashScope;
 
-use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of};
 use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
@@ -137,17 +136,27 @@ impl Part {
     }
 }
 
-impl Coordinator {
+impl Part {
+    fn take(&mut self, node: NodeId, reply: ScanReply) {
+        let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
+        self.buffer.extend(ranks.zip(reply.documents));
+        self.is_done = reply.is_done;
+        self.cursor = reply.cursor.map(|cursor| (node, cursor));
+        self.position = (!reply.position.is_empty()).then_some(reply.position);
+    }
+}
+
+impl Gather {
     /// Prepares a read of these shards of a collection. Sends no request.
-    pub(crate) fn gather(
-        &self,
+    pub(crate) fn new(
+        client: &Arc<ShardClient>,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         places: Vec<Place>,
         scan: ScanCommand,
     ) -> Gather {
         Gather {
-            client: Arc::clone(&self.client),
+            client: Arc::clone(client),
             record: Arc::clone(record),
             parts: places.into_iter().map(Part::whole).collect(),
             sorted: scan.read.sort.is_some() || is_nearest_first(&scan.read),
@@ -160,19 +169,19 @@ impl Coordinator {
             at: cx.at.for_cursor(),
             has_begun: false,
             losses: 0,
-            memory: self.cluster.memory.reservation(),
+            memory: client.cluster().memory.reservation(),
         }
     }
 
     /// Prepares the source of an aggregation: the results of the stages that the shards execute.
-    pub(crate) fn gather_pipeline(
-        &self,
+    pub(crate) fn of_pipeline(
+        client: &Arc<ShardClient>,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
         divided: &Divided,
         scan: ScanCommand,
     ) -> Gather {
-        let mut gather = self.gather(cx, record, places_of(record, &divided.filter), scan);
+        let mut gather = Gather::new(client, cx, record, places_of(record, &divided.filter), scan);
         gather.sorted = divided.sort.is_some();
         gather.grouped = divided.groups;
         gather.is_annotated = divided.is_annotated();
@@ -181,71 +190,69 @@ impl Coordinator {
     }
 
     /// Prepares a read of one shard, which has returned its first batch and applied the skip.
-    pub(crate) fn gather_after(
-        &self,
+    pub(crate) fn after_first_batch(
+        client: &Arc<ShardClient>,
         cx: &OperationContext,
         place: Place,
         scan: ScanCommand,
         reply: ScanReply,
     ) -> Gather {
         let record = Arc::clone(&place.record);
-        let mut gather = self.gather(cx, &record, vec![place], scan);
-        gather.take(0, self.cluster.node, reply);
+        let mut gather = Gather::new(client, cx, &record, vec![place], scan);
+        gather.take(0, client.cluster().node, reply);
         gather
     }
 
     /// Adds the next documents to `out`. Returns whether there may be more.
-    pub(crate) async fn fill_gather(
-        &self,
+    pub(crate) async fn fill(
+        &mut self,
         cx: &OperationContext,
-        gather: &mut Gather,
         size: &BatchSize,
         out: &mut Vec<DocBuf>,
     ) -> Result<bool> {
-        let more = self.merge_parts(cx, gather, size, out).await;
-        gather.count_memory()?;
+        let more = self.merge_parts(cx, size, out).await;
+        self.count_memory()?;
         more
     }
 
     async fn merge_parts(
-        &self,
+        &mut self,
         cx: &OperationContext,
-        gather: &mut Gather,
         size: &BatchSize,
         out: &mut Vec<DocBuf>,
     ) -> Result<bool> {
         let (mut documents, mut bytes) = (0, 0);
         loop {
-            if gather.limit == Some(0) {
-                gather.end();
+            if self.limit == Some(0) {
+                self.end();
                 return Ok(false);
             }
             if documents >= size.documents_max {
-                return Ok(!gather.is_exhausted());
+                return Ok(!self.is_exhausted());
             }
-            let Some(position) = gather.next_part() else {
-                if gather.is_exhausted() {
+            let Some(position) = self.next_part() else {
+                if self.is_exhausted() {
                     return Ok(false);
                 }
                 // Each part is asked for a whole batch. Most of it would have to wait if this batch is nearly full.
-                if documents > 0 && !gather.sorted && bytes >= size.bytes_max / 2 {
+                if documents > 0 && !self.sorted && bytes >= size.bytes_max / 2 {
                     return Ok(true);
                 }
-                self.ask_parts(cx, gather, size.documents_max - documents).await?;
+                self.ask_parts(cx, size.documents_max - documents).await?;
                 continue;
             };
-            let part = gather.parts.get_mut(position).expect("the position was found among the parts");
+            let part = self.parts.get_mut(position).expect("the position was found among the parts");
             let Some((key, document)) = part.buffer.pop_front() else { continue };
             let length = document.bytes().len();
             if documents > 0 && bytes + length + array_overhead(out.len()) > size.bytes_max {
                 part.buffer.push_front((key, document));
                 return Ok(true);
             }
-            if gather.skip > 0 {
-                gather.skip -= 1;
+            if self.skip > 0 {
+                self.skip -= 1;
                 continue;
             }
-            gather.limit = gather.limit.map(|limit| limit - 1);
+            self.limit = self.limit.map(|limit| limit - 1);
             documents += 1;
             bytes += length;
             out.push(document);
@@ -253,56 +260,56 @@ impl Coordinator {
     }
 
     /// Asks every part without documents for more, concurrently, until each has some or has ended.
-    async fn ask_parts(&self, cx: &OperationContext, gather: &mut Gather, documents: usize) -> Result<()> {
-        let mut attempts = Attempts::of_read_after(gather.losses);
-        while gather.needs_more() {
-            self.locate_parts(gather).await.map_err(|error| unavailable(&gather.record.namespace, error))?;
-            let size = gather.part_size(documents);
-            let asked = gather.parts_to_request();
-            let operations = asked.iter().filter_map(|at| gather.operation(*at, size)).collect();
-            let cx = &OperationContext { reads: gather.reads.clone(), at: gather.at.clone(), ..cx.clone() };
+    async fn ask_parts(&mut self, cx: &OperationContext, documents: usize) -> Result<()> {
+        let mut attempts = Attempts::of_read_after(self.losses);
+        while self.needs_more() {
+            self.locate_parts().await.map_err(|error| unavailable(&self.record.namespace, error))?;
+            let size = self.part_size(documents);
+            let asked = self.parts_to_request();
+            let operations = asked.iter().filter_map(|at| self.operation(*at, size)).collect();
+            let cx = &OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
             let answers = self.client.attempt_all(cx, operations, &mut 0).await;
             let mut failed = None;
             for (at, answer) in asked.into_iter().zip(answers) {
                 match answer {
-                    Ok((node, OperationReply::Scan(reply))) => gather.take(at, node, reply),
+                    Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply),
                     Ok((_, other)) => return Err(unexpected(&other)),
                     Err(error) if is_lost(&error) => {
-                        gather.forget_cursor(at);
+                        self.forget_cursor(at);
                         failed = Some(graver(failed, as_stale(error)));
                     }
                     Err(error) => return Err(error),
                 }
             }
-            gather.count_memory()?;
+            self.count_memory()?;
             if let Some(error) = failed {
                 attempts
-                    .again(&self.cluster, cx, error)
+                    .again(self.client.cluster(), cx, error)
                     .await
-                    .map_err(|error| unavailable(&gather.record.namespace, error))?;
-                gather.losses = attempts.losses();
+                    .map_err(|error| unavailable(&self.record.namespace, error))?;
+                self.losses = attempts.losses();
             }
         }
         Ok(())
     }
 
     /// Looks up the shards of parts that have lost theirs.
-    async fn locate_parts(&self, gather: &mut Gather) -> Result<()> {
-        if gather.parts.iter().all(|part| part.is_done || part.place.is_some()) {
+    async fn locate_parts(&mut self) -> Result<()> {
+        if self.parts.iter().all(|part| part.is_done || part.place.is_some()) {
             return Ok(());
         }
-        let catalog = self.cluster.catalog_now().await?;
-        let record = catalog.find(&gather.record.namespace).filter(|found| found.id == gather.record.id);
+        let catalog = self.client.cluster().catalog_now().await?;
+        let record = catalog.find(&self.record.namespace).filter(|found| found.id == self.record.id);
         let Some(record) = record else {
-            if let Some(time) = gather.at.time() {
-                let reason = format!("{} was dropped or renamed since", gather.record.namespace);
-                return Err(self.cluster.not_kept(time, &reason));
+            if let Some(time) = self.at.time() {
+                let reason = format!("{} was dropped or renamed since", self.record.namespace);
+                return Err(self.client.cluster().not_kept(time, &reason));
             }
-            return gather.restart(catalog.find(&gather.record.namespace));
+            return self.restart(catalog.find(&self.record.namespace));
         };
-        gather.record = Arc::clone(record);
-        let mut parts = Vec::with_capacity(gather.parts.len());
-        for part in gather.parts.drain(..) {
+        self.record = Arc::clone(record);
+        let mut parts = Vec::with_capacity(self.parts.len());
+        for part in self.parts.drain(..) {
             if part.is_done || part.place.is_some() {
                 parts.push(part);
             } else {
@@ -310,22 +317,10 @@ impl Coordinator {
                 parts.extend(part.relocated(record));
             }
         }
-        gather.parts = parts;
+        self.parts = parts;
         Ok(())
     }
-}
 
-impl Part {
-    fn take(&mut self, node: NodeId, reply: ScanReply) {
-        let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
-        self.buffer.extend(ranks.zip(reply.documents));
-        self.is_done = reply.is_done;
-        self.cursor = reply.cursor.map(|cursor| (node, cursor));
-        self.position = (!reply.position.is_empty()).then_some(reply.position);
-    }
-}
-
-impl Gather {
     /// Called when the collection was dropped or renamed. If the read has found no documents yet, it starts again in the
     /// collection that now has the name. Otherwise it fails with `QueryPlanKilled` (175).
     fn restart(&mut self, record: Option<&Arc<CollectionRecord>>) -> Result<()> {

@@ -7,7 +7,8 @@
 //!    operation for each affected shard (`spread`). A single-document write without the shard key needs a search in all
 //!    shards (`seek`).
 //! 3. Reads of several shards are merged (`gather`). The rest of an aggregation runs here (`aggregate`). What does
-//!    not fit into a batch waits in a cursor (`get_more`). A snapshot read sees all shards at one time (`read_times`).
+//!    not fit into a batch waits in a cursor (`cursors`). A snapshot read sees all shards at one time (`read_times`), and
+//!    so does a statement of a transaction (`transactions`). Both begin in `at_time`.
 //! 4. If a shard has moved or was replaced, or a node does not answer, the operation starts again at step 1, until
 //!    its deadline.
 //!
@@ -15,7 +16,9 @@
 
 pub(crate) mod advice;
 pub(crate) mod aggregate;
+mod at_time;
 mod catalog_views;
+mod cursors;
 mod explain;
 mod gather;
 mod get_more;
@@ -47,25 +50,20 @@ use crate::cluster::retry::{is_refusal, is_stale};
 use crate::command::buckets::is_buckets;
 use crate::command::config_database::is_catalog_view;
 use crate::command::{
-    CollectionStats, CountCommand, CursorId, CursorReply, DistinctCommand, ExplainCommand,
-    FindAndModifyCommand, FindAndModifyReply, FindCommand, GetMoreCommand, ReadMode, ScanCommand, ScanReply,
-    Tailable, Verbosity, WriteCommand, WriteReply, WriteStatement,
+    CollectionStats, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindAndModifyCommand,
+    FindAndModifyReply, FindCommand, ReadMode, ScanCommand, ScanReply, Tailable, Verbosity, WriteCommand,
+    WriteReply, WriteStatement,
 };
 use crate::context::read_time::ReadAt;
-use crate::context::transaction::Claims;
 use crate::controller::Controller;
 use crate::coordinator::gather::Gather;
-use crate::coordinator::get_more::{first_batch, scan_of};
-use crate::cursor::Registry;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::ShardClient;
 use crate::shard_client::unexpected;
 use crate::shard_service::ShardService;
-use aggregate::AggregateCursor;
-use base::limits::{CURSORS_MAX, CURSORS_PER_CONNECTION_MAX};
+use cursors::{Cursor, Cursors, first_batch, scan_of};
 use own_transactions::moves_document;
 use read_times::ReadTimes;
-use tail::Tail;
 use transactions::Transactions;
 
 use crate::OperationContext;
@@ -82,16 +80,6 @@ enum FindStart {
     View,
 }
 
-/// The rest of a client's result.
-pub(crate) enum Cursor {
-    /// Of a find.
-    Find(Box<Gather>),
-    /// Of an aggregation.
-    Aggregate(Box<AggregateCursor>),
-    /// Of a find that continues with documents that are inserted later.
-    Tail(Box<Tail>),
-}
-
 /// See the module's comment.
 pub(crate) struct Coordinator {
     cluster: Arc<Cluster>,
@@ -99,12 +87,12 @@ pub(crate) struct Coordinator {
     client: Arc<ShardClient>,
     controller: Arc<Controller>,
     /// The cursors of this node's clients.
-    cursors: Arc<Registry<Cursor>>,
+    pub(crate) cursors: Arc<Cursors>,
     /// The highest ballot round that this node has used.
     ballots: AtomicU64,
-    read_times: ReadTimes,
-    transactions: Arc<Transactions>,
-    claims: Arc<Claims>,
+    read_times: Arc<ReadTimes>,
+    /// The transactions of this node's clients.
+    pub(crate) transactions: Transactions,
 }
 
 impl Coordinator {
@@ -115,36 +103,25 @@ impl Coordinator {
         client: Arc<ShardClient>,
         controller: Arc<Controller>,
     ) -> Coordinator {
-        let cursors = Arc::new(Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX));
-        let (ballots, read_times) = (AtomicU64::new(0), ReadTimes::default());
-        let transactions = Arc::new(Transactions::new(Arc::clone(&cursors), cluster.memory.reservation()));
-        let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
+        let cursors = Arc::new(Cursors::new(Arc::clone(&cluster)));
+        let read_times = Arc::new(ReadTimes::new(Arc::clone(&cluster)));
+        let transactions =
+            Transactions::new(cluster.clone(), client.clone(), read_times.clone(), cursors.clone());
         Coordinator {
             cluster,
             shards,
             client,
             controller,
             cursors,
-            ballots,
+            ballots: AtomicU64::new(0),
             read_times,
             transactions,
-            claims,
         }
-    }
-
-    /// Ends the cursors of dropped and renamed collections.
-    pub(crate) fn close_cursors(&self, dropped: impl Fn(&str) -> bool) {
-        self.cursors.end_namespaces(dropped);
     }
 
     /// Forgets what is known of the shards of dropped collections.
     pub(crate) fn forget_dropped_shards(&self) {
         self.client.forget_dropped();
-    }
-
-    /// The cursors of this node's clients.
-    pub(crate) fn cursors(&self) -> &Registry<Cursor> {
-        &self.cursors
     }
 
     /// `insert`, `update` or `delete`. Creates the collection if it does not exist and a statement may insert. On
@@ -227,8 +204,12 @@ impl Coordinator {
             let full_name = scan.namespace.full_name();
             let mut gather = match start {
                 FindStart::Complete(batch) => return self.reply(cx, full_name, None, batch),
-                FindStart::Divided(record, places) => Box::new(self.gather(cx, &record, places, scan)),
-                FindStart::Begun(place, reply) => Box::new(self.gather_after(cx, place, scan, *reply)),
+                FindStart::Divided(record, places) => {
+                    Box::new(Gather::new(&self.client, cx, &record, places, scan))
+                }
+                FindStart::Begun(place, reply) => {
+                    Box::new(Gather::after_first_batch(&self.client, cx, place, scan, *reply))
+                }
                 FindStart::View => {
                     let ScanCommand { namespace, read, .. } = scan;
                     let command = FindCommand { namespace, read, batch_size, single_batch, tailable: None };
@@ -236,7 +217,7 @@ impl Coordinator {
                 }
             };
             let mut batch = Vec::new();
-            let more = Box::pin(self.fill_gather(cx, &mut gather, &size, &mut batch)).await?;
+            let more = Box::pin(gather.fill(cx, &size, &mut batch)).await?;
             let cursor = (more && !single_batch).then_some(Cursor::Find(gather));
             self.reply(cx, full_name, cursor, batch)
         })
@@ -327,27 +308,6 @@ impl Coordinator {
         }
     }
 
-    /// `getMore`. Fails with `CursorNotFound` (43), and if the session is not the cursor's.
-    pub(crate) async fn get_more(
-        &self,
-        cx: &OperationContext,
-        command: GetMoreCommand,
-    ) -> Result<CursorReply> {
-        self.get_more_here(cx, command).await
-    }
-
-    /// `killCursors`. Returns the cursors that were open, each once. Closes none if one belongs to another user and is on no
-    /// namespace that `may_close` selects.
-    pub(crate) async fn kill_cursors(
-        &self,
-        cx: &OperationContext,
-        cursors: &[CursorId],
-        may_close: &(dyn for<'n> Fn(&'n str) -> bool + Send + Sync),
-    ) -> Result<Vec<CursorId>> {
-        self.cursors.check_users(cursors, cx.user, may_close)?;
-        Ok(cursors.iter().copied().filter(|cursor| self.cursors.kill(*cursor)).collect())
-    }
-
     /// `explain`. The reply does not contain the command itself, which the caller adds.
     pub(crate) async fn explain(
         &self,
@@ -427,7 +387,7 @@ impl Coordinator {
     fn identified(&self, cx: &OperationContext) -> OperationContext {
         let mut cx = cx.clone();
         match cx.session.zip(cx.txn_number) {
-            Some((session, number)) => self.supersede_transaction(session, number),
+            Some((session, number)) => self.transactions.supersede(session, number),
             None => cx.identity = Some(self.cluster.next_request()),
         }
         cx

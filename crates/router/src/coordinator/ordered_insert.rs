@@ -15,9 +15,8 @@ use document::DocBuf;
 use query::transaction::RetriedOutcome;
 
 use super::Coordinator;
-use super::own_transactions::own_context;
 use super::spread::merge;
-use super::transactions::NotCommitted;
+use super::transactions::{NotCommitted, own_context};
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, place_of, shard_key};
 use crate::cluster::retry::is_stale;
@@ -126,7 +125,7 @@ impl Coordinator {
             }
         }
         let statements = positions.into_iter().map(|at| command.statement_id(at)).collect();
-        match self.commit_for_command(cx, &own, statements, RetriedOutcome::Inserted).await {
+        match self.transactions.commit_for_command(cx, &own, statements, RetriedOutcome::Inserted).await {
             Ok(()) => Ok(Attempt::Inserted(reply)),
             Err(NotCommitted::Aborted(error)) => match error.code {
                 Code::TRANSACTION_TOO_LARGE => Ok(Attempt::TooLarge),

@@ -3,29 +3,20 @@
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use base::{Code, Error, Namespace, Result, versions};
 use bson::{Bson, doc};
 use document::DocBuf;
-use query::transaction::{Retried, RetriedOutcome, TransactionId};
+use query::transaction::RetriedOutcome;
 
 use super::Coordinator;
 use super::spread::{error_of, merge};
 use super::transactions::NotCommitted;
 use crate::OperationContext;
-use crate::cluster::retry::{aborts_transaction, ends_command, is_refusal, is_stale};
-use crate::command::{
-    FindAndModifyCommand, FindAndModifyReply, ReadPreference, WriteCommand, WriteReply, WriteStatement,
-};
-use crate::context::read_time::{ReadAt, ReadTime};
-use crate::context::transaction::WriteBuffer;
+use crate::cluster::retry::{aborts_transaction, ends_command, is_stale};
+use crate::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
+use crate::context::read_time::ReadTime;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::unexpected;
-
-/// The longest pause before a document is moved again after a conflict, in milliseconds.
-const CONFLICT_PAUSE_MS_MAX: u64 = 8;
 
 /// Whether a statement has failed because it moves a document to another shard.
 pub(super) fn moves_document(error: &Error) -> bool {
@@ -35,12 +26,6 @@ pub(super) fn moves_document(error: &Error) -> bool {
 /// Whether another attempt at a transaction may succeed.
 fn is_transient(error: &Error) -> bool {
     aborts_transaction(error) || is_stale(error)
-}
-
-/// The context of a command in a transaction of its own, which has this time and these writes.
-pub(super) fn own_context(cx: &OperationContext, time: &ReadTime, writes: WriteBuffer) -> OperationContext {
-    let at = ReadAt::Time(Arc::new(time.with_writes(Some(Arc::new(writes)))));
-    OperationContext { at, txn_number: None, reads: ReadPreference::default(), ..cx.clone() }
 }
 
 impl Coordinator {
@@ -96,7 +81,7 @@ impl Coordinator {
     ) -> Result<OperationReply> {
         loop {
             cx.check(self.cluster.clock.monotonic())?;
-            let snapshot = self.snapshot_for_write(cx).await?;
+            let snapshot = self.transactions.snapshot_for_write(cx).await?;
             // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
             // document may have changed, so that it stays.
             let plain = Box::pin(self.route(cx, namespace, false, None, operation.clone())).await;
@@ -110,25 +95,7 @@ impl Coordinator {
             {
                 return Ok(reply);
             }
-            self.pause_after_conflict().await;
-        }
-    }
-
-    pub(super) async fn pause_after_conflict(&self) {
-        tokio::time::sleep(Duration::from_millis(self.cluster.entropy.below(CONFLICT_PAUSE_MS_MAX) + 1))
-            .await;
-    }
-
-    /// The context of a command in a new transaction of its own.
-    pub(super) fn own_transaction(&self, cx: &OperationContext, snapshot: &ReadTime) -> OperationContext {
-        own_context(cx, snapshot, WriteBuffer::new(self.cluster.memory.reservation()))
-    }
-
-    /// A snapshot for a transaction of a command. `None` if there is none right now, which must not make the command fail.
-    pub(super) async fn snapshot_for_write(&self, cx: &OperationContext) -> Result<Option<Arc<ReadTime>>> {
-        match self.choose_time(cx).await {
-            Err(error) if aborts_transaction(&error) => Ok(None),
-            chosen => chosen.map(Some),
+            self.transactions.pause_after_conflict().await;
         }
     }
 
@@ -150,7 +117,7 @@ impl Coordinator {
         operation: Operation,
         statement_id: i32,
     ) -> Result<Option<OperationReply>> {
-        let own = self.own_transaction(cx, snapshot);
+        let own = self.transactions.own_transaction(cx, snapshot);
         let writes = own.at.writes().expect("a transaction has writes");
         let executed = async {
             let reply = Box::pin(self.route(&own, namespace, false, None, operation)).await?;
@@ -174,32 +141,11 @@ impl Coordinator {
             }
             other => return Err(unexpected(other)),
         };
-        match self.commit_for_command(cx, &own, vec![statement_id], outcome).await {
+        match self.transactions.commit_for_command(cx, &own, vec![statement_id], outcome).await {
             Ok(()) => Ok(Some(reply)),
             Err(NotCommitted::Aborted(error)) if is_transient(&error) => Ok(None),
             Err(NotCommitted::Aborted(error) | NotCommitted::Unknown(error)) => Err(error),
         }
-    }
-
-    /// Commits the transaction with the context `own`, which has executed these statements of the command with the context `cx`.
-    pub(super) async fn commit_for_command(
-        &self,
-        cx: &OperationContext,
-        own: &OperationContext,
-        statements: Vec<i32>,
-        outcome: RetriedOutcome,
-    ) -> std::result::Result<(), NotCommitted> {
-        let (at, writes) = own.at.chosen().zip(own.at.writes()).expect("a transaction has a time and writes");
-        let (session, number) = cx.retry_identity().expect("the coordinator has given the write an identity");
-        writes.set_retried(Retried { session, number, statements, outcome });
-        let id = TransactionId { session: self.cluster.next_request().as_session(), number: 0 };
-        self.commit_shards(own, id, at).await.map_err(|failure| match failure {
-            // The command may have been executed, which its error must not deny.
-            NotCommitted::Unknown(error) if is_refusal(&error) => {
-                NotCommitted::Unknown(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message))
-            }
-            failure => failure,
-        })
     }
 
     /// What a retry of a statement that has moved a document is answered with.

@@ -16,12 +16,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use replica::bugs::Bug;
 
-use super::Coordinator;
-use super::transactions::Chosen;
 use crate::OperationContext;
-use crate::cluster::retry::is_stale;
-use crate::command::{AggregateCommand, CursorReply, DistinctCommand, DistinctReply, FindCommand};
-use crate::context::read_time::{ReadAt, ReadTime, TransactionStatement};
+use crate::cluster::Cluster;
+use crate::context::read_time::ReadTime;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// How long a node may take to open a time. After that, the snapshot does without it.
@@ -36,8 +33,6 @@ const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
 /// The most proposals for one snapshot.
 const PROPOSALS_MAX: u32 = 8;
-/// How often a read is repeated with a newer time because a shard does not have its state at the first one.
-const REPEATS_MAX: u32 = 5;
 /// Most times that a coordinator remembers.
 const REMEMBERED_MAX: usize = 1_024;
 /// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
@@ -47,8 +42,8 @@ const ADOPTION_WAIT: Duration = Duration::from_millis(10);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The times that this coordinator has chosen.
-#[derive(Default)]
 pub(super) struct ReadTimes {
+    cluster: Arc<Cluster>,
     /// The number of reads that have asked for a time.
     asked: AtomicU64,
     /// The last chosen time, and the number of reads that had asked when its choice began. Locked during a choice.
@@ -59,37 +54,26 @@ pub(super) struct ReadTimes {
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
 }
 
-impl Coordinator {
-    /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
-    /// time in the future.
-    pub(crate) async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
-        let at = match &cx.at {
-            ReadAt::Transaction(statement) => return self.enter_transaction(cx, *statement).await,
-            ReadAt::Snapshot(None) => ReadAt::Time(self.choose_time(cx).await?),
-            ReadAt::Snapshot(Some(time)) => {
-                self.await_clock(*time).await;
-                ReadAt::Time(self.named_time(*time)?)
-            }
-            other => other.clone(),
-        };
-        Ok(Chosen { cx: OperationContext { at, ..cx.clone() }, running: None })
+impl ReadTimes {
+    pub(super) fn new(cluster: Arc<Cluster>) -> ReadTimes {
+        let (asked, last, recent, silent) = Default::default();
+        ReadTimes { cluster, asked, last, recent, silent }
     }
 
     /// A time that is later than every write acknowledged before the call. Reads that arrive while a time is being chosen
     /// share the next one.
-    pub(super) async fn choose_time(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
-        let times = &self.read_times;
-        let number = times.asked.fetch_add(1, Ordering::SeqCst);
-        let mut last = times.last.lock().await;
+    pub(super) async fn choose(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
+        let number = self.asked.fetch_add(1, Ordering::SeqCst);
+        let mut last = self.last.lock().await;
         if let Some((asked, time)) = last.as_ref()
             && number < *asked
         {
             return Ok(Arc::clone(time));
         }
-        let asked = times.asked.load(Ordering::SeqCst);
+        let asked = self.asked.load(Ordering::SeqCst);
         let chosen = Arc::new(self.propose_times(cx).await?);
         *last = Some((asked, Arc::clone(&chosen)));
-        let mut recent = times.recent.lock();
+        let mut recent = self.recent.lock();
         recent.insert(chosen.time, (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
         if recent.len() > REMEMBERED_MAX {
             recent.pop_first();
@@ -159,7 +143,7 @@ impl Coordinator {
     /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
     /// of little use without them, and it was probably this node that stalled.
     fn suspect_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let (now, silent) = (self.cluster.clock.monotonic(), self.read_times.silent.lock());
+        let (now, silent) = (self.cluster.clock.monotonic(), self.silent.lock());
         let is_silent =
             |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
         let suspects: Vec<NodeId> = nodes.iter().copied().filter(is_silent).collect();
@@ -167,7 +151,7 @@ impl Coordinator {
     }
 
     fn note_silence(&self, node: NodeId, is_silent: bool) {
-        let (now, mut silent) = (self.cluster.clock.monotonic(), self.read_times.silent.lock());
+        let (now, mut silent) = (self.cluster.clock.monotonic(), self.silent.lock());
         if !is_silent {
             silent.remove(&node);
             return;
@@ -181,7 +165,7 @@ impl Coordinator {
 
     /// Waits a moment if this node's clock has not reached a time that a client names. The client may have got it from a node
     /// whose clock is ahead, and then this node is about to adopt the client's cluster time.
-    async fn await_clock(&self, time: Timestamp) {
+    pub(super) async fn await_clock(&self, time: Timestamp) {
         let clock = &self.cluster.clock;
         if time.millis().saturating_sub(clock.wall_ms()) > CLUSTER_TIME_AHEAD_MS_MAX {
             return;
@@ -194,7 +178,7 @@ impl Coordinator {
     }
 
     /// A time that a client names: usually that of an earlier read.
-    fn named_time(&self, time: Timestamp) -> Result<Arc<ReadTime>> {
+    pub(super) fn named_time(&self, time: Timestamp) -> Result<Arc<ReadTime>> {
         let clock = self.cluster.clock.now();
         if time > clock {
             let shown = |time: Timestamp| format!("{{ ts: Timestamp({}, {}) }}", time.seconds, time.counter);
@@ -207,7 +191,7 @@ impl Coordinator {
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
         let now = self.cluster.clock.monotonic();
-        let mut recent = self.read_times.recent.lock();
+        let mut recent = self.recent.lock();
         let Some((renewed, known)) = recent.get_mut(&time) else {
             // Another router has chosen it, or it is the time of an operation.
             return Ok(Arc::new(ReadTime::new(time, Vec::new())));
@@ -230,107 +214,6 @@ impl Coordinator {
                 // A node that does not hear of it gives the time up earlier. Reads of its shards may then fail.
                 let _ = cluster.peers.call(node, PeerRequest::OpenReadTime(time), timeout).await;
             }));
-        }
-    }
-}
-
-/// Counts how often a read was repeated with a newer time.
-#[derive(Default)]
-pub(super) struct Repeats(u32);
-
-impl Repeats {
-    /// Waits before the first statement of a transaction is repeated: the transaction that writes the same document may end.
-    pub(super) async fn pause(&self, error: &Error) {
-        if error.code == Code::WRITE_CONFLICT {
-            tokio::time::sleep(Duration::from_millis(1 << self.0)).await;
-        }
-    }
-
-    /// Whether a failed operation may be repeated with a newer time: the client has not named one, and has seen nothing of it.
-    pub(super) fn allow(&mut self, cx: &OperationContext, error: &Error) -> bool {
-        self.0 += 1;
-        let is_too_old = matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD);
-        let may_succeed = match cx.at {
-            ReadAt::Snapshot(None) => is_too_old,
-            ReadAt::Transaction(TransactionStatement { starts: true, .. }) => {
-                is_too_old || error.code == Code::WRITE_CONFLICT || is_stale(error)
-            }
-            _ => false,
-        };
-        may_succeed && self.0 <= REPEATS_MAX
-    }
-}
-
-impl Coordinator {
-    /// `find` with read concern `snapshot`.
-    pub(crate) async fn find_at(&self, cx: &OperationContext, command: FindCommand) -> Result<CursorReply> {
-        if command.tailable.is_some() {
-            let message =
-                "a tailable cursor returns documents that are inserted later, so it cannot read a snapshot";
-            return Err(Error::new(Code::INVALID_OPTIONS, message));
-        }
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.at_read_time(cx).await?;
-            match self.find(&chosen, command.clone()).await {
-                Ok(reply) => {
-                    chosen.complete();
-                    return Ok(reply);
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
-    pub(crate) async fn aggregate_at(
-        &self,
-        cx: &OperationContext,
-        command: AggregateCommand,
-    ) -> Result<CursorReply> {
-        let writes = |stage: &bson::Bson| {
-            stage
-                .as_document()
-                .is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"))
-        };
-        let writes = command.pipeline.last().is_some_and(writes);
-        if writes && matches!(cx.at, ReadAt::Transaction(_)) {
-            let message = "$out and $merge are not supported in a multi-document transaction";
-            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
-        }
-        let mut repeats = Repeats(if writes { REPEATS_MAX } else { 0 });
-        loop {
-            let chosen = self.at_read_time(cx).await?;
-            match self.aggregate(&chosen, command.clone()).await {
-                Ok(reply) => {
-                    chosen.complete();
-                    return Ok(reply);
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// `distinct` with read concern `snapshot`.
-    pub(crate) async fn distinct_at(
-        &self,
-        cx: &OperationContext,
-        command: DistinctCommand,
-    ) -> Result<DistinctReply> {
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.at_read_time(cx).await?;
-            match self.distinct(&chosen, command.clone()).await {
-                Ok(values) => {
-                    let read_time = chosen.at.shown_time();
-                    chosen.complete();
-                    return Ok(DistinctReply { values, read_time });
-                }
-                Err(error) if repeats.allow(cx, &error) => {}
-                Err(error) => return Err(error),
-            }
         }
     }
 }

@@ -78,19 +78,9 @@ impl Coordinator {
                 None if is_refusal(&error) => {}
                 None => tried = Some(record.id),
             }
-            self.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
+            self.cluster.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
             attempts.again(&self.cluster, cx, error).await.map_err(|error| unavailable(namespace, error))?;
         }
-    }
-
-    /// If no node serves a shard, the shard may have been dropped. Then this node's copy of the catalog is behind,
-    /// and must catch up.
-    pub(crate) async fn note_unserved(&self, error: &Error) -> Result<()> {
-        if error.code == Code::STALE_CONFIG {
-            self.cluster.unreconciled.notify_one();
-            self.cluster.catalog_now().await?;
-        }
-        Ok(())
     }
 }
 

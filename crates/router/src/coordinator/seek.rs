@@ -168,16 +168,20 @@ impl Coordinator {
         if !may_move || cx.at.writes().is_some() {
             return Ok(true);
         }
-        if let Some(snapshot) = self.snapshot_for_write(cx).await? {
+        if let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? {
             let is_none =
                 |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
-            match self.client.ask_all(&self.own_transaction(cx, &snapshot), places.to_vec(), seek).await {
+            match self
+                .client
+                .ask_all(&self.transactions.own_transaction(cx, &snapshot), places.to_vec(), seek)
+                .await
+            {
                 Ok(replies) => return Ok(replies.iter().all(is_none)),
                 Err(error) if aborts_transaction(&error) => {}
                 Err(error) => return Err(error),
             }
         }
-        self.pause_after_conflict().await;
+        self.transactions.pause_after_conflict().await;
         Ok(false)
     }
 

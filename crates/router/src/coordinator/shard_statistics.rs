@@ -78,7 +78,7 @@ impl Coordinator {
             match answers.into_iter().map(|answer| answer.and_then(stats_of)).collect() {
                 Ok(stats) => return Ok(stats),
                 Err(error) => {
-                    self.note_unserved(&error).await?;
+                    self.cluster.note_unserved(&error).await?;
                     attempts
                         .again(&self.cluster, &cx, error)
                         .await

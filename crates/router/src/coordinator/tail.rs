@@ -13,15 +13,15 @@ use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
 
-use super::{Coordinator, Cursor};
+use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::{CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize};
+use crate::coordinator::cursors::{Cursor, first_batch, scan_of};
 use crate::coordinator::gather::{BatchSize, dropped};
-use crate::coordinator::get_more::{first_batch, scan_of};
 use crate::peer::{Operation, OperationReply};
-use crate::shard_client::unexpected;
+use crate::shard_client::{ShardClient, unexpected};
 
 /// How long a request for more waits for new documents if the client does not say.
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
@@ -72,74 +72,9 @@ impl Coordinator {
         scan.keep = false;
         let mut tail = Tail { record, scan, waits, skip, limit, reads: cx.reads.clone() };
         let mut batch = Vec::new();
-        self.fill_tail(cx, &mut tail, &size, Duration::ZERO, &mut batch).await?;
+        tail.fill(&self.client, cx, &size, Duration::ZERO, &mut batch).await?;
         let is_open = tail.scan.after.is_some() || size.documents_max == 0;
         self.reply(cx, namespace, is_open.then(|| Cursor::Tail(Box::new(tail))), batch)
-    }
-
-    /// The next documents of a tailable cursor. Fails with `BadValue` if the client limits the time of a request that does not
-    /// wait.
-    pub(crate) async fn continue_tail(
-        &self,
-        cx: &OperationContext,
-        tail: &mut Tail,
-        size: &BatchSize,
-        batch: &mut Vec<DocBuf>,
-    ) -> Result<()> {
-        let wait = match (tail.waits, cx.deadline) {
-            (false, None) => Duration::ZERO,
-            (false, Some(_)) => {
-                let message = "cannot set maxTimeMS on getMore command for a non-awaitData cursor";
-                return Err(Error::bad_value(message));
-            }
-            (true, None) => WAIT_DEFAULT,
-            (true, Some(deadline)) => deadline.since(self.cluster.clock.monotonic()),
-        };
-        // The client's limit ends the wait, and not the operation.
-        let cx = &OperationContext { deadline: None, reads: tail.reads.clone(), ..cx.clone() };
-        self.fill_tail(cx, tail, size, wait, batch).await
-    }
-
-    async fn fill_tail(
-        &self,
-        cx: &OperationContext,
-        tail: &mut Tail,
-        size: &BatchSize,
-        wait: Duration,
-        batch: &mut Vec<DocBuf>,
-    ) -> Result<()> {
-        if size.documents_max == 0 {
-            return Ok(());
-        }
-        if tail.limit == Some(0) {
-            tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                reason = cx.interrupt.raised() => return Err(reason.error()),
-            }
-            return Ok(());
-        }
-        let mut attempts = Attempts::of_read();
-        loop {
-            let place = sole_place(&tail.record).ok_or_else(|| dropped(&tail.record))?;
-            let asked = self.client.attempt(cx, &place, tail.operation(size, wait)).await;
-            match asked {
-                Ok(OperationReply::Scan(reply)) => {
-                    tail.take(reply, batch);
-                    return Ok(());
-                }
-                Ok(other) => return Err(unexpected(&other)),
-                Err(error) => {
-                    self.note_unserved(&error).await?;
-                    attempts
-                        .again(&self.cluster, cx, error)
-                        .await
-                        .map_err(|error| unavailable(&tail.record.namespace, error))?;
-                }
-            }
-            let catalog = self.cluster.catalog_now().await?;
-            let now = catalog.find(&tail.record.namespace).filter(|now| now.id == tail.record.id);
-            tail.record = Arc::clone(now.ok_or_else(|| dropped(&tail.record))?);
-        }
     }
 }
 
@@ -149,6 +84,71 @@ fn not_in_pipelines() -> Error {
 }
 
 impl Tail {
+    /// The next documents of a tailable cursor. Fails with `BadValue` if the client limits the time of a request that does not
+    /// wait.
+    pub(crate) async fn resume(
+        &mut self,
+        client: &ShardClient,
+        cx: &OperationContext,
+        size: &BatchSize,
+        batch: &mut Vec<DocBuf>,
+    ) -> Result<()> {
+        let wait = match (self.waits, cx.deadline) {
+            (false, None) => Duration::ZERO,
+            (false, Some(_)) => {
+                let message = "cannot set maxTimeMS on getMore command for a non-awaitData cursor";
+                return Err(Error::bad_value(message));
+            }
+            (true, None) => WAIT_DEFAULT,
+            (true, Some(deadline)) => deadline.since(client.cluster().clock.monotonic()),
+        };
+        // The client's limit ends the wait, and not the operation.
+        let cx = &OperationContext { deadline: None, reads: self.reads.clone(), ..cx.clone() };
+        self.fill(client, cx, size, wait, batch).await
+    }
+
+    async fn fill(
+        &mut self,
+        client: &ShardClient,
+        cx: &OperationContext,
+        size: &BatchSize,
+        wait: Duration,
+        batch: &mut Vec<DocBuf>,
+    ) -> Result<()> {
+        if size.documents_max == 0 {
+            return Ok(());
+        }
+        if self.limit == Some(0) {
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                reason = cx.interrupt.raised() => return Err(reason.error()),
+            }
+            return Ok(());
+        }
+        let mut attempts = Attempts::of_read();
+        loop {
+            let place = sole_place(&self.record).ok_or_else(|| dropped(&self.record))?;
+            let asked = client.attempt(cx, &place, self.operation(size, wait)).await;
+            match asked {
+                Ok(OperationReply::Scan(reply)) => {
+                    self.take(reply, batch);
+                    return Ok(());
+                }
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) => {
+                    client.cluster().note_unserved(&error).await?;
+                    attempts
+                        .again(client.cluster(), cx, error)
+                        .await
+                        .map_err(|error| unavailable(&self.record.namespace, error))?;
+                }
+            }
+            let catalog = client.cluster().catalog_now().await?;
+            let now = catalog.find(&self.record.namespace).filter(|now| now.id == self.record.id);
+            self.record = Arc::clone(now.ok_or_else(|| dropped(&self.record))?);
+        }
+    }
+
     fn operation(&self, size: &BatchSize, wait: Duration) -> Operation {
         let documents_max = (size.documents_max as u64).saturating_add(self.skip);
         let limit = self.limit.map(|limit| limit.saturating_add(self.skip));

@@ -108,8 +108,8 @@ impl Router {
     pub fn expire_cursors(&self) {
         self.coordinator.forget_dropped_shards();
         let now = self.cluster.clock.monotonic();
-        self.coordinator.cursors().expire(now);
-        self.coordinator.expire_transactions(now);
+        self.coordinator.cursors.registry().expire(now);
+        self.coordinator.transactions.expire(now);
         self.shards.cursors().expire(now);
     }
 

@@ -64,6 +64,11 @@ impl ShardClient {
         }
     }
 
+    /// This node's view of the cluster.
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// The service of this node's own replicas.
     pub(crate) fn service(&self) -> &Arc<ShardService> {
         &self.shards

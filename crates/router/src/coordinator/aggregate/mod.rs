@@ -35,13 +35,12 @@ use document::pipeline::{Row, Stage};
 use document::{DocBuf, EvalContext};
 
 use super::Coordinator;
-use super::Cursor;
 use crate::OperationContext;
 use crate::cluster::collation::{check_views, use_collation_of_view, use_default};
 use crate::command::{AggregateCommand, CursorReply, ReadSpec, array_overhead};
 use crate::context::read_time::ReadAt;
+use crate::coordinator::cursors::{Cursor, first_batch};
 use crate::coordinator::gather::BatchSize;
-use crate::coordinator::get_more::first_batch;
 use open::{PipelineInput, PipelineScope};
 use stream::{RowStream, SLICE_ROWS};
 

@@ -25,6 +25,7 @@ use crate::command::config_database::is_catalog_view;
 use crate::command::{AggregateCommand, ReadSpec, ScanCommand, ScanSize};
 use crate::context::plan_statistics::PlanStage;
 use crate::coordinator::Coordinator;
+use crate::coordinator::gather::Gather;
 use crate::shard_service::divide::divide;
 
 /// The collection of a pipeline on a whole database.
@@ -171,7 +172,7 @@ impl Coordinator {
         }
         let read = read.unwrap_or_else(|| scope.read.clone());
         let scan = pipeline_scan(namespace, read, pipeline, !scope.variables.keeps_order);
-        let gather = self.gather_pipeline(cx, &record, &divided, scan);
+        let gather = Gather::of_pipeline(&self.client, cx, &record, &divided, scan);
         self.through_stages(scope, RowStream::Shards(Box::new(gather)), divided.router)
     }
 

@@ -85,7 +85,7 @@ impl Coordinator {
             let _ = self.controller.drop_collection(&OperationContext::default(), temporary).await;
         } else {
             let name = into.full_name();
-            self.close_cursors(|closed| closed == name);
+            self.cursors.registry().end_namespaces(|closed| closed == name);
         }
         replaced
     }

@@ -141,7 +141,7 @@ impl Coordinator {
                 RowStream::Shards(gather) => {
                     let size = BatchSize { documents_max: rows_max, bytes_max: SLICE_BYTES };
                     let mut documents = Vec::new();
-                    let more = self.fill_gather(cx, gather, &size, &mut documents).await?;
+                    let more = gather.fill(cx, &size, &mut documents).await?;
                     out.extend(documents.into_iter().map(|document| gather.row(document)));
                     Ok(more)
                 }

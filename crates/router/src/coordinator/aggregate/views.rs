@@ -50,7 +50,7 @@ impl Coordinator {
         };
         let mut reply = self.aggregate(cx, aggregate).await?;
         if single_batch && let Some(cursor) = reply.cursor.take() {
-            self.cursors.kill(cursor);
+            self.cursors.registry().kill(cursor);
         }
         Ok(reply)
     }

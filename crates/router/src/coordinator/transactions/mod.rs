@@ -7,35 +7,33 @@
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
 //! commit was sent, only the shard knows the outcome.
 
+mod own;
 mod registry;
 
 use std::sync::Arc;
 
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::{Document, doc};
-use catalog::CollectionRecord;
 use document::HashRange;
 use futures::future::join_all;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 use replica::bugs::Bug;
 
-use super::Coordinator;
+use super::cursors::Cursors;
+use super::read_times::ReadTimes;
 use crate::OperationContext;
-use crate::cluster::resolve::{Place, live_indexes};
+use crate::cluster::Cluster;
+use crate::cluster::resolve::Place;
 use crate::cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
-use crate::command::{
-    CreateCommand, CreateIndexesCommand, CreateIndexesReply, FindAndModifyCommand, FindAndModifyReply,
-    FindCommand, GetMoreCommand, ReadPreference, ReadSpec, WriteCommand, WriteReply, WriteStatement,
-};
+use crate::command::{CursorId, ReadPreference};
 use crate::context::read_time::{ReadAt, ReadTime, TransactionStatement};
-use crate::context::transaction::WriteBuffer;
-use crate::coordinator::read_times::Repeats;
-use crate::peer::{Operation, OperationReply};
+use crate::context::transaction::{Claims, WriteBuffer};
+use crate::peer::OperationReply;
 use crate::shard_client::settle::Found;
-use crate::shard_client::unexpected;
-pub(super) use registry::Transactions;
+use crate::shard_client::{ShardClient, unexpected};
+pub(super) use own::own_context;
 pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
-use registry::{Phase, Running};
+use registry::{Phase, Running, TransactionRegistry};
 
 /// Why a transaction is not known to be committed.
 pub(super) enum NotCommitted {
@@ -68,34 +66,67 @@ impl Chosen {
     }
 }
 
-impl Coordinator {
+/// The transactions of this node's clients, from their first statement to their outcome.
+pub(crate) struct Transactions {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    read_times: Arc<ReadTimes>,
+    registry: Arc<TransactionRegistry>,
+    claims: Arc<Claims>,
+}
+
+impl Transactions {
+    /// No transactions. Those to come close their cursors in `cursors` when they end.
+    pub(super) fn new(
+        cluster: Arc<Cluster>,
+        client: Arc<ShardClient>,
+        read_times: Arc<ReadTimes>,
+        cursors: Arc<Cursors>,
+    ) -> Transactions {
+        let registry = Arc::new(TransactionRegistry::new(cursors, cluster.memory.reservation()));
+        let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
+        Transactions { cluster, client, read_times, registry, claims }
+    }
+
+    /// Lets a new cursor end with the transaction of the context, if there is one.
+    pub(super) fn add_cursor(&self, cx: &OperationContext, cursor: CursorId) -> Result<()> {
+        let Some((session, writes)) = cx.session.zip(cx.at.writes()) else { return Ok(()) };
+        self.registry.add_cursor(session, cursor);
+        writes.reserve_for_cursor()
+    }
+
+    /// Counts an error that aborts a transaction, if it is a write conflict.
+    pub(super) fn count_conflict(&self, error: &Error) {
+        self.registry.count_conflict(error);
+    }
+
     /// Forgets old transactions.
-    pub(crate) fn expire_transactions(&self, now: MonoTime) {
-        self.transactions.expire(now);
+    pub(crate) fn expire(&self, now: MonoTime) {
+        self.registry.expire(now);
     }
 
     /// The open transactions of this node's clients.
-    pub(crate) fn open_transactions(&self) -> Vec<OpenTransaction> {
-        self.transactions.list(self.cluster.clock.monotonic())
+    pub(crate) fn list(&self) -> Vec<OpenTransaction> {
+        self.registry.list(self.cluster.clock.monotonic())
     }
 
     /// What the transactions of this node's clients have done.
-    pub(crate) fn transaction_metrics(&self) -> TransactionMetrics {
-        self.transactions.metrics(self.cluster.clock.monotonic())
+    pub(crate) fn metrics(&self) -> TransactionMetrics {
+        self.registry.metrics(self.cluster.clock.monotonic())
     }
 
     /// Aborts the open transaction of a session that has gone on to a retryable write.
-    pub(super) fn supersede_transaction(&self, session: SessionId, number: i64) {
-        self.transactions.supersede(session, number);
+    pub(super) fn supersede(&self, session: SessionId, number: i64) {
+        self.registry.supersede(session, number);
     }
 
     /// Aborts the transactions of ended sessions.
-    pub(crate) fn end_transactions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
-        self.transactions.end_sessions(ended);
+    pub(crate) fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
+        self.registry.end_sessions(ended);
     }
 
     /// The context of a statement in a transaction. Waits for the statement before it.
-    pub(super) async fn enter_transaction(
+    pub(super) async fn enter(
         &self,
         cx: &OperationContext,
         TransactionStatement { number, starts }: TransactionStatement,
@@ -116,11 +147,11 @@ impl Coordinator {
         cx: &OperationContext,
         id: TransactionId,
     ) -> Result<(Running, Arc<ReadTime>)> {
-        let running = self.transactions.begin(cx, id, self.cluster.clock.monotonic())?;
-        let chosen = self.choose_time(cx).await?;
+        let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
+        let chosen = self.read_times.choose(cx).await?;
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).claiming(&self.claims));
         let at = Arc::new(chosen.with_writes(Some(writes)));
-        self.transactions.open(id, Arc::clone(&at))?;
+        self.registry.open(id, Arc::clone(&at))?;
         Ok((running, at))
     }
 
@@ -129,7 +160,7 @@ impl Coordinator {
         cx: &OperationContext,
         id: TransactionId,
     ) -> Result<(Running, Arc<ReadTime>)> {
-        let find = || self.transactions.find(id.session, cx.user, id.number, self.cluster.clock.monotonic());
+        let find = || self.registry.find(id.session, cx.user, id.number, self.cluster.clock.monotonic());
         loop {
             let awaited = find()?.1;
             let turn = Arc::clone(&awaited).lock_owned().await;
@@ -138,7 +169,7 @@ impl Coordinator {
                 (_, current) if !Arc::ptr_eq(&current, &awaited) => {}
                 (Phase::Open(at), _) => {
                     at.writes.iter().for_each(|writes| writes.note_statement());
-                    return Ok((self.transactions.run(id, turn), at));
+                    return Ok((self.registry.run(id, turn), at));
                 }
                 (Phase::Committing(_) | Phase::Committed, _) => return Err(committed(id.number)),
                 (Phase::Starting | Phase::Aborted, _) => return Err(aborted(id.number)),
@@ -147,171 +178,22 @@ impl Coordinator {
     }
 
     /// See [`crate::Backend::fail_transaction`].
-    pub(crate) fn fail_transaction(&self, cx: &OperationContext) {
+    pub(crate) fn fail(&self, cx: &OperationContext) {
         if let (Ok(session), Ok(number)) = (session_of(cx), number_of(cx)) {
-            self.transactions.abort(session, number);
+            self.registry.abort(session, number);
         }
-    }
-
-    /// `insert`, `update` or `delete` in a transaction.
-    pub(crate) async fn write_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: WriteCommand,
-    ) -> Result<WriteReply> {
-        let create = command.statements.iter().any(WriteStatement::may_insert);
-        let namespace = command.namespace.clone();
-        match self.change(cx, &namespace, create, Operation::Write(command)).await? {
-            (chosen, OperationReply::Write(reply)) => {
-                // An error of one statement aborts the transaction.
-                if reply.write_errors.is_empty() {
-                    chosen.complete();
-                }
-                Ok(reply)
-            }
-            (_, other) => Err(unexpected(&other)),
-        }
-    }
-
-    /// `findAndModify` in a transaction.
-    pub(crate) async fn find_and_modify_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: FindAndModifyCommand,
-    ) -> Result<FindAndModifyReply> {
-        let create = command.statement.may_insert();
-        let namespace = command.namespace.clone();
-        match self.change(cx, &namespace, create, Operation::FindAndModify(command)).await? {
-            (chosen, OperationReply::FindAndModify(reply)) => {
-                chosen.complete();
-                Ok(reply)
-            }
-            (_, other) => Err(unexpected(&other)),
-        }
-    }
-
-    async fn change(
-        &self,
-        cx: &OperationContext,
-        namespace: &base::Namespace,
-        create: bool,
-        operation: Operation,
-    ) -> Result<(Chosen, OperationReply)> {
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.at_read_time(cx).await?;
-            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
-            match self
-                .route(&chosen, namespace, create, None, operation.clone())
-                .await
-                .inspect_err(count_conflict)
-            {
-                Ok(reply) => {
-                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
-                    return Ok((chosen, reply));
-                }
-                Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// `create` in a transaction. The collection exists at once, for everybody, and stays if the transaction is aborted.
-    pub(crate) async fn create_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: CreateCommand,
-    ) -> Result<()> {
-        let chosen = self.at_read_time(cx).await?;
-        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
-        let namespace = command.namespace.clone();
-        if self.has_documents_in_snapshot(&chosen, &namespace).await? {
-            return Err(Error::new(
-                Code::NAMESPACE_EXISTS,
-                format!("Collection {namespace} already exists."),
-            ));
-        }
-        self.controller.create(&now, command).await?;
-        self.note_created(&chosen, &namespace).await?;
-        if let (Some(writes), Some(record)) =
-            (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
-        {
-            // Also if an earlier attempt has left it.
-            writes.add_new(record.id);
-        }
-        chosen.complete();
-        Ok(())
-    }
-
-    /// `createIndexes` in a transaction, for a collection that it has created. For others, the indexes must exist.
-    pub(crate) async fn create_indexes_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: CreateIndexesCommand,
-    ) -> Result<CreateIndexesReply> {
-        let chosen = self.at_read_time(cx).await?;
-        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
-        let namespace = command.namespace.clone();
-        let existing = self.cluster.collection_for(&chosen, &namespace).await?;
-        let is_old = |id| chosen.at.writes().is_some_and(|writes| !writes.is_new(id));
-        let has_all = |record: &CollectionRecord| {
-            command.indexes.iter().all(|wanted| live_indexes(record).any(|index| index.name == wanted.name))
-        };
-        if existing.is_some_and(|record| is_old(record.id) && !has_all(&record)) {
-            let message = format!(
-                "Cannot create new indexes on existing collection {namespace} in a multi-document transaction."
-            );
-            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
-        }
-        let reply = self.controller.create_indexes(&now, command).await?;
-        self.note_created(&chosen, &namespace).await?;
-        chosen.complete();
-        Ok(reply)
-    }
-
-    /// Whether a collection is too old to be created in a transaction. An empty one is not: an aborted attempt of the same
-    /// transaction may have left it, and the next attempt must be able to succeed.
-    async fn has_documents_in_snapshot(&self, cx: &OperationContext, namespace: &Namespace) -> Result<bool> {
-        let Some(at) = cx.at.chosen() else { return Ok(false) };
-        let cx = OperationContext { at: ReadAt::Time(Arc::new(at.with_writes(None))), ..cx.clone() };
-        let read = ReadSpec { limit: Some(1), ..ReadSpec::default() };
-        let command = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
-        Ok(!self.find(&cx, command).await?.batch.is_empty())
-    }
-
-    async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
-        match self.cluster.collection(namespace).await? {
-            Some(record) => self.cluster.note_new_collection(cx, &record).await,
-            None => Ok(()),
-        }
-    }
-
-    /// `getMore` in a transaction.
-    pub(crate) async fn get_more_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: GetMoreCommand,
-    ) -> Result<crate::command::CursorReply> {
-        let chosen = self.at_read_time(cx).await?;
-        let reply = self.get_more(&chosen, command).await?;
-        chosen.complete();
-        Ok(reply)
     }
 
     /// See [`crate::Backend::commit_transaction`].
-    pub(crate) async fn commit_transaction(
-        &self,
-        cx: &OperationContext,
-        token: Option<&Document>,
-    ) -> Result<()> {
+    pub(crate) async fn commit(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let now = self.cluster.clock.monotonic();
         // Held to the end: a repeated commit that did not wait for this one would ask the anchor, and so abort the transaction.
         let _turn;
-        let known = match self.transactions.find(session, cx.user, number, now) {
+        let known = match self.registry.find(session, cx.user, number, now) {
             Ok((_, turn)) => {
                 _turn = turn.lock_owned().await;
-                self.transactions.find(session, cx.user, number, now).map(|(phase, _)| phase)
+                self.registry.find(session, cx.user, number, now).map(|(phase, _)| phase)
             }
             Err(error) => Err(error),
         };
@@ -320,18 +202,18 @@ impl Coordinator {
             Ok(Phase::Starting | Phase::Aborted) => return Err(aborted(number)),
             Ok(Phase::Open(at)) => {
                 let id = TransactionId { session, number };
-                self.transactions.begin_commit(id, Arc::clone(&at))?;
+                self.registry.begin_commit(id, Arc::clone(&at))?;
                 // The commit goes on if its client disconnects. Otherwise a short timeout of a driver would abort the transaction,
                 // and others would wait for what it has prepared. The deadline and the limit of attempts still apply.
                 let cx = &OperationContext { interrupt: base::Interrupt::new(), ..cx.clone() };
                 return match self.commit_shards(cx, id, &at).await {
                     Ok(()) => {
-                        self.transactions.enter(id, Phase::Committed);
+                        self.registry.enter(id, Phase::Committed);
                         Ok(())
                     }
                     Err(NotCommitted::Aborted(error)) => {
-                        self.transactions.enter(id, Phase::Aborted);
-                        self.transactions.count_conflict(&error);
+                        self.registry.enter(id, Phase::Aborted);
+                        self.registry.count_conflict(&error);
                         Err(refused(number, error))
                     }
                     Err(NotCommitted::Unknown(error)) => Err(error),
@@ -351,16 +233,12 @@ impl Coordinator {
     }
 
     /// See [`crate::Backend::abort_transaction`].
-    pub(crate) async fn abort_transaction(
-        &self,
-        cx: &OperationContext,
-        token: Option<&Document>,
-    ) -> Result<()> {
+    pub(crate) async fn abort(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
-        let known = self.transactions.find(session, cx.user, number, self.cluster.clock.monotonic());
+        let known = self.registry.find(session, cx.user, number, self.cluster.clock.monotonic());
         let anchor = match known {
             Ok((Phase::Starting | Phase::Open(_), _)) => {
-                self.transactions.abort(session, number);
+                self.registry.abort(session, number);
                 return Ok(());
             }
             Ok((Phase::Committed, _)) => return Err(committed(number)),
@@ -378,7 +256,7 @@ impl Coordinator {
 
     /// Commits a transaction in all shards that it has written to. The last one is the anchor. So of several transactions that
     /// write to the same two shards, the first that prepares the first shard wins, and they never refuse each other.
-    pub(super) async fn commit_shards(
+    async fn commit_shards(
         &self,
         cx: &OperationContext,
         id: TransactionId,
@@ -439,7 +317,7 @@ impl Coordinator {
             match sent {
                 Ok(_) => return Ok(()),
                 Err(error) => {
-                    self.note_unserved(&error).await?;
+                    self.cluster.note_unserved(&error).await?;
                     attempts.again(&self.cluster, cx, error).await?;
                 }
             }
@@ -480,7 +358,7 @@ impl Coordinator {
                 Err(error) => error,
             };
             let again = async {
-                self.note_unserved(&error).await?;
+                self.cluster.note_unserved(&error).await?;
                 attempts.again(&self.cluster, cx, error).await
             };
             if let Err(error) = again.await {
@@ -506,7 +384,7 @@ impl Coordinator {
             Decision::Aborted => Phase::Aborted,
         };
         let is_committed = matches!(phase, Phase::Committed);
-        self.transactions.enter(id, phase);
+        self.registry.enter(id, phase);
         if is_committed { Ok(()) } else { Err(aborted(id.number)) }
     }
 
@@ -540,7 +418,7 @@ impl Coordinator {
     /// See [`crate::Backend::committed_namespaces`].
     pub(crate) fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
         let id = TransactionId { session: session_of(cx)?, number: number_of(cx)? };
-        let collections = self.transactions.written_collections(id).ok_or_else(|| {
+        let collections = self.registry.written_collections(id).ok_or_else(|| {
             let message = "The transaction is committed on a majority. Only the node that has executed it can wait for more nodes.";
             Error::new(Code::WRITE_CONCERN_FAILED, message)
         })?;
@@ -553,7 +431,7 @@ impl Coordinator {
     pub(crate) fn recovery_token(&self, cx: &OperationContext) -> Document {
         let anchor = session_of(cx).and_then(|session| {
             let phase =
-                self.transactions.find(session, cx.user, number_of(cx)?, self.cluster.clock.monotonic())?.0;
+                self.registry.find(session, cx.user, number_of(cx)?, self.cluster.clock.monotonic())?.0;
             Ok(match phase {
                 Phase::Open(at) | Phase::Committing(at) => {
                     at.writes.as_ref().and_then(|writes| writes.shards().pop())

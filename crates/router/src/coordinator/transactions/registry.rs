@@ -14,8 +14,7 @@ use super::{aborted, committed};
 use crate::OperationContext;
 use crate::command::CursorId;
 use crate::context::read_time::ReadTime;
-use crate::coordinator::Cursor;
-use crate::cursor::Registry;
+use crate::coordinator::cursors::Cursors;
 
 /// How long a transaction may take.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
@@ -26,7 +25,7 @@ const SESSION_BYTES: usize = 256;
 const OPEN_BYTES: usize = base::memory::FREE_BYTES;
 
 /// The latest transaction of each session.
-pub(in crate::coordinator) struct Transactions {
+pub(super) struct TransactionRegistry {
     sessions: Mutex<BTreeMap<SessionId, Transaction>>,
     started: AtomicU64,
     committed: AtomicU64,
@@ -34,7 +33,7 @@ pub(in crate::coordinator) struct Transactions {
     conflicts: AtomicU64,
     timed_out: AtomicU64,
     /// The cursors of this node's clients. Those of a transaction end with it.
-    cursors: Arc<Registry<Cursor>>,
+    cursors: Arc<Cursors>,
     /// The memory of `sessions`. It is changed under their lock.
     memory: Reservation,
 }
@@ -168,7 +167,7 @@ pub(super) enum Phase {
 
 /// A statement that runs in a transaction.
 pub(in crate::coordinator) struct Running {
-    transactions: Arc<Transactions>,
+    transactions: Arc<TransactionRegistry>,
     session: SessionId,
     number: i64,
     is_first: bool,
@@ -196,11 +195,11 @@ impl Drop for Running {
     }
 }
 
-impl Transactions {
-    pub(in crate::coordinator) fn new(cursors: Arc<Registry<Cursor>>, memory: Reservation) -> Transactions {
+impl TransactionRegistry {
+    pub(super) fn new(cursors: Arc<Cursors>, memory: Reservation) -> TransactionRegistry {
         let [started, committed, aborted, conflicts, timed_out] = Default::default();
         let sessions = Mutex::default();
-        Transactions { sessions, started, committed, aborted, conflicts, timed_out, cursors, memory }
+        TransactionRegistry { sessions, started, committed, aborted, conflicts, timed_out, cursors, memory }
     }
 
     /// Marks a statement as running. Its transaction is aborted if the statement does not succeed.
@@ -335,7 +334,7 @@ impl Transactions {
         }
         known.phase = phase;
         for cursor in std::mem::take(&mut known.cursors) {
-            self.cursors.kill(cursor);
+            self.cursors.registry().kill(cursor);
         }
     }
 
@@ -347,10 +346,10 @@ impl Transactions {
     }
 
     /// Closes a cursor when the session's transaction ends.
-    pub(in crate::coordinator) fn add_cursor(&self, session: SessionId, cursor: CursorId) {
+    pub(super) fn add_cursor(&self, session: SessionId, cursor: CursorId) {
         match self.sessions.lock().get_mut(&session) {
             Some(known) if matches!(known.phase, Phase::Open(_)) => known.cursors.push(cursor),
-            _ => _ = self.cursors.kill(cursor),
+            _ => _ = self.cursors.registry().kill(cursor),
         }
     }
 

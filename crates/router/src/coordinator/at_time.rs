@@ -1,0 +1,288 @@
+//! Commands that see the cluster at a chosen time: snapshot reads, and the statements of transactions.
+//!
+//! Each gets its time (`read_times`, `transactions`), and is then executed like any other command. Always holds: a command is
+//! repeated with a newer time only if the client has seen nothing of the first one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, Error, Namespace, Result};
+use catalog::CollectionRecord;
+
+use super::Coordinator;
+use super::transactions::Chosen;
+use crate::OperationContext;
+use crate::cluster::resolve::live_indexes;
+use crate::cluster::retry::is_stale;
+use crate::command::{
+    AggregateCommand, CreateCommand, CreateIndexesCommand, CreateIndexesReply, CursorReply, DistinctCommand,
+    DistinctReply, FindAndModifyCommand, FindAndModifyReply, FindCommand, GetMoreCommand, ReadSpec,
+    WriteCommand, WriteReply, WriteStatement,
+};
+use crate::context::read_time::{ReadAt, TransactionStatement};
+use crate::peer::{Operation, OperationReply};
+use crate::shard_client::unexpected;
+
+/// How often a read is repeated with a newer time because a shard does not have its state at the first one.
+const REPEATS_MAX: u32 = 5;
+
+/// Counts how often a read was repeated with a newer time.
+#[derive(Default)]
+struct Repeats(u32);
+
+impl Repeats {
+    /// Waits before the first statement of a transaction is repeated: the transaction that writes the same document may end.
+    async fn pause(&self, error: &Error) {
+        if error.code == Code::WRITE_CONFLICT {
+            tokio::time::sleep(Duration::from_millis(1 << self.0)).await;
+        }
+    }
+
+    /// Whether a failed operation may be repeated with a newer time: the client has not named one, and has seen nothing of it.
+    fn allow(&mut self, cx: &OperationContext, error: &Error) -> bool {
+        self.0 += 1;
+        let is_too_old = matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD);
+        let may_succeed = match cx.at {
+            ReadAt::Snapshot(None) => is_too_old,
+            ReadAt::Transaction(TransactionStatement { starts: true, .. }) => {
+                is_too_old || error.code == Code::WRITE_CONFLICT || is_stale(error)
+            }
+            _ => false,
+        };
+        may_succeed && self.0 <= REPEATS_MAX
+    }
+}
+
+impl Coordinator {
+    /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
+    /// time in the future.
+    pub(crate) async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
+        let at = match &cx.at {
+            ReadAt::Transaction(statement) => return self.transactions.enter(cx, *statement).await,
+            ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx).await?),
+            ReadAt::Snapshot(Some(time)) => {
+                self.read_times.await_clock(*time).await;
+                ReadAt::Time(self.read_times.named_time(*time)?)
+            }
+            other => other.clone(),
+        };
+        Ok(Chosen { cx: OperationContext { at, ..cx.clone() }, running: None })
+    }
+
+    /// `find` with read concern `snapshot`.
+    pub(crate) async fn find_at(&self, cx: &OperationContext, command: FindCommand) -> Result<CursorReply> {
+        if command.tailable.is_some() {
+            let message =
+                "a tailable cursor returns documents that are inserted later, so it cannot read a snapshot";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.at_read_time(cx).await?;
+            match self.find(&chosen, command.clone()).await {
+                Ok(reply) => {
+                    chosen.complete();
+                    return Ok(reply);
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
+    pub(crate) async fn aggregate_at(
+        &self,
+        cx: &OperationContext,
+        command: AggregateCommand,
+    ) -> Result<CursorReply> {
+        let writes = |stage: &bson::Bson| {
+            stage
+                .as_document()
+                .is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"))
+        };
+        let writes = command.pipeline.last().is_some_and(writes);
+        if writes && matches!(cx.at, ReadAt::Transaction(_)) {
+            let message = "$out and $merge are not supported in a multi-document transaction";
+            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
+        }
+        let mut repeats = Repeats(if writes { REPEATS_MAX } else { 0 });
+        loop {
+            let chosen = self.at_read_time(cx).await?;
+            match self.aggregate(&chosen, command.clone()).await {
+                Ok(reply) => {
+                    chosen.complete();
+                    return Ok(reply);
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `distinct` with read concern `snapshot`.
+    pub(crate) async fn distinct_at(
+        &self,
+        cx: &OperationContext,
+        command: DistinctCommand,
+    ) -> Result<DistinctReply> {
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.at_read_time(cx).await?;
+            match self.distinct(&chosen, command.clone()).await {
+                Ok(values) => {
+                    let read_time = chosen.at.shown_time();
+                    chosen.complete();
+                    return Ok(DistinctReply { values, read_time });
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `insert`, `update` or `delete` in a transaction.
+    pub(crate) async fn write_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: WriteCommand,
+    ) -> Result<WriteReply> {
+        let create = command.statements.iter().any(WriteStatement::may_insert);
+        let namespace = command.namespace.clone();
+        match self.change(cx, &namespace, create, Operation::Write(command)).await? {
+            (chosen, OperationReply::Write(reply)) => {
+                // An error of one statement aborts the transaction.
+                if reply.write_errors.is_empty() {
+                    chosen.complete();
+                }
+                Ok(reply)
+            }
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    /// `findAndModify` in a transaction.
+    pub(crate) async fn find_and_modify_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: FindAndModifyCommand,
+    ) -> Result<FindAndModifyReply> {
+        let create = command.statement.may_insert();
+        let namespace = command.namespace.clone();
+        match self.change(cx, &namespace, create, Operation::FindAndModify(command)).await? {
+            (chosen, OperationReply::FindAndModify(reply)) => {
+                chosen.complete();
+                Ok(reply)
+            }
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    async fn change(
+        &self,
+        cx: &OperationContext,
+        namespace: &base::Namespace,
+        create: bool,
+        operation: Operation,
+    ) -> Result<(Chosen, OperationReply)> {
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.at_read_time(cx).await?;
+            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
+            match self
+                .route(&chosen, namespace, create, None, operation.clone())
+                .await
+                .inspect_err(count_conflict)
+            {
+                Ok(reply) => {
+                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
+                    return Ok((chosen, reply));
+                }
+                Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `create` in a transaction. The collection exists at once, for everybody, and stays if the transaction is aborted.
+    pub(crate) async fn create_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: CreateCommand,
+    ) -> Result<()> {
+        let chosen = self.at_read_time(cx).await?;
+        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
+        let namespace = command.namespace.clone();
+        if self.has_documents_in_snapshot(&chosen, &namespace).await? {
+            return Err(Error::new(
+                Code::NAMESPACE_EXISTS,
+                format!("Collection {namespace} already exists."),
+            ));
+        }
+        self.controller.create(&now, command).await?;
+        self.note_created(&chosen, &namespace).await?;
+        if let (Some(writes), Some(record)) =
+            (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
+        {
+            // Also if an earlier attempt has left it.
+            writes.add_new(record.id);
+        }
+        chosen.complete();
+        Ok(())
+    }
+
+    /// `createIndexes` in a transaction, for a collection that it has created. For others, the indexes must exist.
+    pub(crate) async fn create_indexes_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: CreateIndexesCommand,
+    ) -> Result<CreateIndexesReply> {
+        let chosen = self.at_read_time(cx).await?;
+        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
+        let namespace = command.namespace.clone();
+        let existing = self.cluster.collection_for(&chosen, &namespace).await?;
+        let is_old = |id| chosen.at.writes().is_some_and(|writes| !writes.is_new(id));
+        let has_all = |record: &CollectionRecord| {
+            command.indexes.iter().all(|wanted| live_indexes(record).any(|index| index.name == wanted.name))
+        };
+        if existing.is_some_and(|record| is_old(record.id) && !has_all(&record)) {
+            let message = format!(
+                "Cannot create new indexes on existing collection {namespace} in a multi-document transaction."
+            );
+            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
+        }
+        let reply = self.controller.create_indexes(&now, command).await?;
+        self.note_created(&chosen, &namespace).await?;
+        chosen.complete();
+        Ok(reply)
+    }
+
+    /// Whether a collection is too old to be created in a transaction. An empty one is not: an aborted attempt of the same
+    /// transaction may have left it, and the next attempt must be able to succeed.
+    async fn has_documents_in_snapshot(&self, cx: &OperationContext, namespace: &Namespace) -> Result<bool> {
+        let Some(at) = cx.at.chosen() else { return Ok(false) };
+        let cx = OperationContext { at: ReadAt::Time(Arc::new(at.with_writes(None))), ..cx.clone() };
+        let read = ReadSpec { limit: Some(1), ..ReadSpec::default() };
+        let command = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
+        Ok(!self.find(&cx, command).await?.batch.is_empty())
+    }
+
+    async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
+        match self.cluster.collection(namespace).await? {
+            Some(record) => self.cluster.note_new_collection(cx, &record).await,
+            None => Ok(()),
+        }
+    }
+
+    /// `getMore` in a transaction.
+    pub(crate) async fn get_more_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: GetMoreCommand,
+    ) -> Result<CursorReply> {
+        let chosen = self.at_read_time(cx).await?;
+        let reply = self.get_more(&chosen, command).await?;
+        chosen.complete();
+        Ok(reply)
+    }
+}

@@ -1,0 +1,165 @@
+//! The open cursors of this node's clients, and the sizes of their batches.
+//!
+//! A `getMore` takes its cursor out, fills a batch from it, and hands it back (`get_more`). Always holds: the memory of a batch
+//! is reserved before it becomes a reply.
+
+use std::sync::Arc;
+
+use base::limits::{BATCH_BYTES_MAX, CURSORS_MAX, CURSORS_PER_CONNECTION_MAX, FIRST_BATCH_DOCUMENTS};
+use base::{Reservation, Result, Timestamp};
+use document::DocBuf;
+
+use super::aggregate::AggregateCursor;
+use super::gather::{BatchSize, Gather};
+use super::tail::Tail;
+use crate::OperationContext;
+use crate::cluster::Cluster;
+use crate::command::{CursorId, CursorReply, FindCommand, GetMoreCommand, ScanCommand, ScanSize};
+use crate::cursor::{OpenCursor, Registry};
+
+/// The rest of a client's result.
+pub(crate) enum Cursor {
+    /// Of a find.
+    Find(Box<Gather>),
+    /// Of an aggregation.
+    Aggregate(Box<AggregateCursor>),
+    /// Of a find that continues with documents that are inserted later.
+    Tail(Box<Tail>),
+}
+
+/// See the module's comment.
+pub(crate) struct Cursors {
+    cluster: Arc<Cluster>,
+    registry: Registry<Cursor>,
+}
+
+impl Cursors {
+    pub(super) fn new(cluster: Arc<Cluster>) -> Cursors {
+        Cursors { cluster, registry: Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX) }
+    }
+
+    /// The registry, in which cursors are counted and closed.
+    pub(crate) fn registry(&self) -> &Registry<Cursor> {
+        &self.registry
+    }
+
+    /// Registers the rest of an operation's result.
+    pub(super) fn open(
+        &self,
+        cx: &OperationContext,
+        namespace: String,
+        mut cursor: Cursor,
+    ) -> Result<CursorId> {
+        cursor.detach();
+        let (connection, session, user) = (cx.connection, cx.session, cx.user);
+        let (inputs, plans) = (cx.inputs.clone(), cx.offload.plan_statistics());
+        let open = OpenCursor { namespace, connection, session, user, inputs, plans, cursor };
+        let id = self.registry.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())?;
+        if cx.keeps_cursor {
+            self.registry.keep(id);
+        }
+        Ok(id)
+    }
+
+    /// Takes a cursor out for a `getMore`, which then reports its plans. Fails like [`Registry::take`].
+    pub(super) fn take(&self, cx: &OperationContext, command: &GetMoreCommand) -> Result<OpenCursor<Cursor>> {
+        let open = self.registry.take(command.cursor, &command.namespace, cx)?;
+        if let Some(earlier) = &open.plans {
+            cx.offload.record(|plans| plans.add_stages_of(earlier));
+        }
+        Ok(open)
+    }
+
+    /// The reply to a `getMore` that has filled `batch`. The cursor stays open only if there may be `more`.
+    pub(super) fn hand_back(
+        &self,
+        cx: &OperationContext,
+        command: GetMoreCommand,
+        mut open: OpenCursor<Cursor>,
+        batch: Vec<DocBuf>,
+        more: Result<bool>,
+        read_time: Option<Timestamp>,
+    ) -> Result<CursorReply> {
+        let filled = more.and_then(|more| self.reserve(&batch).map(|memory| (more, memory)));
+        let (more, memory) = filled.inspect_err(|_| self.registry.finish(command.cursor))?;
+        let stays_open = if more {
+            open.plans = cx.offload.plan_statistics();
+            self.registry.put_back(command.cursor, open, self.cluster.clock.monotonic())
+        } else {
+            self.registry.finish(command.cursor);
+            false
+        };
+        let cursor = stays_open.then_some(command.cursor);
+        Ok(CursorReply { cursor, namespace: command.namespace, batch, memory, read_time })
+    }
+
+    /// `killCursors`. Returns the cursors that were open, each once. Closes none if one belongs to another user and is on no
+    /// namespace that `may_close` selects.
+    pub(crate) fn kill_for_client(
+        &self,
+        cx: &OperationContext,
+        cursors: &[CursorId],
+        may_close: &(dyn for<'n> Fn(&'n str) -> bool + Send + Sync),
+    ) -> Result<Vec<CursorId>> {
+        self.registry.check_users(cursors, cx.user, may_close)?;
+        Ok(cursors.iter().copied().filter(|cursor| self.registry.kill(*cursor)).collect())
+    }
+
+    /// Reserves the memory of the documents in a reply. Fails with `ExceededMemoryLimit` (146).
+    pub(super) fn reserve(&self, batch: &[DocBuf]) -> Result<Reservation> {
+        let memory = self.cluster.memory.reservation();
+        memory.grow(batch.iter().map(|document| document.bytes().len()).sum())?;
+        Ok(memory)
+    }
+}
+
+impl Cursor {
+    /// The time of the snapshot that it reads.
+    pub(super) fn read_time(&self) -> Option<Timestamp> {
+        match self {
+            Cursor::Find(gather) => gather.read_time(),
+            Cursor::Aggregate(aggregate) => aggregate.read_time(),
+            Cursor::Tail(_) => None,
+        }
+    }
+
+    /// Prepares the cursor for being open between requests.
+    fn detach(&mut self) {
+        match self {
+            Cursor::Find(gather) => gather.detach(),
+            Cursor::Aggregate(aggregate) => aggregate.detach(),
+            Cursor::Tail(tail) => tail.detach(),
+        }
+    }
+}
+
+/// The size of a first batch.
+pub(crate) fn first_batch(batch_size: Option<u64>) -> BatchSize {
+    let documents = batch_size.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+    BatchSize { documents_max: documents.unwrap_or(FIRST_BATCH_DOCUMENTS), bytes_max: BATCH_BYTES_MAX }
+}
+
+/// The size of a later batch. Without a `batchSize`, or with 0, it is as much as fits.
+pub(super) fn next_batch(batch_size: Option<u64>) -> BatchSize {
+    let documents =
+        batch_size.filter(|size| *size > 0).map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+    BatchSize { documents_max: documents.unwrap_or(usize::MAX), bytes_max: BATCH_BYTES_MAX }
+}
+
+/// The scan that each shard executes for a find, and whether the client wants only the first batch.
+pub(crate) fn scan_of(command: FindCommand, size: &BatchSize) -> (ScanCommand, bool) {
+    let scan = ScanCommand {
+        namespace: command.namespace,
+        read: command.read,
+        pipeline: Vec::new(),
+        ranked: false,
+        after: None,
+        scopes: Vec::new(),
+        size: ScanSize { documents_max: size.documents_max as u64, bytes_max: size.bytes_max as u64 },
+        keep: !command.single_batch,
+        tail_wait_ms: None,
+        annotated: false,
+        rearranged: false,
+    };
+    (scan, command.single_batch)
+}
