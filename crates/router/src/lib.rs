@@ -32,7 +32,10 @@ mod coordinator;
 mod node;
 mod backend;
 
-pub use backend::Backend;
+pub use backend::{
+    AccessBackend, Backend, ClusterBackend, CursorBackend, DefinitionBackend, ExecutionBackend,
+    MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
+};
 pub use cluster::client_operations::{ClientOperations, OperationId};
 pub use cluster::retry::{aborts_transaction, ends_command};
 pub use cluster::shard_machine::{Host, ShardHandle, ShardMachine};

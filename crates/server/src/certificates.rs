@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::versions::ACCESS_CONTROL;
 use catalog::{AuthorityRecord, Catalog, TrustChange};
 use parking_lot::Mutex;
-use router::{Backend, Host, Router};
+use router::{AccessBackend, Host, Router};
 use rpc::{MemberSecurity, Security};
 use storage::{DataDirectory, Identity};
 use tls::{Authority, ClientAcceptor, Credential, certificates_to_pem, node_name};

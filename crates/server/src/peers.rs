@@ -15,7 +15,7 @@ use replica::SnapshotReceiver;
 use replica::snapshot::{NotInstalled, SnapshotHeader};
 use router::Host;
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
-use router::{Backend, Router};
+use router::{AccessBackend, Router};
 use rpc::{Applicant, Greeting, JoinReply, JoinRequest, Service};
 use storage::{Fault, Identity};
 use tls::{Fingerprint, node_name};

@@ -31,7 +31,7 @@ pub struct NodeProgress {
 }
 
 impl Controller {
-    /// Changes users and roles. See [`crate::Backend::change_access`].
+    /// Changes users and roles. See [`crate::AccessBackend::change_access`].
     pub(crate) async fn change_access(
         &self,
         change: &(dyn for<'a> Fn(&'a Access) -> Result<AccessChange> + Send + Sync),
@@ -45,7 +45,7 @@ impl Controller {
         self.cluster.catalog_now().await.map(drop)
     }
 
-    /// Changes settings. See [`crate::Backend::change_settings`].
+    /// Changes settings. See [`crate::ClusterBackend::change_settings`].
     pub(crate) async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
         self.cluster.change_catalog(Command::ChangeSettings { changes }).await?;
         self.cluster.catalog_now().await.map(drop)

@@ -60,7 +60,7 @@ impl Coordinator {
         Ok(CursorReply { cursor, namespace, batch, memory, read_time: cx.at.shown_time() })
     }
 
-    /// See [`crate::Backend::cursor_over`].
+    /// See [`crate::CursorBackend::cursor_over`].
     pub(crate) async fn cursor_over(
         &self,
         cx: &OperationContext,

@@ -341,7 +341,7 @@ impl Coordinator {
         self.routed_document(cx, namespace.clone(), Operation::Validate(namespace)).await
     }
 
-    /// See [`crate::Backend::await_copies`].
+    /// See [`crate::WriteBackend::await_copies`].
     pub(crate) async fn await_copies(
         &self,
         cx: &OperationContext,

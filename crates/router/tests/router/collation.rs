@@ -10,7 +10,7 @@ use router::command::{
     AggregateCommand, CreateCommand, CreateIndexesCommand, ExplainCommand, FindCommand, ReadSpec, Verbosity,
     WriteStatement,
 };
-use router::{Backend, ShardRequest};
+use router::{DefinitionBackend, ReadBackend, ShardRequest, ShardingBackend};
 
 use crate::support::{Node, encode, matching, one, set, things};
 

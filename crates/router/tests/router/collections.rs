@@ -2,8 +2,8 @@
 
 use base::{Code, Namespace};
 use bson::doc;
-use router::Backend;
 use router::command::{FindCommand, GetMoreCommand, ReadSpec, RenameCommand, RenameTarget, WriteCommand};
+use router::{CursorBackend, DefinitionBackend, WriteBackend};
 
 use crate::support::{Node, insertion, things};
 

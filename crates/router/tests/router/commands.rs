@@ -5,11 +5,11 @@ use bson::{Bson, Document, bson, doc};
 use catalog::{Command, IndexSpec};
 use document::DocBuf;
 use document::sort::SortDirection;
-use router::Backend;
 use router::command::{
     AggregateCommand, CountCommand, ExplainCommand, FindAndModifyCommand, FindCommand, GetMoreCommand,
     IndexSelector, ReadSpec, UpdateSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
 };
+use router::{CursorBackend, DefinitionBackend, MonitoringBackend, ReadBackend, WriteBackend};
 
 use crate::support::{Node, encode, insertion, matching, one, set, set_all, things};
 

@@ -6,7 +6,10 @@ use document::DocBuf;
 use router::command::{
     AggregateCommand, CountCommand, DistinctCommand, FindCommand, GetMoreCommand, ReadSpec,
 };
-use router::{Backend, ShardRequest, ShardSelector};
+use router::{
+    ClusterBackend, CursorBackend, DefinitionBackend, MonitoringBackend, ReadBackend, ShardRequest,
+    ShardSelector, ShardingBackend,
+};
 
 use crate::support::{Node, encode, matching, things};
 

@@ -11,7 +11,7 @@ use query::evaluate::{ShardCommand, TransactionChanges, TransactionCommand};
 use query::transaction::{DocumentChange, ShardAddress, TransactionId, TransactionStep};
 use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand, WriteReply, WriteStatement};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{Backend, OperationContext};
+use router::{ExecutionBackend, OperationContext, TransactionBackend, WriteBackend};
 
 use crate::support::{Node, insertion, matching, one, set, set_all, things, updating};
 

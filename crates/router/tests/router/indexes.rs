@@ -11,7 +11,9 @@ use router::command::{
     ChangeIndexCommand, ChangedIndex, CreateCommand, CreateIndexesCommand, ExplainCommand, FindCommand,
     IndexChange, IndexSelector, ReadSpec, Verbosity, WriteStatement,
 };
-use router::{Backend, ShardRequest};
+use router::{
+    ClusterBackend, DefinitionBackend, MonitoringBackend, ReadBackend, ShardRequest, ShardingBackend,
+};
 
 use crate::support::{Node, encode, matching, one, things};
 

@@ -8,7 +8,7 @@ use base::Code;
 use bson::{Document, doc};
 use catalog::IndexSpec;
 use document::sort::SortDirection::Ascending;
-use router::Backend;
+use router::DefinitionBackend;
 use router::command::{CreateIndexesCommand, WriteReply, WriteStatement};
 
 use crate::support::{Node, matching, set, things};

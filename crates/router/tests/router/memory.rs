@@ -2,8 +2,8 @@
 
 use base::Code;
 use bson::{Bson, Document, bson, doc};
-use router::Backend;
 use router::command::{AggregateCommand, FindCommand, GetMoreCommand, ReadSpec};
+use router::{CursorBackend, ReadBackend};
 
 use crate::support::{Node, matching, things};
 

@@ -2,7 +2,10 @@
 
 use bson::doc;
 use router::command::{CountCommand, FindCommand, GetMoreCommand, ReadSpec, WriteCommand};
-use router::{Backend, OperationContext, QueryMetrics, offload};
+use router::{
+    CursorBackend, ExecutionBackend, MonitoringBackend, OperationContext, QueryMetrics, ReadBackend,
+    WriteBackend, offload,
+};
 
 use crate::support::{Node, encode, matching, set, set_all, things, updating};
 

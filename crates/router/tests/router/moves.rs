@@ -5,7 +5,7 @@ use bson::doc;
 use futures::future::join_all;
 use router::command::{FindAndModifyCommand, UpdateStatement, WriteCommand};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{Backend, OperationContext};
+use router::{OperationContext, TransactionBackend, WriteBackend};
 
 use crate::support::{Node, insertion, set, set_all, things, updating};
 

@@ -6,10 +6,10 @@ use base::Code;
 use bson::{Document, doc};
 use catalog::{CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation};
 use document::DocBuf;
-use router::Backend;
 use router::command::{
     CreateCommand, CursorId, CursorReply, FindCommand, GetMoreCommand, ReadSpec, Tailable, WriteCommand,
 };
+use router::{CursorBackend, DefinitionBackend, MonitoringBackend, ReadBackend, WriteBackend};
 
 use crate::support::{Node, encode, insertion, set, set_all, things};
 

@@ -3,9 +3,9 @@
 use base::Code;
 use bson::{DateTime, Document, doc};
 use catalog::{CollectionOptions, TimeSeries, TimeSpacing, Validation};
-use router::Backend;
 use router::command::{CreateCommand, WriteCommand, WriteReply};
 use router::read_time::{ReadAt, TransactionStatement};
+use router::{DefinitionBackend, TransactionBackend, WriteBackend};
 
 use crate::support::{Node, encode, insertion, things};
 

@@ -7,7 +7,10 @@ use bson::{Binary, Document, doc, spec::BinarySubtype};
 use catalog::access::Credentials;
 use catalog::{AccessChange, AccessName, CappedLimits, CollectionOptions, UserRecord};
 use router::command::{AggregateCommand, CreateCommand, GetMoreCommand, ReadSpec};
-use router::{Backend, ClientOperations, ClientRequest, OperationContext, ShardSelector};
+use router::{
+    AccessBackend, ClientOperations, ClientRequest, CursorBackend, DefinitionBackend, OperationContext,
+    ReadBackend, ShardSelector, ShardingBackend,
+};
 
 use crate::support::{Node, named, things};
 

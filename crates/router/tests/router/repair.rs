@@ -12,7 +12,7 @@ use base::{ReplicaId, ShardId};
 use bson::{Bson, Document, doc};
 use query::encoding::TAG_DOCUMENT;
 use router::command::{FindCommand, ReadMode, ReadPreference, ReadSpec, WriteCommand};
-use router::{Backend, OperationContext};
+use router::{MonitoringBackend, OperationContext, ReadBackend, WriteBackend};
 use storage::fault::FaultKind;
 use storage::{KeyspaceName, KvBatch, KvOp, Store};
 use tokio::time::sleep;

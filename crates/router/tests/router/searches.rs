@@ -2,7 +2,7 @@
 
 use base::Code;
 use bson::{Bson, Document, doc};
-use router::{Backend, SearchIndexChange, SearchIndexSelector, ShardSelector};
+use router::{DefinitionBackend, SearchIndexChange, SearchIndexSelector, ShardSelector, ShardingBackend};
 
 use crate::support::{Node, things};
 

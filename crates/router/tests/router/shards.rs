@@ -8,7 +8,10 @@ use router::command::{
     CountCommand, DistinctCommand, ExplainCommand, FindAndModifyCommand, FindCommand, GetMoreCommand,
     ReadSpec, UpdateStatement, Verbosity, WriteCommand, WriteStatement,
 };
-use router::{Backend, OperationContext, ShardRequest, ShardSelector};
+use router::{
+    CursorBackend, MonitoringBackend, OperationContext, ReadBackend, ShardRequest, ShardSelector,
+    ShardingBackend, WriteBackend,
+};
 
 use crate::support::{Node, encode, insertion, matching, one, set, set_all, things};
 

@@ -17,7 +17,10 @@ use router::command::{
     WriteCommand, WriteStatement,
 };
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{Backend, OperationContext, Router, RouterOptions, found_cluster, peer};
+use router::{
+    DefinitionBackend, OperationContext, ReadBackend, Router, RouterOptions, WriteBackend, found_cluster,
+    peer,
+};
 use storage::memory::{MemoryDisk, MemoryLogWriter};
 
 /// A clock that advances with every reading, and numbers that count up. They make runs repeatable.

@@ -3,8 +3,8 @@
 use base::Code;
 use bson::{Document, doc};
 use futures::future::join_all;
-use router::Backend;
 use router::command::{UpdateSpec, UpdateStatement, WriteReply, WriteStatement};
+use router::{DefinitionBackend, TransactionBackend};
 
 use crate::support::{Node, encode, insertion, one, set, set_all, updating};
 

@@ -4,11 +4,11 @@ use base::{Code, Result};
 use bson::{Document, doc};
 use catalog::CollectionOptions;
 use document::{Collation, DocBuf, DocRef};
-use router::Backend;
 use router::command::{
     CountCommand, CreateCommand, CreateIndexesCommand, CreateViewCommand, DistinctCommand, ExplainCommand,
     FindCommand, ReadSpec, Verbosity, ViewChange, WriteCommand,
 };
+use router::{DefinitionBackend, ReadBackend, WriteBackend};
 
 use crate::support::{Node, encode, insertion, matching, named, things};
 

@@ -14,7 +14,7 @@ use document::ShardKey;
 use futures::future::BoxFuture;
 use query::state::ShardState;
 use router::Host;
-use router::{Backend, Router};
+use router::{ClusterBackend, Router};
 use storage::{Direction, KeyRange};
 
 use super::client::THINGS;

@@ -18,7 +18,7 @@ use router::command::{
     IndexSelector, ReadMode, ReadPreference, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteReply,
     WriteStatement,
 };
-use router::{Backend, OperationContext, Router};
+use router::{DefinitionBackend, OperationContext, ReadBackend, Router, WriteBackend};
 
 use super::journals::{JOURNAL, MOVER};
 use super::quiet::QUIET;

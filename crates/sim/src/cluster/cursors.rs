@@ -10,7 +10,7 @@ use bson::{Document, doc};
 use document::DocBuf;
 use futures::future::BoxFuture;
 use router::command::{FindCommand, GetMoreCommand, ReadSpec};
-use router::{Backend, OperationContext, Router};
+use router::{CursorBackend, OperationContext, ReadBackend, Router};
 
 use super::client::{Client, MANY_TAG, THINGS, encode, many_names, namespace};
 use crate::rpc::{CallFailure, call_router};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base::{NodeId, Result};
 use catalog::BalancerSettings;
 use futures::future::BoxFuture;
-use router::{Backend, Router};
+use router::{ClusterBackend, Router};
 
 use super::{check, drain, nodes};
 use crate::faults::{Ending, block_for};

@@ -10,7 +10,7 @@ use bson::doc;
 use futures::future::BoxFuture;
 use router::command::{FindCommand, ReadSpec, WriteCommand, WriteStatement};
 use router::read_time::ReadAt;
-use router::{Backend, OperationContext, Router};
+use router::{OperationContext, ReadBackend, Router};
 use serde_json::{Value, json};
 
 use super::client::{Client, THINGS, Write, encode, namespace, update_statement};

@@ -10,7 +10,7 @@ use base::{Code, NodeId, ShardId};
 use bson::doc;
 use futures::future::BoxFuture;
 use router::command::{FindCommand, ReadSpec};
-use router::{Backend, OperationContext, Router, ShardSelector};
+use router::{OperationContext, ReadBackend, Router, ShardSelector, ShardingBackend};
 
 use super::check;
 use super::client::{encode, namespace};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::{Clock, Code, MonoTime, NodeId, Result};
 use bson::{Document, doc};
 use futures::future::BoxFuture;
-use router::{Backend, OperationContext, Router, ShardRequest, ShardSelector};
+use router::{OperationContext, Router, ShardRequest, ShardSelector, ShardingBackend};
 
 use super::check;
 use super::client::{THINGS, namespace};

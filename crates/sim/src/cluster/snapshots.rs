@@ -11,7 +11,7 @@ use bson::doc;
 use futures::future::BoxFuture;
 use router::command::{FindCommand, ReadMode, ReadPreference, ReadSpec};
 use router::read_time::ReadAt;
-use router::{Backend, OperationContext, Router};
+use router::{ExecutionBackend, OperationContext, ReadBackend, Router};
 
 use super::client::{Client, SHARED, THINGS, encode, namespace};
 use crate::rpc::{CallFailure, call_router};

@@ -11,7 +11,7 @@ use bson::{Document, doc};
 use futures::future::BoxFuture;
 use router::command::{FindCommand, ReadSpec, WriteCommand};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{Backend, OperationContext, Router, aborts_transaction};
+use router::{OperationContext, ReadBackend, Router, TransactionBackend, WriteBackend, aborts_transaction};
 
 use super::client::{Client, SHARED, THINGS, encode, namespace, update_statement};
 use super::snapshots::Pair;

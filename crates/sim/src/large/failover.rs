@@ -14,7 +14,7 @@ use document::DocBuf;
 use futures::future::BoxFuture;
 use router::ShardHandle;
 use router::command::{WriteCommand, WriteStatement};
-use router::{Backend, OperationContext, Router};
+use router::{OperationContext, Router, WriteBackend};
 use tokio::time::Instant;
 
 use super::layout::Layout;

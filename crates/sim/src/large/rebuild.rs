@@ -10,7 +10,7 @@ use std::time::Duration;
 use base::NodeId;
 use catalog::{Catalog, ShardPlacement};
 use futures::future::BoxFuture;
-use router::{Backend, Router};
+use router::{ClusterBackend, Router};
 
 use super::counts::Counts;
 use super::failover::primary;

@@ -16,9 +16,12 @@ use catalog::{
 use document::DocBuf;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use router::Backend;
 use router::command::*;
 use router::read_time::ReadAt;
+use router::{
+    AccessBackend, ClusterBackend, CursorBackend, DefinitionBackend, ExecutionBackend, MonitoringBackend,
+    ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
+};
 use router::{
     ClientRequest, CursorMetrics, ExpiryMetrics, NodeProgress, OpenTransaction, QueryMetrics,
     SearchIndexChange, ShardRequest, ShardSelector, TransactionMetrics,
@@ -198,62 +201,28 @@ fn describe_shard(shard: &ShardSelector) -> String {
 }
 
 #[async_trait]
-impl Backend for Recorder {
-    async fn write(&self, cx: &OperationContext, command: WriteCommand) -> Result<WriteReply> {
-        let statements: Vec<String> = command.statements.iter().map(describe_statement).collect();
-        let text = format!(
-            "write {} {{{}}}{}{}",
-            command.namespace,
-            statements.join("} {"),
-            flag("unordered", !command.ordered),
-            ids(&command.statement_ids)
-        );
-        self.record(cx, text)?;
-        let count = |(at, statement): (usize, &WriteStatement)| StatementCount {
-            at,
-            n: 1,
-            n_modified: u64::from(matches!(statement, WriteStatement::Update(_))),
-        };
-        let counts = command.statements.iter().enumerate().map(count).filter(|_| command.counts);
-        let upserts =
-            |statement: &WriteStatement| matches!(statement, WriteStatement::Update(update) if update.upsert);
-        let upserted = command.statements.iter().position(upserts);
-        Ok(WriteReply {
-            n: command.statements.len() as u64,
-            upserted: upserted.map(|index| (index, Bson::Int32(9))).into_iter().collect(),
-            counts: counts.collect(),
-            ..WriteReply::default()
-        })
+impl ExecutionBackend for Recorder {
+    fn spawn_query(&self, task: futures::future::BoxFuture<'static, ()>) {
+        tokio::spawn(task);
     }
 
-    async fn find_and_modify(
-        &self,
-        cx: &OperationContext,
-        command: FindAndModifyCommand,
-    ) -> Result<FindAndModifyReply> {
-        let statement = describe_statement(&command.statement);
-        let text =
-            format!("findAndModify {} {statement}{}", command.namespace, flag("new", command.return_new));
-        self.record(cx, text)?;
-        Ok(FindAndModifyReply { n: 1, updated_existing: Some(true), ..FindAndModifyReply::default() })
+    async fn offload(&self, _: &OperationContext) {}
+
+    fn operation_time(&self) -> base::Timestamp {
+        base::Timestamp { seconds: 1_700_000_000, counter: self.times.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 
-    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.record(cx, format!("commit {token:?}"))
-    }
+    fn observe_cluster_time(&self, _: base::Timestamp) {}
 
-    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.record(cx, format!("abort {token:?}"))
+    fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
+        let of = |session| if ended(session, None) { "ends" } else { "stays" };
+        let (known, unknown) = (of(SESSION), of(SessionId([0; 16])));
+        self.calls.lock().push(format!("session {SESSION:?} {known}, any other {unknown}"));
     }
+}
 
-    fn committed_namespaces(&self, _: &OperationContext) -> Result<Vec<Namespace>> {
-        Ok(vec![Namespace::new("shop", "written")?])
-    }
-
-    fn recovery_token(&self, _: &OperationContext) -> Document {
-        bson::doc! { "collection": 7_i64 }
-    }
-
+#[async_trait]
+impl ReadBackend for Recorder {
     fn find<'a>(
         &'a self,
         cx: &'a OperationContext,
@@ -262,27 +231,6 @@ impl Backend for Recorder {
         let recorded = self.record(cx, describe_find(&command));
         let reply = recorded.map(|()| self.batch(cx, command.namespace.to_string(), command.batch_size));
         Box::pin(ready(reply))
-    }
-
-    async fn get_more(&self, cx: &OperationContext, command: GetMoreCommand) -> Result<CursorReply> {
-        let text =
-            format!("getMore {} {} batch={:?}", command.cursor.0, command.namespace, command.batch_size);
-        self.record(cx, text)?;
-        Ok(self.batch(cx, command.namespace, command.batch_size))
-    }
-
-    fn cursor_inputs(&self, _: CursorId) -> Option<Arc<Vec<Namespace>>> {
-        self.inputs.lock().clone()
-    }
-
-    async fn kill_cursors(
-        &self,
-        cx: &OperationContext,
-        cursors: &[CursorId],
-        _: &(dyn for<'n> Fn(&'n str) -> bool + Send + Sync),
-    ) -> Result<Vec<CursorId>> {
-        self.record(cx, "killCursors".to_owned())?;
-        Ok(cursors.iter().copied().filter(|cursor| *cursor == CURSOR).collect())
     }
 
     async fn count(&self, cx: &OperationContext, command: CountCommand) -> Result<u64> {
@@ -327,6 +275,80 @@ impl Backend for Recorder {
         self.record(cx, format!("explain {verbosity:?} {what}"))?;
         Ok(bson::doc! { "queryPlanner": {} })
     }
+}
+
+#[async_trait]
+impl WriteBackend for Recorder {
+    async fn write(&self, cx: &OperationContext, command: WriteCommand) -> Result<WriteReply> {
+        let statements: Vec<String> = command.statements.iter().map(describe_statement).collect();
+        let text = format!(
+            "write {} {{{}}}{}{}",
+            command.namespace,
+            statements.join("} {"),
+            flag("unordered", !command.ordered),
+            ids(&command.statement_ids)
+        );
+        self.record(cx, text)?;
+        let count = |(at, statement): (usize, &WriteStatement)| StatementCount {
+            at,
+            n: 1,
+            n_modified: u64::from(matches!(statement, WriteStatement::Update(_))),
+        };
+        let counts = command.statements.iter().enumerate().map(count).filter(|_| command.counts);
+        let upserts =
+            |statement: &WriteStatement| matches!(statement, WriteStatement::Update(update) if update.upsert);
+        let upserted = command.statements.iter().position(upserts);
+        Ok(WriteReply {
+            n: command.statements.len() as u64,
+            upserted: upserted.map(|index| (index, Bson::Int32(9))).into_iter().collect(),
+            counts: counts.collect(),
+            ..WriteReply::default()
+        })
+    }
+
+    async fn find_and_modify(
+        &self,
+        cx: &OperationContext,
+        command: FindAndModifyCommand,
+    ) -> Result<FindAndModifyReply> {
+        let statement = describe_statement(&command.statement);
+        let text =
+            format!("findAndModify {} {statement}{}", command.namespace, flag("new", command.return_new));
+        self.record(cx, text)?;
+        Ok(FindAndModifyReply { n: 1, updated_existing: Some(true), ..FindAndModifyReply::default() })
+    }
+
+    async fn await_copies(&self, cx: &OperationContext, namespace: &Namespace, copies: usize) -> Result<()> {
+        self.record(cx, format!("await {copies} copies of {namespace}"))
+    }
+
+    fn copies_max(&self) -> usize {
+        3
+    }
+}
+
+#[async_trait]
+impl CursorBackend for Recorder {
+    async fn get_more(&self, cx: &OperationContext, command: GetMoreCommand) -> Result<CursorReply> {
+        let text =
+            format!("getMore {} {} batch={:?}", command.cursor.0, command.namespace, command.batch_size);
+        self.record(cx, text)?;
+        Ok(self.batch(cx, command.namespace, command.batch_size))
+    }
+
+    fn cursor_inputs(&self, _: CursorId) -> Option<Arc<Vec<Namespace>>> {
+        self.inputs.lock().clone()
+    }
+
+    async fn kill_cursors(
+        &self,
+        cx: &OperationContext,
+        cursors: &[CursorId],
+        _: &(dyn for<'n> Fn(&'n str) -> bool + Send + Sync),
+    ) -> Result<Vec<CursorId>> {
+        self.record(cx, "killCursors".to_owned())?;
+        Ok(cursors.iter().copied().filter(|cursor| *cursor == CURSOR).collect())
+    }
 
     async fn cursor_over(
         &self,
@@ -340,7 +362,31 @@ impl Backend for Recorder {
         *self.documents.lock() = encoded.collect();
         Ok(self.batch(cx, namespace.to_string(), batch_size))
     }
+}
 
+#[async_trait]
+impl TransactionBackend for Recorder {
+    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
+        self.record(cx, format!("commit {token:?}"))
+    }
+
+    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
+        self.record(cx, format!("abort {token:?}"))
+    }
+
+    fn fail_transaction(&self, _: &OperationContext) {}
+
+    fn recovery_token(&self, _: &OperationContext) -> Document {
+        bson::doc! { "collection": 7_i64 }
+    }
+
+    fn committed_namespaces(&self, _: &OperationContext) -> Result<Vec<Namespace>> {
+        Ok(vec![Namespace::new("shop", "written")?])
+    }
+}
+
+#[async_trait]
+impl DefinitionBackend for Recorder {
     async fn create(&self, cx: &OperationContext, command: CreateCommand) -> Result<()> {
         self.record(cx, format!("create {} {}", command.namespace, show(&command.options.to_document())))
     }
@@ -474,42 +520,10 @@ impl Backend for Recorder {
             |(name, definition)| SearchIndexRecord { id: "5f".to_owned(), name, version: 0, definition };
         Ok(indexes.into_iter().map(index).collect())
     }
+}
 
-    async fn collection_stats(&self, cx: &OperationContext, namespace: Namespace) -> Result<CollectionStats> {
-        self.record(cx, format!("stats {namespace}"))?;
-        let indexes = vec![("_id_".to_owned(), 100)];
-        Ok(CollectionStats {
-            documents: 10,
-            data_bytes: 1000,
-            storage_bytes: 2000,
-            indexes,
-            shards: 1,
-            index_uses: Vec::new(),
-            capped: None,
-        })
-    }
-
-    async fn statistics_by_node(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-    ) -> Result<Option<BTreeMap<String, CollectionStats>>> {
-        if namespace.collection != "sharded" {
-            return Ok(None);
-        }
-        self.record(cx, format!("statistics by node {namespace}"))?;
-        let part = |documents: u64| CollectionStats {
-            documents,
-            data_bytes: documents * 100,
-            storage_bytes: documents * 200,
-            indexes: vec![("_id_".to_owned(), 100)],
-            shards: 2,
-            index_uses: Vec::new(),
-            capped: None,
-        };
-        Ok(Some([("n1".to_owned(), part(10)), ("n2".to_owned(), part(20))].into()))
-    }
-
+#[async_trait]
+impl ShardingBackend for Recorder {
     async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
         self.record(cx, format!("shardCollection {}", describe_sharding(&request)))
     }
@@ -562,7 +576,10 @@ impl Backend for Recorder {
         self.record(&OperationContext::default(), what)?;
         Ok("n1".to_owned())
     }
+}
 
+#[async_trait]
+impl ClusterBackend for Recorder {
     async fn balancer_settings(&self) -> Result<BalancerSettings> {
         Ok(BalancerSettings::default())
     }
@@ -596,37 +613,18 @@ impl Backend for Recorder {
         Ok(NodeProgress { state, is_dead: false, replicas: 2, replicas_total: 5, votes_in_catalog: true })
     }
 
-    async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document> {
-        self.record(cx, format!("validate {namespace}"))?;
-        Ok(bson::doc! { "valid": true })
+    fn settings(&self) -> Arc<Settings> {
+        self.settings.lock().clone()
     }
 
-    fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
-        let of = |session| if ended(session, None) { "ends" } else { "stays" };
-        let (known, unknown) = (of(SESSION), of(SessionId([0; 16])));
-        self.calls.lock().push(format!("session {SESSION:?} {known}, any other {unknown}"));
+    async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
+        let mut settings = self.settings.lock();
+        changes.iter().try_for_each(|change| Arc::make_mut(&mut settings).apply(change))
     }
+}
 
-    async fn await_copies(&self, cx: &OperationContext, namespace: &Namespace, copies: usize) -> Result<()> {
-        self.record(cx, format!("await {copies} copies of {namespace}"))
-    }
-
-    fn copies_max(&self) -> usize {
-        3
-    }
-
-    fn spawn_query(&self, task: futures::future::BoxFuture<'static, ()>) {
-        tokio::spawn(task);
-    }
-
-    async fn offload(&self, _: &OperationContext) {}
-
-    fn operation_time(&self) -> base::Timestamp {
-        base::Timestamp { seconds: 1_700_000_000, counter: self.times.fetch_add(1, Ordering::Relaxed) + 1 }
-    }
-
-    fn observe_cluster_time(&self, _: base::Timestamp) {}
-
+#[async_trait]
+impl AccessBackend for Recorder {
     fn access(&self) -> Arc<Access> {
         self.access.lock().clone()
     }
@@ -650,23 +648,6 @@ impl Backend for Recorder {
         Ok(())
     }
 
-    async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>> {
-        self.calls.lock().push(format!("client operations {node:?} {request:?}"));
-        let listed = matches!(request, ClientRequest::List { .. });
-        let slow = bson::doc! { "opid": "n1:7", "op": "query", "secs_running": 9_i64 };
-        let short = bson::doc! { "opid": "n2:8", "op": "command", "secs_running": 0_i64 };
-        Ok(if listed { vec![slow, short] } else { Vec::new() })
-    }
-
-    fn settings(&self) -> Arc<Settings> {
-        self.settings.lock().clone()
-    }
-
-    async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
-        let mut settings = self.settings.lock();
-        changes.iter().try_for_each(|change| Arc::make_mut(&mut settings).apply(change))
-    }
-
     async fn current_trust(&self) -> Result<catalog::Trust> {
         Ok(catalog::Trust::default())
     }
@@ -674,21 +655,48 @@ impl Backend for Recorder {
     async fn change_trust(&self, change: catalog::TrustChange) -> Result<()> {
         self.record(&OperationContext::default(), format!("change_trust {change:?}"))
     }
+}
 
-    async fn health(&self, _: &OperationContext, _: bool) -> Result<Document> {
-        Ok(Document::new())
+#[async_trait]
+impl MonitoringBackend for Recorder {
+    async fn collection_stats(&self, cx: &OperationContext, namespace: Namespace) -> Result<CollectionStats> {
+        self.record(cx, format!("stats {namespace}"))?;
+        let indexes = vec![("_id_".to_owned(), 100)];
+        Ok(CollectionStats {
+            documents: 10,
+            data_bytes: 1000,
+            storage_bytes: 2000,
+            indexes,
+            shards: 1,
+            index_uses: Vec::new(),
+            capped: None,
+        })
     }
 
-    async fn scrub(&self, _: &OperationContext) -> Result<Document> {
-        Ok(Document::new())
+    async fn statistics_by_node(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+    ) -> Result<Option<BTreeMap<String, CollectionStats>>> {
+        if namespace.collection != "sharded" {
+            return Ok(None);
+        }
+        self.record(cx, format!("statistics by node {namespace}"))?;
+        let part = |documents: u64| CollectionStats {
+            documents,
+            data_bytes: documents * 100,
+            storage_bytes: documents * 200,
+            indexes: vec![("_id_".to_owned(), 100)],
+            shards: 2,
+            index_uses: Vec::new(),
+            capped: None,
+        };
+        Ok(Some([("n1".to_owned(), part(10)), ("n2".to_owned(), part(20))].into()))
     }
 
-    async fn survey(&self, _: Option<&str>, _: router::ClientRequest) -> Result<router::Survey> {
-        Ok(router::Survey::default())
-    }
-
-    async fn advise(&self, _: &OperationContext, _: Namespace, _: ReadSpec) -> Option<Document> {
-        None
+    async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document> {
+        self.record(cx, format!("validate {namespace}"))?;
+        Ok(bson::doc! { "valid": true })
     }
 
     async fn cluster_status(&self) -> Document {
@@ -707,18 +715,32 @@ impl Backend for Recorder {
         }
     }
 
-    fn fail_transaction(&self, _: &OperationContext) {}
-
-    fn transaction_metrics(&self) -> TransactionMetrics {
-        TransactionMetrics::default()
+    async fn health(&self, _: &OperationContext, _: bool) -> Result<Document> {
+        Ok(Document::new())
     }
 
-    fn open_transactions(&self) -> Vec<OpenTransaction> {
-        Vec::new()
+    async fn scrub(&self, _: &OperationContext) -> Result<Document> {
+        Ok(Document::new())
     }
 
-    fn expiry_metrics(&self) -> ExpiryMetrics {
-        ExpiryMetrics { deleted_documents: 3, passes: 2 }
+    async fn survey(&self, _: Option<&str>, _: router::ClientRequest) -> Result<router::Survey> {
+        Ok(router::Survey::default())
+    }
+
+    async fn advise(&self, _: &OperationContext, _: Namespace, _: ReadSpec) -> Option<Document> {
+        None
+    }
+
+    async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>> {
+        self.calls.lock().push(format!("client operations {node:?} {request:?}"));
+        let listed = matches!(request, ClientRequest::List { .. });
+        let slow = bson::doc! { "opid": "n1:7", "op": "query", "secs_running": 9_i64 };
+        let short = bson::doc! { "opid": "n2:8", "op": "command", "secs_running": 0_i64 };
+        Ok(if listed { vec![slow, short] } else { Vec::new() })
+    }
+
+    fn open_cursors(&self) -> usize {
+        0
     }
 
     fn cursor_metrics(&self) -> CursorMetrics {
@@ -735,7 +757,15 @@ impl Backend for Recorder {
         }
     }
 
-    fn open_cursors(&self) -> usize {
-        0
+    fn expiry_metrics(&self) -> ExpiryMetrics {
+        ExpiryMetrics { deleted_documents: 3, passes: 2 }
+    }
+
+    fn transaction_metrics(&self) -> TransactionMetrics {
+        TransactionMetrics::default()
+    }
+
+    fn open_transactions(&self) -> Vec<OpenTransaction> {
+        Vec::new()
     }
 }

@@ -9,7 +9,7 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
 use catalog::access::{AccessChange, AccessName, Credentials, Restriction, ScramCredential, UserRecord};
 use ring::{digest, hmac, pbkdf2};
-use router::Backend;
+use router::AccessBackend;
 
 use super::recorder::Recorder;
 

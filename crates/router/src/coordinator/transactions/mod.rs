@@ -177,14 +177,14 @@ impl Transactions {
         }
     }
 
-    /// See [`crate::Backend::fail_transaction`].
+    /// See [`crate::TransactionBackend::fail_transaction`].
     pub(crate) fn fail(&self, cx: &OperationContext) {
         if let (Ok(session), Ok(number)) = (session_of(cx), number_of(cx)) {
             self.registry.abort(session, number);
         }
     }
 
-    /// See [`crate::Backend::commit_transaction`].
+    /// See [`crate::TransactionBackend::commit_transaction`].
     pub(crate) async fn commit(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let now = self.cluster.clock.monotonic();
@@ -232,7 +232,7 @@ impl Transactions {
         }
     }
 
-    /// See [`crate::Backend::abort_transaction`].
+    /// See [`crate::TransactionBackend::abort_transaction`].
     pub(crate) async fn abort(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
         let (session, number) = (session_of(cx)?, number_of(cx)?);
         let known = self.registry.find(session, cx.user, number, self.cluster.clock.monotonic());
@@ -415,7 +415,7 @@ impl Transactions {
         }));
     }
 
-    /// See [`crate::Backend::committed_namespaces`].
+    /// See [`crate::TransactionBackend::committed_namespaces`].
     pub(crate) fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
         let id = TransactionId { session: session_of(cx)?, number: number_of(cx)? };
         let collections = self.registry.written_collections(id).ok_or_else(|| {
@@ -427,7 +427,7 @@ impl Transactions {
         Ok(records.map(|record| record.namespace.clone()).collect())
     }
 
-    /// See [`crate::Backend::recovery_token`].
+    /// See [`crate::TransactionBackend::recovery_token`].
     pub(crate) fn recovery_token(&self, cx: &OperationContext) -> Document {
         let anchor = session_of(cx).and_then(|session| {
             let phase =

@@ -7,7 +7,7 @@ use futures::join;
 use query::transaction::TransactionStep::{self, Commit, Forget, Prepare, Resolve};
 use router::command::{ReadSpec, WriteStatement};
 use router::peer::PeerRequest;
-use router::{Backend, FIRST_NODE};
+use router::{FIRST_NODE, ShardingBackend};
 
 use super::Outcome;
 use super::fixture::{

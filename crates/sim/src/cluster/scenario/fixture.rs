@@ -15,7 +15,10 @@ use query::transaction::TransactionStep;
 use router::command::{FindCommand, ReadSpec, WriteCommand, WriteReply, WriteStatement};
 use router::peer::{Operation, PeerRequest, Peers};
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{Backend, FIRST_NODE, OperationContext, Router, ShardSelector, aborts_transaction};
+use router::{
+    ClusterBackend, DefinitionBackend, FIRST_NODE, OperationContext, ReadBackend, Router, ShardSelector,
+    ShardingBackend, TransactionBackend, WriteBackend, aborts_transaction,
+};
 
 use super::Outcome;
 use crate::boot::{self, peers::PeerConnections};

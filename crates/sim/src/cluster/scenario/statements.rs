@@ -9,7 +9,9 @@ use futures::join;
 use query::transaction::TransactionStep;
 use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
 use router::peer::Operation;
-use router::{Backend, FIRST_NODE, ShardRequest};
+use router::{
+    DefinitionBackend, FIRST_NODE, ShardRequest, ShardingBackend, TransactionBackend, WriteBackend,
+};
 
 use super::Outcome;
 use super::fixture::{

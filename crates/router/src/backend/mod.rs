@@ -1,0 +1,57 @@
+//! The router's operations as traits, so that callers such as `wire` can be tested with another implementation.
+//!
+//! Each file has one trait and its implementation for [`crate::Router`], which chooses the role that does the work.
+//!
+//! The futures are boxed. Each crate that awaits the future of an `async` function compiles it again, and these
+//! futures contain the whole router.
+
+mod access;
+mod cluster;
+mod cursors;
+mod definitions;
+mod execution;
+mod monitoring;
+mod reads;
+mod sharding;
+mod transactions;
+mod writes;
+
+pub use access::AccessBackend;
+pub use cluster::ClusterBackend;
+pub use cursors::CursorBackend;
+pub use definitions::DefinitionBackend;
+pub use execution::ExecutionBackend;
+pub use monitoring::MonitoringBackend;
+pub use reads::ReadBackend;
+pub use sharding::ShardingBackend;
+pub use transactions::TransactionBackend;
+pub use writes::WriteBackend;
+
+/// The operations that client commands use. Errors are for the client.
+pub trait Backend:
+    ExecutionBackend
+    + ReadBackend
+    + WriteBackend
+    + CursorBackend
+    + TransactionBackend
+    + DefinitionBackend
+    + ShardingBackend
+    + ClusterBackend
+    + AccessBackend
+    + MonitoringBackend
+{
+}
+
+impl<T> Backend for T where
+    T: ExecutionBackend
+        + ReadBackend
+        + WriteBackend
+        + CursorBackend
+        + TransactionBackend
+        + DefinitionBackend
+        + ShardingBackend
+        + ClusterBackend
+        + AccessBackend
+        + MonitoringBackend
+{
+}

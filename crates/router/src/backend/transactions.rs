@@ -1,0 +1,50 @@
+//! The end of multi-document transactions. Their statements are reads and writes with a transaction in the context.
+
+use async_trait::async_trait;
+use base::{Namespace, Result};
+use bson::Document;
+
+use crate::Router;
+use crate::command::OperationContext;
+
+/// The part of [`Backend`](super::Backend) for transactions.
+#[async_trait]
+pub trait TransactionBackend: Send + Sync + 'static {
+    /// Commits the transaction of the context. On return, its writes are fsynced on a majority. `token` is the recovery token
+    /// that the client has got from the node that ran the transaction. Fails with `NoSuchTransaction` (251) if the transaction
+    /// is aborted, and with `WriteConflict` (112) if its documents were changed since it began. After other errors, the outcome
+    /// is unknown, and the call can be repeated, also on another node.
+    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
+    /// Aborts the transaction of the context. Fails with `NoSuchTransaction` (251) if there is none.
+    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
+    /// Aborts the transaction of the context because a statement has failed, unless its commit was sent.
+    fn fail_transaction(&self, cx: &OperationContext);
+    /// What the client needs to commit the transaction of the context through another node.
+    fn recovery_token(&self, cx: &OperationContext) -> Document;
+    /// The collections that the committed transaction of the context has written to. Fails with `WriteConcernFailed` (64) if
+    /// another node has executed it.
+    fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>>;
+}
+
+#[async_trait]
+impl TransactionBackend for Router {
+    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
+        self.coordinator.transactions.commit(cx, token).await
+    }
+
+    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
+        self.coordinator.transactions.abort(cx, token).await
+    }
+
+    fn fail_transaction(&self, cx: &OperationContext) {
+        self.coordinator.transactions.fail(cx);
+    }
+
+    fn recovery_token(&self, cx: &OperationContext) -> Document {
+        self.coordinator.transactions.recovery_token(cx)
+    }
+
+    fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>> {
+        self.coordinator.transactions.committed_namespaces(cx)
+    }
+}
