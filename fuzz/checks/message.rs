@@ -1,11 +1,11 @@
-//! Properties of the decoding of messages that hold for arbitrary input. The tests of `wire` run the same functions on
+//! Properties of the decoding of messages that hold for arbitrary input. The tests of `protocol` run the same functions on
 //! `fuzz/corpus`.
 //!
 //! The input is a message, which is an OP_COMPRESSED one for `decompression`.
 
 use bytes::Bytes;
-use wire::compression;
-use wire::message::{Header, parse_op_msg, parse_op_query};
+use protocol::compression;
+use protocol::message::{Header, parse_op_msg, parse_op_query};
 
 /// Runs the check of a fuzz target. Panics if a property is violated.
 pub(crate) fn run(target: &str, data: &[u8]) {

@@ -4,8 +4,8 @@
 //! client's CPU time.
 
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
+use client::{Client, ClientError, ClientTransaction};
 use document::DocBuf;
-use wire::client::{Client, ClientError, ClientTransaction};
 
 use crate::shell::execute;
 use crate::shell::request::{self, Request};

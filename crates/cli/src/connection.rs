@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
+use client::{Client, ClientError, ConnectionString};
 use console::Term;
-use wire::client::{Client, ClientError, ConnectionString};
 
 use crate::failure::Failure;
 

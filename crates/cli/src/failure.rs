@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use wire::client::ClientError;
+use client::ClientError;
 
 /// A failure that ends a subcommand.
 #[derive(Debug)]

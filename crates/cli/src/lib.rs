@@ -3,7 +3,7 @@
 //!
 //! `src/main.rs` calls [`main`]. Each subcommand has its own file in `command`. `shell` has the language and the line
 //! editor, `literal` the relaxed JSON that the shell and the command line accept, and `bench` the load generator. All
-//! communication with servers uses the wire protocol through `wire::client`; there is no private interface. Only this
+//! communication with servers uses the wire protocol through `client`; there is no private interface. Only this
 //! crate and `server` print.
 
 mod bench;

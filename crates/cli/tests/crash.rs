@@ -24,9 +24,9 @@ use std::time::Duration;
 use bson::{Document, RawDocumentBuf, doc, rawdoc};
 use cli::collection::Collection;
 use cli::shell::request;
+use client::{Client, ClientError, ConnectionString};
 use process::{NodeFiles, NodeProcess};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use wire::client::{Client, ClientError, ConnectionString};
 
 const WRITERS: usize = 4;
 const BATCH: usize = 20;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use base::versions::SUPPORTED;
 use bson::{Bson, Document, doc};
+use client::{Client, ConnectionString};
 use flate2::read::GzDecoder;
-use wire::client::{Client, ConnectionString};
 
 use crate::process::{NodeFiles, NodeProcess};
 

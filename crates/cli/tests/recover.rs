@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use base::Code;
 use bson::{Document, doc};
-use wire::client::{Client, ClientError, ConnectionString};
+use client::{Client, ClientError, ConnectionString};
 
 use crate::manual::Section;
 use crate::process::{Finished, NodeFiles, NodeProcess, run, run_with_password};

@@ -2,7 +2,7 @@
 
 use base::Code;
 use bson::{Bson, Document, bson, doc};
-use wire::client::{Client, ConnectionString};
+use client::{Client, ConnectionString};
 
 use crate::process::NodeProcess;
 

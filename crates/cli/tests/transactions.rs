@@ -2,7 +2,7 @@
 
 use base::Code;
 use bson::{Document, doc};
-use wire::client::{Client, ClientTransaction, ConnectionString};
+use client::{Client, ClientTransaction, ConnectionString};
 
 use crate::process::{NodeProcess, run};
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use access::audit::AuditLog;
 use tokio::signal::unix::{SignalKind, signal};
-use wire::audit::AuditLog;
 
 use crate::Failure;
 

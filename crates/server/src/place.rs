@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use base::versions::SUPPORTED;
 use base::{Entropy, NodeId};
+use client::{Client, ConnectionString};
 use router::FIRST_NODE;
 use router::peer::PeerFailure;
 use rpc::{InvitationSecret, JoinReply, JoinRequest, Security};
 use storage::Identity;
 use tls::{Credential, Expected};
 use tracing::{info, warn};
-use wire::client::{Client, ConnectionString};
 
 use crate::options::Settings;
 use crate::peers::{ROUTER_ROLE, STORAGE_ROLE};

@@ -78,7 +78,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let wire_settings = wire::Settings {
         connections_max: settings.max_connections.min(FileLimits::claim()?.clients),
         authorization: settings.auth,
-        cluster_secret: wire::ClusterSecret(
+        cluster_secret: access::conversation::ClusterSecret(
             [OsEntropy.next_u64(), OsEntropy.next_u64()].map(u64::to_be_bytes).concat(),
         ),
         audit_log: audit::open(settings.audit_log.as_deref())?,

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use bson::{Document, doc};
+use protocol::literal::parse_document;
 use server::{Options, SecurityOptions, Server, TlsMode};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use wire::literal::parse_document;
 
 use crate::support::{ask, await_reply, endless_read, options, parts};
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use bson::{Bson, Document, doc};
+use protocol::literal::parse_document;
 use server::{Options, Server};
 use tokio::net::TcpStream;
-use wire::literal::parse_document;
 
 use crate::support::{ask, await_reply, endless_read, options, parts, reply, send};
 

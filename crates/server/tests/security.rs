@@ -4,10 +4,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::options;
 use bson::{Document, doc};
+use client::{Client, ConnectionString};
 use server::{Failure, Options, SecurityOptions, Server, TlsMode};
-use wire::client::{Client, ConnectionString};
+
+use crate::support::options;
 
 /// Timeout for all waits, far longer than necessary.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,24 +9,26 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use access::conversation::authentication_failed;
+use access::restrictions;
 use base::{Code, Error, Interrupt, InterruptReason, Reservation, Result};
 use bson::{Bson, Document, doc};
 use bytes::Bytes;
 use catalog::{AccessName, UserRecord};
 use document::DocBuf;
 use futures::future::BoxFuture;
+use protocol::literal::{self, json};
+use protocol::message::{self, MessageError, Request};
+use protocol::reply::Reply;
+use protocol::sasl::{binary, payload};
+use protocol::scram::{Keys, Mechanism, ServerChallenge, first_message, last_message, prepare};
 use tokio::sync::Semaphore;
 
-use crate::authentication::credentials::prepare;
-use crate::authentication::scram::{Keys, Mechanism, ServerChallenge, first_message, last_message};
-use crate::authentication::{authentication_failed, restrictions};
-use crate::client::sign_in::{binary, payload};
-use crate::departure::{Departure, outlives_client};
+use crate::clients::Client;
+use crate::command::outlives_client;
+use crate::departure::Departure;
 use crate::dispatch::{self, Outcome};
-use crate::literal::{self, json};
-use crate::message::{self, MessageError, Request};
-use crate::reply::Reply;
-use crate::state::{Client, WireState, stop_requested};
+use crate::state::{WireState, stop_requested};
 
 /// The name of the application in `currentOp` and in the log.
 const APPLICATION: &str = "psdb console";

@@ -11,8 +11,9 @@ use document::filter::Filter;
 use document::update::Update;
 use document::{DocRef, Value, Variables};
 
+use crate::call::Spec;
 use crate::command::unsupported::UNSUPPORTED;
-use crate::command::{STATEMENTS, Spec, TABLE};
+use crate::command::{STATEMENTS, TABLE};
 use crate::fields::{Field, GENERIC, Support, Unless};
 
 const INTRODUCTION: &str = "\

@@ -13,17 +13,18 @@ use std::time::Duration;
 use base::limits::MESSAGE_BYTES_MAX;
 use base::{Error, Interrupt, InterruptReason, Reservation};
 use bytes::{Bytes, BytesMut};
+use protocol::compression::{self, Compressor};
+use protocol::message::{self, HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request};
+use protocol::reply::Reply;
 use tls::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::sync::{oneshot, watch};
 
-use crate::command;
-use crate::compression::{self, Compressor};
-use crate::departure::{Departure, outlives_client};
+use crate::clients::Client;
+use crate::command::{self, outlives_client};
+use crate::departure::Departure;
 use crate::dispatch::{self, Outcome};
-use crate::message::{self, HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, OP_QUERY, Request};
-use crate::reply::Reply;
-use crate::state::{Client, WireState, stop_requested};
+use crate::state::{WireState, stop_requested};
 use crate::transfer;
 
 /// The buffer size of an idle connection.

@@ -12,8 +12,6 @@ use base::limits::{CURSORS_MAX, SESSION_IDLE_MS_MAX};
 use base::{Clock, Code, Error, MonoTime, Result, SessionId};
 use parking_lot::Mutex;
 
-use crate::state::WireState;
-
 /// Most sessions. They stay in the list after their cursors are closed.
 const SESSIONS_MAX: usize = 4 * CURSORS_MAX;
 
@@ -50,23 +48,13 @@ impl CursorSessions {
     }
 
     /// Removes the sessions that have been idle for too long, and returns them.
-    fn take_idle(&self, now: MonoTime) -> BTreeSet<SessionId> {
+    pub(crate) fn take_idle(&self, now: MonoTime) -> BTreeSet<SessionId> {
         let idle_max = Duration::from_millis(SESSION_IDLE_MS_MAX);
         let mut last_used = self.last_used.lock();
         let idle =
             last_used.extract_if(.., |_, used| now.since(*used) > idle_max).map(|(id, _)| id).collect();
         self.has_any.store(!last_used.is_empty(), Ordering::Relaxed);
         idle
-    }
-}
-
-impl WireState {
-    /// Closes the cursors of sessions that have been idle for too long.
-    pub(crate) fn end_idle_sessions(&self) {
-        let idle = self.cursor_sessions.take_idle(self.clock.monotonic());
-        if !idle.is_empty() {
-            self.backend.end_sessions(&|session, _| idle.contains(&session));
-        }
     }
 }
 

@@ -8,27 +8,12 @@
 use std::time::Duration;
 
 use base::{Interrupt, InterruptReason};
-use document::{RawDoc, Value};
+use document::RawDoc;
+use protocol::value::is_truthy;
 use tokio::time::Instant;
-
-use crate::command;
-use crate::fields::is_truthy;
 
 /// How long all remaining writes of a client may take together after it has left.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(5 * 60);
-
-/// Whether a command goes on without its client. A statement of a transaction does not: nobody will commit it.
-pub(crate) fn outlives_client(body: RawDoc<'_>) -> bool {
-    let Some(spec) = body.iter().next().and_then(|(name, _)| command::find(name)) else { return false };
-    let is_statement = spec.transactional && body.get("autocommit").is_some();
-    !is_statement && (spec.writes || spec.name == "aggregate" && has_output_stage(body))
-}
-
-fn has_output_stage(aggregate: RawDoc<'_>) -> bool {
-    let stages = aggregate.get("pipeline").and_then(|pipeline| pipeline.as_array());
-    let last = stages.and_then(|stages| stages.iter().last());
-    matches!(last, Some(Value::Document(stage)) if stage.get("$out").or(stage.get("$merge")).is_some())
-}
 
 /// A client has left.
 #[derive(Clone, Copy)]
@@ -73,6 +58,7 @@ mod tests {
     use document::DocBuf;
 
     use super::*;
+    use crate::command::outlives_client;
 
     fn encoded(command: &Document) -> DocBuf {
         DocBuf::encode(command).expect("encodes")

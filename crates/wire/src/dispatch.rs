@@ -6,22 +6,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, MonoTime, Result};
-use document::RawDoc;
-use router::offload::{self, Offload};
+use base::{Code, Error, Interrupt, Reservation, Result};
+use protocol::message::Request;
+use protocol::reply::{Effects, Reply, is_retryable_write_error};
+use protocol::value::is_truthy;
+use router::offload;
 
+use crate::acknowledgement;
 use crate::authorization;
-use crate::call::{Call, HELP};
+use crate::call::{Call, Control, HELP, OpCounter, Run, Spec, transaction};
+use crate::clients::Client;
 use crate::collection_uuid;
-use crate::command::{self, LatencyKind, OpCounter, Run, Spec};
+use crate::command;
+use crate::command::writes::batch::refused_write;
+use crate::command::writes::{bulk_write, config_writes};
 use crate::fail_point::Fault;
-use crate::fields::is_truthy;
-use crate::message::Request;
-use crate::operations::reserve_parsed;
+use crate::metrics::LatencyKind;
+use crate::operations::namespace;
 use crate::profiler::Ended;
-use crate::reply::{Effects, Reply, is_retryable_write_error};
-use crate::state::{Client, WireState};
-use crate::transaction;
+use crate::state::WireState;
+
+/// How many times larger a parsed command may be than its message.
+const PARSED_FACTOR: usize = 8;
 
 /// Largest command that is parsed on the serving threads, in bytes. Does not apply to inserts, whose documents are not
 /// parsed.
@@ -33,17 +39,6 @@ pub(crate) enum Outcome {
     Reply(Reply),
     /// Close the connection without a reply.
     Close,
-}
-
-/// How the connection controls a request that it executes.
-#[derive(Default)]
-pub(crate) struct Control {
-    /// Cancels the request.
-    pub(crate) interrupt: Interrupt,
-    /// Moves the request to the query threads.
-    pub(crate) offload: Offload,
-    /// When the request was complete.
-    pub(crate) started: MonoTime,
 }
 
 /// Executes a request in the caller's task, or on the query threads. Results in `None` if it panicked there.
@@ -72,7 +67,7 @@ pub(crate) async fn run(
     default_database: &str,
     control: Control,
 ) -> Outcome {
-    let (position, spec) = match locate(state, request.body.as_raw()) {
+    let (position, spec) = match command::locate_request(state, request.body.as_raw()) {
         Ok(located) => located,
         Err(error) => return Outcome::Reply(Reply::from_error(&error, &[])),
     };
@@ -82,7 +77,7 @@ pub(crate) async fn run(
     let now = state.clock.monotonic();
     let elapsed = now.since(started);
     record_latency(state, spec, elapsed);
-    state.usage.record(spec, request, now, elapsed);
+    state.usage.record(spec.name, spec.latency, || namespace(request.body.as_raw()), now, elapsed);
     let reply = match &outcome {
         Outcome::Reply(reply) => Some(reply),
         Outcome::Close => None,
@@ -90,9 +85,12 @@ pub(crate) async fn run(
     if let Some(reply) = reply {
         count_documents(state, spec, &reply.effects);
     }
-    if state.profiler.may_concern(elapsed) {
+    // How long a command without a latency waits is the client's decision.
+    if state.profiler.may_concern(elapsed) && spec.latency != LatencyKind::None {
         let plans = offload.plan_statistics();
-        state.profiler.observe(state, &Ended { client, spec, request, reply, elapsed, plans });
+        let namespace = namespace(request.body.as_raw());
+        let ended = Ended { client, name: spec.name, namespace, request, reply, elapsed, plans };
+        state.profiler.observe(&ended, state.clock.as_ref(), state.entropy.as_ref(), state.settings.memory);
     }
     outcome
 }
@@ -116,25 +114,6 @@ async fn run_with_fail_point(
         return Outcome::Close;
     }
     Outcome::Reply(execute(state, client, spec, request, default_database, control, Some(fault)).await)
-}
-
-/// The command of a request body. Fails with `CommandNotFound` (59).
-pub(crate) fn find(state: &WireState, body: RawDoc<'_>) -> Result<&'static Spec> {
-    locate(state, body).map(|(_, spec)| spec)
-}
-
-/// Like [`find`], with the command's position in the table of commands.
-fn locate(state: &WireState, body: RawDoc<'_>) -> Result<(usize, &'static Spec)> {
-    let first = body.iter().next_element();
-    let name = first.and_then(|element| std::str::from_utf8(element.name).ok()).unwrap_or_default();
-    let located = command::locate(name);
-    located.filter(|(_, spec)| !spec.test_only || state.settings.test_commands).ok_or_else(|| {
-        let mut message = format!("no such command: '{name}'");
-        if let Some(advice) = command::unsupported::advice(name) {
-            message.push_str(&format!(". PSDB does not support it: {advice}"));
-        }
-        Error::new(Code::COMMAND_NOT_FOUND, message)
-    })
 }
 
 async fn execute(
@@ -228,12 +207,12 @@ async fn check_and_run(call: &Call<'_>) -> Result<Reply> {
     }
     authorization::check(call)?;
     crate::read_only::check(call)?;
-    command::config_writes::check(call.spec, call.database)?;
+    config_writes::check(call.spec, call.database)?;
     if call.fields.element("collectionUUID").is_some()
         && let Err(error) = Box::pin(collection_uuid::check(call)).await
     {
         return match call.spec.op_counter {
-            OpCounter::ByStatement => Ok(command::refused_write(call, error)),
+            OpCounter::ByStatement => Ok(refused_write(call, error)),
             _ => Err(error),
         };
     }
@@ -242,6 +221,19 @@ async fn check_and_run(call: &Call<'_>) -> Result<Reply> {
         Run::Sync(run) => run(call),
         Run::Async(run) => run(call).await,
     }
+}
+
+/// Reserves memory for the parsed form of a command.
+fn reserve_parsed(call: &Call<'_>) -> Result<Reservation> {
+    let memory = call.state.settings.memory.reservation();
+    let bytes = match call.spec.name {
+        // The documents of an insert are not parsed.
+        "insert" => 0,
+        "bulkWrite" => bulk_write::parsed_bytes(call)?,
+        _ => call.message().len(),
+    };
+    memory.grow(PARSED_FACTOR * bytes)?;
+    Ok(memory)
 }
 
 fn error_reply(
@@ -290,7 +282,7 @@ async fn with_write_concern_error(call: &Call<'_>, mut reply: Reply, fault: Opti
         reply.i32("n", 0);
         return reply.ok();
     }
-    if let Err(error) = Box::pin(concern.satisfy(call)).await {
+    if let Err(error) = Box::pin(acknowledgement::satisfy(concern, call)).await {
         reply.begin_document("writeConcernError");
         reply.i32("code", error.code.0);
         reply.str("codeName", &error.code.name());

@@ -9,9 +9,10 @@ mod common;
 
 use base::{Code, Error, Result};
 use document::filter::has_regex;
-use document::number::{Number, Numeric};
+use document::number::Numeric;
 use document::value::RawElement;
 use document::{Collation, DocRef, Kind, RawDoc, Value};
+use protocol::value::is_truthy;
 
 pub(crate) use self::common::*;
 
@@ -365,15 +366,6 @@ pub(crate) fn collation_of(fields: &Fields<'_>) -> Result<Option<Collation>> {
     }
 }
 
-/// MongoDB's conversion to a boolean: everything is true except false, zero, null and undefined.
-pub(crate) fn is_truthy(value: &Value<'_>) -> bool {
-    match value {
-        Value::Boolean(flag) => *flag,
-        Value::Null | Value::Undefined => false,
-        value => Number::of(value).is_none_or(|number| number.compare(Number::Int(0)).is_ne()),
-    }
-}
-
 /// Converts a number to an integer as MongoDB does ([`Numeric::to_integer`]). Fails if the value is not a number.
 pub(crate) fn integral(owner: &str, name: &str, value: &Value<'_>) -> Result<i64> {
     let number = Numeric::of(value).map(Numeric::to_integer);
@@ -383,6 +375,11 @@ pub(crate) fn integral(owner: &str, name: &str, value: &Value<'_>) -> Result<i64
 /// A number as an integer ([`Numeric::to_integer`]). Any other value is 0.
 pub(crate) fn saturating(value: &Value<'_>) -> i64 {
     Numeric::of(value).map_or(0, Numeric::to_integer)
+}
+
+/// `BadValue` (2) for a string that is not a value of an enumeration.
+pub(crate) fn not_an_enumerator(value: &str, field: &str) -> Error {
+    Error::bad_value(format!("Enumeration value '{value}' for field '{field}' is not a valid value."))
 }
 
 #[cfg(test)]

@@ -1,58 +1,64 @@
-//! The MongoDB wire protocol: the server side, and a [`client`] for the command line.
+//! The server's front: accepts the connections of clients, and checks and runs their commands.
 //!
 //! `server` creates a [`WireState`] and passes it with a bound socket to [`serve`]. Commands call the router through
 //! [`router::Backend`]. Each command has a file in `command`. `listCommands` and `docs/COMPATIBILITY.md` are generated
-//! from the same table that requests are checked against. No other crate handles messages of the protocol.
+//! from the same table that requests are checked against. The formats of messages are in `protocol`, and access
+//! control is in `access`.
 
 #[cfg(test)]
 extern crate self as wire; // The support of the tests in `tests` is used here, too.
 
-pub mod audit;
-mod authentication;
-mod authorization;
-pub mod browser;
-mod call;
-pub mod client;
-mod collection_uuid;
-mod command;
-pub mod compatibility;
-pub mod compression;
-mod connection;
-mod cursor_sessions;
-mod departure;
-mod dispatch;
+// What the server knows about itself.
+mod version;
 mod facts;
-mod fail_point;
-mod fields;
-mod identity;
-mod listener;
-pub mod literal;
-pub mod message;
 pub mod metrics;
-mod monitor;
-mod operations;
-mod password_reset;
-mod profiler;
-mod query_settings;
-mod read_only;
-mod read_preference;
-mod reply;
-mod settings;
-mod state;
-mod transaction;
+
+// The parts of a request.
 mod transfer;
-mod usage;
+mod fields;
+mod read_preference;
 mod write_concern;
 
-pub use facts::{Facts, LogEntry, Machine};
-pub use listener::serve;
-pub use monitor::history::SAMPLE_INTERVAL;
-pub use password_reset::PasswordReset;
-pub use state::{ClusterSecret, Settings, WireState};
+// What a node keeps about its clients and their commands, and the state that has all of it.
+mod clients;
+mod cursor_sessions;
+mod fail_point;
+mod summary;
+mod history;
+mod usage;
+mod profiler;
+mod settings;
+mod state;
 
-/// The version of MongoDB that the server reports to clients.
-pub(crate) const MONGODB_VERSION: &str = "8.0.16";
-/// The same version as numbers.
-pub(crate) const MONGODB_VERSION_ARRAY: [i32; 4] = [8, 0, 16, 0];
-/// The highest wire version that the server reports to clients.
-pub(crate) const WIRE_VERSION_MAX: i32 = 25;
+// One command, and the checks and services that commands share.
+mod call;
+mod audit;
+mod authentication;
+mod authorization;
+mod collection_uuid;
+mod read_only;
+mod query_settings;
+mod monitor;
+
+// The commands.
+mod command;
+pub mod compatibility;
+
+// Running a request.
+mod operations;
+mod acknowledgement;
+mod departure;
+mod dispatch;
+
+// Where requests come from, and what else `server` calls.
+mod connection;
+mod listener;
+pub mod browser;
+mod password_reset;
+mod service;
+
+pub use facts::{Facts, LogEntry, Machine};
+pub use history::SAMPLE_INTERVAL;
+pub use listener::serve;
+pub use password_reset::PasswordReset;
+pub use state::{Settings, WireState};

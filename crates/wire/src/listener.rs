@@ -14,8 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
+use crate::clients::Client;
 use crate::connection::{CloseReason, Connection};
-use crate::state::{Client, WireState, stop_requested};
+use crate::state::{WireState, stop_requested};
 
 /// The delay after a failed accept, usually because there are no file descriptors left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -100,3 +100,16 @@ pub struct Metrics {
     /// Messages received.
     pub requests: Counter,
 }
+
+/// The latency histogram that a command is recorded in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LatencyKind {
+    /// For commands that read documents.
+    Read,
+    /// For commands that write documents.
+    Write,
+    /// For all other commands.
+    Command,
+    /// None, because the client decides how long the command waits, or because it only watches the cluster.
+    None,
+}

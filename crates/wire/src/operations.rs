@@ -7,29 +7,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{MonoTime, NodeId, Reservation, Result};
+use access::user_digest;
+use base::{MonoTime, NodeId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
-use bytes::Bytes;
 use catalog::UserRecord;
-use document::display::show_document;
-use document::{DocRef, RawDoc, Value};
+use document::{RawDoc, Value};
 use router::{ClientOperations, ClientRequest, OpenTransaction, OperationId};
 
-use crate::authorization::user_digest;
-use crate::call::Call;
-use crate::command::{self, LatencyKind, Spec, bulk_write, psdb_log, server_status};
-use crate::monitor::advice::{self, EXAMPLE};
-use crate::state::{Client, Running, WireState};
+use crate::call::Spec;
+use crate::clients::{Client, Running};
+use crate::command;
+use crate::command::diagnostics::{psdb_log, server_status};
+use crate::metrics::LatencyKind;
+use crate::monitor::LONGEST_MAX;
+use crate::state::WireState;
+use crate::summary::{EXAMPLE, effective_users, example, kind, long, shown, shown_user};
 
 /// Bits of the counter in an operation's number. The connection's id is above them.
 const COUNTER_BITS: u32 = 20;
-/// Longest command that is shown as a document. A longer one is shown as a truncated text.
-const SHOWN_BYTES_MAX: usize = 1024;
-/// The commands that contain secrets. Only their names are shown.
-const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
-/// Fields that every command has and that are shown elsewhere, or not at all.
-pub(crate) const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
 
 /// The commands whose first field has the database and the collection.
 const WITH_FULL_NAME: &[&str] = &[
@@ -47,41 +43,8 @@ const WITH_FULL_NAME: &[&str] = &[
     "split",
 ];
 
-/// Most operations in a list of those that have run longest.
-pub(crate) const LONGEST_MAX: usize = 200;
 /// An operation that has run this long is listed with its plan.
 const PLANNED_FROM: Duration = Duration::from_millis(100);
-
-/// How many times larger a parsed command may be than its message.
-const PARSED_FACTOR: usize = 8;
-
-/// The command that a connection runs.
-#[derive(Debug)]
-pub(crate) struct RunningCommand {
-    /// Its name.
-    pub(crate) name: &'static str,
-    /// The command as the client sent it. It is validated.
-    pub(crate) body: Bytes,
-    pub(crate) started: MonoTime,
-}
-
-/// Whether a command contains secrets.
-pub(crate) fn is_secret(command: &str) -> bool {
-    SECRET.contains(&command)
-}
-
-/// Reserves memory for the parsed form of a command.
-pub(crate) fn reserve_parsed(call: &Call<'_>) -> Result<Reservation> {
-    let memory = call.state.settings.memory.reservation();
-    let bytes = match call.spec.name {
-        // The documents of an insert are not parsed.
-        "insert" => 0,
-        "bulkWrite" => bulk_write::parsed_bytes(call)?,
-        _ => call.message().len(),
-    };
-    memory.grow(PARSED_FACTOR * bytes)?;
-    Ok(memory)
-}
 
 impl ClientOperations for WireState {
     fn execute(&self, node: NodeId, request: &ClientRequest) -> Vec<Document> {
@@ -99,7 +62,7 @@ impl ClientOperations for WireState {
             ClientRequest::ForgetProfile(database) => self.profiler.forget(database),
             ClientRequest::ListUsage => return self.usage.list(self.clock.monotonic()),
             ClientRequest::ListLongest => return self.longest(node),
-            ClientRequest::ListSlowQueries => return self.slow_queries.list(self.clock.monotonic()),
+            ClientRequest::ListSlowQueries => return self.profiler.slow_queries.list(self.clock.monotonic()),
             ClientRequest::ListHistory { age_ms, step_ms, points } => {
                 let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
                 let bytes = self.history.points(self.clock.monotonic(), age, step, *points);
@@ -114,7 +77,7 @@ impl ClientOperations for WireState {
             }
             ClientRequest::KillSessions(selection) => {
                 let ended = |session, user| selection.selects(session, user);
-                self.clients.interrupt_sessions(0, false, ended);
+                self.clients.interrupt_sessions(0, |_| false, ended);
                 self.backend.end_sessions(&ended);
             }
         }
@@ -143,7 +106,7 @@ impl WireState {
             // The connection may have begun its next command meanwhile.
             let command = running.command.as_ref().filter(|command| command.started == started)?;
             if self.clock.monotonic().since(started) >= PLANNED_FROM {
-                entry.insert(EXAMPLE, advice::example(command.name, RawDoc::new(&command.body), &[]));
+                entry.insert(EXAMPLE, example(command.name, RawDoc::new(&command.body), &[]));
             }
             Some(entry)
         };
@@ -240,31 +203,6 @@ fn with_owner(mut session: Document, user: Option<&Arc<UserRecord>>) -> Document
     session
 }
 
-/// The users who have signed in on a connection.
-pub(crate) fn effective_users(client: &Client) -> Vec<Bson> {
-    client.identity.current().users.iter().map(shown_user).collect()
-}
-
-fn shown_user(user: &Arc<UserRecord>) -> Bson {
-    doc! { "user": &user.name.name, "db": &user.name.database }.into()
-}
-
-/// A count as BSON has it.
-pub(crate) fn long(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
-
-/// MongoDB's name for the kind of an operation.
-pub(crate) fn kind(command: &str) -> &str {
-    match command {
-        "delete" => "remove",
-        "find" => "query",
-        "getMore" => "getmore",
-        "insert" | "update" => command,
-        _ => "command",
-    }
-}
-
 /// The database, and the collection if the command has one.
 pub(crate) fn namespace(body: RawDoc<'_>) -> String {
     let database = match body.get("$db") {
@@ -289,18 +227,6 @@ pub(crate) fn namespace(body: RawDoc<'_>) -> String {
 /// Whether a string in the first field is a collection of the command's database, and not a user, a role or something else.
 fn names_collection(spec: &Spec) -> bool {
     !spec.admin_only && !["User", "Role", "usersInfo", "rolesInfo"].iter().any(|end| spec.name.ends_with(end))
-}
-
-/// A command as lists of operations show it, without secrets.
-pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
-    if is_secret(name) {
-        return doc! { name: 1 };
-    }
-    if body.bytes().len() > SHOWN_BYTES_MAX {
-        return doc! { "$truncated": show_document(DocRef::Raw(body)) };
-    }
-    let fields = body.iter().filter(|(name, _)| !HIDDEN.contains(name));
-    fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect()
 }
 
 #[cfg(test)]

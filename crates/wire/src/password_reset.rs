@@ -2,13 +2,13 @@
 //!
 //! `server` calls it for a request in its data directory. Invariant: no command of a client leads here.
 
+use access::credentials;
 use base::{Code, Entropy, Error, Result};
 use bson::doc;
 use catalog::access::{Credentials, EXTERNAL_DATABASE};
 use catalog::{Access, AccessChange, AccessName, UserRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::authentication::credentials;
 use crate::{WireState, audit};
 
 /// A user and the keys that check a new password. The password cannot be computed from them.

@@ -11,9 +11,8 @@ use base::MonoTime;
 use bson::{Bson, Document, doc};
 use parking_lot::Mutex;
 
-use crate::command::{LatencyKind, Spec};
-use crate::message::Request;
-use crate::operations::{kind, namespace};
+use crate::metrics::LatencyKind;
+use crate::summary::kind;
 
 /// How long commands are recorded after `top` was called.
 const WATCHED: Duration = Duration::from_secs(15 * 60);
@@ -56,16 +55,23 @@ struct CollectionUsage {
 
 impl Usage {
     /// Records a command that has ended, if anybody wants to know.
-    pub(crate) fn record(&self, spec: &Spec, request: &Request, now: MonoTime, elapsed: Duration) {
+    pub(crate) fn record(
+        &self,
+        command: &str,
+        latency: LatencyKind,
+        namespace: impl FnOnce() -> String,
+        now: MonoTime,
+        elapsed: Duration,
+    ) {
         let until_ms = self.until_ms.load(Ordering::Relaxed);
-        if until_ms == 0 || !matches!(spec.latency, LatencyKind::Read | LatencyKind::Write) {
+        if until_ms == 0 || !matches!(latency, LatencyKind::Read | LatencyKind::Write) {
             return;
         }
         if milliseconds(now) > until_ms {
             self.until_ms.store(0, Ordering::Relaxed);
             return;
         }
-        let name = namespace(request.body.as_raw());
+        let name = namespace();
         if name.contains(".$cmd") {
             return;
         }
@@ -73,7 +79,7 @@ impl Usage {
         if collections.len() >= COLLECTIONS_MAX && !collections.contains_key(&name) {
             return;
         }
-        collections.entry(name).or_default().add(spec, elapsed);
+        collections.entry(name).or_default().add(command, latency, elapsed);
     }
 
     /// What was recorded: a document for each collection. Commands are recorded from now on.
@@ -88,8 +94,8 @@ fn milliseconds(time: MonoTime) -> u64 {
 }
 
 impl CollectionUsage {
-    fn add(&mut self, spec: &Spec, elapsed: Duration) {
-        let of_kind = match kind(spec.name) {
+    fn add(&mut self, command: &str, latency: LatencyKind, elapsed: Duration) {
+        let of_kind = match kind(command) {
             "query" => &mut self.queries,
             "getmore" => &mut self.get_more,
             "insert" => &mut self.insert,
@@ -98,7 +104,7 @@ impl CollectionUsage {
             _ => &mut self.commands,
         };
         of_kind.add(elapsed);
-        let (sum, times) = match spec.latency {
+        let (sum, times) = match latency {
             LatencyKind::Write => (&mut self.writes, &mut self.write_times),
             _ => (&mut self.reads, &mut self.read_times),
         };

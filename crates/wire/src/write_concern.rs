@@ -4,18 +4,11 @@
 //! write concern with more nodes waits for the others, at most for `wtimeout`. Always holds: the write is executed even
 //! if its write concern is not satisfied. The reply then has a `writeConcernError`.
 
-use std::time::Duration;
-
-use base::{Code, Error, Namespace, Result};
+use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 use document::{DocBuf, DocRef, RawDoc, Value};
-use router::buckets::series_of;
 
-use crate::call::Call;
-use crate::command::find::not_an_enumerator;
-use crate::command::{LatencyKind, bulk_write};
-use crate::fields::{Accepts, Field, Fields, field, ignored, integral};
-use crate::transaction;
+use crate::fields::{Accepts, Field, Fields, field, ignored, integral, not_an_enumerator};
 
 /// The largest number in `w`.
 const NODES_MAX: i64 = 50;
@@ -98,35 +91,8 @@ impl WriteConcern {
         }
     }
 
-    /// Waits until the writes of a command are on as many nodes as required. Fails like [`WriteConcern::check`], and with
-    /// `WriteConcernFailed` (64) after `wtimeout`.
-    pub(crate) async fn satisfy(&self, call: &Call<'_>) -> Result<()> {
-        let copies_max = call.state.backend.copies_max();
-        self.check(copies_max)?;
-        let copies = match &self.nodes {
-            // The others are on a majority already.
-            Some(Nodes::Number(copies)) if *copies > copies_max / 2 + 1 => *copies,
-            _ => return Ok(()),
-        };
-        // The catalog has a replica on every node, and does not wait for each of them.
-        if call.spec.latency != LatencyKind::Write && !transaction::is_commit(call) {
-            return Ok(());
-        }
-        let mut context = call.context.clone();
-        if let Ok(timeout_ms @ 1..) = u64::try_from(self.timeout_ms) {
-            let until = call.state.clock.monotonic() + Duration::from_millis(timeout_ms);
-            context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
-        }
-        for namespace in written(call)? {
-            let waited = call.state.backend.await_copies(&context, &namespace, copies).await;
-            waited.map_err(
-                |error| if error.code == Code::MAX_TIME_MS_EXPIRED { self.timed_out() } else { error },
-            )?;
-        }
-        Ok(())
-    }
-
-    fn timed_out(&self) -> Error {
+    /// `WriteConcernFailed` (64), for a write that has waited for `wtimeout`.
+    pub(crate) fn timed_out(&self) -> Error {
         let error = Error::new(Code::WRITE_CONCERN_FAILED, "waiting for replication timed out");
         let details = doc! { "errInfo": { "wtimeout": true, "writeConcern": self.to_document() } };
         match DocBuf::encode(&details) {
@@ -142,15 +108,6 @@ pub(crate) fn check_provenance(concern: &Fields<'_>) -> Result<()> {
         return Ok(());
     };
     Err(not_an_enumerator(other, &format!("{}.provenance", concern.owner)))
-}
-
-/// The collections that a command writes.
-fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
-    match call.spec.name {
-        "bulkWrite" => bulk_write::namespaces(call),
-        _ if transaction::is_commit(call) => call.state.backend.committed_namespaces(&call.context),
-        _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
-    }
 }
 
 impl Nodes {

@@ -3,14 +3,16 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use access::audit::AuditLog;
+use access::conversation::ClusterSecret;
 use bson::{Bson, Document, bson, doc};
 use catalog::access::Restriction;
+use client::{ClientError, ConnectionString};
 use tempfile::TempDir;
-use wire::audit::AuditLog;
-use wire::client::{ClientError, ConnectionString};
-use wire::{ClusterSecret, Settings};
+use wire::Settings;
 
-use crate::support::client::{Client, frame, op_msg};
+use crate::support::client::Client;
+use crate::support::messages::{frame, op_msg};
 use crate::support::scram::{Conversation, create_user, drop_user, payload, proceed};
 use crate::support::server::TestServer;
 
@@ -282,7 +284,7 @@ fn the_client_signs_in_with_the_user_of_its_connection_string() {
     let run = |user: &str, options: &str| {
         let uri = format!("mongodb://{user}@{address}/{options}");
         fixture.server.runtime.block_on(async {
-            let client = wire::client::Client::new(ConnectionString::parse(&uri).expect("valid"));
+            let client = client::Client::new(ConnectionString::parse(&uri).expect("valid"));
             client.run_command("admin", doc! { "ping": 1 }).await
         })
     };

@@ -16,9 +16,11 @@ use bson::{Bson, Document};
 use document::DocBuf;
 use goldenscript::{Command, Context};
 
-use crate::support::client::{Client, Reply, encode, frame, op_msg, op_query};
+use crate::support::client::{Client, Reply};
+use crate::support::messages::{encode, frame, op_msg, op_query};
+use crate::support::run_scripts;
 use crate::support::server::TestServer;
-use crate::support::{run_scripts, show, tree, trees};
+use crate::support::values::{show, tree, trees};
 
 #[test]
 fn command_scripts() {

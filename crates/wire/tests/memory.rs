@@ -5,7 +5,8 @@ use bson::{Bson, Document, doc};
 use router::{ClientOperations, ClientRequest};
 use wire::Settings;
 
-use crate::support::client::{Client, frame, op_msg};
+use crate::support::client::Client;
+use crate::support::messages::{frame, op_msg};
 use crate::support::server::TestServer;
 
 #[test]

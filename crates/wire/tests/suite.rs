@@ -1,10 +1,8 @@
 //! Tests of the wire protocol.
 
 mod authentication;
-mod client;
 mod commands;
 mod compatibility;
-mod frames;
+mod compressors;
 mod memory;
-mod random;
 mod support;

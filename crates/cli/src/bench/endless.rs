@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use bson::{Bson, bson, doc};
+use client::Client;
 use tokio::task::JoinHandle;
-use wire::client::Client;
 
 use super::process::{self, Process};
 use crate::failure::Failure;

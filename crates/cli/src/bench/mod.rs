@@ -17,22 +17,21 @@ mod workload;
 
 use std::time::Duration;
 
-pub(crate) use clients::empty_histogram;
-pub(crate) use report::latency;
-pub(crate) use workload::Workload;
-
 use bson::{Document, doc};
-use wire::client::{Client, ConnectionString};
+use client::{Client, ConnectionString};
+use clients::Run;
+pub(crate) use clients::empty_histogram;
+use endless::EndlessQueries;
+use process::{Process, Usage};
+pub(crate) use report::latency;
+use report::{FsyncReport, ProcessReport, Report};
+use transfer::Bank;
+pub(crate) use workload::Workload;
 
 use crate::collection::Collection;
 use crate::connection::split_namespace;
 use crate::failure::Failure;
 use crate::output;
-use clients::Run;
-use endless::EndlessQueries;
-use process::{Process, Usage};
-use report::{FsyncReport, ProcessReport, Report};
-use transfer::Bank;
 
 /// The settings of a benchmark.
 #[derive(Clone, Debug)]

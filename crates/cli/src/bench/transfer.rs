@@ -6,9 +6,9 @@
 use std::time::Instant;
 
 use bson::{Document, doc, rawdoc};
+use client::{ClientError, ClientTransaction};
 use rand::Rng;
 use rand::rngs::StdRng;
-use wire::client::{ClientError, ClientTransaction};
 
 use super::{Options, make_room};
 use crate::collection::Collection;

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, RawBson, doc, rawdoc};
+use client::{Client, ClientError};
 use hdrhistogram::Histogram;
 use tempfile::TempDir;
-use wire::client::{Client, ClientError};
 
 use super::chaos;
 use super::cluster::Cluster;

@@ -6,7 +6,7 @@ use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use self::output_file::OutputFile;
 use super::input;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc, rawdoc};
-use wire::client::Client;
+use client::Client;
 
 use super::cluster::Cluster;
 use crate::bench::latency;

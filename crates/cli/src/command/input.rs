@@ -1,7 +1,7 @@
 //! Parses the arguments of the one-shot commands, and sends their requests.
 
 use bson::{Bson, Document};
-use wire::client::DocumentCursor;
+use client::DocumentCursor;
 
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bson::{Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::reshard_progress;
 use super::status::{documents, text};

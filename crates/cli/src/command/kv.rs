@@ -1,7 +1,7 @@
 //! Shared by the key-value commands, which store documents `{_id: key, value: ...}` in one collection.
 
 use bson::{Bson, Document};
-use wire::client::{Client, DocumentCursor};
+use client::{Client, DocumentCursor};
 
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;

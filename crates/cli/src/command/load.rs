@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, RawDocumentBuf};
+use client::ClientError;
 use indicatif::ProgressBar;
 use tokio::sync::mpsc;
-use wire::client::ClientError;
 
 use super::column_types::ColumnType;
 use super::records::{self, Record};

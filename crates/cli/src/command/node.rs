@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bson::{Document, doc};
-use wire::client::{Client, ClientError};
+use client::{Client, ClientError};
 
 use super::status::{documents, nodes_table, text};
 use super::{invite, reshard_progress};

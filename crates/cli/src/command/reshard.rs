@@ -1,7 +1,7 @@
 //! `psdb reshard`: changes the shard key or the number of shards of a collection, and shows the progress.
 
 use bson::{Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::{input, reshard_progress};
 use crate::collection::Collection;

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
+use client::{Client, ClientError};
 use indicatif::ProgressBar;
-use wire::client::{Client, ClientError};
 
 use super::status::{documents, primary_of, text};
 use crate::failure::Failure;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bson::{Bson, Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::status::{documents, text};
 use crate::connection::Target;

@@ -1,7 +1,7 @@
 //! `psdb shard`: shows, splits, merges and moves the shards of collections.
 
 use bson::{Bson, Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::status::{documents, node_name, primary_of, text};
 use super::{input, reshard_progress};

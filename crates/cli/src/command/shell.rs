@@ -2,7 +2,7 @@
 
 use std::io::{BufReader, IsTerminal};
 
-use wire::client::Client;
+use client::Client;
 
 use crate::connection::{DEFAULT_URI, SignInArguments, TlsArguments};
 use crate::failure::Failure;

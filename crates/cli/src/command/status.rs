@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::reshard_progress;
 use crate::connection::{Target, database_names};

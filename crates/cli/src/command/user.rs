@@ -1,7 +1,7 @@
 //! `psdb user`: shows, adds, changes and removes users.
 
 use bson::{Bson, Document, doc};
-use wire::client::Client;
+use client::Client;
 
 use super::password;
 use super::role::{RoleName, role_names};

@@ -7,9 +7,8 @@ use std::fmt::Write as _;
 
 use bson::{Bson, Document, Regex, Timestamp};
 use nu_ansi_term::{Color, Style};
-
-use wire::literal::json::{self, uuid_text};
-use wire::literal::{date, is_name_start, parse};
+use protocol::literal::json::{self, uuid_text};
+use protocol::literal::{date, is_name_start, parse};
 
 /// The colours for the parts of a document.
 #[derive(Clone, Copy, Debug, Default)]

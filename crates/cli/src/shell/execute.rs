@@ -4,7 +4,7 @@
 
 use bson::oid::ObjectId;
 use bson::{Bson, Document};
-use wire::client::{Client, DocumentCursor};
+use client::{Client, DocumentCursor};
 
 use super::request::{Answer, Request};
 use crate::failure::Failure;

@@ -5,7 +5,7 @@
 use std::io::BufRead;
 
 use bson::Bson;
-use wire::client::{Client, DocumentCursor};
+use client::{Client, DocumentCursor};
 
 use super::balance::{Balance, balance};
 use super::execute::{Outcome, execute};

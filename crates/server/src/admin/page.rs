@@ -5,11 +5,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use access::audit::AuditLog;
 use base::LogIndex;
 use catalog::NodeState;
 use replica::{HostMetrics, ReplicaStatus};
 use router::Host;
-use wire::audit::AuditLog;
 use wire::metrics::{Counter, Metrics};
 
 use super::exposition::Exposition;

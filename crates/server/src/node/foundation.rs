@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use access::audit::AuditLog;
 use base::{BootId, Entropy, HybridClock, MemoryBudget};
 use rpc::{Presence, Security};
 use storage::DataDirectory;
@@ -14,7 +15,6 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::info;
-use wire::audit::AuditLog;
 
 use crate::admin::{Admin, ClientPort, NodeView};
 use crate::advertise::Published;

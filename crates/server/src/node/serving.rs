@@ -113,9 +113,11 @@ impl Foundation {
 
 /// The key of the cluster's authority. Nodes read it when they start, so they differ for a while after it was replaced.
 /// A cluster that was not upgraded completely has no authority, and its nodes share no secret yet.
-fn cluster_secret(host: &Host, entropy: &dyn Entropy) -> wire::ClusterSecret {
+fn cluster_secret(host: &Host, entropy: &dyn Entropy) -> access::conversation::ClusterSecret {
     let catalog = host.catalog_state();
     let authority = catalog.as_ref().and_then(|catalog| catalog.trust().authority());
     let random = || [entropy.next_u64().to_be_bytes(), entropy.next_u64().to_be_bytes()].concat();
-    wire::ClusterSecret(authority.map_or_else(random, |authority| authority.key.bytes.clone()))
+    access::conversation::ClusterSecret(
+        authority.map_or_else(random, |authority| authority.key.bytes.clone()),
+    )
 }

@@ -4,14 +4,16 @@
 //! sign in as `speculativeAuthenticate`. If that command fails, the reply does not mention it, and the client sends it
 //! again after the handshake.
 
+use access::conversation::{Payload, Start};
+use access::credentials::credential;
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
-use catalog::access::{Access, AccessName};
+use catalog::access::{Access, AccessName, EXTERNAL_DATABASE};
 use document::{DocRef, Value};
+use protocol::sasl::X509;
+use protocol::scram::Mechanism;
 
-use super::conversation::{self, Payload, Start};
-use super::scram::Mechanism;
-use super::{EXTERNAL_DATABASE, X509, current_access, with_certificate};
+use super::{conversation, current_access, with_certificate};
 use crate::call::Call;
 
 /// The fields that signing in adds to the reply to `hello`.
@@ -50,7 +52,7 @@ fn mechanisms_of(access: &Access, user: &AccessName) -> Vec<Bson> {
     let known = access.users.get(user);
     let has = |mechanism: &Mechanism| {
         user.database != EXTERNAL_DATABASE
-            && known.is_none_or(|known| mechanism.credential(&known.credentials).is_some())
+            && known.is_none_or(|known| credential(*mechanism, &known.credentials).is_some())
     };
     Mechanism::ALL
         .into_iter()

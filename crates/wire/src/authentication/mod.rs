@@ -1,45 +1,33 @@
 //! Checks who clients are: passwords with SCRAM, and certificates.
 //!
 //! A client signs in with `saslStart` and `saslContinue` ([`conversation`]) or with `authenticate`. It may begin in its
-//! first `hello` ([`handshake`]). The result is in [`crate::identity::Identity`]. What a user may do is decided in
+//! first `hello` ([`handshake`]). The result is in [`access::identity::Identity`]. What a user may do is decided in
 //! `authorization`.
 //!
 //! Always holds: a connection belongs to at most one user; secrets are never logged; wrong proofs are slowed down
-//! ([`throttle`]).
+//! ([`access::throttle`]).
 
-mod certificate;
 pub(crate) mod conversation;
-pub(crate) mod credentials;
 pub(crate) mod handshake;
-pub(crate) mod restrictions;
-pub(crate) mod scram;
-pub(crate) mod throttle;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::conversation::authentication_failed;
+use access::{certificate, restrictions};
 use base::{Code, Error, Result};
 use bson::doc;
 use catalog::Access;
-pub(crate) use catalog::access::EXTERNAL_DATABASE;
-use catalog::access::{AccessName, UserRecord};
+use catalog::access::{AccessName, EXTERNAL_DATABASE, UserRecord};
+use protocol::sasl::X509;
+use protocol::scram;
 
 use crate::audit;
-use crate::state::{Client, WireState};
+use crate::clients::Client;
+use crate::state::WireState;
 
-/// The mechanism for certificates.
-pub(crate) const X509: &str = "MONGODB-X509";
 /// How long a client waits for the current users. After that, it is checked with those that this node knows.
 const CURRENT_ACCESS_WAIT: Duration = Duration::from_secs(1);
-
-/// Whether a client may create the first user without signing in: there are no users and roles yet, and the client is
-/// on this machine.
-pub(crate) fn localhost_exception(client: &Client, access: &Access) -> bool {
-    let peer = client.peer.ip().to_canonical();
-    // Both ends of a connection have the same address only if it does not leave the machine.
-    let is_local = peer.is_loopback() || peer == client.server_address.to_canonical();
-    is_local && access.users.is_empty() && access.roles.is_empty()
-}
 
 /// The names of all mechanisms.
 pub(crate) fn mechanisms() -> impl Iterator<Item = &'static str> {
@@ -139,9 +127,4 @@ fn already_signed_in(earlier: &AccessName, user: &AccessName) -> Error {
         "Each client connection may only be authenticated once. Previously authenticated as: {earlier}"
     );
     Error::new(Code(5_626_701), message)
-}
-
-/// `AuthenticationFailed` (18), with the same text for all reasons.
-pub(crate) fn authentication_failed() -> Error {
-    Error::new(Code::AUTHENTICATION_FAILED, "Authentication failed.")
 }

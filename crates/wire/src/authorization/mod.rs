@@ -1,73 +1,21 @@
 //! Authorization: whether the users of a connection may run a command.
 //!
-//! Each command declares in its `Spec` what it [`Needs`]. `dispatch` checks it before the command runs, against the
+//! Each command declares in its `Spec` what it [`Needs`] (see also `command::rules`). `dispatch` checks it before the command runs, against the
 //! [`Authority`] of the connection: the privileges of all roles of its users. Nothing is checked unless the server is
 //! told that clients must sign in ([`crate::Settings::authorization`]).
 //!
 //! Always holds: a command without a declaration is refused to everyone, and a refusal shows no values of documents.
 
-mod action;
-mod authority;
-mod builtin;
 pub(crate) mod pipeline;
-mod privileges;
-pub(crate) mod roles;
-mod rules;
 
 use std::fmt::Write;
-use std::sync::Arc;
 
+use access::{ActionSet, Authority, Target};
 use base::{Code, Error, Result};
 use bson::doc;
 use document::Value;
 
-pub(crate) use self::action::{Action, ActionSet, action, actions};
-pub(crate) use self::authority::{Authority, AuthorityCache, user_digest};
-pub(crate) use self::builtin::{is_builtin, names as builtin_roles};
-pub(crate) use self::privileges::{Privileges, Target};
-pub(crate) use self::rules::*;
-use crate::call::Call;
-use crate::command::Spec;
-use crate::state::{Client, WireState};
-
-/// What a command needs to be allowed.
-#[derive(Clone, Copy)]
-pub(crate) enum Needs {
-    /// Not declared: the command is refused to everyone. A test fails if the table has such a command.
-    Undeclared,
-    /// Nothing. Clients run it before they sign in.
-    Nothing,
-    /// Only that a user is signed in.
-    SignIn,
-    /// An action on the cluster.
-    Cluster(Action),
-    /// An action on the command's database.
-    Database(Action),
-    /// An action on the collection that the first field names.
-    Collection(Action),
-    /// An action on the collection whose full name is in the first field.
-    FullNamespace(Action),
-    /// What this function decides by the arguments. It fails like the command if they are not valid.
-    Rule(fn(&Call<'_>, &Authority) -> Result<bool>),
-}
-
-/// The authority with which a client runs a command, or `None` if nothing is checked. Fails with `Unauthorized` (13)
-/// if the client has to sign in first.
-pub(crate) fn admit(state: &WireState, client: &Client, spec: &Spec) -> Result<Option<Arc<Authority>>> {
-    if !state.settings.authorization {
-        return Ok(None);
-    }
-    let authority = client.authority.current(state, client);
-    if authority.is_known() || matches!(spec.needs, Needs::Nothing) {
-        return Ok(Some(authority));
-    }
-    Err(Error::new(Code::UNAUTHORIZED, format!("Command {} requires authentication", spec.name)))
-}
-
-/// The authority of a client, whether or not it is checked.
-pub(crate) fn authority(state: &WireState, client: &Client) -> Arc<Authority> {
-    client.authority.current(state, client)
-}
+use crate::call::{Call, Needs};
 
 /// Fails with `Unauthorized` (13) if the client's users may not run a command.
 pub(crate) fn check(call: &Call<'_>) -> Result<()> {
@@ -81,7 +29,8 @@ pub(crate) fn check(call: &Call<'_>) -> Result<()> {
     Err(Error::new(Code::UNAUTHORIZED, message))
 }
 
-fn is_allowed(call: &Call<'_>, authority: &Authority) -> Result<bool> {
+/// Whether `authority` has what the command needs.
+pub(crate) fn is_allowed(call: &Call<'_>, authority: &Authority) -> Result<bool> {
     let allows = |target, action| Ok(authority.allows(target, ActionSet::of(action)));
     match call.spec.needs {
         Needs::Undeclared => Ok(false),

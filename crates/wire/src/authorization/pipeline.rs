@@ -6,13 +6,13 @@
 
 use std::cell::RefCell;
 
+use access::{ActionSet, Authority, Target, actions};
 use base::{Namespace, Result};
 use document::{ArrayRef, DocRef, Value};
+use protocol::value::is_truthy;
 
-use super::action::{ActionSet, actions};
-use super::{Authority, Target, call_target};
+use super::call_target;
 use crate::call::Call;
-use crate::fields::is_truthy;
 
 const FIND: ActionSet = actions("find");
 const INSERT: ActionSet = actions("insert");

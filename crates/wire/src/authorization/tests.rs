@@ -15,13 +15,15 @@ use catalog::access::Credentials;
 use catalog::{AccessChange, AccessName, UserRecord};
 use document::DocBuf;
 use goldenscript::{Command, Context};
+use protocol::message::Request;
 
+use self::support::run_scripts;
 use self::support::server::TestServer;
-use self::support::{run_scripts, show, tree};
+use self::support::values::{show, tree};
 use crate::Settings;
-use crate::dispatch::{self, Control, Outcome};
-use crate::message::Request;
-use crate::state::Client;
+use crate::call::Control;
+use crate::clients::Client;
+use crate::dispatch::{self, Outcome};
 
 #[allow(dead_code, reason = "the tests in `tests` use the rest")]
 #[path = "../../tests/support/mod.rs"]

@@ -7,49 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{InterruptReason, Namespace};
-use bson::{Document, doc};
-use document::{DocRef, RawDoc, Value};
+use bson::Document;
+use document::DocRef;
 use router::OperationContext;
 use router::command::{Hint, ReadSpec};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::message::Sequence;
 use crate::state::WireState;
+use crate::summary::EXAMPLE;
 
-/// The field of a listed operation with its example.
-pub(crate) const EXAMPLE: &str = "example";
-/// A larger command or statement gives no example.
-const EXAMPLE_BYTES_MAX: usize = 4096;
 /// Only the first operations of a list get advice.
 const ADVISED_MAX: usize = 20;
 /// How long a list waits for advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How a command finds its documents, as `{pipeline, hint}`. Of several statements, the first one counts.
-pub(crate) fn example(name: &str, body: RawDoc<'_>, sequences: &[Sequence]) -> Option<Document> {
-    let statement = |field| match body.get(field) {
-        Some(statements) => match statements.as_array()?.iter().next()? {
-            Value::Document(DocRef::Raw(statement)) => Some(statement),
-            _ => None,
-        },
-        None => Some(sequences.first()?.documents.first()?.as_raw()),
-    };
-    let (source, filter) = match name {
-        "find" | "aggregate" => (body, "filter"),
-        "count" | "distinct" | "findAndModify" => (body, "query"),
-        "update" => (statement("updates")?, "q"),
-        "delete" => (statement("deletes")?, "q"),
-        _ => return None,
-    };
-    if source.bytes().len() > EXAMPLE_BYTES_MAX || source.get("collation").is_some() {
-        return None;
-    }
-    let field = |name| source.get(name).map(|value| value.to_bson());
-    let stages = [("$match", filter), ("$sort", "sort")].into_iter();
-    let stages = Vec::from_iter(stages.filter_map(|(stage, name)| Some(doc! { stage: field(name)? })));
-    Some(doc! { "pipeline": field("pipeline").unwrap_or(stages.into()), "hint": field("hint") })
-}
 
 /// Removes the example of an operation, and returns its read.
 fn take_read(operation: &mut Document) -> Option<(Namespace, ReadSpec)> {

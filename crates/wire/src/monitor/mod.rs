@@ -1,18 +1,18 @@
-//! What each node keeps for the commands that monitor the whole cluster: the history of its metrics, and its slow queries.
+//! What the commands that monitor the whole cluster share. Each node keeps a `history` of its metrics, and its slow queries.
 //!
 //! The node that gets such a command asks all nodes (`router::Survey`) and merges their answers. Always holds: what a node keeps
 //! and what it answers is bounded, and these commands do not count in what they show.
 
 pub(crate) mod advice;
-pub(crate) mod history;
-pub(crate) mod slow_queries;
 
 use std::time::Duration;
 
 use bson::Document;
+use protocol::reply::Reply;
 use router::Survey;
 
-use crate::reply::Reply;
+/// Most operations in a list of those that have run longest.
+pub(crate) const LONGEST_MAX: usize = 200;
 
 /// Completes a reply with `silent` and `refreshMs`. `advised` is the number of queries for which a plan was requested.
 pub(crate) fn reply(mut fields: Document, survey: Survey, advised: usize) -> Reply {
@@ -33,10 +33,4 @@ pub(crate) fn with_nodes(survey: &mut Survey) -> Vec<Document> {
         }
     }
     all
-}
-
-/// Keeps the documents with the largest values of a 64-bit integer, in descending order.
-pub(crate) fn keep_largest(documents: &mut Vec<Document>, field: &str, count: usize) {
-    documents.sort_by_cached_key(|document| std::cmp::Reverse(document.get_i64(field).unwrap_or(0)));
-    documents.truncate(count);
 }

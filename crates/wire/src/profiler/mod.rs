@@ -10,30 +10,30 @@
 
 mod config;
 mod entries;
-pub(crate) mod shape;
+mod shape;
+pub(crate) mod slow_queries;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::Timestamp;
+use base::{Clock, Entropy, MemoryBudget, Timestamp};
 use bson::{Bson, Document, doc};
 use catalog::Settings;
 use document::display::show_value;
 use document::{DocRef, EvalContext, RawDoc, Value};
 use parking_lot::{Mutex, RwLock};
+use protocol::message::Request;
+use protocol::reply::Reply;
 use router::PlanStatistics;
 
 pub(crate) use self::config::{Config, DatabaseConfig, OperationFilter};
 use self::entries::Entries;
-use crate::command::{LatencyKind, Spec};
-use crate::message::Request;
-use crate::operations::{effective_users, kind, namespace, shown};
-use crate::reply::Reply;
-use crate::state::{Client, WireState};
+use self::slow_queries::SlowQueries;
+use crate::clients::Client;
+use crate::summary::{effective_users, kind, shown};
 
 /// See the module's comment.
-#[derive(Debug)]
 pub(crate) struct Profiler {
     /// From this duration on, in microseconds, an operation is slow.
     slow_us: AtomicU64,
@@ -41,12 +41,16 @@ pub(crate) struct Profiler {
     concerns_all: AtomicBool,
     config: RwLock<Arc<Config>>,
     entries: Mutex<Entries>,
+    pub(crate) slow_queries: SlowQueries,
 }
 
 /// A command that has ended.
 pub(crate) struct Ended<'a> {
     pub(crate) client: &'a Client,
-    pub(crate) spec: &'static Spec,
+    /// The name of the command.
+    pub(crate) name: &'static str,
+    /// Its database, and its collection if it has one.
+    pub(crate) namespace: String,
     pub(crate) request: &'a Request,
     /// The reply, unless the connection was closed.
     pub(crate) reply: Option<&'a Reply>,
@@ -63,6 +67,7 @@ impl Default for Profiler {
             concerns_all: AtomicBool::new(false),
             config: RwLock::new(Arc::new(config)),
             entries: Mutex::default(),
+            slow_queries: SlowQueries::default(),
         }
     }
 }
@@ -98,11 +103,13 @@ impl Profiler {
     }
 
     /// Records and logs a command as the settings require.
-    pub(crate) fn observe(&self, state: &WireState, ended: &Ended<'_>) {
-        // How long such a command waits is the client's decision.
-        if ended.spec.latency == LatencyKind::None {
-            return;
-        }
+    pub(crate) fn observe(
+        &self,
+        ended: &Ended<'_>,
+        clock: &dyn Clock,
+        entropy: &dyn Entropy,
+        memory: MemoryBudget,
+    ) {
         let config = Arc::clone(&self.config.read());
         let database = match ended.request.body.as_raw().get("$db") {
             Some(Value::String(database)) => database,
@@ -113,42 +120,42 @@ impl Profiler {
         let mut entry = None;
         let is_selected = match &of_database.filter {
             Some(filter) => {
-                let context = EvalContext::new(now(state), Timestamp::default());
-                let entry = entry.insert(describe(state, ended));
+                let context = EvalContext::new(now(clock), Timestamp::default());
+                let entry = entry.insert(describe(clock, ended));
                 // A filter that cannot be evaluated selects nothing.
                 filter.parsed.matches(DocRef::Tree(entry), &context).unwrap_or(false)
             }
-            None => is_slow && is_sampled(state, config.sample_rate),
+            None => is_slow && is_sampled(entropy, config.sample_rate),
         };
         if is_selected {
             log(ended);
-            state.slow_queries.record(ended, state.clock.monotonic());
+            self.slow_queries.record(ended, clock.monotonic());
         }
         if of_database.level == 2 || (of_database.level == 1 && is_selected) {
-            let entry = entry.unwrap_or_else(|| describe(state, ended));
-            self.entries.lock().add(state.settings.memory, database, &entry);
+            let entry = entry.unwrap_or_else(|| describe(clock, ended));
+            self.entries.lock().add(memory, database, &entry);
         }
     }
 }
 
-fn now(state: &WireState) -> bson::DateTime {
-    bson::DateTime::from_millis(state.clock.wall_ms())
+fn now(clock: &dyn Clock) -> bson::DateTime {
+    bson::DateTime::from_millis(clock.wall_ms())
 }
 
 /// Decides by chance, so that this part of the slow operations is selected.
-fn is_sampled(state: &WireState, rate: f64) -> bool {
+fn is_sampled(entropy: &dyn Entropy, rate: f64) -> bool {
     const STEPS: u64 = 1 << 32;
-    rate >= 1.0 || (state.entropy.below(STEPS) as f64) < rate * STEPS as f64
+    rate >= 1.0 || (entropy.below(STEPS) as f64) < rate * STEPS as f64
 }
 
 /// An entry of `system.profile`.
-fn describe(state: &WireState, ended: &Ended<'_>) -> Document {
-    let Ended { client, spec, request, reply, elapsed, plans } = ended;
+fn describe(clock: &dyn Clock, ended: &Ended<'_>) -> Document {
+    let Ended { client, name, namespace, request, reply, elapsed, plans } = ended;
     let body = request.body.as_raw();
     let mut entry = doc! {
-        "op": kind(spec.name),
-        "ns": namespace(body),
-        "command": shown(spec.name, body),
+        "op": kind(name),
+        "ns": namespace,
+        "command": shown(name, body),
     };
     entry.extend(plans.iter().flat_map(plan_fields));
     if let Some(reply) = reply {
@@ -156,8 +163,8 @@ fn describe(state: &WireState, ended: &Ended<'_>) -> Document {
         let modified = effects.modified;
         let counts = [
             ("nreturned", effects.returned),
-            ("ninserted", effects.written.filter(|_| spec.name == "insert")),
-            ("ndeleted", effects.written.filter(|_| spec.name == "delete")),
+            ("ninserted", effects.written.filter(|_| *name == "insert")),
+            ("ndeleted", effects.written.filter(|_| *name == "delete")),
             ("nMatched", effects.written.filter(|_| modified.is_some())),
             ("nModified", modified),
         ];
@@ -181,7 +188,7 @@ fn describe(state: &WireState, ended: &Ended<'_>) -> Document {
     entry.extend(doc! {
         "protocol": "op_msg",
         "millis": long(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)),
-        "ts": now(state),
+        "ts": now(clock),
         "client": client.peer.ip().to_string(),
         "appName": client.application.lock().clone().unwrap_or_default(),
         "allUsers": users,
@@ -208,14 +215,14 @@ fn long(number: u64) -> Bson {
 }
 
 fn log(ended: &Ended<'_>) {
-    let Ended { client, spec, request, reply, elapsed, plans } = ended;
+    let Ended { client, name, namespace, request, reply, elapsed, plans } = ended;
     let body: RawDoc<'_> = request.body.as_raw();
     let effects = reply.map(|reply| reply.effects).unwrap_or_default();
     let plans = plans.as_ref();
     tracing::info!(
         millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
-        ns = namespace(body),
-        command = shape::of(spec.name, request),
+        ns = namespace,
+        command = shape::of(name, request),
         comment = body.get("comment").map(|comment| show_value(&comment)),
         application = client.application.lock().clone(),
         connection = client.id,

@@ -6,9 +6,9 @@
 use std::fmt::Write;
 
 use document::{DocRef, Value};
+use protocol::message::Request;
 
-use crate::message::Request;
-use crate::operations::{HIDDEN, is_secret};
+use crate::summary::{HIDDEN, is_secret};
 
 /// The longest shape, in bytes.
 const BYTES_MAX: usize = 1024;
@@ -111,7 +111,7 @@ mod tests {
     use document::DocBuf;
 
     use super::*;
-    use crate::message::Sequence;
+    use protocol::message::Sequence;
 
     fn shape(name: &str, body: Document, updates: &[Document]) -> String {
         let encode = |document: &Document| DocBuf::encode(document).expect("encodes");

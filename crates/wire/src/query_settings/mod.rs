@@ -5,67 +5,31 @@
 
 mod shape;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document};
-use catalog::Settings;
-use catalog::settings::QUERY_SETTINGS;
 use document::Value;
 use router::command::Hint;
 
 use self::shape::collection_of;
 pub(crate) use self::shape::{hash, is_by_id, shape_of};
 use crate::call::Call;
+use crate::settings::QuerySettings;
 
-/// The query settings of the cluster.
-#[derive(Debug, Default)]
-pub(crate) struct QuerySettings {
-    /// The settings as the client has set them, by the hash of the shape.
-    by_hash: BTreeMap<String, Document>,
-    /// The collections of these shapes. `None` if a setting has no example of its queries, so that it can be about any.
-    namespaces: Option<BTreeSet<(String, String)>>,
-}
-
-impl QuerySettings {
-    /// Reads the settings of the cluster. `None` if there are none.
-    pub(crate) fn follow(settings: &Settings) -> Option<Arc<QuerySettings>> {
-        let mut found = QuerySettings { namespaces: Some(BTreeSet::new()), ..QuerySettings::default() };
-        for (hash, stored) in settings.with_prefix(QUERY_SETTINGS) {
-            let Some(stored) = stored.as_document() else { continue };
-            let settings = stored.get_document("settings").cloned().unwrap_or_default();
-            found.by_hash.insert(hash.to_owned(), settings);
-            let shape = stored.get_document("debugQueryShape").ok();
-            let names = shape.and_then(|shape| shape.get_document("cmdNs").ok());
-            let name = |field: &str| names.and_then(|names| names.get_str(field).ok()).map(str::to_owned);
-            found.namespaces = match (found.namespaces.take(), name("db").zip(name("coll"))) {
-                (Some(mut known), Some(names)) => {
-                    known.insert(names);
-                    Some(known)
-                }
-                _ => None,
-            };
-        }
-        (!found.by_hash.is_empty()).then(|| Arc::new(found))
+/// The settings for a query, with the hash of its shape.
+fn find<'s>(all: &'s QuerySettings, call: &Call<'_>) -> Result<Option<&'s Document>> {
+    if let Some(known) = &all.namespaces
+        && !known.contains(&(call.database.to_owned(), collection_of(call).to_owned()))
+    {
+        return Ok(None);
     }
-
-    /// The settings for a query, with the hash of its shape.
-    fn find(&self, call: &Call<'_>) -> Result<Option<&Document>> {
-        if let Some(known) = &self.namespaces
-            && !known.contains(&(call.database.to_owned(), collection_of(call).to_owned()))
-        {
-            return Ok(None);
-        }
-        let Some(shape) = shape_of(call) else { return Ok(None) };
-        Ok(self.by_hash.get(&hash(&shape)?))
-    }
+    let Some(shape) = shape_of(call) else { return Ok(None) };
+    Ok(all.by_hash.get(&hash(&shape)?))
 }
 
 /// The settings for a query.
 pub(crate) fn settings_of(call: &Call<'_>) -> Result<Option<Document>> {
     let Some(all) = call.state.followed.query_settings() else { return Ok(None) };
-    Ok(all.find(call)?.cloned())
+    Ok(find(&all, call)?.cloned())
 }
 
 /// Fails with `QueryRejectedBySettings` (411) if the settings refuse the query.

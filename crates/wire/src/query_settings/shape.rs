@@ -199,7 +199,7 @@ fn expression(value: &Value<'_>) -> Bson {
 fn projection(fields: DocRef<'_>) -> Document {
     let field = |(name, value): (&str, Value<'_>)| {
         let is_flag = value.is_number() || matches!(value, Value::Boolean(_));
-        let shown = if is_flag { crate::fields::is_truthy(&value).into() } else { expression(&value) };
+        let shown = if is_flag { protocol::value::is_truthy(&value).into() } else { expression(&value) };
         (name.to_owned(), shown)
     };
     let mut shape: Document = fields.iter().map(field).collect();

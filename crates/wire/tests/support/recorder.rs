@@ -27,7 +27,7 @@ use router::{
     SearchIndexChange, ShardRequest, ShardSelector, TransactionMetrics,
 };
 
-use super::{show, show_buf, show_bufs};
+use super::values::{show, show_buf, show_bufs};
 
 /// The recorded calls, and the results to return.
 #[derive(Default)]
@@ -246,7 +246,7 @@ impl ReadBackend for Recorder {
     }
 
     async fn aggregate(&self, cx: &OperationContext, command: AggregateCommand) -> Result<CursorReply> {
-        let stages = super::json::show(&Bson::Array(command.pipeline));
+        let stages = super::values::json::show(&Bson::Array(command.pipeline));
         let read = describe_read(&command.read);
         let bypass = if cx.bypasses_validator { " without validation" } else { "" };
         let (namespace, batch_size) = (&command.namespace, command.batch_size);
@@ -392,13 +392,13 @@ impl DefinitionBackend for Recorder {
     }
 
     async fn create_view(&self, command: CreateViewCommand) -> Result<()> {
-        let stages = super::json::show(&Bson::Array(command.pipeline));
+        let stages = super::values::json::show(&Bson::Array(command.pipeline));
         let text = format!("create view {} on {} {stages}", command.namespace, command.view_on);
         self.record(&OperationContext::default(), text)
     }
 
     async fn change_view(&self, namespace: &Namespace, change: ViewChange) -> Result<()> {
-        let stages = change.pipeline.map(|stages| super::json::show(&Bson::Array(stages)));
+        let stages = change.pipeline.map(|stages| super::values::json::show(&Bson::Array(stages)));
         let text = format!("change view {namespace} on {:?} {stages:?}", change.view_on);
         self.record(&OperationContext::default(), text)
     }

@@ -1,0 +1,137 @@
+//! [`Client`]: runs commands, and retries those for which it is safe.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bson::{Document, RawDocument, RawDocumentBuf};
+use document::{DocBuf, RawDoc};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::connection_string::ConnectionString;
+use crate::cursor::DocumentCursor;
+use crate::error::ClientError;
+use crate::message::{self, Command, WriteSession};
+use crate::retryability::Retryability;
+use crate::servers::Servers;
+
+/// The most attempts to run a command. More than two, because a second node may fail shortly after the first one.
+const ATTEMPTS_MAX: u32 = 3;
+/// A server that refuses a command after this long has retried it itself. Only another server may do better.
+const EXHAUSTED_AFTER: Duration = Duration::from_secs(25);
+
+/// A client of the servers in a connection string. Clones share the connections.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) servers: Arc<Servers>,
+    /// The sessions that no write is using.
+    pub(crate) sessions: Arc<Mutex<Vec<WriteSession>>>,
+}
+
+impl Client {
+    /// Creates a client. It connects when the first command is run.
+    pub fn new(options: ConnectionString) -> Client {
+        Client { servers: Arc::new(Servers::new(options)), sessions: Arc::default() }
+    }
+
+    /// The connection string of the client.
+    pub fn options(&self) -> &ConnectionString {
+        self.servers.options()
+    }
+
+    /// Runs a command and returns the reply. Fails with [`ClientError::Refused`] if the reply has an error, including
+    /// that of a single statement or of the write concern.
+    pub fn run_command<'c>(
+        &'c self,
+        database: &'c str,
+        command: Document,
+    ) -> BoxFuture<'c, Result<Document, ClientError>> {
+        async move {
+            let body = message::encode(&command)?;
+            Ok(self.send(Command::new(database, body.as_raw(), &[])).await?.0.to_document())
+        }
+        .boxed()
+    }
+
+    /// Like [`Client::run_command`], but with encoded documents. `documents` are those of an `insert`, and empty
+    /// otherwise.
+    pub fn run_raw<'c>(
+        &'c self,
+        database: &'c str,
+        body: &'c RawDocument,
+        documents: &'c [RawDocumentBuf],
+    ) -> BoxFuture<'c, Result<DocBuf, ClientError>> {
+        let body = RawDoc::new(body.as_bytes());
+        async move { Ok(self.send(Command::new(database, body, documents)).await?.0) }.boxed()
+    }
+
+    /// Runs a command that returns a cursor.
+    pub fn open_cursor<'c>(
+        &'c self,
+        database: &'c str,
+        command: Document,
+    ) -> BoxFuture<'c, Result<DocumentCursor, ClientError>> {
+        async move {
+            let body = message::encode(&command)?;
+            let (reply, server) = self.send(Command::new(database, body.as_raw(), &[])).await?;
+            DocumentCursor::new(self.servers.clone(), server, body.as_raw(), &reply)
+        }
+        .boxed()
+    }
+
+    /// Sends a command, with retries if they are allowed. Returns the reply and the position of the server that sent
+    /// it.
+    async fn send(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
+        let retryability = self.retryability(&command);
+        let (mut session, mut exhausted) = (None, None);
+        for attempt in 1.. {
+            let connection = self.servers.connect().await?;
+            if let Some((_, error)) = exhausted.take_if(|(server, _)| *server == connection.server) {
+                return Err(ClientError::Refused(error));
+            }
+            if retryability == Retryability::Write && connection.socket.server.has_retryable_writes {
+                session.get_or_insert_with(|| self.next_session());
+            }
+            let identified = retryability == Retryability::Read || session.is_some();
+            let last = attempt == ATTEMPTS_MAX || !identified;
+            let (server, sent) = (connection.server, Instant::now());
+            match self.servers.send_command(connection, &command, session.as_ref()).await {
+                Ok(reply) => {
+                    self.sessions.lock().extend(session);
+                    return Ok((reply, server));
+                }
+                Err(ClientError::Refused(error)) => {
+                    if error.server_is_unavailable() {
+                        self.servers.mark_failed(server, error.message.clone());
+                    }
+                    if last || !error.is_retryable(retryability) {
+                        self.sessions.lock().extend(session);
+                        return Err(ClientError::Refused(error));
+                    }
+                    exhausted = (sent.elapsed() >= EXHAUSTED_AFTER).then_some((server, error));
+                }
+                Err(ClientError::Lost(_)) if !last => {}
+                // The session is not reused, because its last write may still be running.
+                Err(error) => return Err(error),
+            }
+        }
+        unreachable!("the last attempt returns")
+    }
+
+    fn retryability(&self, command: &Command<'_>) -> Retryability {
+        let options = self.servers.options();
+        match Retryability::of(command.body) {
+            Retryability::Read if !options.retry_reads => Retryability::Never,
+            Retryability::Write if !options.retry_writes => Retryability::Never,
+            allowed => allowed,
+        }
+    }
+
+    /// A session with a new transaction number.
+    pub(crate) fn next_session(&self) -> WriteSession {
+        let mut session = self.sessions.lock().pop().unwrap_or_else(WriteSession::new);
+        session.transaction_number += 1;
+        session
+    }
+}

@@ -1,0 +1,289 @@
+//! Connection strings: `mongodb://[USER[:PASSWORD]@]HOST[:PORT][,...][/DATABASE][?OPTION=VALUE&...]`.
+//!
+//! Unsupported options are errors, so that no user relies on an option without effect. The same applies to
+//! `mongodb+srv`. Errors never show a part of the password, not even if it is not encoded as it should be.
+
+mod tls_options;
+
+use std::fmt;
+use std::time::Duration;
+
+use bson::Bson;
+use protocol::compression::Compressor;
+use protocol::sasl::EXTERNAL_DATABASE;
+
+use self::tls_options::TlsOptions;
+use crate::error::ClientError;
+use crate::sign_in_options::{Method, SignInOptions};
+
+/// The default port.
+const PORT: u16 = 27_017;
+/// The default of `serverSelectionTimeoutMS`. Shorter than in drivers, because people wait for it at a prompt.
+const SERVER_SELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const POOL_SIZE: usize = 100;
+const READ_PREFERENCES: [&str; 5] =
+    ["primary", "primaryPreferred", "secondary", "secondaryPreferred", "nearest"];
+
+/// A host and its port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostPort {
+    /// A host name or an IP address. An IPv6 address has no brackets here.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+/// A parsed connection string.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConnectionString {
+    /// The servers, at least one.
+    pub hosts: Vec<HostPort>,
+    /// The default database.
+    pub database: Option<String>,
+    /// `directConnection`: whether to use the single host even if it is not a primary.
+    pub direct: bool,
+    /// `serverSelectionTimeoutMS`: how long to wait for an available server.
+    pub server_selection_timeout: Duration,
+    /// Whether the client also waits that long if it has never reached a server.
+    pub waits_for_start: bool,
+    /// `connectTimeoutMS`: how long a new connection may take.
+    pub connect_timeout: Duration,
+    /// `socketTimeoutMS`: how long a command may take. `None` is no limit.
+    pub socket_timeout: Option<Duration>,
+    /// `maxPoolSize`: the most connections in use for each server, and so the most commands that run there at the same
+    /// time.
+    pub pool_size: usize,
+    /// `appName`: the name of this client in the logs of servers.
+    pub app_name: String,
+    /// `retryWrites`: whether single-document writes are retried.
+    pub retry_writes: bool,
+    /// `retryReads`: whether reads are retried.
+    pub retry_reads: bool,
+    /// `readPreference`: the mode for reads.
+    pub read_preference: Option<String>,
+    /// `w`: the write concern for writes.
+    pub write_concern: Option<Bson>,
+    /// `compressors`: the compressors for messages, in order of preference.
+    pub compressors: Vec<Compressor>,
+    /// `tls` and the options that begin with it: how to perform the handshake. `None` for connections without TLS.
+    pub tls: Option<tls::Connector>,
+    /// The user, and how it signs in.
+    pub(crate) sign_in: SignInOptions,
+}
+
+impl ConnectionString {
+    /// Parses a connection string. The error says what is wrong or not supported.
+    pub fn parse(text: &str) -> Result<ConnectionString, ClientError> {
+        parse(text).map_err(ClientError::Invalid)
+    }
+
+    /// The user that signs in.
+    pub fn user(&self) -> Option<&str> {
+        self.sign_in.user.as_deref()
+    }
+
+    /// Replaces the user, and removes the password.
+    pub fn set_user(&mut self, user: String) {
+        self.sign_in.user = Some(user);
+        self.sign_in.password = None;
+    }
+
+    /// Whether the user needs a password and has none.
+    pub fn lacks_password(&self) -> bool {
+        self.sign_in.lacks_password()
+    }
+
+    /// Sets the password of the user.
+    pub fn set_password(&mut self, password: String) {
+        self.sign_in.password = Some(password);
+    }
+
+    fn new(hosts: Vec<HostPort>) -> ConnectionString {
+        ConnectionString {
+            hosts,
+            database: None,
+            direct: false,
+            server_selection_timeout: SERVER_SELECTION_TIMEOUT,
+            waits_for_start: true,
+            connect_timeout: CONNECT_TIMEOUT,
+            socket_timeout: None,
+            pool_size: POOL_SIZE,
+            app_name: "psdb".to_owned(),
+            retry_writes: true,
+            retry_reads: true,
+            read_preference: None,
+            write_concern: None,
+            compressors: Vec::new(),
+            tls: None,
+            sign_in: SignInOptions::default(),
+        }
+    }
+
+    fn set(&mut self, name: &str, value: String) -> Result<(), String> {
+        match name.to_ascii_lowercase().as_str() {
+            "appname" => self.app_name = value,
+            "authmechanism" => {
+                let method = Method::named(&value);
+                self.sign_in.method =
+                    Some(method.ok_or_else(|| format!("authMechanism={value} is not supported"))?);
+            }
+            "authsource" => self.sign_in.source = Some(value),
+            "compressors" => self.compressors = compressors(&value)?,
+            "connecttimeoutms" => self.connect_timeout = timeout(name, &value)?.unwrap_or(Duration::MAX),
+            "directconnection" => self.direct = flag(name, &value)?,
+            "maxpoolsize" => self.pool_size = pool_size(name, &value)?,
+            "readpreference" => self.read_preference = Some(read_preference(&value)?),
+            "retryreads" => self.retry_reads = flag(name, &value)?,
+            "retrywrites" => self.retry_writes = flag(name, &value)?,
+            "serverselectiontimeoutms" => {
+                self.server_selection_timeout = timeout(name, &value)?.unwrap_or_default();
+            }
+            "sockettimeoutms" => self.socket_timeout = timeout(name, &value)?,
+            "w" => self.write_concern = Some(write_concern(value)?),
+            _ => return Err(format!("the option {name} is not supported")),
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for HostPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let HostPort { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+fn parse(text: &str) -> Result<ConnectionString, String> {
+    let rest = match text.split_once("://") {
+        Some(("mongodb", rest)) => rest,
+        Some(("mongodb+srv", _)) => {
+            return Err("mongodb+srv:// is not supported yet: list the hosts after mongodb://".to_owned());
+        }
+        _ => return Err("it does not start with mongodb://".to_owned()),
+    };
+    let (user, rest) = split_user(rest)?;
+    let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
+    let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
+    let mut parsed = ConnectionString::new(hosts);
+    parsed.database = Some(decode(database)?).filter(|database| !database.is_empty());
+    let mut tls = TlsOptions::default();
+    for option in options.split('&').filter(|option| !option.is_empty()) {
+        let (name, value) =
+            option.split_once('=').ok_or_else(|| format!("the option {option} has no value"))?;
+        let value = decode(value)?;
+        if !tls.set(name, &value)? {
+            parsed.set(name, value)?;
+        }
+    }
+    parsed.tls = tls.connector()?;
+    if let Some((user, password)) = user {
+        (parsed.sign_in.user, parsed.sign_in.password) = (Some(user), password);
+    }
+    if parsed.sign_in.method == Some(Method::Certificate) {
+        parsed.sign_in.source = Some(EXTERNAL_DATABASE.to_owned());
+    } else if parsed.sign_in.source.is_none() {
+        parsed.sign_in.source.clone_from(&parsed.database);
+    }
+    if parsed.direct && parsed.hosts.len() > 1 {
+        return Err("directConnection=true requires exactly one host".to_owned());
+    }
+    Ok(parsed)
+}
+
+/// A user and its password.
+type User = (String, Option<String>);
+
+/// Splits `USER:PASSWORD@` from the rest. Special characters must be encoded: otherwise a part of the password could be
+/// taken for a host, and be shown in errors.
+fn split_user(text: &str) -> Result<(Option<User>, &str), String> {
+    let Some((user, rest)) = text.split_once('@') else { return Ok((None, text)) };
+    let (name, password) =
+        user.split_once(':').map_or((user, None), |(name, password)| (name, Some(password)));
+    let is_ambiguous =
+        user.contains(['/', '?']) || rest.contains('@') || password.unwrap_or("").contains(':');
+    let decoded = || Some((decode(name).ok()?, password.map(decode).transpose().ok()?));
+    match decoded().filter(|(name, _)| !is_ambiguous && !name.is_empty()) {
+        Some(user) => Ok((Some(user), rest)),
+        None => Err("special characters must be percent-encoded: : as %3A, / as %2F, @ as %40".to_owned()),
+    }
+}
+
+fn host(text: &str) -> Result<HostPort, String> {
+    let text = decode(text)?;
+    if text.contains('/') {
+        return Err(format!("{text} is a path: Unix domain sockets are not supported"));
+    }
+    let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    let (host, port) = match bracketed {
+        Some((host, "")) => (host, None),
+        Some((host, port)) => (host, Some(port.strip_prefix(':').unwrap_or(port))),
+        None => text.split_once(':').map_or((text.as_str(), None), |(host, port)| (host, Some(port))),
+    };
+    if host.is_empty() {
+        return Err("a host is missing".to_owned());
+    }
+    let port = match port {
+        None => PORT,
+        Some(port) => match port.parse() {
+            Ok(port) if port > 0 => port,
+            _ => return Err(format!("{port:?} is not a port")),
+        },
+    };
+    Ok(HostPort { host: host.to_owned(), port })
+}
+
+/// Decodes percent-encoding.
+fn decode(text: &str) -> Result<String, String> {
+    let wrong = || format!("{text:?} is not valid percent-encoded UTF-8");
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2).ok_or_else(wrong)?;
+        // `from_str_radix` accepts a sign.
+        let byte = u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'));
+        bytes.push(byte.ok_or_else(wrong)?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).map_err(|_| wrong())
+}
+
+fn flag(name: &str, value: &str) -> Result<bool, String> {
+    value.parse().map_err(|_| format!("{name}={value}: must be true or false"))
+}
+
+/// Zero means no limit.
+fn timeout(name: &str, value: &str) -> Result<Option<Duration>, String> {
+    let ms: u32 = value.parse().map_err(|_| format!("{name}={value}: must be a number of milliseconds"))?;
+    Ok(Some(Duration::from_millis(ms.into())).filter(|limit| !limit.is_zero()))
+}
+
+/// Zero means no limit.
+fn pool_size(name: &str, value: &str) -> Result<usize, String> {
+    let size: u32 = value.parse().map_err(|_| format!("{name}={value}: must be a number of connections"))?;
+    Ok(if size == 0 { u32::MAX as usize } else { size as usize })
+}
+
+fn read_preference(value: &str) -> Result<String, String> {
+    let known = READ_PREFERENCES.iter().find(|mode| mode.eq_ignore_ascii_case(value));
+    known
+        .map(|mode| (*mode).to_owned())
+        .ok_or_else(|| format!("readPreference={value}: must be one of {}", READ_PREFERENCES.join(", ")))
+}
+
+fn write_concern(value: String) -> Result<Bson, String> {
+    match value.parse::<i32>() {
+        Ok(nodes) if nodes > 0 => Ok(Bson::Int32(nodes)),
+        Ok(nodes) => Err(format!("w={nodes}: unacknowledged writes are not supported")),
+        Err(_) => Ok(Bson::String(value)),
+    }
+}
+
+fn compressors(value: &str) -> Result<Vec<Compressor>, String> {
+    let known = |name: &str| Compressor::NEGOTIABLE.into_iter().find(|compressor| compressor.name() == name);
+    value
+        .split(',')
+        .map(|name| known(name).ok_or_else(|| format!("compressors={value}: {name} is not supported")))
+        .collect()
+}

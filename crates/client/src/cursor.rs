@@ -1,0 +1,163 @@
+//! Client-side cursors, which fetch further batches from the same server.
+
+use std::sync::Arc;
+
+use bson::{Document, doc};
+use document::number::Numeric;
+use document::{ArrayRef, DocBuf, RawDoc, Value};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use crate::error::ClientError;
+use crate::message::{self, Command};
+use crate::servers::Servers;
+
+/// The results of a command, fetched batch by batch. Dropping the cursor before its end closes it on the server.
+pub struct DocumentCursor {
+    servers: Arc<Servers>,
+    /// The position of the server that has the cursor.
+    server: usize,
+    /// The cursor's id on the server; 0 if there are no further batches.
+    id: i64,
+    database: String,
+    collection: String,
+    batch_size: Option<i64>,
+    batch: std::vec::IntoIter<DocBuf>,
+}
+
+impl DocumentCursor {
+    /// Creates a cursor from a command and the reply to it.
+    pub(crate) fn new(
+        servers: Arc<Servers>,
+        server: usize,
+        command: RawDoc<'_>,
+        reply: &DocBuf,
+    ) -> Result<DocumentCursor, ClientError> {
+        let mut cursor = DocumentCursor {
+            servers,
+            server,
+            id: 0,
+            database: String::new(),
+            collection: String::new(),
+            batch_size: batch_size(command),
+            batch: Vec::new().into_iter(),
+        };
+        cursor.take_batch(reply, "firstBatch")?;
+        Ok(cursor)
+    }
+
+    /// The next document, or `None` at the end. The cursor ends after an error.
+    pub async fn next(&mut self) -> Result<Option<Document>, ClientError> {
+        Ok(self.next_raw().await?.map(|document| document.to_document()))
+    }
+
+    /// Like [`DocumentCursor::next`], but returns the encoded document.
+    pub async fn next_raw(&mut self) -> Result<Option<DocBuf>, ClientError> {
+        loop {
+            if let Some(document) = self.batch.next() {
+                return Ok(Some(document));
+            }
+            if self.id == 0 {
+                return Ok(None);
+            }
+            self.fetch().await?;
+        }
+    }
+
+    /// All remaining documents.
+    pub async fn collect(mut self) -> Result<Vec<Document>, ClientError> {
+        let mut documents = Vec::new();
+        while let Some(document) = self.next().await? {
+            documents.push(document);
+        }
+        Ok(documents)
+    }
+
+    /// Whether there may be more documents.
+    pub fn has_more(&self) -> bool {
+        self.id != 0 || !self.batch.as_slice().is_empty()
+    }
+
+    /// Closes the cursor on the server. Ignores errors.
+    pub fn close(mut self) -> BoxFuture<'static, ()> {
+        self.kill()
+    }
+
+    fn fetch(&mut self) -> BoxFuture<'_, Result<(), ClientError>> {
+        async move {
+            // A getMore without a reply must not be repeated: the next one would skip the batch that was lost.
+            let id = std::mem::take(&mut self.id);
+            let mut command = doc! { "getMore": id, "collection": &self.collection };
+            if let Some(size) = self.batch_size {
+                command.insert("batchSize", size);
+            }
+            let reply = run(&self.servers, self.server, &self.database, &command).await?;
+            self.take_batch(&reply, "nextBatch")
+        }
+        .boxed()
+    }
+
+    fn take_batch(&mut self, reply: &DocBuf, name: &str) -> Result<(), ClientError> {
+        let wrong = || ClientError::Lost("the reply has no valid cursor".to_owned());
+        let cursor =
+            reply.as_doc().get("cursor").and_then(|cursor| cursor.as_document()).ok_or_else(wrong)?;
+        let namespace = cursor.get("ns").and_then(|namespace| namespace.as_str()).ok_or_else(wrong)?;
+        let (database, collection) = namespace.split_once('.').ok_or_else(wrong)?;
+        let (Some(Value::Int64(id)), Some(Value::Array(ArrayRef::Raw(batch)))) =
+            (cursor.get("id"), cursor.get(name))
+        else {
+            return Err(wrong());
+        };
+        let mut documents = Vec::new();
+        let mut elements = batch.iter();
+        while let Some(element) = elements.next_element() {
+            if !matches!(element.decode(), Some(Value::Document(_))) {
+                return Err(wrong());
+            }
+            documents.push(DocBuf::from_validated(reply.bytes().slice_ref(element.value)));
+        }
+        (self.id, self.batch) = (id, documents.into_iter());
+        (self.database, self.collection) = (database.to_owned(), collection.to_owned());
+        Ok(())
+    }
+
+    fn kill(&mut self) -> BoxFuture<'static, ()> {
+        let id = std::mem::take(&mut self.id);
+        if id == 0 {
+            return std::future::ready(()).boxed();
+        }
+        let (servers, server, database) = (self.servers.clone(), self.server, self.database.clone());
+        let command = doc! { "killCursors": &self.collection, "cursors": [id] };
+        // If this fails, the cursor expires on the server.
+        async move { drop(run(&servers, server, &database, &command).await) }.boxed()
+    }
+}
+
+impl Drop for DocumentCursor {
+    fn drop(&mut self) {
+        if self.id != 0
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(self.kill());
+        }
+    }
+}
+
+async fn run(
+    servers: &Arc<Servers>,
+    server: usize,
+    database: &str,
+    command: &Document,
+) -> Result<DocBuf, ClientError> {
+    let body = message::encode(command)?;
+    let connection = servers.connect_to(server).await?;
+    servers.send_command(connection, &Command::new(database, body.as_raw(), &[]), None).await
+}
+
+/// The `batchSize` of a command: a field of its own in `find`, a field of `cursor` in others. Zero applies to the first
+/// batch only.
+fn batch_size(command: RawDoc<'_>) -> Option<i64> {
+    let within = command.get("cursor").and_then(|cursor| cursor.as_document()?.get("batchSize"));
+    let size = command.get("batchSize").or(within)?;
+    Numeric::of(&size).map(Numeric::to_integer).filter(|size| *size > 0)
+}

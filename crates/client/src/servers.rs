@@ -1,0 +1,336 @@
+//! The servers of a client: which of them are available, and the connection pool of each.
+//!
+//! A server is available until it fails. A background task then reconnects until the server answers and is available
+//! again. Commands wait for a failed server only if no other server is available.
+//!
+//! No lock is held across an await, except for that of a health check, whose result all waiting commands share.
+
+use std::cmp::Reverse;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use document::DocBuf;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::connection_string::{ConnectionString, HostPort};
+use crate::error::{ClientError, ServerError};
+use crate::message::{Command, WriteSession};
+use crate::sign_in::{KeyCache, sign_in};
+use crate::socket::Socket;
+
+/// How long a reply may be outstanding before the server is checked, and the interval between two checks.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// How long a server may take to answer the `hello` of a check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many consecutive attempts of a check must fail. A single timeout may be caused by a pause of this process.
+const CHECK_ATTEMPTS: u32 = 2;
+/// The interval between attempts to reconnect doubles from the minimum to the maximum.
+const RECOVERY_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const RECOVERY_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// All servers of a client.
+pub(crate) struct Servers {
+    options: ConnectionString,
+    /// The keys by which new connections sign in.
+    keys: KeyCache,
+    servers: Vec<Server>,
+    /// Where the next selection starts, so that equally loaded servers take turns.
+    next_start: AtomicUsize,
+    /// Notified when a failed server is available again.
+    recovered: Notify,
+    /// Whether a command has ever got a connection.
+    has_connected: AtomicBool,
+}
+
+struct Server {
+    host: HostPort,
+    /// Limits the number of connections in use.
+    permits: Semaphore,
+    state: Mutex<ServerState>,
+    /// When the server last answered a check. Locked during a check.
+    last_check: tokio::sync::Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct ServerState {
+    idle: Vec<Socket>,
+    /// Why the server is not available, if it is not.
+    failure: Option<String>,
+}
+
+/// A connection from the pool of a server. It is closed when dropped, unless it is released.
+pub(crate) struct PooledConnection<'s> {
+    servers: &'s Servers,
+    /// The position of the server.
+    pub(crate) server: usize,
+    pub(crate) socket: Socket,
+    _permit: SemaphorePermit<'s>,
+}
+
+impl PooledConnection<'_> {
+    /// Returns the connection to the pool. Its last reply must have been read.
+    pub(crate) fn release(self) {
+        let mut state = self.servers.server(self.server).state.lock();
+        if state.failure.is_none() {
+            state.idle.push(self.socket);
+        }
+    }
+}
+
+impl Servers {
+    pub(crate) fn new(options: ConnectionString) -> Servers {
+        let server = |host: &HostPort| Server {
+            host: host.clone(),
+            permits: Semaphore::new(options.pool_size),
+            state: Mutex::default(),
+            last_check: tokio::sync::Mutex::default(),
+        };
+        let servers = options.hosts.iter().map(server).collect();
+        Servers {
+            options,
+            keys: KeyCache::default(),
+            servers,
+            next_start: AtomicUsize::new(0),
+            recovered: Notify::new(),
+            has_connected: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn options(&self) -> &ConnectionString {
+        &self.options
+    }
+
+    /// A connection to the available server with the fewest running commands. Waits if no server is available.
+    pub(crate) async fn connect(self: &Arc<Self>) -> Result<PooledConnection<'_>, ClientError> {
+        let deadline = self.deadline();
+        loop {
+            let recovered = self.recovered.notified();
+            let Some(server) = self.select_server() else {
+                if !self.options.waits_for_start && !self.has_connected.load(Ordering::Relaxed) {
+                    return Err(self.unreachable());
+                }
+                timeout_at(deadline, recovered).await.map_err(|_| self.unreachable())?;
+                continue;
+            };
+            if let Some(connection) = self.try_connect(server, deadline).await? {
+                self.has_connected.store(true, Ordering::Relaxed);
+                return Ok(connection);
+            }
+        }
+    }
+
+    /// A connection to a specific server, even if it is marked as failed.
+    pub(crate) async fn connect_to(
+        self: &Arc<Self>,
+        server: usize,
+    ) -> Result<PooledConnection<'_>, ClientError> {
+        let connection = self.try_connect(server, self.deadline()).await?;
+        connection.ok_or_else(|| self.unreachable())
+    }
+
+    /// Returns `None` if the server cannot be reached, and marks it as failed.
+    async fn try_connect(
+        self: &Arc<Self>,
+        position: usize,
+        deadline: Instant,
+    ) -> Result<Option<PooledConnection<'_>>, ClientError> {
+        let server = self.server(position);
+        let permit = match server.permits.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => {
+                let busy = |_| {
+                    let (count, host) = (self.options.pool_size, &server.host);
+                    ClientError::Unreachable(format!("all {count} connections to {host} are in use"))
+                };
+                let acquired = timeout_at(deadline, server.permits.acquire()).await;
+                acquired.map_err(busy)?.expect("the semaphore is never closed")
+            }
+        };
+        let opened = match server.idle_socket() {
+            Some(socket) => Ok(socket),
+            None => self.open(&server.host, self.connect_limit(deadline)).await?,
+        };
+        match opened {
+            Ok(socket) => {
+                Ok(Some(PooledConnection { servers: self, server: position, socket, _permit: permit }))
+            }
+            Err(reason) => {
+                self.mark_failed(position, reason);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Opens a connection that is signed in, within `limit`. The inner error says why the server is not available. The
+    /// outer one is that of an available server that refuses the user.
+    async fn open(&self, host: &HostPort, limit: Duration) -> Result<Result<Socket, String>, ClientError> {
+        let opened = timeout(limit, async {
+            let mut socket = match Socket::open(host, &self.options, limit).await {
+                Ok(socket) => socket,
+                Err(reason) => return Ok(Err(reason)),
+            };
+            match sign_in(&mut socket, &self.options.sign_in, &self.keys).await {
+                Ok(()) => Ok(Ok(socket)),
+                Err(ClientError::Lost(reason)) => Ok(Err(reason)),
+                Err(refused) => Err(refused),
+            }
+        });
+        opened.await.unwrap_or_else(|_| Ok(Err("the server does not answer".to_owned())))
+    }
+
+    fn deadline(&self) -> Instant {
+        Instant::now() + self.options.server_selection_timeout
+    }
+
+    /// Sends a command and waits for the reply, for as long as the server passes its health checks.
+    pub(crate) async fn send_command(
+        self: &Arc<Self>,
+        mut connection: PooledConnection<'_>,
+        command: &Command<'_>,
+        session: Option<&WriteSession>,
+    ) -> Result<DocBuf, ClientError> {
+        let message = command.write(&self.options, &connection.socket.server, session)?;
+        let reply = match self.options.socket_timeout {
+            None => self.exchange(&mut connection, message).await,
+            Some(limit) => timeout(limit, self.exchange(&mut connection, message))
+                .await
+                .unwrap_or_else(|_| Err(format!("no reply within {} ms", limit.as_millis()))),
+        };
+        let host = &self.server(connection.server).host;
+        let reply = reply.map_err(|reason| ClientError::Lost(format!("{host}: {reason}")))?;
+        connection.release();
+        match ServerError::in_reply(&reply) {
+            None => Ok(reply),
+            Some(error) => Err(ClientError::Refused(Box::new(error))),
+        }
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        connection: &mut PooledConnection<'_>,
+        message: Vec<u8>,
+    ) -> Result<DocBuf, String> {
+        let server = connection.server;
+        let mut reply = pin!(connection.socket.exchange(message));
+        let outcome = loop {
+            if let Ok(reply) = timeout(SILENCE_MAX, &mut reply).await {
+                break reply;
+            }
+            let checked = tokio::select! {
+                biased;
+                reply = &mut reply => break reply,
+                checked = self.check(server) => checked,
+            };
+            if let Err(reason) = checked {
+                break Err(reason);
+            }
+        };
+        if let Err(reason) = &outcome {
+            self.mark_failed(server, reason.clone());
+        }
+        outcome
+    }
+
+    /// Checks with `hello` that a server is alive. Marks it as failed if it is not. Concurrent callers share one check.
+    async fn check(self: &Arc<Self>, position: usize) -> Result<(), String> {
+        let server = self.server(position);
+        let requested = Instant::now();
+        let mut last_check = server.last_check.lock().await;
+        if last_check.is_some_and(|last_check| last_check > requested) {
+            return Ok(());
+        }
+        let failure = server.state.lock().failure.clone();
+        if let Some(reason) = failure {
+            return Err(reason);
+        }
+        let mut reason = String::new();
+        for _ in 0..CHECK_ATTEMPTS {
+            match Socket::open(&server.host, &self.options, CHECK_TIMEOUT).await {
+                Ok(_) => {
+                    *last_check = Some(Instant::now());
+                    return Ok(());
+                }
+                Err(failure) => reason = failure,
+            }
+        }
+        self.mark_failed(position, reason.clone());
+        Err(reason)
+    }
+
+    /// Marks a server as failed, closes its idle connections, and starts the task that reconnects.
+    pub(crate) fn mark_failed(self: &Arc<Self>, position: usize, reason: String) {
+        let mut state = self.server(position).state.lock();
+        state.idle.clear();
+        if state.failure.replace(reason).is_none() {
+            tokio::spawn(recover(Arc::downgrade(self), position));
+        }
+    }
+
+    fn server(&self, position: usize) -> &Server {
+        self.servers.get(position).expect("positions come from this list")
+    }
+
+    /// The available server with the fewest running commands. Equally loaded servers take turns.
+    fn select_server(&self) -> Option<usize> {
+        let count = self.servers.len();
+        let first = self.next_start.fetch_add(1, Ordering::Relaxed) % count;
+        let positions = (first..count).chain(0..first);
+        positions
+            .filter(|position| self.server(*position).state.lock().failure.is_none())
+            .min_by_key(|position| Reverse(self.server(*position).permits.available_permits()))
+    }
+
+    /// How long connecting may take: a share of the remaining time, so that there is time to try the other servers.
+    fn connect_limit(&self, deadline: Instant) -> Duration {
+        let in_use = self.servers.iter().filter(|server| server.state.lock().failure.is_none()).count();
+        let share =
+            deadline.duration_since(Instant::now()) / u32::try_from(in_use.max(1)).unwrap_or(u32::MAX);
+        share.min(self.options.connect_timeout)
+    }
+
+    fn unreachable(&self) -> ClientError {
+        let failure = |server: &Server| {
+            let reason = server.state.lock().failure.clone();
+            format!("{}: {}", server.host, reason.unwrap_or_else(|| "no connection in time".to_owned()))
+        };
+        ClientError::Unreachable(self.servers.iter().map(failure).collect::<Vec<_>>().join("; "))
+    }
+}
+
+impl Server {
+    fn idle_socket(&self) -> Option<Socket> {
+        let mut state = self.state.lock();
+        // Drops connections that the server has closed in the meantime.
+        std::iter::from_fn(|| state.idle.pop()).find(Socket::is_usable)
+    }
+}
+
+/// Reconnects to a failed server until it answers, and marks it as available.
+async fn recover(servers: Weak<Servers>, position: usize) {
+    let mut interval = RECOVERY_INTERVAL_MIN;
+    // Ends when the client is dropped.
+    while let Some(servers) = servers.upgrade() {
+        let server = servers.server(position);
+        let idle = match servers.open(&server.host, servers.options.connect_timeout).await {
+            Ok(Ok(socket)) => Some(vec![socket]),
+            Ok(Err(reason)) => {
+                server.state.lock().failure = Some(reason);
+                None
+            }
+            // The next command gets the error.
+            Err(_) => Some(Vec::new()),
+        };
+        if let Some(idle) = idle {
+            *server.state.lock() = ServerState { idle, failure: None };
+            servers.recovered.notify_waiters();
+            return;
+        }
+        drop(servers);
+        sleep(interval).await;
+        interval = RECOVERY_INTERVAL_MAX.min(interval * 2);
+    }
+}

@@ -1,0 +1,72 @@
+//! The user of a connection string, and how it signs in. The password is never part of the debug output.
+
+use std::fmt;
+
+use document::{DocRef, Value};
+use protocol::sasl::X509;
+use protocol::scram::Mechanism;
+
+/// The user of a connection string, if it has one.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct SignInOptions {
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    /// `authSource`: the database of the user.
+    pub(crate) source: Option<String>,
+    /// `authMechanism`.
+    pub(crate) method: Option<Method>,
+}
+
+/// How to sign in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Method {
+    Password(Mechanism),
+    Certificate,
+}
+
+impl Method {
+    /// The method with this `authMechanism`.
+    pub(crate) fn named(name: &str) -> Option<Method> {
+        match name {
+            X509 => Some(Method::Certificate),
+            name => Mechanism::named(name).map(Method::Password),
+        }
+    }
+}
+
+impl fmt::Debug for SignInOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SignInOptions { user, password, source, method } = self;
+        let password = password.as_ref().map(|_| "...");
+        write!(f, "user {user:?}, password {password:?}, source {source:?}, method {method:?}")
+    }
+}
+
+impl SignInOptions {
+    /// Whether connections must sign in.
+    pub(crate) fn is_given(&self) -> bool {
+        self.user.is_some() || self.method == Some(Method::Certificate)
+    }
+
+    /// Whether there is a user who needs a password and has none.
+    pub(crate) fn lacks_password(&self) -> bool {
+        self.user.is_some() && self.password.is_none() && self.method != Some(Method::Certificate)
+    }
+
+    pub(crate) fn source(&self) -> &str {
+        self.source.as_deref().unwrap_or("admin")
+    }
+
+    /// The value of `saslSupportedMechs` in `hello`, by which the client asks how the user can sign in.
+    pub(crate) fn mechanisms_query(&self) -> Option<String> {
+        let user = self.user.as_ref().filter(|_| self.method.is_none())?;
+        Some(format!("{}.{user}", self.source()))
+    }
+
+    /// The best mechanism for passwords in the reply to that question.
+    pub(crate) fn choose_mechanism(hello: DocRef<'_>) -> Mechanism {
+        let Some(Value::Array(names)) = hello.get("saslSupportedMechs") else { return Mechanism::Sha256 };
+        let known = names.iter().filter_map(|name| Mechanism::named(name.as_str()?));
+        known.max_by_key(|mechanism| *mechanism == Mechanism::Sha256).unwrap_or(Mechanism::Sha256)
+    }
+}

@@ -1,0 +1,189 @@
+//! One connection to a server, with one outstanding request at a time.
+//!
+//! [`Socket::open`] connects, performs the TLS handshake if the connection string asks for it, and sends `hello`.
+//! The next step is [`crate::sign_in`].
+//!
+//! Memory grows with the bytes received, not with the length in a header. A socket must not be reused after an error,
+//! because the next bytes may belong to an old reply.
+
+use std::io;
+use std::time::Duration;
+
+use bson::doc;
+use bytes::{Bytes, BytesMut};
+use document::{DocBuf, DocRef, Value};
+use protocol::compression::{self, Compressor};
+use protocol::message::{
+    HEADER_BYTES, Header, MessageError, OP_COMPRESSED, OP_MSG, finish_op_msg, parse_op_msg,
+};
+use protocol::reply::Reply;
+use protocol::scram::Mechanism;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::connection_string::{ConnectionString, HostPort};
+use crate::error::ServerError;
+use crate::sign_in_options::SignInOptions;
+
+/// The least free space in the buffer before a read.
+const BUFFER_BYTES: usize = 8 * 1024;
+/// The most that the buffer grows before a read, so that a length in a header alone allocates no memory.
+const READ_STEP_BYTES: usize = 1024 * 1024;
+
+/// What a server's reply to `hello` says about the server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ServerDescription {
+    /// Whether it accepts writes: it is a router, a primary or a standalone server.
+    pub(crate) is_primary: bool,
+    /// Whether it supports retryable writes.
+    pub(crate) has_retryable_writes: bool,
+}
+
+/// An open connection.
+pub(crate) struct Socket {
+    stream: tls::Stream,
+    buffer: BytesMut,
+    last_request_id: i32,
+    compressor: Option<Compressor>,
+    /// The best mechanism for the password of the user in the connection string.
+    pub(crate) mechanism: Mechanism,
+    pub(crate) server: ServerDescription,
+}
+
+impl Socket {
+    /// Connects and sends `hello`, within `limit`. Fails if the server is not a primary, unless the connection string
+    /// has `directConnection`.
+    pub(crate) async fn open(
+        host: &HostPort,
+        options: &ConnectionString,
+        limit: Duration,
+    ) -> Result<Socket, String> {
+        let opened = tokio::time::timeout(limit, async {
+            let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
+            // Each command is written at once, so Nagle's algorithm would only delay it.
+            stream.set_nodelay(true).map_err(error_text)?;
+            let stream = match &options.tls {
+                Some(connector) => connector.connect(&host.host, stream).await.map_err(error_text)?,
+                None => tls::Stream::Plain(stream),
+            };
+            let server = ServerDescription { is_primary: true, has_retryable_writes: false };
+            let mut socket = Socket {
+                stream,
+                buffer: BytesMut::new(),
+                last_request_id: 0,
+                compressor: None,
+                mechanism: Mechanism::Sha256,
+                server,
+            };
+            socket.handshake(options).await?;
+            Ok(socket)
+        });
+        opened.await.unwrap_or_else(|_| Err("the server does not answer".to_owned()))
+    }
+
+    async fn handshake(&mut self, options: &ConnectionString) -> Result<(), String> {
+        let mut hello = doc! {
+            "hello": 1,
+            "client": {
+                "application": { "name": &options.app_name },
+                "driver": { "name": "psdb", "version": env!("CARGO_PKG_VERSION") },
+                "os": { "type": std::env::consts::OS },
+            },
+            "$db": "admin",
+        };
+        if !options.compressors.is_empty() {
+            let names: Vec<&str> = options.compressors.iter().map(|compressor| compressor.name()).collect();
+            hello.insert("compression", names);
+        }
+        if let Some(user) = options.sign_in.mechanisms_query() {
+            hello.insert("saslSupportedMechs", user);
+        }
+        let message = Reply::from_document(&hello).into_message();
+        let reply = self.exchange(message).await?;
+        if let Some(error) = ServerError::in_reply(&reply) {
+            return Err(error.to_string());
+        }
+        let fields = reply.as_doc();
+        self.server = describe(fields);
+        self.mechanism = SignInOptions::choose_mechanism(fields);
+        self.compressor = agreed_compressor(fields, options);
+        if self.server.is_primary || options.direct {
+            return Ok(());
+        }
+        Err("the server is not a primary: to read from it, set directConnection=true".to_owned())
+    }
+
+    /// Sends a message, which has space for its header, and reads the reply.
+    pub(crate) async fn exchange(&mut self, message: Vec<u8>) -> Result<DocBuf, String> {
+        self.last_request_id = self.last_request_id.wrapping_add(1);
+        let mut message = finish_op_msg(message, self.last_request_id, 0, false);
+        if let Some(compressor) = self.compressor {
+            message = compression::compress_message(compressor, &message);
+        }
+        self.stream.write_all(&message).await.map_err(error_text)?;
+        self.stream.flush().await.map_err(error_text)?;
+        drop(message);
+        let reply = self.read_message().await?;
+        self.open_reply(reply).map_err(|error| format!("invalid reply: {error}"))
+    }
+
+    /// Whether an idle connection is still usable: the server has neither closed it nor sent anything.
+    pub(crate) fn is_usable(&self) -> bool {
+        let seen = self.stream.tcp().try_read(&mut [0]);
+        self.buffer.is_empty() && seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    async fn read_message(&mut self) -> Result<Bytes, String> {
+        loop {
+            let length = match self.buffer.len() {
+                0..HEADER_BYTES => HEADER_BYTES,
+                _ => Header::parse(&self.buffer).map_err(|error| error.to_string())?.length,
+            };
+            let missing = length.saturating_sub(self.buffer.len());
+            if missing == 0 {
+                return Ok(self.buffer.split_to(length).freeze());
+            }
+            self.buffer.reserve(missing.clamp(BUFFER_BYTES, READ_STEP_BYTES));
+            if self.stream.read_buf(&mut self.buffer).await.map_err(error_text)? == 0 {
+                return Err("the server closed the connection".to_owned());
+            }
+        }
+    }
+
+    /// The body of a reply to the last request.
+    fn open_reply(&self, message: Bytes) -> Result<DocBuf, MessageError> {
+        let mut message = message;
+        let mut header = Header::parse(&message)?;
+        if header.opcode == OP_COMPRESSED {
+            message = compression::decompress_message(&message)?.message.into();
+            header = Header::parse(&message)?;
+        }
+        if header.opcode != OP_MSG || header.response_to != self.last_request_id {
+            return Err(MessageError::fatal("it does not answer the last request"));
+        }
+        let reply = parse_op_msg(&message)?;
+        if reply.more_to_come {
+            return Err(MessageError::fatal("it announces further replies, which were not requested"));
+        }
+        Ok(reply.body)
+    }
+}
+
+fn describe(hello: DocRef<'_>) -> ServerDescription {
+    let is_primary = hello.get("isWritablePrimary").is_some_and(|flag| protocol::value::is_truthy(&flag));
+    let is_router = hello.get("msg").and_then(|text| text.as_str()) == Some("isdbgrid");
+    let in_set = hello.get("setName").is_some();
+    let has_sessions = hello.get("logicalSessionTimeoutMinutes").is_some_and(|minutes| minutes.is_number());
+    ServerDescription { is_primary, has_retryable_writes: has_sessions && (is_router || in_set) }
+}
+
+/// The first compressor in the server's list that the connection string has too.
+fn agreed_compressor(hello: DocRef<'_>, options: &ConnectionString) -> Option<Compressor> {
+    let Some(Value::Array(names)) = hello.get("compression") else { return None };
+    let asked = |name: &str| options.compressors.iter().copied().find(|compressor| compressor.name() == name);
+    names.iter().find_map(|name| asked(name.as_str()?))
+}
+
+fn error_text(error: io::Error) -> String {
+    error.to_string()
+}

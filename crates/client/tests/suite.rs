@@ -1,0 +1,5 @@
+//! Tests of the client.
+
+mod commands;
+mod connection_strings;
+mod support;

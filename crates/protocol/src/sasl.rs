@@ -1,0 +1,22 @@
+//! The names and the payloads in the commands with which a client signs in.
+
+use bson::Binary;
+use document::{DocBuf, Value};
+
+/// The mechanism for certificates.
+pub const X509: &str = "MONGODB-X509";
+/// The database that a client names when it signs in with a certificate.
+pub const EXTERNAL_DATABASE: &str = "$external";
+
+/// The SASL message in a reply.
+pub fn payload(reply: &DocBuf) -> &[u8] {
+    match reply.as_doc().get("payload") {
+        Some(Value::Binary { bytes, .. }) => bytes,
+        _ => &[],
+    }
+}
+
+/// A SASL message as the payload of a command.
+pub fn binary(text: &str) -> Binary {
+    Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: text.as_bytes().to_vec() }
+}

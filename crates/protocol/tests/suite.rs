@@ -1,0 +1,5 @@
+//! Tests of the formats of the wire protocol.
+
+mod frames;
+mod random;
+mod support;

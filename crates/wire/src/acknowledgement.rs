@@ -1,0 +1,48 @@
+//! Delays the reply to a write until the write is on as many nodes as its write concern requires.
+
+use std::time::Duration;
+
+use base::{Code, Namespace, Result};
+use router::buckets::series_of;
+
+use crate::call::{Call, transaction};
+use crate::command::writes::bulk_write;
+use crate::metrics::LatencyKind;
+use crate::write_concern::{Nodes, WriteConcern};
+
+/// Waits until the writes of a command are on as many nodes as required. Fails like [`WriteConcern::check`], and with
+/// `WriteConcernFailed` (64) after `wtimeout`.
+pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<()> {
+    let copies_max = call.state.backend.copies_max();
+    concern.check(copies_max)?;
+    let copies = match &concern.nodes {
+        // The others are on a majority already.
+        Some(Nodes::Number(copies)) if *copies > copies_max / 2 + 1 => *copies,
+        _ => return Ok(()),
+    };
+    // The catalog has a replica on every node, and does not wait for each of them.
+    if call.spec.latency != LatencyKind::Write && !transaction::is_commit(call) {
+        return Ok(());
+    }
+    let mut context = call.context.clone();
+    if let Ok(timeout_ms @ 1..) = u64::try_from(concern.timeout_ms) {
+        let until = call.state.clock.monotonic() + Duration::from_millis(timeout_ms);
+        context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
+    }
+    for namespace in written(call)? {
+        let waited = call.state.backend.await_copies(&context, &namespace, copies).await;
+        waited.map_err(
+            |error| if error.code == Code::MAX_TIME_MS_EXPIRED { concern.timed_out() } else { error },
+        )?;
+    }
+    Ok(())
+}
+
+/// The collections that a command writes.
+fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
+    match call.spec.name {
+        "bulkWrite" => bulk_write::namespaces(call),
+        _ if transaction::is_commit(call) => call.state.backend.committed_namespaces(&call.context),
+        _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
+    }
+}

@@ -1,0 +1,29 @@
+//! `balancerStatus`: whether the balancer is enabled.
+
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    admin_only: true,
+    needs: Needs::Rule(rules::read_balancer),
+    ..Spec::asynchronous("balancerStatus", "Whether the balancer is enabled.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let settings = call.state.backend.balancer_settings().await?;
+        let mut reply = Reply::new();
+        reply.str("mode", if settings.enabled { "full" } else { "off" });
+        // The balancer does not work in rounds.
+        reply.bool("inBalancerRound", false);
+        reply.count("numBalancerRounds", 0);
+        Ok(reply.ok())
+    }
+    .boxed()
+}

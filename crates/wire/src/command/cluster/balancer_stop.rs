@@ -1,0 +1,24 @@
+//! `balancerStop`: disables the balancer. Lost replicas are still rebuilt, and nodes are still drained.
+
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    admin_only: true,
+    needs: Needs::Rule(rules::change_balancer),
+    ..Spec::asynchronous("balancerStop", "Disables the balancer.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        call.state.backend.set_balancer(false).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,33 @@
+//! `getShardVersion`: the version of a collection's shard map.
+
+use access::action;
+use base::Result;
+use bson::Bson;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use super::balancer_collection_status::sharded;
+use super::full_namespace::full_namespace;
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, ignored};
+
+const FIELDS: &[Field] = &[ignored("fullMetadata", Accepts::BoolOrNumber, "config.chunks shows the shards")];
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    fields: FIELDS,
+    admin_only: true,
+    needs: Needs::FullNamespace(action("getShardVersion")),
+    ..Spec::asynchronous("getShardVersion", "The version of a collection's shard map.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let collection = sharded(call, &full_namespace(call)?).await?;
+        let mut reply = Reply::new();
+        reply.value("version", collection.get("timestamp").unwrap_or(&Bson::Null));
+        Ok(reply.ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,34 @@
+//! `mergeChunks`: merges adjacent shards.
+
+use access::action;
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::ShardSelector;
+
+use super::full_namespace::{bounds, full_namespace};
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, required};
+
+const FIELDS: &[Field] = &[required("bounds", Accepts::Array)];
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    fields: FIELDS,
+    admin_only: true,
+    writes: true,
+    needs: Needs::FullNamespace(action("splitChunk")),
+    ..Spec::asynchronous("mergeChunks", "Merges adjacent shards.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let namespace = full_namespace(call)?;
+        let (first, last) = bounds(call)?;
+        let (first, last) = (ShardSelector::Begin(first), ShardSelector::End(last));
+        call.state.backend.merge_shards(&call.context, &namespace, &first, &last).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,36 @@
+//! The commands for the nodes, the shards, the balancer and the settings of the cluster.
+
+pub(super) mod abort_reshard_collection;
+pub(super) mod balancer_collection_status;
+pub(super) mod balancer_start;
+pub(super) mod balancer_status;
+pub(super) mod balancer_stop;
+pub(super) mod cluster_parameters;
+mod default_concerns;
+pub(super) mod enable_sharding;
+pub(super) mod flush_router_config;
+pub(super) mod fsync;
+pub(super) mod fsync_unlock;
+pub(super) mod full_namespace;
+pub(super) mod get_default_rw_concern;
+pub(super) mod get_parameter;
+pub(super) mod get_shard_map;
+pub(super) mod get_shard_version;
+mod invitation;
+pub(super) mod list_shards;
+pub(super) mod merge_chunks;
+pub(super) mod move_chunk;
+pub(super) mod psdb_balancer;
+pub(super) mod psdb_move;
+pub(super) mod psdb_node;
+pub(super) mod psdb_reshard;
+pub(super) mod psdb_scrub;
+pub(super) mod psdb_status;
+pub(super) mod repl_set_get_config;
+pub(super) mod repl_set_get_status;
+pub(super) mod reshard_collection;
+pub(super) mod set_default_rw_concern;
+pub(super) mod set_feature_compatibility_version;
+pub(super) mod set_parameter;
+pub(super) mod shard_collection;
+pub(super) mod split;

@@ -1,0 +1,86 @@
+//! `psdbNode`: drains a node, removes it from the cluster, or returns the progress; invites nodes. For `psdb node`.
+
+use base::{Code, Error, Result};
+use catalog::NodeState;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use super::invitation;
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+use crate::fields::{Accepts, Field, field};
+
+/// The actions, and `expireAfterSeconds` for invitations. The value of an action is the name of a node, except that
+/// `invite` has the number of nodes that may join.
+const FIELDS: &[Field] = &[
+    field("authorities", Accepts::Bool),
+    field("cancelDrain", Accepts::String),
+    field("drain", Accepts::String),
+    field(EXPIRY, Accepts::Integer),
+    field("invite", Accepts::Integer),
+    field("progress", Accepts::String),
+    field("remove", Accepts::String),
+    field("replaceAuthority", Accepts::Bool),
+];
+
+const EXPIRY: &str = "expireAfterSeconds";
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    needs: Needs::Rule(rules::psdb_node),
+    ..Spec::asynchronous("psdbNode", "Invites, drains or removes a node. Specific to PSDB.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let is_given = |name: &&str| call.fields.value(name).is_some();
+        let wanted = FIELDS.iter().map(|field| field.name).filter(|name| *name != EXPIRY).filter(is_given);
+        let wanted: Vec<&str> = wanted.collect();
+        let [action] = wanted.as_slice() else {
+            let message = "psdbNode requires exactly one of: drain, cancelDrain, remove, progress, invite, authorities, \
+                           replaceAuthority";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        };
+        if is_given(&EXPIRY) && *action != "invite" {
+            return Err(Error::new(Code::INVALID_OPTIONS, format!("psdbNode: {EXPIRY} is only for 'invite'")));
+        }
+        let node = call.fields.str(action).unwrap_or_default();
+        let backend = &call.state.backend;
+        match *action {
+            "drain" => backend.drain_node(node).await?,
+            "cancelDrain" => backend.cancel_drain(node).await?,
+            "remove" => {
+                backend.remove_node(&call.context, node).await?;
+                return Ok(Reply::new().ok());
+            }
+            "invite" => return invitation::invite(call).await,
+            "authorities" => return invitation::authorities(call).await,
+            "replaceAuthority" => return invitation::replace_authority(call).await,
+            _ => {}
+        }
+        progress(call, node).await
+    }
+    .boxed()
+}
+
+/// The reply to every action except `remove`: the state of the node and the replicas that it still has.
+async fn progress(call: &Call<'_>, node: &str) -> Result<Reply> {
+    let progress = call.state.backend.node_progress(node).await?;
+    let mut reply = Reply::new();
+    reply.str("node", node);
+    reply.str(
+        "state",
+        match progress.state {
+            NodeState::InUse => "inUse",
+            NodeState::Draining => "draining",
+            NodeState::Removed => "removed",
+        },
+    );
+    reply.bool("dead", progress.is_dead);
+    reply.count("replicas", progress.replicas as u64);
+    reply.count("replicasTotal", progress.replicas_total as u64);
+    reply.bool("votesInCatalog", progress.votes_in_catalog);
+    Ok(reply.ok())
+}

@@ -1,0 +1,60 @@
+//! `replSetGetConfig`: shows the nodes of the cluster as the configuration of a replica set. The catalog has the real one.
+
+use access::action;
+use base::Result;
+use bson::{Bson, Document, doc};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, field};
+
+const FIELDS: &[Field] = &[field("commitmentStatus", Accepts::Bool)];
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    fields: FIELDS,
+    admin_only: true,
+    needs: Needs::Cluster(action("replSetGetConfig")),
+    ..Spec::asynchronous("replSetGetConfig", "The nodes of the cluster as a replica set.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let status = call.state.backend.cluster_status().await;
+        let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
+        let members: Vec<Bson> =
+            nodes.iter().filter_map(Bson::as_document).map(|node| Bson::Document(member(node))).collect();
+        let config = doc! {
+            "_id": status.get_str("cluster").unwrap_or_default(),
+            "version": 1,
+            "term": 1_i64,
+            "members": members,
+            "protocolVersion": 1_i64,
+            "writeConcernMajorityJournalDefault": true,
+            "settings": { "chainingAllowed": false, "heartbeatIntervalMillis": 2000, "getLastErrorModes": {} },
+        };
+        let mut reply = Reply::new();
+        reply.value("config", &Bson::Document(config));
+        if call.fields.bool("commitmentStatus") == Some(true) {
+            reply.bool("commitmentStatus", true);
+        }
+        Ok(reply.ok())
+    }
+    .boxed()
+}
+
+fn member(node: &Document) -> Document {
+    doc! {
+        "_id": node.get_i64("node").unwrap_or_default(),
+        "host": node.get_str("listen").unwrap_or_default(),
+        "arbiterOnly": false,
+        "buildIndexes": true,
+        "hidden": false,
+        "priority": 1.0,
+        "tags": {},
+        "secondaryDelaySecs": 0_i64,
+        "votes": 1,
+    }
+}

@@ -1,0 +1,44 @@
+//! `dropDatabase`: drops all collections of a database.
+
+use access::action;
+use base::{Code, Error, Result};
+use bson::doc;
+use document::Value;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::audit;
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, missing_field, saturating, wrong_type};
+
+pub(crate) const SPEC: Spec = Spec {
+    writes: true,
+    api_v1: true,
+    needs: Needs::Database(action("dropDatabase")),
+    ..Spec::asynchronous("dropDatabase", "Drops all collections of a database.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        match call.target.decode() {
+            None | Some(Value::Null | Value::Undefined) => return Err(missing_field(SPEC.name, SPEC.name)),
+            Some(value) if !value.is_number() => {
+                return Err(wrong_type(SPEC.name, SPEC.name, value.kind(), Accepts::Integer));
+            }
+            Some(value) if saturating(&value) != 1 => {
+                return Err(Error::new(Code(5_255_100), "Have to pass 1 as 'drop' parameter"));
+            }
+            Some(_) => {}
+        }
+        if call.database == "admin" {
+            let message = "Dropping the 'admin' database is prohibited.";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        call.state.backend.drop_database(&call.context, call.database).await?;
+        audit::record(call.state, call.client, "dropDatabase", doc! { "ns": call.database });
+        audit::log_drop(call.client, &format!("database {}", call.database));
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,62 @@
+//! `currentOp`: the running operations of the clients of all nodes.
+
+use base::Result;
+use bson::{Bson, Document};
+use document::filter::Filter;
+use document::{DocRef, Variables};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use protocol::value::is_truthy;
+use router::ClientRequest;
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+use crate::summary::effective_users;
+
+/// Fields that select operations. All others are conditions on the listed documents.
+const OPTIONS: &[&str] = &["$all", "$ownOps", "$truncateOps"];
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    admin_only: true,
+    needs: Needs::Rule(rules::current_op),
+    ..Spec::asynchronous("currentOp", "The running operations of the clients of all nodes.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let (filter, context) = (filter(call)?, call.eval_context());
+        let idle = call.body().get("$all").is_some_and(|flag| is_truthy(&flag));
+        let listed = call.state.backend.client_operations(None, ClientRequest::List { idle }).await?;
+        let own = own_operations(call).then(|| effective_users(call.client));
+        let mut matching = Vec::new();
+        for operation in listed {
+            let is_own =
+                |users: &Vec<Bson>| operation.get("effectiveUsers") == Some(&Bson::Array(users.clone()));
+            if own.as_ref().is_none_or(is_own) && filter.matches(DocRef::Tree(&operation), &context)? {
+                matching.push(Bson::Document(operation));
+            }
+        }
+        let mut reply = Reply::new();
+        reply.values("inprog", &matching);
+        Ok(reply.ok())
+    }
+    .boxed()
+}
+
+/// Whether only the operations of the client's own users are meant.
+pub(crate) fn own_operations(call: &Call<'_>) -> bool {
+    call.body().get("$ownOps").is_some_and(|flag| is_truthy(&flag))
+}
+
+fn filter(call: &Call<'_>) -> Result<Filter> {
+    let own = call.body();
+    let conditions: Document = own
+        .iter()
+        .skip(1)
+        .filter(|(name, _)| !OPTIONS.contains(name) && !call.generic.declares(name))
+        .map(|(name, value)| (name.to_owned(), value.to_bson()))
+        .collect();
+    Filter::parse(DocRef::Tree(&conditions), &Variables::default())
+}

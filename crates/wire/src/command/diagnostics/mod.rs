@@ -1,0 +1,30 @@
+//! The commands that show and check the state of nodes, operations and data.
+
+pub(super) mod build_info;
+pub(super) mod coll_stats;
+pub(super) mod configure_fail_point;
+pub(super) mod conn_pool_stats;
+pub(super) mod current_op;
+pub(super) mod data_size;
+pub(super) mod db_hash;
+pub(super) mod db_stats;
+pub(super) mod get_cmd_line_opts;
+pub(super) mod get_diagnostic_data;
+pub(super) mod get_log;
+pub(super) mod host_info;
+pub(super) mod kill_op;
+pub(super) mod list_commands;
+pub(super) mod lock_info;
+pub(super) mod log_rotate;
+pub(super) mod ping;
+pub(super) mod profile;
+pub(super) mod psdb_health;
+pub(crate) mod psdb_log;
+pub(super) mod psdb_metrics;
+pub(super) mod psdb_operations;
+pub(super) mod psdb_slow_queries;
+pub(crate) mod server_status;
+pub(super) mod top;
+pub(super) mod validate;
+pub(super) mod validate_db_metadata;
+pub(super) mod whatsmyuri;

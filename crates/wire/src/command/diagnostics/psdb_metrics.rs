@@ -1,0 +1,74 @@
+//! `psdbMetrics`: the history of the metrics of all nodes, or of one, as a column for each series.
+//!
+//! The times are multiples of the step, so a client can append the points after `since` to those that it has.
+
+use access::action;
+use base::{Error, Result};
+use bson::{DateTime, Document, doc};
+use document::Value;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::ClientRequest;
+
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, field};
+use crate::history::{KEPT, POINTS_MAX, Point, SAMPLE_INTERVAL, SERIES, add_points, quantile_ms};
+use crate::metrics::LatencyKind;
+use crate::monitor;
+
+const SECONDS_DEFAULT: u64 = 600;
+const FIELDS: &[Field] =
+    &[field("node", Accepts::String), field("seconds", Accepts::Integer), field("since", Accepts::Any)];
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Cluster(action("serverStatus")),
+    ..Spec::asynchronous("psdbMetrics", "The metrics of the last hours. Specific to PSDB.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let seconds =
+            call.fields.non_negative("seconds")?.unwrap_or(SECONDS_DEFAULT).clamp(1, KEPT.as_secs());
+        let step_s = seconds.div_ceil(u64::from(POINTS_MAX)).next_multiple_of(SAMPLE_INTERVAL.as_secs());
+        let (now_ms, step_ms) = (call.state.clock.wall_ms(), step_s as i64 * 1_000);
+        let age_ms = now_ms.rem_euclid(step_ms);
+        let since_ms = match call.fields.value("since").as_ref().map(Value::to_bson) {
+            None => i64::MIN,
+            Some(bson::Bson::DateTime(since)) => since.timestamp_millis(),
+            Some(_) => return Err(Error::type_mismatch("psdbMetrics requires 'since' to be a date")),
+        };
+        let times = (0..seconds.div_ceil(step_s) as i64).map(|number| now_ms - age_ms - number * step_ms);
+        let times = Vec::from_iter(times.take_while(|time| *time > since_ms).map(DateTime::from_millis));
+        let request = ClientRequest::ListHistory {
+            age_ms: age_ms as u32,
+            step_ms: step_ms as u32,
+            points: times.len() as u32,
+        };
+        let survey = call.state.backend.survey(call.fields.str("node"), request).await?;
+        let mut points = vec![None; times.len()];
+        for answer in survey.answers.iter().flat_map(|answer| &answer.documents) {
+            add_points(&mut points, answer.get_binary_generic("points").map_or(&[], Vec::as_slice));
+        }
+        let mut fields =
+            doc! { "stepSeconds": step_s as i32, "time": Vec::from_iter(times.into_iter().rev()) };
+        add_columns(&mut fields, &points);
+        Ok(monitor::reply(fields, survey, 0))
+    }
+    .boxed()
+}
+
+/// The newest point is the first of `points`, and the last of each column.
+fn add_columns(fields: &mut Document, points: &[Option<Point>]) {
+    let mut add = |name: &str, value: &dyn Fn(&Point) -> Option<f64>| {
+        fields.insert(name, Vec::from_iter(points.iter().rev().map(|point| value(point.as_ref()?))));
+    };
+    for (position, name) in SERIES.into_iter().enumerate() {
+        add(name, &|point| point.get(position).copied());
+    }
+    add("p50Ms", &|point| quantile_ms(point, 0.5));
+    add("p99Ms", &|point| quantile_ms(point, 0.99));
+}

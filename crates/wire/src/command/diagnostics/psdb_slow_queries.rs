@@ -1,0 +1,62 @@
+//! `psdbSlowQueries`: the slow queries of all nodes by shape, each with its current plan and the index that would help.
+
+use std::collections::BTreeMap;
+
+use access::action;
+use base::Result;
+use bson::{DateTime, Document, doc};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::ClientRequest;
+
+use crate::call::{Call, Needs, Spec};
+use crate::metrics::LatencyKind;
+use crate::monitor::{self, advice};
+use crate::profiler::slow_queries::LISTED_MAX;
+use crate::summary::{keep_largest, long};
+
+pub(crate) const SPEC: Spec = Spec {
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Cluster(action("inprog")),
+    ..Spec::asynchronous(
+        "psdbSlowQueries",
+        "Slow queries by shape, with suggested indexes. Specific to PSDB.",
+        run,
+    )
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let mut survey = call.state.backend.survey(None, ClientRequest::ListSlowQueries).await?;
+        let mut by_shape: BTreeMap<String, Document> = BTreeMap::new();
+        for query in survey.answers.iter_mut().flat_map(|answer| answer.documents.drain(..)) {
+            let key = ["ns", "shape"].map(|field| query.get_str(field).unwrap_or_default()).join(" ");
+            by_shape.entry(key).and_modify(|sum| merge(sum, &query)).or_insert(query);
+        }
+        let mut queries = Vec::from_iter(by_shape.into_values());
+        keep_largest(&mut queries, "totalMillis", LISTED_MAX);
+        for query in &mut queries {
+            let age_ms = query.remove("ageMillis").and_then(|age| age.as_i64()).unwrap_or(0);
+            query
+                .insert("lastSeen", DateTime::from_millis(call.state.clock.wall_ms().saturating_sub(age_ms)));
+        }
+        let advised = advice::add(call.state, &mut queries).await;
+        let slow_ms = long(call.state.profiler.slow_ms());
+        Ok(monitor::reply(doc! { "slowMs": slow_ms, "queries": queries }, survey, advised))
+    }
+    .boxed()
+}
+
+/// Adds what another node has recorded for the same shape.
+fn merge(sum: &mut Document, other: &Document) {
+    let mut combine = |field: &str, combine: fn(i64, i64) -> i64| {
+        sum.insert(field, combine(sum.get_i64(field).unwrap_or(0), other.get_i64(field).unwrap_or(0)));
+    };
+    for field in ["count", "totalMillis", "returned"] {
+        combine(field, i64::saturating_add);
+    }
+    combine("maxMillis", i64::max);
+    combine("ageMillis", i64::min);
+}

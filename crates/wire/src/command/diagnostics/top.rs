@@ -1,0 +1,43 @@
+//! `top`: the time that commands have spent on each collection, on all nodes. See `usage`.
+
+use std::collections::BTreeMap;
+
+use access::action;
+use base::Result;
+use bson::{Bson, Document};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::ClientRequest;
+
+use crate::call::{Call, Needs, Spec};
+use crate::usage::add;
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    admin_only: true,
+    needs: Needs::Cluster(action("top")),
+    ..Spec::asynchronous("top", "The time that commands have spent on each collection.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let listed = call.state.backend.client_operations(None, ClientRequest::ListUsage).await?;
+        let mut collections: BTreeMap<String, Document> = BTreeMap::new();
+        for mut usage in listed {
+            let Some(Bson::String(name)) = usage.remove("ns") else { continue };
+            usage.remove("histograms");
+            match collections.get_mut(&name) {
+                Some(total) => add(total, &usage),
+                None => drop(collections.insert(name, usage)),
+            }
+        }
+        let mut reply = Reply::new();
+        reply.begin_document("totals");
+        reply.str("note", "all times in microseconds");
+        collections.into_iter().for_each(|(name, usage)| reply.value(&name, &Bson::Document(usage)));
+        reply.end();
+        Ok(reply.ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,42 @@
+//! `validate`: checks that the indexes of a collection match its documents.
+
+use access::action;
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, Unless, ignored, refused};
+
+const NO_REPAIR: &str = "a corrupt replica is replaced with a copy of another one";
+
+const FIELDS: &[Field] = &[
+    ignored("background", Accepts::BoolOrNumber, "validation never blocks writes"),
+    ignored("checkBSONConformance", Accepts::BoolOrNumber, "always done"),
+    ignored("enforceFastCount", Accepts::BoolOrNumber, "always done"),
+    refused("fixMultikey", Accepts::BoolOrNumber, Unless::False, NO_REPAIR),
+    ignored("full", Accepts::BoolOrNumber, "always done"),
+    refused(
+        "metadata",
+        Accepts::BoolOrNumber,
+        Unless::False,
+        "documents and indexes are always checked together",
+    ),
+    refused("repair", Accepts::BoolOrNumber, Unless::False, NO_REPAIR),
+];
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    any_fields: true,
+    needs: Needs::Collection(action("validate")),
+    ..Spec::asynchronous("validate", "Checks that the indexes of a collection match its documents.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let answer = call.state.backend.validate(&call.context, call.namespace()?).await?;
+        Ok(Reply::from_document(&answer).ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,8 @@
+//! The commands that create, list and drop indexes.
+
+pub(super) mod create_indexes;
+pub(super) mod drop_indexes;
+pub(super) mod index_spec;
+mod index_special;
+pub(super) mod list_indexes;
+pub(super) mod search_indexes;

@@ -1,0 +1,150 @@
+//! `createSearchIndexes`, `dropSearchIndex`, `listSearchIndexes` and `updateSearchIndex`: the search indexes of a collection.
+//!
+//! Only those of the type `vectorSearch` are supported. `$text` searches for words, with an index of `createIndexes`.
+
+use access::action;
+use base::{Code, Error, Result};
+use bson::{Bson, Document, doc};
+use document::vector::VectorIndex;
+use document::{DocBuf, DocRef, RawDoc};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::command::{AggregateCommand, ReadSpec};
+use router::{SearchIndexChange, SearchIndexSelector};
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::reads::find::first_batch;
+use crate::fields::{Accepts, Field, Fields, field, required};
+
+/// The fields of each index.
+pub(crate) const INDEX: &[Field] = &[
+    required("definition", Accepts::Object),
+    field("name", Accepts::String),
+    field("type", Accepts::String),
+];
+
+/// The name of an index that has none.
+const DEFAULT_NAME: &str = "default";
+
+pub(crate) const CREATE: Spec = Spec {
+    fields: &[required("indexes", Accepts::Array)],
+    writes: true,
+    needs: Needs::Collection(action("createSearchIndexes")),
+    ..Spec::asynchronous("createSearchIndexes", "Defines the vectors that `$vectorSearch` compares.", create)
+};
+
+pub(crate) const DROP: Spec = Spec {
+    fields: &[field("id", Accepts::String), field("name", Accepts::String)],
+    writes: true,
+    needs: Needs::Collection(action("dropSearchIndex")),
+    ..Spec::asynchronous("dropSearchIndex", "Drops a search index.", drop_index)
+};
+
+pub(crate) const LIST: Spec = Spec {
+    fields: &[field("id", Accepts::String), field("name", Accepts::String)],
+    needs: Needs::Collection(action("listSearchIndexes")),
+    ..Spec::asynchronous("listSearchIndexes", "Lists the search indexes of a collection.", list)
+};
+
+pub(crate) const UPDATE: Spec = Spec {
+    fields: &[
+        required("definition", Accepts::Object),
+        field("id", Accepts::String),
+        field("name", Accepts::String),
+    ],
+    writes: true,
+    needs: Needs::Collection(action("updateSearchIndex")),
+    ..Spec::asynchronous("updateSearchIndex", "Replaces the definition of a search index.", update)
+};
+
+fn create<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let indexes = call.documents("indexes")?;
+        if indexes.is_empty() {
+            return Err(Error::bad_value("'indexes' must have at least one search index"));
+        }
+        let change = SearchIndexChange::Create(indexes.iter().map(read).collect::<Result<_>>()?);
+        let created = change_indexes(call, change).await?;
+        let created = created.into_iter().map(|(id, name)| Bson::Document(doc! { "id": id, "name": name }));
+        let mut reply = Reply::new();
+        reply.values("indexesCreated", &created.collect::<Vec<_>>());
+        Ok(reply.ok())
+    }
+    .boxed()
+}
+
+/// The name and the definition of an index.
+fn read(index: &DocBuf) -> Result<(String, Document)> {
+    let fields = Fields::read("createSearchIndexes.indexes", INDEX, index.as_raw())?;
+    match fields.str("type") {
+        Some("vectorSearch") => {}
+        None | Some("search") => {
+            let message =
+                "text search indexes are not supported: create an index of the kind \"text\", and use $text";
+            return Err(Error::new(Code::NOT_IMPLEMENTED, message));
+        }
+        Some(other) => return Err(Error::bad_value(format!("unknown type of a search index: {other}"))),
+    }
+    let name = fields.str("name").unwrap_or(DEFAULT_NAME).to_owned();
+    let definition = fields.element("definition").map(|element| DocRef::Raw(RawDoc::new(element.value)));
+    Ok((name, checked(definition.map(DocRef::to_document).unwrap_or_default())?))
+}
+
+/// Fails with `UnknownError` (8) if the definition is not valid.
+fn checked(definition: Document) -> Result<Document> {
+    VectorIndex::parse(DocRef::Tree(&definition))?;
+    Ok(definition)
+}
+
+fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        change_indexes(call, SearchIndexChange::Drop(selector(call)?)).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}
+
+fn update<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let definition = call.document("definition").map(|definition| definition.to_document());
+        let definition = checked(definition.unwrap_or_default())?;
+        change_indexes(call, SearchIndexChange::Update(selector(call)?, definition)).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}
+
+/// Returns the ids and names of the indexes that were created.
+async fn change_indexes(call: &Call<'_>, change: SearchIndexChange) -> Result<Vec<(String, String)>> {
+    let backend = &call.state.backend;
+    let created = backend.change_search_indexes(&call.context, &call.namespace()?, change).await?;
+    Ok(created.into_iter().map(|index| (index.id, index.name)).collect())
+}
+
+fn selector(call: &Call<'_>) -> Result<SearchIndexSelector> {
+    match (call.fields.str("id"), call.fields.str("name")) {
+        (Some(id), None) => Ok(SearchIndexSelector::Id(id.to_owned())),
+        (None, Some(name)) => Ok(SearchIndexSelector::Name(name.to_owned())),
+        _ => Err(Error::bad_value("give either the 'id' or the 'name' of the search index")),
+    }
+}
+
+fn list<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let mut options = Document::new();
+        for name in ["id", "name"] {
+            if let Some(value) = call.fields.str(name) {
+                options.insert(name, value);
+            }
+        }
+        let command = AggregateCommand {
+            namespace: call.namespace()?,
+            pipeline: vec![doc! { "$listSearchIndexes": options }.into()],
+            read: ReadSpec::default(),
+            batch_size: None,
+        };
+        Ok(first_batch(call.state.backend.aggregate(&call.context, command).await?))
+    }
+    .boxed()
+}

@@ -1,0 +1,55 @@
+//! `commitTransaction` and `abortTransaction`.
+
+use base::{Code, Error, Result};
+use bson::Document;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::fields::{Accepts, Field, field};
+
+const FIELDS: &[Field] = &[field("recoveryToken", Accepts::Object)];
+
+pub(crate) const COMMIT: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    writes: true,
+    api_v1: true,
+    needs: Needs::SignIn,
+    ..Spec::asynchronous("commitTransaction", "Commits a multi-document transaction.", commit)
+};
+
+pub(crate) const ABORT: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    writes: true,
+    api_v1: true,
+    needs: Needs::SignIn,
+    ..Spec::asynchronous("abortTransaction", "Aborts a multi-document transaction.", abort)
+};
+
+fn commit<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        call.state.backend.commit_transaction(&call.context, token(call)?.as_ref()).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}
+
+fn abort<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        call.state.backend.abort_transaction(&call.context, token(call)?.as_ref()).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}
+
+/// The recovery token. Fails with `CommandFailed` (125) outside of a transaction.
+fn token(call: &Call<'_>) -> Result<Option<Document>> {
+    if !call.is_in_transaction() {
+        let message = format!("{} must be run within a transaction", call.spec.name);
+        return Err(Error::new(Code::COMMAND_FAILED, message));
+    }
+    Ok(call.document("recoveryToken").map(|token| token.to_document()))
+}

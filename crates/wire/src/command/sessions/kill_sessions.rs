@@ -1,0 +1,35 @@
+//! `killSessions`: interrupts the operations of the given sessions and closes their cursors. An empty list means all
+//! sessions of the user.
+
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::{ClientRequest, SessionSelection};
+
+use super::end_sessions::end;
+use super::listed;
+use crate::call::{Call, Needs, Spec};
+
+pub(crate) const SPEC: Spec = Spec {
+    any_fields: true,
+    needs: Needs::SignIn,
+    ..Spec::asynchronous("killSessions", "Interrupts the operations of the given sessions.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let sessions = listed::sessions(call, listed::required_list(call)?)?;
+        // Without a list, the user's own sessions are meant.
+        let users = call.context.user.filter(|_| sessions.is_empty()).into_iter().collect();
+        kill(call, SessionSelection { sessions, users }).await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}
+
+/// Ends sessions whose clients are connected to any node.
+pub(super) async fn kill(call: &Call<'_>, selection: SessionSelection) -> Result<()> {
+    end(call, &|session, user| selection.selects(session, user));
+    call.state.backend.client_operations(None, ClientRequest::KillSessions(selection)).await.map(drop)
+}

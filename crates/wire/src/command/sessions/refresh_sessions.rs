@@ -1,0 +1,32 @@
+//! `refreshSessions`: keeps the cursors with `noCursorTimeout` of these sessions open, on all nodes. Retry records expire some
+//! time after their write, and cannot be extended.
+
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+use router::ClientRequest;
+
+use super::listed;
+use crate::call::{Call, Needs, Spec};
+
+pub(crate) const SPEC: Spec = Spec {
+    api_v1: true,
+    needs: Needs::SignIn,
+    ..Spec::asynchronous(
+        "refreshSessions",
+        "Keeps sessions and their cursors with noCursorTimeout from expiring.",
+        run,
+    )
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        if let Some(list) = listed::list(call)? {
+            let request = ClientRequest::RefreshSessions(listed::sessions(call, list)?);
+            call.state.backend.client_operations(None, request).await?;
+        }
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,30 @@
+//! `dropRole`: removes a role, also from all users and roles that have it.
+
+use access::{action, roles};
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use super::{change, check_not_builtin, name_detail, named, remove_roles};
+use crate::call::{Call, Needs, Spec};
+
+pub(crate) const SPEC: Spec = Spec {
+    writes: true,
+    needs: Needs::Database(action("dropRole")),
+    ..Spec::asynchronous("dropRole", "Removes a role.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let name = named(call)?;
+        check_not_builtin(&name)?;
+        change(call, name_detail("role", &name), &|access| {
+            roles::check_exist(access, std::slice::from_ref(&name))?;
+            Ok(remove_roles(access, |role| *role == name))
+        })
+        .await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

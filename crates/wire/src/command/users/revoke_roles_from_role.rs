@@ -1,0 +1,36 @@
+//! `revokeRolesFromRole`: lets a role no longer inherit others.
+
+use access::Authority;
+use base::Result;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use super::{ROLES, change, change_role, may_revoke, named, roles_detail, some_roles};
+use crate::call::{Call, Needs, Spec};
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: ROLES,
+    writes: true,
+    needs: Needs::Rule(needs),
+    ..Spec::asynchronous("revokeRolesFromRole", "Lets a role no longer inherit others.", run)
+};
+
+fn needs(call: &Call<'_>, authority: &Authority) -> Result<bool> {
+    Ok(may_revoke(authority, &some_roles(call)?))
+}
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let (name, revoked) = (named(call)?, some_roles(call)?);
+        change(call, roles_detail("role", &name, &revoked), &|access| {
+            change_role(access, &name, |role| {
+                role.roles.retain(|role| !revoked.contains(role));
+                Ok(())
+            })
+        })
+        .await?;
+        Ok(Reply::new().ok())
+    }
+    .boxed()
+}

@@ -1,0 +1,96 @@
+//! How lists of operations, the profiler and the log show a command and its client. Always holds: they show no secrets.
+
+use std::sync::Arc;
+
+use bson::{Bson, Document, doc};
+use catalog::UserRecord;
+use document::display::show_document;
+use document::{DocRef, RawDoc, Value};
+use protocol::message::Sequence;
+
+use crate::clients::Client;
+
+/// Longest command that is shown as a document. A longer one is shown as a truncated text.
+const SHOWN_BYTES_MAX: usize = 1024;
+/// The commands that contain secrets. Only their names are shown.
+const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
+/// Fields that every command has and that are shown elsewhere, or not at all.
+pub(crate) const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
+/// The field of a listed operation with its example.
+pub(crate) const EXAMPLE: &str = "example";
+/// A larger command or statement gives no example.
+const EXAMPLE_BYTES_MAX: usize = 4096;
+
+/// Whether a command contains secrets.
+pub(crate) fn is_secret(command: &str) -> bool {
+    SECRET.contains(&command)
+}
+
+/// The users who have signed in on a connection.
+pub(crate) fn effective_users(client: &Client) -> Vec<Bson> {
+    client.identity.current().users.iter().map(shown_user).collect()
+}
+
+/// A user as `{user, db}`.
+pub(crate) fn shown_user(user: &Arc<UserRecord>) -> Bson {
+    doc! { "user": &user.name.name, "db": &user.name.database }.into()
+}
+
+/// A count as BSON has it.
+pub(crate) fn long(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+/// MongoDB's name for the kind of an operation.
+pub(crate) fn kind(command: &str) -> &str {
+    match command {
+        "delete" => "remove",
+        "find" => "query",
+        "getMore" => "getmore",
+        "insert" | "update" => command,
+        _ => "command",
+    }
+}
+
+/// A command as lists of operations show it, without secrets.
+pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
+    if is_secret(name) {
+        return doc! { name: 1 };
+    }
+    if body.bytes().len() > SHOWN_BYTES_MAX {
+        return doc! { "$truncated": show_document(DocRef::Raw(body)) };
+    }
+    let fields = body.iter().filter(|(name, _)| !HIDDEN.contains(name));
+    fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect()
+}
+
+/// How a command finds its documents, as `{pipeline, hint}`. Of several statements, the first one counts.
+pub(crate) fn example(name: &str, body: RawDoc<'_>, sequences: &[Sequence]) -> Option<Document> {
+    let statement = |field| match body.get(field) {
+        Some(statements) => match statements.as_array()?.iter().next()? {
+            Value::Document(DocRef::Raw(statement)) => Some(statement),
+            _ => None,
+        },
+        None => Some(sequences.first()?.documents.first()?.as_raw()),
+    };
+    let (source, filter) = match name {
+        "find" | "aggregate" => (body, "filter"),
+        "count" | "distinct" | "findAndModify" => (body, "query"),
+        "update" => (statement("updates")?, "q"),
+        "delete" => (statement("deletes")?, "q"),
+        _ => return None,
+    };
+    if source.bytes().len() > EXAMPLE_BYTES_MAX || source.get("collation").is_some() {
+        return None;
+    }
+    let field = |name| source.get(name).map(|value| value.to_bson());
+    let stages = [("$match", filter), ("$sort", "sort")].into_iter();
+    let stages = Vec::from_iter(stages.filter_map(|(stage, name)| Some(doc! { stage: field(name)? })));
+    Some(doc! { "pipeline": field("pipeline").unwrap_or(stages.into()), "hint": field("hint") })
+}
+
+/// Keeps the documents with the largest values of a 64-bit integer, in descending order.
+pub(crate) fn keep_largest(documents: &mut Vec<Document>, field: &str, count: usize) {
+    documents.sort_by_cached_key(|document| std::cmp::Reverse(document.get_i64(field).unwrap_or(0)));
+    documents.truncate(count);
+}
