@@ -7,8 +7,8 @@ use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{Client, ClientError, ClientTransaction};
 use document::DocBuf;
 
-use crate::shell::execute;
-use crate::shell::request::{self, Request};
+use crate::execute;
+use crate::request::{self, Request};
 
 /// A collection with a client for it. Clones share the client's connections.
 #[derive(Clone)]

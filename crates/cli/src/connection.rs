@@ -153,7 +153,7 @@ pub async fn database_names(client: &Client) -> Result<Vec<String>, ClientError>
 
 /// The names of a database's collections.
 pub async fn collection_names(client: &Client, database: &str) -> Result<Vec<String>, ClientError> {
-    let command = crate::shell::request::list_collections().command;
+    let command = crate::request::list_collections().command;
     Ok(names(&client.open_cursor(database, command).await?.collect().await?))
 }
 

@@ -6,13 +6,21 @@
 //! communication with servers uses the wire protocol through `client`; there is no private interface. Only this
 //! crate and `server` print.
 
-mod bench;
-pub mod collection;
-mod command;
-pub mod connection;
+// Values as text, and what the program prints.
 pub mod failure;
 pub mod literal;
 pub mod output;
+pub mod table;
+
+// Requests to servers.
+pub mod request;
+pub mod execute;
+pub mod connection;
+pub mod collection;
+
+// What users run.
 pub mod shell;
+mod bench;
+mod command;
 
 pub use command::main;

@@ -7,7 +7,8 @@ use std::io::{IsTerminal, Write};
 use bson::Document;
 
 use crate::failure::Failure;
-use crate::literal::{json, print};
+use crate::literal::json;
+use crate::literal::print::{self, printable};
 
 /// Width if the output is not a terminal, in columns.
 const WIDTH_DEFAULT: usize = 100;
@@ -54,18 +55,6 @@ pub fn say_verbatim(line: impl std::fmt::Display) -> Result<(), Failure> {
 /// Writes one line to standard error. Ignores errors, because there is nowhere to report them.
 pub fn warn(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr().lock(), "{}", printable(&line.to_string()));
-}
-
-/// Escapes control characters other than line breaks and tabs, with which a name could give commands to the terminal.
-pub fn printable(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character.is_control() && !matches!(character, '\n' | '\t') {
-            true => out.extend(character.escape_default()),
-            false => out.push(character),
-        }
-    }
-    out
 }
 
 /// A number of documents as text.

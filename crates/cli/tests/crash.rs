@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bson::{Document, RawDocumentBuf, doc, rawdoc};
 use cli::collection::Collection;
-use cli::shell::request;
+use cli::request;
 use client::{Client, ClientError, ConnectionString};
 use process::{NodeFiles, NodeProcess};
 use rand::{Rng, SeedableRng, rngs::StdRng};

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 
-use crate::options::{Settings, own_address, peer_port};
+use crate::address::{own_address, peer_port};
 
 /// Longest host name, and longest part of one.
 const NAME_BYTES_MAX: usize = 253;
@@ -92,15 +92,20 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    /// The addresses of a node that listens on `clients` and `peers`.
-    pub(crate) fn new(settings: &Settings, clients: SocketAddr, peers: SocketAddr) -> Published {
-        if let Some(advertise) = &settings.advertise {
+    /// The addresses of a node that listens on `clients` and `peers`. `others` are addresses of other nodes.
+    pub(crate) fn new(
+        advertise: Option<&Advertise>,
+        others: &[String],
+        clients: SocketAddr,
+        peers: SocketAddr,
+    ) -> Published {
+        if let Some(advertise) = advertise {
             let (listen, peer) = advertise.addresses(clients.port(), peers.port());
             return Published { host: advertise.host.trim_end_matches('.').to_owned(), listen, peer };
         }
         let reachable = |mut address: SocketAddr| {
             if address.ip().to_canonical().is_unspecified() {
-                address.set_ip(machine_address(address.ip().to_canonical(), settings));
+                address.set_ip(machine_address(address.ip().to_canonical(), others));
                 tracing::info!(
                     "others reach this node at {address}; --advertise chooses another name or address"
                 );
@@ -121,7 +126,7 @@ impl Published {
 }
 
 /// The address of this machine that others are most likely to reach, for a listener on all addresses (`any`).
-fn machine_address(any: IpAddr, settings: &Settings) -> IpAddr {
+fn machine_address(any: IpAddr, others: &[String]) -> IpAddr {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     // A listener on `::` accepts IPv4 too.
     let is_usable =
@@ -131,7 +136,7 @@ fn machine_address(any: IpAddr, settings: &Settings) -> IpAddr {
         (name, 0).to_socket_addrs().ok()?.map(|address| address.ip()).find(is_usable)
     };
     let loopback = if any.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
-    (own_address(&[settings.join.clone(), settings.others.clone()].concat()).ok().filter(is_usable))
+    (own_address(others).ok().filter(is_usable))
         .or_else(|| main_ipv4(&read("/proc/net/fib_trie"), &read("/proc/net/route")).map(IpAddr::from))
         .or_else(|| global_ipv6(&read("/proc/net/if_inet6")).map(IpAddr::from).filter(is_usable))
         .or_else(by_name)

@@ -22,10 +22,13 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::address::{address, admin_address, peer_port};
 use crate::advertise::Advertise;
-use crate::options::{REPLICATION_FACTOR_DEFAULT, address, admin_address, peer_port};
-use crate::peers::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
 use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
+
+/// The default replication factor.
+const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 
 /// Largest replication factor.
 const REPLICATION_FACTOR_MAX: u32 = 7;

@@ -13,6 +13,7 @@ use storage::group_commit::GroupCommitStatistics;
 use wire::{Facts, Machine};
 
 use crate::logging::RecentLog;
+use crate::memory::{machine_memory_bytes, read, status_bytes};
 use crate::options::Settings;
 
 /// What is shown instead of a secret.
@@ -224,27 +225,6 @@ pub(crate) fn process_status(uptime: Duration, directory: &DataDirectory, admin:
     status
 }
 
-/// Memory available to this process: that of the machine, or the limit of its control group.
-pub(crate) fn machine_memory_bytes() -> u64 {
-    let machine = kib_line(&read("/proc/meminfo"), "MemTotal:").unwrap_or(1 << 30);
-    machine.min(crate::cgroup::memory_limit("/".as_ref()).unwrap_or(u64::MAX))
-}
-
-fn status_bytes(name: &str) -> u64 {
-    kib_line(&read("/proc/self/status"), name).unwrap_or(0)
-}
-
-/// Reads the value of a line like `MemTotal:  1024 kB`, in bytes.
-fn kib_line(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-    kib.checked_mul(1024)
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
 fn long(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -252,6 +232,7 @@ fn long(value: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::kib_line;
 
     #[test]
     fn a_line_in_kilobytes_is_read_as_bytes() {

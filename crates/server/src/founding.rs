@@ -19,8 +19,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{info, warn};
 
 use crate::Failure;
+use crate::address::is_loopback;
+use crate::failure::describe_call;
 use crate::options::Settings;
-use crate::place::is_loopback;
 use crate::warnings::Warnings;
 
 /// How long a node listens before it serves an empty cluster. Members call at least every 200 ms.
@@ -84,7 +85,7 @@ pub(crate) fn clear_directory(settings: &Settings, directory: &mut DataDirectory
 /// The addresses through which a node that was called may join its callers without being told to. Fails with advice if
 /// there are none.
 pub(crate) async fn seeds(call: &Call, security: &Security) -> Result<Vec<String>, Failure> {
-    warn!("{}, so this node creates no cluster", describe(call));
+    warn!("{}, so this node creates no cluster", describe_call(call));
     let mut calls = security.callers().calls();
     let has_addresses = |known: &Call| known.cluster_id == call.cluster_id && !known.addresses.is_empty();
     let told = match call.addresses.is_empty() {
@@ -118,13 +119,6 @@ pub(crate) fn advice<'a>(mut members: impl Iterator<Item = &'a String>) -> Strin
         "To rejoin, start it with the same addresses and --join {member}. If the cluster has users or is on other \
          machines, add the --token that 'psdb node invite' prints there. To create a new cluster instead, stop the \
          nodes that call, or choose other addresses"
-    )
-}
-
-/// Says what a call means.
-pub(crate) fn describe(Call { cluster_id, expected, machine, .. }: &Call) -> String {
-    format!(
-        "a node on {machine} calls this node's address, and expects {expected} of cluster {cluster_id} here"
     )
 }
 
@@ -226,7 +220,7 @@ impl Founding {
                 "{}. This node belongs to another cluster, so clients that use both see different data. If it is {} \
                  after the loss of its data, export what was written here, move the data directory away, and start it \
                  with --join",
-                describe(&call),
+                describe_call(&call),
                 call.expected
             );
             warnings.set("called", text);

@@ -4,26 +4,18 @@
 //! defaults, and refuses invalid values with a message that names the option.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 
+use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
 use crate::advertise::Advertise;
 use crate::config::{ConfigFile, node_called};
+use crate::memory::machine_memory_bytes;
 use crate::security_options::{SecurityOptions, SecuritySettings};
-use crate::{Failure, LogFormat, facts};
+use crate::{Failure, LogFormat};
 
-/// The default port for clients.
-const PORT_DEFAULT: u16 = 27_017;
-/// The default port of the admin address.
-const ADMIN_PORT_DEFAULT: u16 = 27_217;
-/// The difference between the default ports for other nodes and for clients.
-const PEER_PORT_OFFSET: u16 = 100;
-/// The difference between the default ports of the admin address and for clients.
-const ADMIN_PORT_OFFSET: u16 = ADMIN_PORT_DEFAULT - PORT_DEFAULT;
-/// The default replication factor.
-pub(crate) const REPLICATION_FACTOR_DEFAULT: u32 = 3;
 /// The default cache size is a quarter of the machine's memory, within these limits.
 const CACHE_BYTES_MIN: u64 = 64 << 20;
 const CACHE_BYTES_MAX: u64 = 4 << 30;
@@ -239,39 +231,6 @@ impl Settings {
     }
 }
 
-/// The default port for other nodes: a free one if the port for clients is also chosen automatically.
-pub(crate) fn peer_port(client_port: u16) -> u16 {
-    if client_port == 0 { 0 } else { client_port.checked_add(PEER_PORT_OFFSET).unwrap_or(0) }
-}
-
-/// The default admin address. It is on loopback, because metrics are served without signing in. Its port follows that for
-/// clients only in the usual range. Elsewhere, that port may be meant for another program, so the system chooses one.
-fn default_admin(listen: SocketAddr) -> SocketAddr {
-    let ip = if listen.ip().is_loopback() { listen.ip() } else { Ipv4Addr::LOCALHOST.into() };
-    let is_usual = (PORT_DEFAULT..PORT_DEFAULT + PEER_PORT_OFFSET).contains(&listen.port());
-    SocketAddr::new(ip, if is_usual { listen.port() + ADMIN_PORT_OFFSET } else { 0 })
-}
-
-/// Parses `address:port` or `address`, where the address may be a host name.
-pub(crate) fn address(text: &str) -> Result<SocketAddr, Failure> {
-    address_or_port(text, PORT_DEFAULT)
-}
-
-/// As [`address`], for an admin address.
-pub(crate) fn admin_address(text: &str) -> Result<SocketAddr, Failure> {
-    address_or_port(text, ADMIN_PORT_DEFAULT)
-}
-
-fn address_or_port(text: &str, port: u16) -> Result<SocketAddr, Failure> {
-    let wrong = |reason: String| Failure::Options(format!("cannot listen on '{text}': {reason}"));
-    if let Ok(ip) = text.parse() {
-        return Ok(SocketAddr::new(ip, port));
-    }
-    let with_port = if text.contains(':') { text.to_owned() } else { format!("{text}:{port}") };
-    let mut found = with_port.to_socket_addrs().map_err(|error| wrong(error.to_string()))?;
-    found.next().ok_or_else(|| wrong("the name has no address".to_owned()))
-}
-
 fn check_loopback(listen: SocketAddr, is_protected: bool) -> Result<(), Failure> {
     if listen.ip().is_loopback() || is_protected {
         return Ok(());
@@ -284,32 +243,11 @@ fn check_loopback(listen: SocketAddr, is_protected: bool) -> Result<(), Failure>
 }
 
 fn default_request_memory() -> u64 {
-    (facts::machine_memory_bytes() / 16).clamp(REQUEST_MEMORY_MIN, REQUEST_MEMORY_MAX)
-}
-
-/// The address from which this machine reaches the cluster that it joins, or loopback if it joins none.
-pub(crate) fn own_address(join: &[String]) -> Result<IpAddr, Failure> {
-    let towards = |seed: &String| {
-        let seed = seed.to_socket_addrs().ok()?.next()?;
-        let any =
-            if seed.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        // This sends nothing. The system only chooses the address.
-        socket.connect(seed).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    };
-    let missing = || {
-        let message = format!("there is no route to {}: choose an address with --listen", join.join(", "));
-        Failure::Options(message)
-    };
-    match join.is_empty() {
-        true => Ok(Ipv4Addr::LOCALHOST.into()),
-        false => join.iter().find_map(towards).ok_or_else(missing),
-    }
+    (machine_memory_bytes() / 16).clamp(REQUEST_MEMORY_MIN, REQUEST_MEMORY_MAX)
 }
 
 fn default_cache_bytes() -> u64 {
-    (facts::machine_memory_bytes() / 4).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
+    (machine_memory_bytes() / 4).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -22,12 +22,8 @@ use tls::{Fingerprint, node_name};
 
 use crate::certificates::{authority, now_s};
 use crate::options::Settings;
+use crate::roles::STORAGE_ROLE;
 use crate::system::now_ms;
-
-/// The role of nodes that store data.
-pub(crate) const STORAGE_ROLE: &str = "storage";
-/// The role of nodes that serve clients, which every node has.
-pub(crate) const ROUTER_ROLE: &str = "router";
 
 /// The service.
 pub(crate) struct PeerService {

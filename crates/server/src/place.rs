@@ -4,7 +4,6 @@
 //! all others have reported that they are empty, too, and no member has called (`founding`). If a cluster is running, the node joins it under a new id.
 
 use std::collections::BTreeMap;
-use std::net::ToSocketAddrs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,9 @@ use storage::Identity;
 use tls::{Credential, Expected};
 use tracing::{info, warn};
 
+use crate::address::is_loopback;
 use crate::options::Settings;
-use crate::peers::{ROUTER_ROLE, STORAGE_ROLE};
+use crate::roles::{ROUTER_ROLE, STORAGE_ROLE};
 use crate::{Failure, founding};
 
 /// Timeout of one request to another node.
@@ -203,12 +203,6 @@ pub(crate) fn joined(reply: JoinReply, private_key: Vec<u8>) -> Result<Place, Fa
 
 fn start_failure(error: tls::Error) -> Failure {
     Failure::Start(error.to_string())
-}
-
-/// Whether an address, `host:port`, is on this machine.
-pub(crate) fn is_loopback(address: &str) -> bool {
-    let found = address.to_socket_addrs();
-    found.is_ok_and(|mut addresses| addresses.all(|address| address.ip().is_loopback()))
 }
 
 /// Whether a retry would be pointless.

@@ -9,7 +9,7 @@ use super::endless::{self, Cancelled};
 use super::process::{Process, Usage};
 use super::workload::{Operation, Workload};
 use crate::output;
-use crate::shell::table;
+use crate::table;
 
 /// The resources that one process used during the measurement.
 pub(super) struct ProcessReport {

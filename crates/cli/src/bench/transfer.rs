@@ -12,8 +12,8 @@ use rand::rngs::StdRng;
 
 use super::{Options, make_room};
 use crate::collection::Collection;
+use crate::execute;
 use crate::failure::Failure;
-use crate::shell::execute;
 
 /// The balance of a new account. Balances may become negative.
 const OPENING_BALANCE: i64 = 1_000;

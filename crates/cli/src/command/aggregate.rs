@@ -5,7 +5,7 @@ use bson::{Bson, Document};
 use super::input;
 use crate::connection::Target;
 use crate::failure::Failure;
-use crate::shell::request;
+use crate::request;
 
 /// Run an aggregation pipeline and print its results, one line of JSON each.
 #[derive(clap::Args)]

@@ -3,9 +3,9 @@
 use bson::{Bson, Document, doc};
 
 use crate::connection::Target;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Control the balancer, and show what it would do.
 #[derive(clap::Args)]

@@ -95,7 +95,7 @@ async fn report(records: &Collection, mut results: ClientResults) -> Result<(), 
     ];
     output::say(format!(
         "\nThe client's results\n{}",
-        crate::shell::table::rows(&["what", "figure"], &rows, output::table_width())
+        crate::table::rows(&["what", "figure"], &rows, output::table_width())
     ))?;
     match results.errors.first() {
         Some(error) => Err(Failure::refused(format!("a write failed: {error}"))),

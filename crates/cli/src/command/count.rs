@@ -5,7 +5,7 @@ use bson::Document;
 use super::input;
 use crate::connection::Target;
 use crate::failure::Failure;
-use crate::shell::request;
+use crate::request;
 
 /// Print the number of documents that match a filter.
 #[derive(clap::Args)]

@@ -3,8 +3,9 @@
 use bson::{Document, doc};
 
 use super::kv::KvTarget;
+use crate::execute;
 use crate::failure::Failure;
-use crate::shell::{execute, request};
+use crate::request;
 
 /// Delete a key. The exit code is 1 if it does not exist.
 #[derive(clap::Args)]

@@ -5,7 +5,7 @@ use bson::Document;
 use super::input;
 use crate::connection::Target;
 use crate::failure::Failure;
-use crate::shell::request;
+use crate::request;
 
 /// Delete the first document that matches a filter, or all with --multi.
 #[derive(clap::Args)]

@@ -20,10 +20,11 @@ use super::status::documents;
 use crate::bench::{empty_histogram, latency};
 use crate::collection::Collection;
 use crate::connection::connect;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
+use crate::request;
 use crate::shell::session::{Session, View};
-use crate::shell::{execute, request};
 
 /// GeoNames cities with more than 15,000 people (geonames.org, CC BY 4.0), one JSON document a line.
 const CITIES: &[u8] = include_bytes!("../../data/cities.jsonl");
@@ -206,7 +207,7 @@ async fn measure(client: &Client, load_rate: u64) -> Result<String, Failure> {
         vec!["one durable insert, p50".to_owned(), latency(inserts.value_at_quantile(0.5))],
         vec!["one durable insert, p99".to_owned(), latency(inserts.value_at_quantile(0.99))],
     ];
-    Ok(crate::shell::table::rows(&["what", "figure"], &rows, output::table_width()))
+    Ok(crate::table::rows(&["what", "figure"], &rows, output::table_width()))
 }
 
 /// The number of reads by `_id` per second with many concurrent clients.

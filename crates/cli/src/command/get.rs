@@ -5,7 +5,7 @@ use bson::{Document, doc};
 use super::kv::{self, KvTarget};
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::request;
+use crate::request;
 
 /// Print the value of a key. The exit code is 1 if the key does not exist.
 #[derive(clap::Args)]

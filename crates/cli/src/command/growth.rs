@@ -120,7 +120,7 @@ async fn drain(client: &Client, name: &str) -> Result<Drained, Failure> {
     client.run_command("admin", doc! { "psdbNode": 1, "drain": name }).await?;
     loop {
         let progress = client.run_command("admin", doc! { "psdbNode": 1, "progress": name }).await?;
-        let number = |field: &str| crate::shell::execute::number(&progress, field);
+        let number = |field: &str| crate::execute::number(&progress, field);
         let votes = progress.get_bool("votesInCatalog").unwrap_or(false);
         if number("replicas") == 0 && !votes {
             return Ok(Drained { replicas: number("replicasTotal"), took: started.elapsed() });
@@ -186,7 +186,7 @@ async fn report(orders: &Collection, mut results: ClientResults) -> Result<(), F
         row("longest pause", latency(micros(results.longest))),
         row("median operation", latency(micros(median))),
     ];
-    let table = crate::shell::table::rows(&["what", "figure"], &rows, output::table_width());
+    let table = crate::table::rows(&["what", "figure"], &rows, output::table_width());
     output::say(format!("\nThe client's results\n{table}"))?;
     if let Some(error) = results.errors.first() {
         return Err(Failure::refused(format!("an operation failed: {error}")));
@@ -223,5 +223,5 @@ async fn node_table(cluster: &Cluster) -> Result<String, Failure> {
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let heads = ["node", "address", "health", "primaries of shards", "secondaries of shards"];
-    Ok(crate::shell::table::rows(&heads, &rows, output::table_width()))
+    Ok(crate::table::rows(&heads, &rows, output::table_width()))
 }

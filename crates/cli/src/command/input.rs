@@ -4,11 +4,11 @@ use bson::{Bson, Document};
 use client::DocumentCursor;
 
 use crate::connection::{Target, split_namespace};
+use crate::execute::{Outcome, execute};
 use crate::failure::Failure;
 use crate::literal;
 use crate::output;
-use crate::shell::execute::{Outcome, execute};
-use crate::shell::request::Request;
+use crate::request::Request;
 
 /// Parses an argument that is a value.
 pub(super) fn value(text: &str, what: &str) -> Result<Bson, Failure> {

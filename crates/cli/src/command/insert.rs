@@ -7,7 +7,7 @@ use super::load::{Format, LoadOptions, load};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
-use crate::shell::request;
+use crate::request;
 
 /// Insert documents, given as arguments or as JSON lines on standard input.
 #[derive(clap::Args)]

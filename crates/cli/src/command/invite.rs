@@ -8,9 +8,9 @@ use client::Client;
 
 use super::reshard_progress;
 use super::status::{documents, text};
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Parses a duration like 90s, 30m, 12h or 2d.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {

@@ -5,7 +5,7 @@ use bson::{Document, doc};
 use super::kv::{self, KvTarget};
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::request;
+use crate::request;
 
 /// List the keys that start with a prefix, in ascending order.
 #[derive(clap::Args)]

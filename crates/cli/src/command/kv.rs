@@ -5,7 +5,7 @@ use client::{Client, DocumentCursor};
 
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
-use crate::shell::request::Request;
+use crate::request::Request;
 
 /// The server and the collection of the keys.
 #[derive(clap::Args)]

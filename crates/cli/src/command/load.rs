@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use super::column_types::ColumnType;
 use super::records::{self, Record};
 use crate::collection::Collection;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Number of batches that wait for a sender, and of those being sent.
 const BATCHES_WAITING: usize = 4;

@@ -8,9 +8,9 @@ use client::{Client, ClientError};
 use super::status::{documents, nodes_table, text};
 use super::{invite, reshard_progress};
 use crate::connection::Target;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Interval for checking the progress of a drain.
 const POLL: Duration = Duration::from_millis(500);

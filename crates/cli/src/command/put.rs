@@ -7,7 +7,7 @@ use bson::{Bson, Document, doc};
 use super::kv::KvTarget;
 use crate::failure::Failure;
 use crate::literal;
-use crate::shell::request;
+use crate::request;
 
 /// Store a value under a key, and replace the old value.
 #[derive(clap::Args)]

@@ -7,7 +7,7 @@ use server::{Member, Plan, Recovery, ShardPlan};
 
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::table;
+use crate::table;
 
 /// Make a cluster of the nodes that are left. Use it only if a majority is gone for good.
 #[derive(clap::Args)]

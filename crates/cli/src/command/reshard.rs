@@ -8,7 +8,7 @@ use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::table;
+use crate::table;
 
 /// Change the shard key or the number of shards of a collection.
 #[derive(clap::Args)]

@@ -9,9 +9,9 @@ use client::{Client, ClientError};
 use indicatif::ProgressBar;
 
 use super::status::{documents, primary_of, text};
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Interval for reading the progress.
 const POLL: Duration = Duration::from_millis(500);

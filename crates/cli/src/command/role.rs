@@ -11,7 +11,7 @@ use super::status::{documents, text};
 use crate::connection::Target;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::table;
+use crate::table;
 
 /// Show, add, change and remove roles.
 #[derive(clap::Args)]

@@ -6,9 +6,9 @@ use bson::{Bson, Document, doc};
 
 use super::status::{documents, text};
 use crate::connection::Target;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::execute;
 
 /// Check the files of all nodes, and compare their replicas.
 #[derive(clap::Args)]

@@ -6,9 +6,10 @@ use client::Client;
 use super::status::{documents, node_name, primary_of, text};
 use super::{input, reshard_progress};
 use crate::connection::Target;
+use crate::execute;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::{execute, table};
+use crate::table;
 
 const MOVE_EXAMPLES: &str = "Examples:
   psdb shard move shop.orders s12 --to n3

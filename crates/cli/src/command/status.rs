@@ -9,9 +9,11 @@ use client::Client;
 
 use super::reshard_progress;
 use crate::connection::{Target, database_names};
+use crate::execute;
 use crate::failure::Failure;
+use crate::literal::print::printable;
 use crate::output;
-use crate::shell::{execute, table};
+use crate::table;
 
 /// Interval of --watch.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -107,7 +109,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     });
     let with_shards = |shards| {
         let parts = [summary(&server, &cluster), nodes_table(&cluster), shards, parts.join("\n\n")];
-        output::printable(&parts.join("\n\n"))
+        printable(&parts.join("\n\n"))
     };
     let whole = with_shards(shards_table(&cluster));
     if whole.lines().count() <= height {

@@ -9,7 +9,7 @@ use super::status::{documents, text};
 use crate::connection::Target;
 use crate::failure::Failure;
 use crate::output;
-use crate::shell::table;
+use crate::table;
 
 /// The database of users who sign in with a certificate.
 const EXTERNAL: &str = "$external";

@@ -218,7 +218,7 @@ pub fn scalar_text(value: &Bson) -> String {
             format!("Code({}, {})", quoted(&code.code), document_line(&code.scope))
         }
         Bson::Symbol(symbol) => format!("Symbol({})", quoted(symbol)),
-        other => crate::output::printable(&other.to_string()),
+        other => printable(&other.to_string()),
     }
 }
 
@@ -234,4 +234,16 @@ fn regex_text(regex: &Regex) -> String {
         "" => format!("RegExp({})", quoted(regex.pattern.as_str())),
         options => format!("RegExp({}, {})", quoted(regex.pattern.as_str()), quoted(options)),
     }
+}
+
+/// Escapes control characters other than line breaks and tabs, with which a name could give commands to the terminal.
+pub fn printable(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() && !matches!(character, '\n' | '\t') {
+            true => out.extend(character.escape_default()),
+            false => out.push(character),
+        }
+    }
+    out
 }

@@ -20,6 +20,7 @@ use super::highlight::StatementHighlighter;
 use super::session::{Flow, Session};
 use crate::connection::{collection_names, database_names};
 use crate::failure::Failure;
+use crate::literal::print::printable;
 use crate::output;
 
 const HISTORY_LINES_MAX: usize = 10_000;
@@ -36,7 +37,7 @@ pub async fn run(mut session: Session) -> Result<(), Failure> {
     let mut editor = editor(names.clone());
     loop {
         refresh(&session, &names).await;
-        let prompt = DatabasePrompt { database: output::printable(&session.database) };
+        let prompt = DatabasePrompt { database: printable(&session.database) };
         match editor.read_line(&prompt)? {
             Signal::Success(line) => match run_until_interrupted(&mut session, &line).await {
                 Ok(Flow::Continue) => {}

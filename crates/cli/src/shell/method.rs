@@ -6,8 +6,8 @@
 use bson::{Bson, Document, doc};
 
 use super::arguments::Arguments;
-use super::request::{self, Answer, Request};
 use crate::literal::ParseError;
+use crate::request::{self, Answer, Request};
 
 /// A call `name(arguments)`.
 #[derive(Clone, Debug)]

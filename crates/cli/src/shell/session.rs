@@ -8,13 +8,14 @@ use bson::Bson;
 use client::{Client, DocumentCursor};
 
 use super::balance::{Balance, balance};
-use super::execute::{Outcome, execute};
-use super::request::{Answer, Request};
+use super::help;
 use super::statement::{self, Statement};
-use super::{help, table};
+use crate::execute::{Outcome, execute};
 use crate::failure::Failure;
 use crate::literal::{json, print};
 use crate::output;
+use crate::request::{Answer, Request};
+use crate::table;
 
 /// Documents shown at a time on a terminal.
 const PAGE_DOCUMENTS: usize = 20;

@@ -5,9 +5,9 @@
 use bson::Bson;
 
 use super::method::{self, Call};
-use super::request::{self, Request};
 use super::words;
 use crate::literal::{ParseError, Parser};
+use crate::request::{self, Request};
 
 /// One statement.
 #[derive(Clone, Debug, PartialEq)]

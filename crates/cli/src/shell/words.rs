@@ -4,8 +4,8 @@
 
 use bson::{Bson, Document};
 
-use super::request::{self, Answer, Request};
 use crate::literal::{ParseError, Parser};
+use crate::request::{self, Answer, Request};
 
 /// The words that start a statement, with an example each, sorted.
 pub const WORDS: &[(&str, &str)] = &[

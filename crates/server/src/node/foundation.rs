@@ -74,7 +74,8 @@ impl Foundation {
         let opened = Instant::now();
         let address = local_address(&clients)?;
         let peer_address = local_address(&peers)?;
-        let published = Published::new(&settings, address, peer_address);
+        let others = [settings.join.as_slice(), &settings.others].concat();
+        let published = Published::new(settings.advertise.as_ref(), &others, address, peer_address);
         let client_tls =
             settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()?.map(Arc::new);
         let admin = serve_admin(&settings, &view, client_tls.clone()).await?;

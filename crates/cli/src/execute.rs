@@ -6,8 +6,8 @@ use bson::oid::ObjectId;
 use bson::{Bson, Document};
 use client::{Client, DocumentCursor};
 
-use super::request::{Answer, Request};
 use crate::failure::Failure;
+use crate::request::{Answer, Request};
 
 /// The outcome of a request.
 pub enum Outcome {

@@ -5,8 +5,7 @@
 use bson::{Bson, Document};
 use comfy_table::{CellAlignment, ContentArrangement, Table, TableComponent, presets};
 
-use crate::literal::print;
-use crate::output::printable;
+use crate::literal::print::{self, printable};
 
 /// Longest text of a cell, in characters.
 const CELL_CHARS_MAX: usize = 60;
