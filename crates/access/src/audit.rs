@@ -21,6 +21,9 @@ use tracing::{error, info};
 
 use crate::identity::Identity;
 
+/// The name by which `PSDB_LOG` selects the messages of this file.
+const LOG_TARGET: &str = "wire::audit";
+
 /// Most lines that wait to be written.
 const QUEUE_LINES: usize = 4_096;
 /// Longest text in a line, in characters. Clients choose names before they have signed in.
@@ -76,7 +79,7 @@ impl AuditLog {
     /// Opens the file again, after a log rotation has renamed it.
     pub fn reopen(&self) {
         if self.queue.try_send(Message::Reopen).is_err() {
-            error!("the audit log is not reopened, because its disk does not keep up: try again");
+            error!(target: LOG_TARGET, "the audit log is not reopened, because its disk does not keep up: try again");
         }
     }
 
@@ -173,10 +176,10 @@ impl Writer {
                 Message::Reopen => match open(&self.path) {
                     Ok(file) => {
                         self.file = file;
-                        info!(path = %self.path.display(), "reopened the audit log");
+                        info!(target: LOG_TARGET, path = %self.path.display(), "reopened the audit log");
                     }
                     Err(error) => {
-                        error!(path = %self.path.display(), %error, "cannot reopen the audit log: it goes on in the old file");
+                        error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot reopen the audit log: it goes on in the old file");
                     }
                 },
                 Message::Flush(done) => {
@@ -193,7 +196,7 @@ impl Writer {
         if let Err(error) = &written {
             self.lost.add();
             if !self.is_failing {
-                error!(path = %self.path.display(), %error, "cannot write the audit log");
+                error!(target: LOG_TARGET, path = %self.path.display(), %error, "cannot write the audit log");
             }
         }
         self.is_failing = written.is_err();

@@ -24,6 +24,9 @@ use crate::open;
 use crate::snapshot::{Chunk, NotInstalled, SnapshotHeader};
 use crate::transport::Urgency;
 
+/// The name by which `PSDB_LOG` selects the messages of this file.
+const LOG_TARGET: &str = "replica::install";
+
 /// A snapshot that is being received. It fills a new generation of its replica's keyspace, because the attempt of an
 /// earlier leader may still be under way. If it is dropped before it is installed, the keyspace is removed.
 pub struct SnapshotReceiver {
@@ -106,7 +109,7 @@ impl SnapshotHeader {
     /// Logs why the snapshot is refused.
     fn refuse(&self, reason: &str) -> NotInstalled {
         let (shard, sender) = (self.shard, self.from);
-        tracing::warn!(%shard, %sender, reason, "refused a snapshot of another node");
+        tracing::warn!(target: LOG_TARGET, %shard, %sender, reason, "refused a snapshot of another node");
         NotInstalled::Damaged
     }
 }

@@ -11,6 +11,9 @@ use crate::damage::Damage;
 use crate::host_context::HostContext;
 use crate::metrics::count;
 
+/// The name by which `PSDB_LOG` selects the messages of this file.
+const LOG_TARGET: &str = "replica::damage";
+
 /// Where the faults of one replica go.
 pub(crate) struct ReplicaFaults {
     context: Arc<HostContext>,
@@ -42,7 +45,7 @@ impl ReplicaFaults {
         let mut list = self.context.damages.list.lock();
         if !self.has_ended.load(Ordering::SeqCst) && !self.is_damaged.swap(true, Ordering::SeqCst) {
             let KeyspaceName { shard, replica, .. } = self.name;
-            tracing::error!(%shard, %replica, %fault, "a replica is damaged, and is stopped");
+            tracing::error!(target: LOG_TARGET, %shard, %replica, %fault, "a replica is damaged, and is stopped");
             let (reason, since) = (fault.message.clone(), self.context.options.clock.monotonic());
             list.insert(replica, Damage { name: self.name, reason, since, is_set_aside: false });
             count(&self.context.metrics.damages_found, 1);

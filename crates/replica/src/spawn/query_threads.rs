@@ -18,6 +18,9 @@ use parking_lot::{Condvar, Mutex};
 use rustix::process::{getpriority_process, setpriority_process};
 use tokio::runtime::Handle;
 
+/// The name by which `PSDB_LOG` selects the messages of this file.
+const LOG_TARGET: &str = "replica::query_threads";
+
 /// Limit of the threads. If all of them are busy, further queries wait.
 const THREADS_MAX: usize = 64;
 /// Added to the `nice` value of the process. With 10, the scheduler gives about nine query threads together as much CPU
@@ -154,7 +157,7 @@ impl Shared {
         match std::thread::Builder::new().name(name).spawn(move || shared.work()) {
             Ok(_) => queue.threads += 1,
             Err(error) => {
-                tracing::warn!(%error, threads = queue.threads, "cannot start a thread for queries")
+                tracing::warn!(target: LOG_TARGET, %error, threads = queue.threads, "cannot start a thread for queries")
             }
         }
     }
@@ -184,7 +187,7 @@ impl Shared {
         if cfg!(target_os = "linux")
             && let Err(error) = setpriority_process(None, self.priority)
         {
-            tracing::warn!(%error, "cannot lower the priority of a query thread: long queries may slow down others");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot lower the priority of a query thread: long queries may slow down others");
         }
         while let Some(task) = self.next() {
             task.run();

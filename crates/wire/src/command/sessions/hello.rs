@@ -21,6 +21,9 @@ use crate::metrics::LatencyKind;
 use crate::state::stop_requested;
 use crate::version::WIRE_VERSION_MAX;
 
+/// The name by which `PSDB_LOG` selects the messages of this file.
+const LOG_TARGET: &str = "wire::command::hello";
+
 /// The longest time to wait for a topology change, in milliseconds.
 const AWAIT_MS_MAX: u64 = 3_600_000;
 
@@ -154,6 +157,7 @@ fn note_client(call: &Call<'_>) {
     };
     let application = part("application", "name");
     debug!(
+        target: LOG_TARGET,
         connection = call.client.id,
         driver = part("driver", "name"),
         version = part("driver", "version"),
