@@ -72,6 +72,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
     let mut servers = options.servers.clone();
     servers.pool_size = (options.clients + options.endless_queries) as usize + 1;
     let client = Client::new(servers);
+    let build = client.run_command("admin", bson::doc! { "buildInfo": 1 }).await;
+    if build.is_ok_and(|build| build.get_bool("debug").is_ok_and(|is_debug| is_debug)) {
+        output::warn("the server is a debug build, so these figures say nothing about its speed");
+    }
     let collection = Collection::new(&client, database, collection_name);
     let mut present = collection.count(Document::new()).await?;
     let bank = (options.workload == Workload::Transfer).then(|| Bank::new(&collection, options.documents));
