@@ -36,7 +36,7 @@ pub fn credential(mechanism: Mechanism, credentials: &Credentials) -> Option<&Sc
 /// The credentials for a new password: one for each of the mechanisms. `digest_password` is false if the client has
 /// already hashed the password with MD5, which only SCRAM-SHA-1 allows.
 ///
-/// Takes tens of milliseconds, so it must run on the query threads (`router::Backend::offload`). Fails with `BadValue`
+/// Takes tens of milliseconds, so it must run on the query threads (`router::ExecutionBackend::offload`). Fails with `BadValue`
 /// (2).
 pub fn for_password(
     user_name: &str,

@@ -6,12 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use base::namespace::BUCKETS_PREFIX;
 use catalog::access::{Privilege, Resource};
 
 use crate::action::{Action, ActionSet};
-
-/// What precedes the name of a time series in the name of its buckets.
-const BUCKETS_PREFIX: &str = "system.buckets.";
 
 /// What an action is about.
 #[derive(Clone, Copy, Debug)]

@@ -9,6 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use crate::{Code, Error, Result};
 
+/// The database of users whose credentials are elsewhere: in a certificate.
+pub const EXTERNAL_DATABASE: &str = "$external";
+/// What precedes the name of a time series in the name of its buckets.
+pub const BUCKETS_PREFIX: &str = "system.buckets.";
+
 /// The full name of a collection: `database.collection`. [`Namespace::new`] checks that it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Namespace {

@@ -17,8 +17,7 @@ use storage::KvBatch;
 pub use self::shown::{restriction_documents, role_documents};
 use crate::record::encode;
 
-/// The database of users whose credentials are elsewhere: in a certificate.
-pub const EXTERNAL_DATABASE: &str = "$external";
+pub use base::namespace::EXTERNAL_DATABASE;
 
 /// The first byte of a user's key.
 pub(crate) const USER_TAG: u8 = b'u';

@@ -1,31 +1,22 @@
 //! Checks that the top-level modules of each crate depend one way: a module uses only those that `lib.rs` declares before it.
 //!
 //! A use is a path that starts with `crate`, or that reaches the crate's root with `super`. A name that the root re-exports stands for
-//! the module that has it. Modules under `#[cfg(test)]` are exempt.
+//! the module that has it. Modules under `#[cfg(test)]` are exempt. There is no other exception: even the query language nests one way,
+//! with expressions in filters, these in projections, and all of them in pipelines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The exceptions: a crate, and modules of it that may use each other because the query language is recursive.
-const RECURSIVE: (&str, &[&str]) = ("document", &[]);
-
 #[test]
 fn every_module_uses_only_modules_above_it() {
     let mut faults = Vec::new();
-    let mut needed_exceptions = BTreeSet::new();
     for folder in sorted_entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
         let name = folder.file_name().and_then(|name| name.to_str()).expect("a crate's name");
         let read = |file: &str| std::fs::read_to_string(folder.join("src").join(file)).ok();
         for Backward { user, used, file, name: item } in backward_uses(&read) {
-            if name == RECURSIVE.0 && RECURSIVE.1.contains(&&*user) && RECURSIVE.1.contains(&&*used) {
-                needed_exceptions.extend([user, used]);
-            } else {
-                faults.push(format!("{name}: {user} uses {used}, which is not above it ({item} in {file})"));
-            }
+            faults.push(format!("{name}: {user} uses {used}, which is not above it ({item} in {file})"));
         }
     }
-    let unneeded = RECURSIVE.1.iter().filter(|module| !needed_exceptions.contains(**module));
-    faults.extend(unneeded.map(|module| format!("{}: {module} needs no exception", RECURSIVE.0)));
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
 }
 

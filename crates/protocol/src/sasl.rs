@@ -5,8 +5,7 @@ use document::{DocBuf, Value};
 
 /// The mechanism for certificates.
 pub const X509: &str = "MONGODB-X509";
-/// The database that a client names when it signs in with a certificate.
-pub const EXTERNAL_DATABASE: &str = "$external";
+pub use base::namespace::EXTERNAL_DATABASE;
 
 /// The SASL message in a reply.
 pub fn payload(reply: &DocBuf) -> &[u8] {

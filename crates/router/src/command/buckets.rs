@@ -9,8 +9,7 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{Catalog, ResolvedView, TimeSeries, TimeSpacing};
 
-/// What precedes the name of a time series in the name of its buckets.
-pub const BUCKETS_PREFIX: &str = "system.buckets.";
+pub use base::namespace::BUCKETS_PREFIX;
 
 /// The time series whose buckets have this name. `None` for all other names.
 pub fn series_of(buckets: &Namespace) -> Option<Namespace> {
