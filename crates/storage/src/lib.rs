@@ -12,6 +12,7 @@
 pub mod fault;
 mod progress;
 pub mod kv;
+mod cursor;
 pub mod store;
 pub mod log;
 
@@ -34,6 +35,7 @@ mod disk_store;
 // The store and the Raft log in memory, with injected faults.
 pub mod memory;
 
+pub use cursor::{Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity};
 pub use disk_store::{DiskStore, MigrationLimits};
 pub use engine_log::{EngineRaftLog, LogOptions};

@@ -6,7 +6,7 @@
 //!    keyspaces share a `file`.
 //! 3. The `manifest` then names the new tables and the applied indexes, in one commit.
 //! 4. Compactions `merge` the runs of tables that the `policy` chooses. Flushes and compactions are `job`s.
-//! 5. A read view keeps the memtables and runs that the `keyspace` had when the view was opened.
+//! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened.
 //!
 //! Invariants: opening changes no file of an existing store, and reads only the manifest. Every byte that is read has passed a
 //! checksum. Damage of a table concerns only its keyspace, whose other blocks stay readable. After a failed write or fsync,
@@ -18,12 +18,16 @@ mod file;
 mod filter;
 mod job;
 mod keyspace;
+mod lookup;
 mod manifest;
 mod memtable;
 mod merge;
 mod policy;
+mod run_cursor;
+mod sample;
 mod table;
 mod verify;
+mod view;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -41,6 +45,7 @@ use self::job::Job;
 use self::keyspace::Keyspace;
 use self::manifest::{KeyspaceRecord, Manifest};
 use self::table::{Run, Table, TableFacts};
+use self::view::LsmView;
 use crate::files::{create_folder, io, list_folder};
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View};
@@ -250,7 +255,7 @@ impl Store for LsmStore {
 
     fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
         let keyspace = self.shared.get(name)?;
-        let view = keyspace.clone().view();
+        let view = LsmView::of(keyspace.clone());
         // A drop takes the memtable away. If it has not begun now, the view is from before.
         if keyspace.is_dropped.load(Ordering::Acquire) { Err(no_keyspace(name)) } else { Ok(view) }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use base::{Generation, LogIndex, ReplicaId, ShardId};
 use bytes::Bytes;
 
-use crate::{Direction, Fault, KeyRange, KvBatch, Result};
+use crate::{Cursor, Direction, Fault, KeyRange, KvBatch, Pair, Result};
 
 /// The name of one replica's keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,7 +84,7 @@ pub trait Store: Send + Sync + 'static {
 
 /// A consistent read view of one keyspace. Cheap to make and to drop. While it is open, the versions it reads are kept.
 /// Clients choose what is searched for, so a key or a bound may be longer than [`KEY_BYTES_MAX`].
-pub trait View: Send + Sync {
+pub trait View: Send + Sync + 'static {
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>>;
 
@@ -93,6 +93,48 @@ pub trait View: Send + Sync {
 
     /// The keyspace's applied index as of this view, which is also that of a snapshot made from it.
     fn applied_index(&self) -> Result<LogIndex>;
+
+    /// A cursor, for reading many keys or ranges.
+    fn cursor(self: Arc<Self>) -> Box<dyn Cursor> {
+        Box::new(ScanCursor { view: self, scan: None, current: None })
+    }
+
+    /// `count` different keys of a range in ascending order, drawn at random with equal chances. `None` if that is no cheaper
+    /// than a scan of the range, or if `random` has ended.
+    fn sample(
+        &self,
+        _range: &KeyRange,
+        _count: usize,
+        _random: &mut dyn FnMut() -> Option<u64>,
+    ) -> Result<Option<Vec<Bytes>>> {
+        Ok(None)
+    }
+}
+
+/// The cursor of a view that has none of its own.
+struct ScanCursor<V: ?Sized> {
+    view: Arc<V>,
+    scan: Option<Scan>,
+    current: Option<(Bytes, Bytes)>,
+}
+
+impl<V: View + ?Sized> Cursor for ScanCursor<V> {
+    fn seek(&mut self, range: KeyRange, direction: Direction) {
+        self.scan = Some(self.view.scan(range, direction));
+    }
+
+    fn next(&mut self) -> Result<Option<Pair<'_>>> {
+        self.current = self.scan.as_mut().and_then(Iterator::next).transpose()?;
+        Ok(self.current.as_ref().map(|(key, value)| Pair { key, value, key_owner: key, value_owner: value }))
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.view.get(key)
+    }
+
+    fn checks_values(&self) -> bool {
+        false
+    }
 }
 
 /// Longest key, in bytes: `fjall` stores the length of a key in 16 bits.

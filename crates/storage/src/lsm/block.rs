@@ -11,6 +11,7 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 use super::file::FileNumber;
+use crate::KeyRange;
 
 /// The bit of an offset that marks a tombstone.
 const TOMBSTONE: u32 = 1 << 31;
@@ -56,16 +57,25 @@ impl Block {
         self.count
     }
 
+    #[inline]
+    pub(super) fn bytes(&self) -> &Bytes {
+        &self.bytes
+    }
+
+    /// The positions of the keys in a range.
+    pub(super) fn within(&self, range: &KeyRange) -> Range<usize> {
+        let is_below = |position: usize, bound: &[u8]| self.key(position).is_some_and(|key| key < bound);
+        let start = if is_below(0, &range.start) { self.below(&range.start) } else { 0 };
+        let end = range.end.as_ref().filter(|end| !is_below(self.count.saturating_sub(1), end));
+        start..end.map_or(self.count, |end| self.below(end))
+    }
+
     /// The number of entries whose keys are below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self
-                .key_range(middle)
-                .and_then(|range| self.bytes.get(range))
-                .is_some_and(|found| found < key)
-            {
+            match self.key(middle).is_some_and(|found| found < key) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -90,18 +100,27 @@ impl Block {
         (self.bytes.get(found)? == key).then(|| value.map(|value| self.bytes.slice(value)))
     }
 
+    #[inline]
+    fn key(&self, position: usize) -> Option<&[u8]> {
+        self.bytes.get(self.key_range(position)?)
+    }
+
+    #[inline]
     fn offset(&self, position: usize) -> Option<u32> {
         let at = (position < self.count).then(|| self.offsets + 4 * position)?;
         Some(u32::from_le_bytes(*self.bytes.get(at..)?.first_chunk()?))
     }
 
+    #[inline]
     fn key_range(&self, position: usize) -> Option<Range<usize>> {
         let start = (self.offset(position)? & !TOMBSTONE) as usize;
         let length = u16::from_le_bytes(*self.bytes.get(start..)?.first_chunk()?);
         Some(start + 2..start + 2 + usize::from(length))
     }
 
-    fn ranges(&self, position: usize) -> Option<(Range<usize>, Option<Range<usize>>)> {
+    /// Where the key and the value at a position are in [`Block::bytes`].
+    #[inline]
+    pub(super) fn ranges(&self, position: usize) -> Option<(Range<usize>, Option<Range<usize>>)> {
         let key = self.key_range(position)?;
         let end = self.offset(position + 1).map_or(self.offsets, |next| (next & !TOMBSTONE) as usize);
         let value = (self.offset(position)? & TOMBSTONE == 0).then_some(key.end..end);

@@ -18,7 +18,7 @@ use super::block::Entry;
 use super::keyspace::Keyspace;
 use super::manifest::KeyspaceRecord;
 use super::memtable::{Memtable, Sequence};
-use super::merge::{Merge, Selection};
+use super::merge::Merge;
 use super::policy::{self, RunSize};
 use super::table::{Run, Table};
 use super::writer::{FileWriter, TableWriter};
@@ -233,9 +233,8 @@ impl Output<'_> {
     fn merge(&mut self, job: &Job, range: &KeyRange, tables: &mut Vec<Arc<Table>>) -> Result<()> {
         let (options, files) = (&self.shared.options, &self.shared.files);
         let memtables: Vec<_> = job.sealed.iter().map(|(memtable, _)| memtable.clone()).collect();
-        let selection =
-            Selection { range, direction: Direction::Forward, sequence: Sequence::ALL, keep: false };
-        let mut merge = Merge::new(&memtables, &job.runs, &selection);
+        let mut merge = Merge::new(&memtables, &job.runs, Sequence::ALL, false);
+        merge.seek(range.clone(), Direction::Forward);
         let mut next = || -> Result<Option<Entry>> {
             loop {
                 match merge.next()? {

@@ -1,4 +1,4 @@
-//! One keyspace in memory, and the read views of it.
+//! One keyspace in memory.
 //!
 //! Invariant: a [`Version`] never changes, except that its first memtable gets more batches. Flushes and compactions make a
 //! new one, so a view is a pointer and a sequence number.
@@ -7,14 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use base::LogIndex;
-use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use super::filter::KeyHash;
 use super::memtable::{Memtable, Sequence};
-use super::merge::{Merge, Selection};
 use super::table::Run;
-use crate::{Direction, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch, Result, Scan, View};
+use crate::{Fault, FaultKind, KeyspaceName, KvBatch};
 
 pub(super) struct Keyspace {
     pub(super) name: KeyspaceName,
@@ -31,11 +28,12 @@ pub(super) struct Keyspace {
     damage: Mutex<Option<Fault>>,
 }
 
+/// What a view that is opened now reads.
 #[derive(Clone)]
-struct Current {
-    version: Arc<Version>,
-    sequence: Sequence,
-    applied: LogIndex,
+pub(super) struct Current {
+    pub(super) version: Arc<Version>,
+    pub(super) sequence: Sequence,
+    pub(super) applied: LogIndex,
 }
 
 /// Where the entries of a keyspace are, newest first.
@@ -43,11 +41,6 @@ pub(super) struct Version {
     /// The one that gets new batches, and the sealed one while it is written to a run.
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) runs: Vec<Run>,
-}
-
-struct LsmView {
-    keyspace: Arc<Keyspace>,
-    current: Current,
 }
 
 impl Keyspace {
@@ -116,9 +109,8 @@ impl Keyspace {
         drop(earlier);
     }
 
-    pub(super) fn view(self: Arc<Keyspace>) -> Arc<dyn View> {
-        let current = self.current.read().clone();
-        Arc::new(LsmView { keyspace: self, current })
+    pub(super) fn current(&self) -> Current {
+        self.current.read().clone()
     }
 
     pub(super) fn damage(&self) -> Option<Fault> {
@@ -134,43 +126,5 @@ impl Keyspace {
             *damage = Some(fault.clone());
         }
         fault
-    }
-}
-
-impl View for LsmView {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let Current { version, sequence, .. } = &self.current;
-        if let Some(value) = version.memtables.iter().find_map(|memtable| memtable.get(key, *sequence)) {
-            return Ok(value);
-        }
-        let hash = KeyHash::of(key);
-        for run in &version.runs {
-            if let Some(value) = run.get(key, hash).map_err(|fault| self.keyspace.note(fault))? {
-                return Ok(value);
-            }
-        }
-        Ok(None)
-    }
-
-    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
-        let Current { version, sequence, .. } = &self.current;
-        let selection = Selection { range: &range, direction, sequence: *sequence, keep: true };
-        let mut merge = Merge::new(&version.memtables, &version.runs, &selection);
-        let mut keyspace = Some(self.keyspace.clone());
-        Box::new(std::iter::from_fn(move || {
-            // After a fault, older runs would show what the damaged one has replaced.
-            while keyspace.is_some() {
-                match merge.next().transpose()? {
-                    Ok((key, Some(value))) => return Some(Ok((key, value))),
-                    Ok((_, None)) => {}
-                    Err(fault) => return Some(Err(keyspace.take()?.note(fault))),
-                }
-            }
-            None
-        }))
-    }
-
-    fn applied_index(&self) -> Result<LogIndex> {
-        Ok(self.current.applied)
     }
 }

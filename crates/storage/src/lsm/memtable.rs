@@ -4,8 +4,8 @@
 //! a batch, and a large batch can let readers in while it is inserted. Tables need no such numbers: a view keeps the
 //! memtables and tables that it began with.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,15 +43,17 @@ struct Versions {
     older: Vec<(Sequence, Option<Bytes>)>,
 }
 
-/// The entries of a memtable in a range of keys.
+/// The entries of a memtable in a range of keys. The range, which is not empty, and the direction are those of its caller, and
+/// stay the same until [`MemtableCursor::restart`].
 pub(super) struct MemtableCursor {
     memtable: Arc<Memtable>,
     sequence: Sequence,
-    direction: Direction,
-    /// The keys that were not looked at; `None` at the end.
-    rest: Option<(Bound<Bytes>, Bound<Bytes>)>,
+    current: Entry,
     /// Entries that were read, the next one last.
     ready: Vec<Entry>,
+    /// The last key that was looked at.
+    last: Option<Bytes>,
+    /// Zero at the end of the range.
     keys_per_read: usize,
 }
 
@@ -88,25 +90,45 @@ impl Memtable {
         self.keys.read().get(key)?.at(sequence).cloned()
     }
 
-    /// `None` if the memtable is empty. The range must not be.
-    pub(super) fn cursor(
-        self: &Arc<Memtable>,
-        range: &KeyRange,
-        direction: Direction,
-        sequence: Sequence,
-    ) -> Option<MemtableCursor> {
+    /// `None` if the memtable is empty.
+    pub(super) fn cursor(self: &Arc<Memtable>, sequence: Sequence) -> Option<MemtableCursor> {
         (self.bytes() > 0).then(|| MemtableCursor {
             memtable: self.clone(),
             sequence,
-            direction,
-            rest: Some((
-                Bound::Included(range.start.clone()),
-                range.end.clone().map_or(Bound::Unbounded, Bound::Excluded),
-            )),
+            current: Entry::default(),
             ready: Vec::new(),
-            keys_per_read: FIRST_KEYS,
+            last: None,
+            keys_per_read: 0,
         })
     }
+
+    /// The number of keys in a range, whatever their sequence numbers are.
+    pub(super) fn count(&self, range: &KeyRange) -> usize {
+        if range.is_empty() { 0 } else { self.keys.read().range::<Bytes, _>(bounds(range)).count() }
+    }
+
+    /// The entries at some positions among the keys that [`Memtable::count`] counts.
+    pub(super) fn entries_at(
+        &self,
+        range: &KeyRange,
+        sequence: Sequence,
+        positions: &BTreeSet<usize>,
+    ) -> BTreeMap<usize, Entry> {
+        if positions.is_empty() {
+            return BTreeMap::new();
+        }
+        let keys = self.keys.read();
+        let (mut rest, mut next) = (keys.range::<Bytes, _>(bounds(range)), 0);
+        let entry = |position: &usize| {
+            let (key, versions) = rest.nth(position - std::mem::replace(&mut next, position + 1))?;
+            Some((*position, (key.clone(), versions.at(sequence)?.clone())))
+        };
+        positions.iter().filter_map(entry).collect()
+    }
+}
+
+fn bounds(range: &KeyRange) -> (Bound<&Bytes>, Bound<&Bytes>) {
+    (Bound::Included(&range.start), range.end.as_ref().map_or(Bound::Unbounded, Bound::Excluded))
 }
 
 impl Versions {
@@ -120,27 +142,45 @@ impl Versions {
 }
 
 impl MemtableCursor {
-    pub(super) fn next(&mut self) -> Option<Entry> {
-        while self.ready.is_empty() {
-            let (start, end) = self.rest.take()?;
-            let keys = self.memtable.keys.read();
-            let mut found = keys.range::<Bytes, _>((start.as_ref(), end.as_ref()));
-            let (mut looked_at, mut last) = (0, None);
-            while looked_at < self.keys_per_read {
-                let next =
-                    if self.direction == Direction::Forward { found.next() } else { found.next_back() };
-                let Some((key, versions)) = next else { break };
-                self.ready.extend(versions.at(self.sequence).map(|value| (key.clone(), value.clone())));
-                (looked_at, last) = (looked_at + 1, Some(key));
-            }
-            let last =
-                last.filter(|_| looked_at == self.keys_per_read).map(|key| Bound::Excluded(key.clone()));
-            drop(keys);
-            self.rest = last
-                .map(|last| if self.direction == Direction::Forward { (last, end) } else { (start, last) });
-            self.keys_per_read = (self.keys_per_read * 4).min(KEYS_PER_LOCK);
-            self.ready.reverse();
+    pub(super) fn restart(&mut self) {
+        self.ready.clear();
+        (self.last, self.keys_per_read) = (None, FIRST_KEYS);
+    }
+
+    /// Steps to the next entry. Returns false at the end.
+    #[inline]
+    pub(super) fn advance(&mut self, range: &KeyRange, direction: Direction) -> bool {
+        while self.ready.is_empty() && self.keys_per_read > 0 {
+            self.read(range, direction);
         }
-        self.ready.pop()
+        self.ready.pop().map(|entry| self.current = entry).is_some()
+    }
+
+    #[inline]
+    pub(super) fn entry(&self) -> &Entry {
+        &self.current
+    }
+
+    fn read(&mut self, range: &KeyRange, direction: Direction) {
+        let (start, end) = bounds(range);
+        let rest = match (&self.last, direction) {
+            (None, _) => (start, end),
+            (Some(last), Direction::Forward) => (Bound::Excluded(last), end),
+            (Some(last), Direction::Reverse) => (start, Bound::Excluded(last)),
+        };
+        let keys = self.memtable.keys.read();
+        let mut found = keys.range::<Bytes, _>(rest);
+        let (mut looked_at, mut last) = (0, None);
+        while looked_at < self.keys_per_read {
+            let next = if direction == Direction::Forward { found.next() } else { found.next_back() };
+            let Some((key, versions)) = next else { break };
+            self.ready.extend(versions.at(self.sequence).map(|value| (key.clone(), value.clone())));
+            (looked_at, last) = (looked_at + 1, Some(key));
+        }
+        self.last = last.filter(|_| looked_at == self.keys_per_read).cloned();
+        drop(keys);
+        self.keys_per_read =
+            if self.last.is_some() { (self.keys_per_read * 4).min(KEYS_PER_LOCK) } else { 0 };
+        self.ready.reverse();
     }
 }

@@ -3,20 +3,27 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use super::block::Entry;
 use super::memtable::{Memtable, MemtableCursor, Sequence};
-use super::table::{Run, RunCursor};
-use crate::{Direction, KeyRange, Result};
+use super::run_cursor::RunCursor;
+use super::table::Run;
+use crate::{Direction, KeyRange, Pair, Result};
 
-/// The entries of several sources, tombstones included. It must not be used after a fault.
+/// The entries of several sources in a range, tombstones included. It must not be used after a fault.
 pub(super) struct Merge {
+    range: KeyRange,
     direction: Direction,
     /// Newest first.
     sources: Vec<Source>,
-    /// The next entry of sources, with the source's position. The next key is last, and no key is there twice.
-    heads: Vec<(Entry, usize)>,
-    /// The sources that have no head and may have more entries. They are read only when the next entry is wanted.
-    unread: Vec<usize>,
+    /// The source of the current entry.
+    current: Option<usize>,
+    /// The other sources that are at an entry. The next key is last, and no key is there twice.
+    heads: SmallVec<[usize; 8]>,
+    /// The sources that must step to their next entry. They do so only when it is wanted.
+    unread: SmallVec<[usize; 8]>,
 }
 
 enum Source {
@@ -24,62 +31,122 @@ enum Source {
     Run(RunCursor),
 }
 
-/// What to read.
-pub(super) struct Selection<'a> {
-    pub(super) range: &'a KeyRange,
-    pub(super) direction: Direction,
-    pub(super) sequence: Sequence,
-    /// Whether blocks go to the cache.
-    pub(super) keep: bool,
+impl Source {
+    #[inline]
+    fn advance(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
+        match self {
+            Source::Memtable(cursor) => Ok(cursor.advance(range, direction)),
+            Source::Run(cursor) => cursor.advance(range, direction),
+        }
+    }
+
+    #[inline]
+    fn key(&self) -> &[u8] {
+        match self {
+            Source::Memtable(cursor) => &cursor.entry().0,
+            Source::Run(cursor) => cursor.key(),
+        }
+    }
 }
 
 impl Merge {
-    /// Memtables and runs are given newest first.
-    pub(super) fn new(memtables: &[Arc<Memtable>], runs: &[Run], selection: &Selection<'_>) -> Merge {
-        let Selection { range, direction, sequence, keep } = *selection;
-        let mut sources = Vec::new();
-        if !range.is_empty() {
-            sources.reserve_exact(memtables.len() + runs.len());
-            let memtables =
-                memtables.iter().filter_map(|memtable| memtable.cursor(range, direction, sequence));
-            sources.extend(memtables.map(Source::Memtable));
-            sources.extend(runs.iter().filter_map(|run| run.cursor(range, direction, keep)).map(Source::Run));
+    /// A merge without entries, until [`Merge::seek`]. Memtables and runs are given newest first. `keep` says whether blocks
+    /// go to the cache.
+    pub(super) fn new(memtables: &[Arc<Memtable>], runs: &[Run], sequence: Sequence, keep: bool) -> Merge {
+        let mut sources = Vec::with_capacity(memtables.len() + runs.len());
+        sources
+            .extend(memtables.iter().filter_map(|memtable| memtable.cursor(sequence)).map(Source::Memtable));
+        sources.extend(runs.iter().map(|run| Source::Run(RunCursor::new(run.clone(), keep))));
+        Merge {
+            range: KeyRange { start: Bytes::new(), end: None },
+            direction: Direction::Forward,
+            sources,
+            current: None,
+            heads: SmallVec::new(),
+            unread: SmallVec::new(),
         }
-        Merge { direction, heads: Vec::new(), unread: (0..sources.len()).collect(), sources }
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Entry>> {
-        while let Some(source) = self.unread.pop() {
-            let entry = match &mut self.sources[source] {
-                Source::Memtable(cursor) => cursor.next(),
-                Source::Run(cursor) => cursor.next()?,
-            };
-            if let Some(entry) = entry {
-                self.add_head(entry, source);
+    pub(super) fn seek(&mut self, range: KeyRange, direction: Direction) {
+        self.current = None;
+        self.heads.clear();
+        self.unread.clear();
+        if !range.is_empty() {
+            self.unread.extend(0..self.sources.len());
+        }
+        (self.range, self.direction) = (range, direction);
+        for source in &mut self.sources {
+            match source {
+                Source::Memtable(cursor) => cursor.restart(),
+                Source::Run(cursor) => cursor.restart(),
             }
         }
-        let next = self.heads.pop();
-        self.unread.extend(next.as_ref().map(|(_, source)| *source));
-        Ok(next.map(|(entry, _)| entry))
     }
 
-    /// One source usually has many keys in a row, and then this takes one comparison.
-    fn add_head(&mut self, entry: Entry, source: usize) {
+    /// Steps to the next entry. Returns false at the end.
+    #[inline]
+    pub(super) fn advance(&mut self) -> Result<bool> {
+        if let Some(source) = self.current.take()
+            && self.sources[source].advance(&self.range, self.direction)?
+        {
+            // One source usually has many keys in a row.
+            if self.heads.last().is_none_or(|other| self.order(source, *other).is_lt()) {
+                self.current = Some(source);
+                return Ok(true);
+            }
+            self.add_head(source);
+        }
+        while let Some(source) = self.unread.pop() {
+            if self.sources[source].advance(&self.range, self.direction)? {
+                self.add_head(source);
+            }
+        }
+        self.current = self.heads.pop();
+        Ok(self.current.is_some())
+    }
+
+    /// The current entry, unless it is a tombstone.
+    #[inline]
+    pub(super) fn pair(&self) -> Option<Pair<'_>> {
+        match &self.sources[self.current?] {
+            Source::Memtable(cursor) => {
+                let (key, value) = cursor.entry();
+                value.as_ref().map(|value| Pair { key, value, key_owner: key, value_owner: value })
+            }
+            Source::Run(cursor) => cursor.pair(),
+        }
+    }
+
+    /// Steps to the next entry, and returns it.
+    pub(super) fn next(&mut self) -> Result<Option<Entry>> {
+        self.advance()?;
+        Ok(self.current.map(|source| match &self.sources[source] {
+            Source::Memtable(cursor) => cursor.entry().clone(),
+            Source::Run(cursor) => cursor.entry(),
+        }))
+    }
+
+    /// The order in which the entries of two sources are returned.
+    #[inline]
+    fn order(&self, source: usize, other: usize) -> Ordering {
+        let order = self.sources[source].key().cmp(self.sources[other].key());
+        if self.direction == Direction::Forward { order } else { order.reverse() }
+    }
+
+    fn add_head(&mut self, source: usize) {
         let mut position = self.heads.len();
-        while let Some(other) = position.checked_sub(1).map(|before| &mut self.heads[before]) {
-            let order = entry.0.cmp(&other.0.0);
-            match if self.direction == Direction::Forward { order } else { order.reverse() } {
+        while let Some(before) = position.checked_sub(1) {
+            let other = self.heads[before];
+            match self.order(source, other) {
                 Ordering::Less => break,
-                Ordering::Greater => position -= 1,
+                Ordering::Greater => position = before,
                 Ordering::Equal => {
-                    self.unread.push(source.max(other.1));
-                    if source < other.1 {
-                        *other = (entry, source);
-                    }
+                    self.unread.push(source.max(other));
+                    self.heads[before] = source.min(other);
                     return;
                 }
             }
         }
-        self.heads.insert(position, (entry, source));
+        self.heads.insert(position, source);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use base::LogIndex;
 use bytes::Bytes;
@@ -53,7 +54,7 @@ pub(crate) fn read_all(store: &dyn Store, number: u64) -> storage::Result<Map> {
     store.view(keyspace(number))?.scan(KeyRange::prefix(""), Direction::Forward).collect()
 }
 
-fn compare(view: &dyn View, model: &Map, choose: &mut impl FnMut(u64) -> u64) {
+fn compare(view: Arc<dyn View>, model: &Map, choose: &mut impl FnMut(u64) -> u64) {
     let index = view.applied_index().expect("known").get();
     let [start, end, single] = [(); 3].map(|()| key(choose(index + 1), choose));
     assert_eq!(view.get(&single), Ok(model.get(&single).cloned()));
@@ -69,6 +70,63 @@ fn compare(view: &dyn View, model: &Map, choose: &mut impl FnMut(u64) -> u64) {
         assert!(found.as_ref() == Ok(&expected), "{range:?}, {direction:?}");
         expected.reverse();
     }
+    // One cursor for all, because it keeps its tables and blocks from one range to the next.
+    let mut cursor = view.cursor();
+    assert!(cursor.next().expect("readable").is_none());
+    for _ in 0..8 {
+        let range = KeyRange::new(key(choose(index + 1), choose), key(choose(index + 1), choose));
+        let mut expected: Vec<_> = model.iter().filter(|(key, _)| range.contains(key)).collect();
+        let direction = if choose(2) == 0 { Direction::Forward } else { Direction::Reverse };
+        if direction == Direction::Reverse {
+            expected.reverse();
+        }
+        cursor.seek(range.clone(), direction);
+        for expected in expected.into_iter().map(Some).chain([None]).take(choose(600) as usize) {
+            let found =
+                cursor.next().expect("readable").map(|pair| (pair.shared_key(), pair.shared(pair.value)));
+            assert_eq!(found.as_ref().map(|(key, value)| (key, value)), expected, "{range:?}, {direction:?}");
+            let single = key(choose(index + 1), choose);
+            assert_eq!(cursor.get(&single), Ok(model.get(&single).cloned()));
+        }
+    }
+}
+
+#[test]
+fn a_sample_favours_neither_large_values_nor_old_versions_nor_the_memtable() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let store = open(directory.path());
+    store.create_keyspace(keyspace(0)).expect("created");
+    // Four groups of 100 keys: small, large, written three times, and not flushed. A fifth one is deleted.
+    let rounds: [&[(u8, Option<usize>)]; 3] = [
+        &[(0, Some(20)), (1, Some(100)), (2, Some(20)), (4, Some(20))],
+        &[(2, Some(20))],
+        &[(2, Some(20)), (3, Some(20)), (4, None)],
+    ];
+    for (index, groups) in (1..).zip(rounds) {
+        store.flush().expect("flushed");
+        let mut batch = put("i", "outside of the range");
+        for (group, number, bytes) in
+            groups.iter().flat_map(|&(group, bytes)| (0..100).map(move |n| (group, n, bytes)))
+        {
+            match bytes {
+                Some(bytes) => batch.put(vec![b'd', group, number], vec![number; bytes]),
+                None => batch.delete(vec![b'd', group, number]),
+            }
+        }
+        store.apply(keyspace(0), &batch, LogIndex(index)).expect("applied");
+    }
+    let (view, range, mut choose) =
+        (store.view(keyspace(0)).expect("a view"), KeyRange::prefix("d"), chooser(1));
+    let mut counts = [0; 5];
+    for _ in 0..200 {
+        let keys =
+            view.sample(&range, 20, &mut || Some(choose(1 << 30))).expect("readable").expect("a sample");
+        assert!(keys.len() == 20 && keys.is_sorted_by(|a, b| a < b));
+        keys.iter().for_each(|key| counts[usize::from(key[1])] += 1);
+    }
+    assert!(counts[..4].iter().all(|count| (850..1_150).contains(count)) && counts[4] == 0, "{counts:?}");
+    assert_eq!(view.sample(&range, 401, &mut || Some(choose(1 << 30))), Ok(None), "there are too few keys");
+    assert_eq!(view.sample(&range, 1, &mut || None), Ok(None));
 }
 
 fn table_bytes(path: &Path) -> u64 {
@@ -92,7 +150,7 @@ fn reads_agree_with_a_model_while_flushes_and_compactions_run() {
             apply_random(&store, number, model, &mut choose);
             match choose(200) {
                 0..8 => store.flush().expect("flushed"),
-                8..20 => compare(&*store.view(keyspace(number)).expect("a view"), model, &mut choose),
+                8..20 => compare(store.view(keyspace(number)).expect("a view"), model, &mut choose),
                 20..23 => views.push((store.view(keyspace(number)).expect("a view"), model.clone())),
                 23..25 if number > 0 => {
                     store.drop_keyspace(keyspace(number)).expect("dropped");
@@ -100,7 +158,7 @@ fn reads_agree_with_a_model_while_flushes_and_compactions_run() {
                     model.clear();
                 }
                 25 => {
-                    views.drain(..).for_each(|(view, model)| compare(&*view, &model, &mut choose));
+                    views.drain(..).for_each(|(view, model)| compare(view, &model, &mut choose));
                     compactions += store.statistics().compactions;
                     drop(store);
                     store = open(directory.path());
@@ -108,7 +166,7 @@ fn reads_agree_with_a_model_while_flushes_and_compactions_run() {
                 _ => {}
             }
         }
-        views.drain(..).for_each(|(view, model)| compare(&*view, &model, &mut choose));
+        views.drain(..).for_each(|(view, model)| compare(view, &model, &mut choose));
         (0..4).for_each(|number| {
             assert!(read_all(&store, number).as_ref() == Ok(&models[number as usize]), "seed {seed}")
         });

@@ -1,0 +1,72 @@
+//! Looks up many keys in a run. It keeps the filters and indexes of the tables, and the last block of each, so that most
+//! lookups ask the block cache once instead of three times.
+
+use bytes::Bytes;
+
+use super::block::Block;
+use super::filter::{self, KeyHash};
+use super::table::{Run, Table};
+use crate::Result;
+
+/// The number of tables whose blocks are kept. They stay in memory even if the cache drops them.
+const TABLES_MAX: usize = 16;
+
+/// What is kept of the tables of one run.
+#[derive(Default)]
+pub(super) struct RunLookup {
+    /// By the position of the table in the run, modulo [`TABLES_MAX`].
+    tables: Vec<Kept>,
+}
+
+#[derive(Default)]
+struct Kept {
+    table: Option<usize>,
+    filter: Option<Bytes>,
+    index: Option<Block>,
+    block: Option<(usize, Block)>,
+}
+
+impl RunLookup {
+    /// Like [`Run::get`]. Without a hash, the key is expected to be there, and no filter is asked.
+    pub(super) fn get(
+        &mut self,
+        run: &Run,
+        key: &[u8],
+        hash: Option<KeyHash>,
+    ) -> Result<Option<Option<Bytes>>> {
+        let Some((position, table)) = run.table_of(key) else { return Ok(None) };
+        let slot = position % TABLES_MAX;
+        if self.tables.len() <= slot {
+            self.tables.resize_with(slot + 1, Kept::default);
+        }
+        let kept = &mut self.tables[slot];
+        if kept.table != Some(position) {
+            *kept = Kept { table: Some(position), ..Kept::default() };
+        }
+        kept.get(table, key, hash)
+    }
+}
+
+impl Kept {
+    fn get(&mut self, table: &Table, key: &[u8], hash: Option<KeyHash>) -> Result<Option<Option<Bytes>>> {
+        if let Some(hash) = hash {
+            let filter = match &mut self.filter {
+                Some(filter) => filter,
+                none => none.insert(table.file.read(table.facts.filter, true)?),
+            };
+            if !filter::may_contain(filter, hash) {
+                return Ok(None);
+            }
+        }
+        let index = match &mut self.index {
+            Some(index) => index,
+            none => none.insert(table.block(table.facts.index, true)?),
+        };
+        let position = index.below(key);
+        let (_, block) = match &mut self.block {
+            Some(kept) if kept.0 == position => kept,
+            other => other.insert((position, table.block(table.extent(index, position)?, true)?)),
+        };
+        Ok(block.get(key))
+    }
+}

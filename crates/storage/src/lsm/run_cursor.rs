@@ -1,0 +1,163 @@
+//! Reads the entries of a run in a range of keys. It keeps its table and its block for the next range.
+
+use std::ops::Range;
+
+use super::block::{Block, Entry};
+use super::table::Run;
+use crate::{Direction, KeyRange, Pair, Result};
+
+/// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
+pub(super) struct RunCursor {
+    run: Run,
+    /// Whether blocks go to the cache.
+    keep: bool,
+    reach: Reach,
+    /// The position of a table in the run, and the table's index.
+    table: Option<usize>,
+    index: Block,
+    /// The position of a block in that index, and the block.
+    position: Option<usize>,
+    block: Block,
+    /// What is left of the block.
+    entries: Range<usize>,
+    /// Where the block has the current entry.
+    key: Range<usize>,
+    value: Option<Range<usize>>,
+}
+
+/// Which block has the entries after those that are left.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    First,
+    Next,
+    None,
+}
+
+impl RunCursor {
+    pub(super) fn new(run: Run, keep: bool) -> RunCursor {
+        RunCursor {
+            run,
+            keep,
+            reach: Reach::None,
+            table: None,
+            index: Block::default(),
+            position: None,
+            block: Block::default(),
+            entries: 0..0,
+            key: 0..0,
+            value: None,
+        }
+    }
+
+    pub(super) fn restart(&mut self) {
+        (self.reach, self.entries) = (Reach::First, 0..0);
+    }
+
+    /// Steps to the next entry. Returns false at the end.
+    #[inline]
+    pub(super) fn advance(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
+        loop {
+            let next = match direction {
+                Direction::Forward => self.entries.next(),
+                Direction::Reverse => self.entries.next_back(),
+            };
+            if let Some(ranges) = next.and_then(|position| self.block.ranges(position)) {
+                (self.key, self.value) = ranges;
+                return Ok(true);
+            }
+            if !self.enter_block(range, direction)? {
+                return Ok(false);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn key(&self) -> &[u8] {
+        self.block.bytes().get(self.key.clone()).unwrap_or_default()
+    }
+
+    /// The current entry, unless it is a tombstone.
+    #[inline]
+    pub(super) fn pair(&self) -> Option<Pair<'_>> {
+        let owner = self.block.bytes();
+        let value = owner.get(self.value.clone()?)?;
+        Some(Pair { key: self.key(), value, key_owner: owner, value_owner: owner })
+    }
+
+    pub(super) fn entry(&self) -> Entry {
+        let bytes = self.block.bytes();
+        (bytes.slice(self.key.clone()), self.value.clone().map(|value| bytes.slice(value)))
+    }
+
+    /// Enters the next block that may have keys in the range. Returns false if there is none.
+    fn enter_block(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
+        let position = match std::mem::replace(&mut self.reach, Reach::None) {
+            Reach::First => self.first_block(range, direction)?,
+            Reach::Next => self.next_block(range, direction)?,
+            Reach::None => None,
+        };
+        let (Some(position), Some(table)) = (position, self.table.and_then(|table| self.run.0.get(table)))
+        else {
+            return Ok(false);
+        };
+        if self.position != Some(position) {
+            self.block = table.block(table.extent(&self.index, position)?, self.keep)?;
+            self.position = Some(position);
+        }
+        self.entries = self.block.within(range);
+        let has_more = match direction {
+            Direction::Forward => self.entries.end == self.block.len(),
+            Direction::Reverse => self.entries.start == 0,
+        };
+        self.reach = if has_more { Reach::Next } else { Reach::None };
+        Ok(true)
+    }
+
+    fn first_block(&mut self, range: &KeyRange, direction: Direction) -> Result<Option<usize>> {
+        let tables = &self.run.0;
+        let (table, bound) = match direction {
+            Direction::Forward => {
+                (Some(tables.partition_point(|table| table.facts.last < range.start)), Some(&range.start))
+            }
+            Direction::Reverse => {
+                let end = range.end.as_ref();
+                (
+                    tables
+                        .partition_point(|table| end.is_none_or(|end| table.facts.first < *end))
+                        .checked_sub(1),
+                    end,
+                )
+            }
+        };
+        if !self.enter_table(table, range)? {
+            return Ok(None);
+        }
+        // The index has the last key of each block.
+        let last = self.index.len().saturating_sub(1);
+        Ok(Some(bound.map_or(last, |bound| self.index.below(bound).min(last))))
+    }
+
+    fn next_block(&mut self, range: &KeyRange, direction: Direction) -> Result<Option<usize>> {
+        let step = |position: Option<usize>| match direction {
+            Direction::Forward => Some(position? + 1),
+            Direction::Reverse => position?.checked_sub(1),
+        };
+        if let Some(next) = step(self.position).filter(|next| *next < self.index.len()) {
+            return Ok(Some(next));
+        }
+        let is_entered = self.enter_table(step(self.table), range)?;
+        Ok(is_entered
+            .then(|| if direction == Direction::Forward { 0 } else { self.index.len().saturating_sub(1) }))
+    }
+
+    /// Returns false if there is no such table, or if its keys are outside of the range.
+    fn enter_table(&mut self, position: Option<usize>, range: &KeyRange) -> Result<bool> {
+        let table = position.and_then(|position| self.run.0.get(position));
+        let Some(table) = table.filter(|table| table.overlaps(range)) else { return Ok(false) };
+        if self.table != position {
+            self.index = table.block(table.facts.index, self.keep)?;
+            (self.table, self.position) = (position, None);
+        }
+        Ok(true)
+    }
+}

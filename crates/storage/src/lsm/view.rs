@@ -1,0 +1,138 @@
+//! Read views of a keyspace, and their cursors.
+
+use std::sync::Arc;
+
+use base::LogIndex;
+use bytes::Bytes;
+
+use super::filter::KeyHash;
+use super::keyspace::{Current, Keyspace};
+use super::lookup::RunLookup;
+use super::merge::Merge;
+use super::sample::Population;
+use crate::{Cursor, Direction, KeyRange, Pair, Result, Scan, View};
+
+/// A cursor looks up this many keys like its view. Most need no more, and so allocate nothing for it.
+const PLAIN_LOOKUPS: u8 = 3;
+
+pub(super) struct LsmView {
+    keyspace: Arc<Keyspace>,
+    current: Current,
+}
+
+struct LsmCursor {
+    view: Arc<LsmView>,
+    /// `None` before the first seek.
+    merge: Option<Merge>,
+    plain_lookups: u8,
+    /// One for each run.
+    lookups: Vec<RunLookup>,
+}
+
+impl LsmView {
+    pub(super) fn of(keyspace: Arc<Keyspace>) -> Arc<dyn View> {
+        Arc::new(LsmView { current: keyspace.current(), keyspace })
+    }
+
+    fn merge(&self) -> Merge {
+        let Current { version, sequence, .. } = &self.current;
+        Merge::new(&version.memtables, &version.runs, *sequence, true)
+    }
+
+    /// The value of a key, which is `None` for a tombstone. `None` if no memtable has an entry of the key.
+    #[inline]
+    fn in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.current.version.memtables.iter().find_map(|memtable| memtable.get(key, self.current.sequence))
+    }
+}
+
+impl View for LsmView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if let Some(value) = self.in_memory(key) {
+            return Ok(value);
+        }
+        let hash = KeyHash::of(key);
+        for run in &self.current.version.runs {
+            if let Some(value) = run.get(key, hash).map_err(|fault| self.keyspace.note(fault))? {
+                return Ok(value);
+            }
+        }
+        Ok(None)
+    }
+
+    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
+        let mut merge = self.merge();
+        merge.seek(range, direction);
+        let mut keyspace = Some(self.keyspace.clone());
+        Box::new(std::iter::from_fn(move || {
+            // After a fault, older runs would show what the damaged one has replaced.
+            while keyspace.is_some() {
+                match merge.next().transpose()? {
+                    Ok((key, Some(value))) => return Some(Ok((key, value))),
+                    Ok((_, None)) => {}
+                    Err(fault) => return Some(Err(keyspace.take()?.note(fault))),
+                }
+            }
+            None
+        }))
+    }
+
+    fn applied_index(&self) -> Result<LogIndex> {
+        Ok(self.current.applied)
+    }
+
+    fn cursor(self: Arc<Self>) -> Box<dyn Cursor> {
+        Box::new(LsmCursor { view: self, merge: None, plain_lookups: 0, lookups: Vec::new() })
+    }
+
+    fn sample(
+        &self,
+        range: &KeyRange,
+        count: usize,
+        random: &mut dyn FnMut() -> Option<u64>,
+    ) -> Result<Option<Vec<Bytes>>> {
+        let Current { version, sequence, .. } = &self.current;
+        let population =
+            Population { memtables: &version.memtables, runs: &version.runs, sequence: *sequence, range };
+        population.sample(count, random).map_err(|fault| self.keyspace.note(fault))
+    }
+}
+
+impl Cursor for LsmCursor {
+    fn seek(&mut self, range: KeyRange, direction: Direction) {
+        self.merge.get_or_insert_with(|| self.view.merge()).seek(range, direction);
+    }
+
+    fn next(&mut self) -> Result<Option<Pair<'_>>> {
+        let Some(merge) = &mut self.merge else { return Ok(None) };
+        while merge.advance().map_err(|fault| self.view.keyspace.note(fault))? {
+            if merge.pair().is_some() {
+                break;
+            }
+        }
+        Ok(merge.pair())
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        if self.plain_lookups < PLAIN_LOOKUPS {
+            self.plain_lookups += 1;
+            return self.view.get(key);
+        }
+        if let Some(value) = self.view.in_memory(key) {
+            return Ok(value);
+        }
+        let (runs, hash) = (&self.view.current.version.runs, KeyHash::of(key));
+        self.lookups.resize_with(runs.len(), RunLookup::default);
+        for (number, (run, lookup)) in runs.iter().zip(&mut self.lookups).enumerate() {
+            let hash = (number + 1 < runs.len()).then_some(hash);
+            if let Some(value) = lookup.get(run, key, hash).map_err(|fault| self.view.keyspace.note(fault))? {
+                return Ok(value);
+            }
+        }
+        Ok(None)
+    }
+
+    fn checks_values(&self) -> bool {
+        true
+    }
+}
