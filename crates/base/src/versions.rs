@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: SELF_REPAIR };
+pub const SUPPORTED: Versions = Versions { min: 1, max: SHARD_PARTS };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -48,6 +48,9 @@ pub const INSERTS_WITHOUT_SNAPSHOT: u32 = 3;
 
 /// From this version on, the cluster rebuilds damaged replicas and nodes, and nodes migrate their stores to format 2.
 pub const SELF_REPAIR: u32 = 4;
+
+/// From this version on, the router plans a pipeline alone, and sends each shard its part.
+pub const SHARD_PARTS: u32 = 5;
 
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

@@ -73,6 +73,27 @@ pub fn encoded_len(bytes: &[u8], descending: bool) -> Option<usize> {
     Some(1 + payload_len(first ^ mask, payload, mask)?)
 }
 
+/// The text of an encoded string or symbol, which is written to `buffer`. `None` for other values.
+pub fn decode_text<'b>(bytes: &[u8], descending: bool, buffer: &'b mut Vec<u8>) -> Option<&'b str> {
+    let mask = if descending { 0xFF } else { 0x00 };
+    let [first, text @ .., _] = bytes else { return None };
+    if first ^ mask != rank::STRING {
+        return None;
+    }
+    buffer.clear();
+    buffer.extend(text.iter().map(|byte| byte ^ mask));
+    if buffer.contains(&ESCAPE) {
+        let mut is_escaped = false;
+        buffer.retain_mut(|byte| {
+            let was_escaped = is_escaped;
+            is_escaped = !was_escaped && *byte == ESCAPE;
+            *byte = byte.wrapping_sub(u8::from(was_escaped));
+            !is_escaped
+        });
+    }
+    std::str::from_utf8(buffer).ok()
+}
+
 /// Every byte is inverted with `mask`.
 fn payload_len(rank: u8, bytes: &[u8], mask: u8) -> Option<usize> {
     let text_len = |bytes: &[u8]| Some(memchr::memchr(END ^ mask, bytes)? + 1);

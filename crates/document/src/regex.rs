@@ -153,12 +153,26 @@ impl Regex {
     /// The literal prefix that every match starts with, if the pattern is anchored: `/^abc.*d/` gives `abc`. It limits
     /// the range of an index scan.
     pub fn literal_prefix(&self) -> Option<String> {
+        let is_literal =
+            |c: char| c.is_alphanumeric() || matches!(c, ' ' | '_' | '-' | '@' | ':' | '/' | ',');
+        self.prefix(is_literal, |c| c.is_ascii_punctuation())
+    }
+
+    /// Like [`Regex::literal_prefix`], with every character that has no special meaning. The shorter prefix must stay as it is: in
+    /// an index with arrays, it is part of the meaning of a cursor's position.
+    pub fn longest_prefix(&self) -> Option<String> {
+        self.prefix(|c| !r"\^$.|?*+()[]{}".contains(c), |c| c.is_ascii() && !c.is_ascii_alphanumeric())
+    }
+
+    fn prefix(
+        &self,
+        is_literal: fn(char) -> bool,
+        is_literal_if_escaped: fn(char) -> bool,
+    ) -> Option<String> {
         let mut rest = self.pattern.strip_prefix('^')?;
         if !self.options.chars().all(|option| option == 's' || option == 'u') || rest.contains('|') {
             return None;
         }
-        let is_literal =
-            |c: char| c.is_alphanumeric() || matches!(c, ' ' | '_' | '-' | '@' | ':' | '/' | ',');
         let mut prefix = String::new();
         loop {
             if let Some(quoted) = rest.strip_prefix(r"\Q") {
@@ -167,8 +181,7 @@ impl Regex {
                 rest = after;
                 continue;
             }
-            let escaped =
-                rest.strip_prefix('\\').filter(|after| after.starts_with(|c: char| c.is_ascii_punctuation()));
+            let escaped = rest.strip_prefix('\\').filter(|after| after.starts_with(is_literal_if_escaped));
             let (literal, is_escaped) = escaped.map_or((rest, false), |after| (after, true));
             match literal.chars().next() {
                 Some(c) if is_escaped || is_literal(c) => {

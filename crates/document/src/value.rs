@@ -7,8 +7,11 @@
 //! Invariant: reading never panics. Malformed bytes end the iteration early. So code that receives bytes from a network
 //! must validate them first (`validate`), and code that reads them from disk must verify their checksum.
 
+mod writer;
+
 use bson::{Bson, Document};
 use bytes::Bytes;
+pub use writer::{DocWriter, ElementNames};
 
 /// A BSON document whose bytes are known to be valid: validated on receipt, or read from disk with a correct checksum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,27 +19,34 @@ pub struct DocBuf(Bytes);
 
 impl DocBuf {
     /// Wraps bytes that the caller knows to be a valid document.
+    #[inline]
     pub fn from_validated(bytes: Bytes) -> DocBuf {
         DocBuf(bytes)
     }
 
     /// Encodes a tree. Fails with `BadValue` if it has a NUL in a field name or pattern, which BSON cannot represent.
     pub fn encode(document: &Document) -> base::Result<DocBuf> {
+        if let Some(written) = DocWriter::of(DocRef::Tree(document).iter()) {
+            return Ok(written);
+        }
         let bytes = document.to_vec().map_err(|error| base::Error::bad_value(error.to_string()))?;
         Ok(DocBuf(Bytes::from(bytes)))
     }
 
     /// The document, for reading.
+    #[inline]
     pub fn as_doc(&self) -> DocRef<'_> {
         DocRef::Raw(RawDoc::new(&self.0))
     }
 
     /// The raw document, for reading.
+    #[inline]
     pub fn as_raw(&self) -> RawDoc<'_> {
         RawDoc::new(&self.0)
     }
 
     /// The bytes, length prefix included.
+    #[inline]
     pub fn bytes(&self) -> &Bytes {
         &self.0
     }
@@ -252,6 +262,7 @@ fn owned_db_pointer(bytes: &[u8]) -> Bson {
 }
 
 impl<'a> From<&'a Bson> for Value<'a> {
+    #[inline]
     fn from(value: &'a Bson) -> Value<'a> {
         match value {
             Bson::Double(number) => Value::Double(*number),
@@ -424,11 +435,13 @@ pub struct RawDoc<'a>(&'a [u8]);
 
 impl<'a> RawDoc<'a> {
     /// Wraps bytes that were validated or have a correct checksum.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> RawDoc<'a> {
         RawDoc(bytes)
     }
 
     /// The bytes, length prefix included.
+    #[inline]
     pub fn bytes(self) -> &'a [u8] {
         self.0
     }
@@ -446,8 +459,11 @@ impl<'a> RawDoc<'a> {
             if tag == 0 {
                 return None;
             }
-            let found = after_tag.get(name.len()) == Some(&0) && after_tag.starts_with(name.as_bytes());
-            let name_len = if found { name.len() } else { name_len(after_tag)? };
+            let name_len = name_len(after_tag)?;
+            // Most other names differ in their length or their first letter, and then no call compares them.
+            let found = name_len == name.len()
+                && after_tag.first() == name.as_bytes().first().or(Some(&0))
+                && after_tag.starts_with(name.as_bytes());
             let value = after_tag.get(name_len + 1..)?;
             let value_len = value_len(tag, value)?;
             if found {
@@ -478,6 +494,7 @@ pub struct RawElement<'a> {
 
 impl<'a> RawFields<'a> {
     /// The next field without decoding its value.
+    #[inline]
     pub fn next_element(&mut self) -> Option<RawElement<'a>> {
         let (&tag, rest) = self.rest.split_first()?;
         if tag == 0 {
@@ -507,7 +524,20 @@ impl<'a> Iterator for RawFields<'a> {
 }
 
 impl<'a> RawElement<'a> {
+    /// Whether the value is a document.
+    #[inline]
+    pub fn is_document(&self) -> bool {
+        self.tag == 0x03
+    }
+
+    /// Whether the value is an array.
+    #[inline]
+    pub fn is_array(&self) -> bool {
+        self.tag == 0x04
+    }
+
     /// The value. `None` when its bytes are malformed.
+    #[inline]
     pub fn decode(&self) -> Option<Value<'a>> {
         let bytes = self.value;
         Some(match self.tag {
@@ -538,12 +568,22 @@ impl<'a> RawElement<'a> {
 }
 
 /// Length of the name at the start of `bytes`, without its NUL.
+#[inline]
 fn name_len(bytes: &[u8]) -> Option<usize> {
-    // Most names are too short for a vectorized search to pay off.
-    bytes.iter().position(|byte| *byte == 0)
+    // Most names are too short for a vectorized search to pay off. Eight bytes at a time need no branch for each.
+    let mut start = 0;
+    while let Some(word) = bytes.get(start..).and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes) {
+        let zeros = word.wrapping_sub(0x0101_0101_0101_0101) & !word & 0x8080_8080_8080_8080;
+        if zeros != 0 {
+            return Some(start + zeros.trailing_zeros() as usize / 8);
+        }
+        start += 8;
+    }
+    Some(start + bytes.get(start..)?.iter().position(|byte| *byte == 0)?)
 }
 
 /// Size of the value of type `tag` at the start of `bytes`, in bytes.
+#[inline]
 pub(crate) fn value_len(tag: u8, bytes: &[u8]) -> Option<usize> {
     let prefixed = |extra: usize| length(bytes)?.checked_add(extra);
     match tag {
@@ -565,6 +605,7 @@ pub(crate) fn value_len(tag: u8, bytes: &[u8]) -> Option<usize> {
     }
 }
 
+#[inline]
 fn length(bytes: &[u8]) -> Option<usize> {
     usize::try_from(i32::from_le_bytes(bytes.first_chunk().copied()?)).ok()
 }

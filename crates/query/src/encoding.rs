@@ -101,6 +101,17 @@ pub fn decode_document(key: &[u8], value: &Bytes) -> Result<StoredDocument> {
     Ok(StoredDocument { document: DocBuf::from_validated(value.slice(DOCUMENT_HEADER_BYTES..)), commit })
 }
 
+/// The BSON in the value of a document. Fails like [`decode_document`], but leaves out the checksum if the value has passed
+/// another one.
+#[inline]
+pub(crate) fn document_bytes<'a>(key: &[u8], value: &'a [u8], is_checked: bool) -> Result<&'a [u8]> {
+    if !is_checked || value.first() != Some(&FORMAT_VERSION) {
+        open(key, value)?;
+    }
+    let document = value.get(DOCUMENT_HEADER_BYTES..).filter(|document| document.len() >= 5);
+    document.ok_or_else(|| damaged(key, "is too short for a document"))
+}
+
 /// The key of a place in the insertion order of a capped collection. `number` distinguishes documents that were inserted in the
 /// same entry. The value is a record with the key of the document.
 pub fn order_key(commit: Timestamp, number: u32) -> Vec<u8> {
@@ -192,16 +203,34 @@ impl IndexEntry<'_> {
 
 /// Decodes an index entry. Returns a fault if its version, checksum or length is wrong.
 pub fn decode_index_entry<'a>(entry_key: &'a [u8], value: &[u8]) -> Result<IndexEntry<'a>> {
-    let short = || damaged(entry_key, "is too short for an index entry");
-    let (&[version, c0, c1, c2, c3], length) = value.split_first_chunk::<5>().ok_or_else(short)?;
-    check_version(entry_key, version)?;
-    if u32::from_le_bytes([c0, c1, c2, c3]) != entry_crc(entry_key, length) {
-        return Err(damaged(entry_key, "has a wrong checksum"));
+    if let Some((&[version, c0, c1, c2, c3], length)) = value.split_first_chunk::<5>() {
+        check_version(entry_key, version)?;
+        if u32::from_le_bytes([c0, c1, c2, c3]) != entry_crc(entry_key, length) {
+            return Err(damaged(entry_key, "has a wrong checksum"));
+        }
     }
-    let fields_bytes = u32::from_le_bytes(length.try_into().map_err(|_| short())?) as usize;
+    split_index_entry(entry_key, value)
+}
+
+/// Like [`decode_index_entry`], for bytes that have passed another checksum.
+#[inline]
+pub(crate) fn split_index_entry<'a>(entry_key: &'a [u8], value: &[u8]) -> Result<IndexEntry<'a>> {
+    let short = || damaged(entry_key, "is too short for an index entry");
+    let &[version, _, _, _, _, l0, l1, l2, l3] = value else { return Err(short()) };
+    check_version(entry_key, version)?;
     let rest = entry_key.get(INDEX_PREFIX_BYTES..).ok_or_else(short)?;
-    let (fields, id) = rest.split_at_checked(fields_bytes).ok_or_else(short)?;
+    let (fields, id) =
+        rest.split_at_checked(u32::from_le_bytes([l0, l1, l2, l3]) as usize).ok_or_else(short)?;
     Ok(IndexEntry { fields, id })
+}
+
+impl<'a> IndexEntry<'a> {
+    /// The entry with this key, whose `id` is known to have this length.
+    pub(crate) fn of_key(entry_key: &'a [u8], id_bytes: usize) -> IndexEntry<'a> {
+        let rest = entry_key.get(INDEX_PREFIX_BYTES..).unwrap_or_default();
+        let (fields, id) = rest.split_at(rest.len().saturating_sub(id_bytes));
+        IndexEntry { fields, id }
+    }
 }
 
 /// The decoded key of a page of a retry record.
@@ -392,6 +421,7 @@ impl Count {
 }
 
 /// A corruption fault for the value of `key`.
+#[cold]
 pub(crate) fn damaged(key: &[u8], what: &str) -> Fault {
     let hex: String = key.iter().take(64).map(|byte| format!("{byte:02x}")).collect();
     Fault::corruption(format!("the value under key {hex} {what}"))
@@ -418,6 +448,7 @@ fn open<'a>(key: &[u8], value: &'a [u8]) -> Result<&'a [u8]> {
     Ok(body)
 }
 
+#[inline]
 fn check_version(key: &[u8], version: u8) -> Result<()> {
     if version == FORMAT_VERSION {
         return Ok(());

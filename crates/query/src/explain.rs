@@ -39,8 +39,7 @@ impl Explained {
 pub fn query_planner(plan: &Plan, namespace: &Namespace, read: &ReadSpec) -> Document {
     let explained = &Explained::new(read);
     let rejected = plan.rejected.iter().map(|access| {
-        let plan =
-            Plan { access: access.clone(), sort_needed: needs_sort(access, explained), rejected: Vec::new() };
+        let plan = Plan::of(access.clone(), !explained.sort.is_empty() && !access.provides_sort());
         Bson::Document(stages(&plan, explained, None))
     });
     let mut planner = doc! {
@@ -180,6 +179,7 @@ fn access_stage(access: &Access, explained: &Explained, counters: Option<&Counte
             stage.insert("direction", direction_name(*direction));
             with_scan_counts(stage, counters, false, true)
         }
+        Access::Sample { .. } => with_scan_counts(doc! { "stage": "MULTI_ITERATOR" }, counters, false, true),
         Access::Index(access) => fetch(index_stage(access, counters), explained, counters),
         Access::Union { accesses, .. } => {
             let inputs = accesses.iter().map(|access| Bson::Document(index_stage(access, None)));
@@ -217,7 +217,7 @@ fn index_stage(access: &IndexAccess, counters: Option<&Counters>) -> Document {
         paths.insert(path, components.iter().map(|component| prefix(path, *component)).collect::<Vec<_>>());
     }
     let mut stage = doc! {
-        "stage": "IXSCAN",
+        "stage": if access.distinct_field.is_some() { "DISTINCT_SCAN" } else { "IXSCAN" },
         "keyPattern": spec.key_document(),
         "indexName": spec.name.clone(),
         "isMultiKey": access.index.is_multikey(),
@@ -265,11 +265,6 @@ fn with_counts(stage: Document, returned: Option<u64>, counts: &[(&str, u64)]) -
         }
     }
     counted
-}
-
-fn needs_sort(access: &Access, explained: &Explained) -> bool {
-    let provided = matches!(access, Access::Index(access) if access.provides_sort);
-    !explained.sort.is_empty() && !provided
 }
 
 /// Whether a projection only includes or excludes top-level fields.

@@ -18,6 +18,7 @@ pub mod transaction;
 pub mod state;
 
 // Requests.
+pub mod demand;
 pub mod position;
 mod scope;
 pub mod read;
@@ -25,6 +26,7 @@ pub mod shape;
 pub mod write;
 
 // Reads.
+pub mod tree;
 pub mod plan;
 pub mod execute;
 pub mod explain;

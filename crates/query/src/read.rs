@@ -20,6 +20,7 @@ use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
 use storage::Direction;
 
+use crate::demand::Demand;
 use crate::position::Position;
 use crate::scope::HashScope;
 
@@ -66,6 +67,9 @@ pub struct ReadSpec {
     /// The indexes that the query settings of the cluster allow for this read. Empty for all.
     #[cbor(n(20), default)]
     pub allowed_indexes: Vec<Hint>,
+    /// What the reader does with the documents, if it does not need all of them. A node may ignore it.
+    #[n(21)]
+    pub demand: Option<Demand>,
 }
 
 /// `min` and `max` of a find: a range of keys of the hinted index. The default is the whole index.
@@ -115,6 +119,8 @@ pub struct ReadRequest {
     pub after: Position,
     /// Only documents in all of these scopes are returned.
     pub scopes: Vec<HashScope>,
+    /// What the reader does with the documents.
+    pub demand: Demand,
     /// The context in which the filter is evaluated.
     pub context: EvalContext,
 }
@@ -182,6 +188,7 @@ impl ReadSpec {
             index_range,
             allowed_indexes,
             projection,
+            demand: self.demand.clone().unwrap_or_default(),
             ..ReadRequest::new(filter, context)
         })
     }
@@ -239,6 +246,7 @@ impl ReadRequest {
             projection: None,
             after: Position::start(),
             scopes: Vec::new(),
+            demand: Demand::Documents,
             context,
         }
     }

@@ -78,6 +78,7 @@ fn operators() -> impl Strategy<Value = Document> {
         1 => (leaf(), leaf())
             .prop_map(|(b, c)| doc! { "$elemMatch": { "b": b, "c": { "$gte": c } } }),
         1 => leaf().prop_map(|value| doc! { "$not": { "$gt": value } }),
+        1 => prop::sample::select(vec!["number", "string", "null", "object"]).prop_map(|kind| doc! { "$type": kind }),
     ]
 }
 

@@ -201,7 +201,7 @@ impl Shard {
 
     pub(crate) fn plan(&self, filter: &Arc<Filter>, options: &Options) -> base::Result<Plan> {
         let request = Shard::request(Arc::clone(filter), options)?;
-        match plan(self.state(), self.view().as_ref(), &request) {
+        match plan(self.state(), &self.view(), &request) {
             Ok(plan) => Ok(plan),
             Err(query::Failure::Error(error)) => Err(error),
             Err(query::Failure::Fault(fault)) => panic!("{fault}"),
@@ -396,9 +396,10 @@ fn describe_access(access: &Access) -> String {
         Access::Document { .. } => "document by _id".to_owned(),
         Access::Collection { direction: Direction::Forward, .. } => "collection".to_owned(),
         Access::Collection { direction: Direction::Reverse, .. } => "collection backward".to_owned(),
+        Access::Sample { keys, .. } => format!("sample of {}", keys.len()),
         Access::Index(access) => describe_index(access),
         Access::Union { accesses, .. } => {
-            let parts: Vec<String> = accesses.iter().map(describe_index).collect();
+            let parts: Vec<String> = accesses.iter().map(|access| describe_index(access)).collect();
             parts.join(" or ")
         }
     }

@@ -26,6 +26,8 @@ mod options;
 mod ordered;
 #[path = "router/pipelines.rs"]
 mod pipelines;
+#[path = "router/plans.rs"]
+mod plans;
 #[path = "router/repair.rs"]
 mod repair;
 #[path = "router/searches.rs"]

@@ -14,7 +14,40 @@ pub(crate) struct Equality<'e> {
     pub(crate) values: Vec<&'e Bson>,
 }
 
+/// A field is above or below a value, in the order of all types.
+#[derive(Clone, Copy, Debug)]
+pub struct FieldRange<'e> {
+    /// The field.
+    pub path: &'e Path,
+    /// The value. Null is below it.
+    pub value: &'e Bson,
+    /// Whether the field is above the value, and not below.
+    pub is_above: bool,
+    /// Whether they may be equal.
+    pub is_inclusive: bool,
+}
+
 impl Expression {
+    /// Comparisons of fields with constants that hold whenever the expression is true. There may be others. They are no
+    /// ordinary conditions, which compare only within a type.
+    pub fn ranges(&self) -> Vec<FieldRange<'_>> {
+        let ExpressionNode::Call { operator, arguments } = &self.node else { return Vec::new() };
+        let (is_above, is_inclusive) = match operator.name {
+            "$and" => return arguments.iter().flatten().flat_map(Expression::ranges).collect(),
+            "$gt" | "$gte" => (true, operator.name == "$gte"),
+            "$lt" | "$lte" => (false, operator.name == "$lte"),
+            _ => return Vec::new(),
+        };
+        let [Some(left), Some(right)] = arguments.as_slice() else { return Vec::new() };
+        [(left, right, is_above), (right, left, !is_above)]
+            .into_iter()
+            .filter_map(|(field, value, is_above)| {
+                let value = value.as_constant().filter(|value| is_plain(value))?;
+                Some(FieldRange { path: field.as_field_path()?, value, is_above, is_inclusive })
+            })
+            .collect()
+    }
+
     /// Equalities that hold whenever the expression is true. There may be others.
     pub(crate) fn equalities(&self) -> Vec<Equality<'_>> {
         let ExpressionNode::Call { operator, arguments } = &self.node else { return Vec::new() };

@@ -9,12 +9,18 @@ use bson::Bson;
 
 use super::{Call, Operand};
 use crate::memory::memory_bytes;
+use crate::value::{ArrayRef, DocRef, Value};
 
 /// Deepest nesting of a computed value. The stages of a pipeline may nest deeper than stored documents.
 const DEPTH_MAX: usize = 2 * limits::NESTING_MAX;
 
 /// Fails when a value nests so deeply that reading it could exhaust the stack.
 pub(crate) fn check_depth(value: &Bson) -> Result<()> {
+    check_depth_of(&Value::from(value))
+}
+
+/// The same for a borrowed value.
+pub(super) fn check_depth_of(value: &Value<'_>) -> Result<()> {
     if is_within(value, DEPTH_MAX) {
         return Ok(());
     }
@@ -24,11 +30,18 @@ pub(crate) fn check_depth(value: &Bson) -> Result<()> {
     ))
 }
 
-fn is_within(value: &Bson, depth: usize) -> bool {
+fn is_within(value: &Value<'_>, depth: usize) -> bool {
+    /// A length, a type, the end of a name, and the end of a document.
+    const LEVEL_BYTES_MIN: usize = 7;
     match value {
-        Bson::Array(array) => depth > 0 && array.iter().all(|element| is_within(element, depth - 1)),
-        Bson::Document(document) => {
-            depth > 0 && document.values().all(|element| is_within(element, depth - 1))
+        Value::Array(ArrayRef::Raw(raw)) | Value::Document(DocRef::Raw(raw))
+            if raw.bytes().len() < depth * LEVEL_BYTES_MIN =>
+        {
+            true
+        }
+        Value::Array(array) => depth > 0 && array.iter().all(|element| is_within(&element, depth - 1)),
+        Value::Document(document) => {
+            depth > 0 && document.iter().all(|(_, element)| is_within(&element, depth - 1))
         }
         _ => true,
     }

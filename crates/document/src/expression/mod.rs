@@ -53,6 +53,7 @@ use base::Result;
 use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
+pub use equalities::FieldRange;
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -141,6 +142,20 @@ impl Expression {
             limit::check_depth(value)?;
         }
         Ok(value)
+    }
+
+    /// Like [`Expression::evaluate`], but a value of the document is not copied.
+    #[inline]
+    pub(crate) fn borrow<'a>(&'a self, root: DocRef<'a>, cx: &'a EvalContext) -> Result<Option<Operand<'a>>> {
+        self.eval(&Scope { root, cx, frame: None })
+    }
+
+    /// The names and the expressions of the fields, if the expression is a document of them.
+    pub(crate) fn as_object(&self) -> Option<&[(String, Expression)]> {
+        match &self.node {
+            ExpressionNode::Object(fields) => Some(fields),
+            _ => None,
+        }
     }
 
     /// Parses an expression with the variables `names`, whose values [`Expression::evaluate_with`] gets.

@@ -45,6 +45,11 @@ impl<'a> Operand<'a> {
         }
     }
 
+    /// Fails when the value nests so deeply that reading it could exhaust the stack.
+    pub(crate) fn check_depth(&self) -> Result<()> {
+        super::limit::check_depth_of(&self.value())
+    }
+
     /// Null or undefined.
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.value(), Value::Null | Value::Undefined)

@@ -7,7 +7,7 @@ use super::{Filter, Node, Predicate};
 impl Filter {
     /// The top-level fields that decide whether a document matches. `None` if the filter also depends on something else: the
     /// whole document, an index, or chance.
-    pub(crate) fn top_level_fields(&self) -> Option<BTreeSet<String>> {
+    pub fn top_level_fields(&self) -> Option<BTreeSet<String>> {
         let mut fields = BTreeSet::new();
         collect(&self.root, &mut fields).then_some(fields)
     }
@@ -32,7 +32,7 @@ impl Filter {
 
     /// The filter for documents that match both. Only `self` may search.
     #[must_use]
-    pub(crate) fn and(self, other: Filter) -> Filter {
+    pub fn and(self, other: Filter) -> Filter {
         let root = super::parse::conjunction(vec![self.root, other.root]);
         Filter { root, collation: self.collation }
     }

@@ -8,13 +8,13 @@
 //! search can be parsed, but not evaluated.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base::{Code, Error, Result};
 
 use crate::context::{EvalContext, Variables};
-use crate::text::{Language, Sensitivity, Text, TextFields, index_term, terms};
+use crate::text::{Language, Sensitivity, Text, TextFields, index_term, term, terms, words};
 use crate::value::{DocRef, Value};
 
 /// A search.
@@ -34,13 +34,28 @@ struct Bound {
     fields: Arc<TextFields>,
     language: Language,
     /// The terms that the index is asked for, and that documents are scored by.
-    terms: BTreeSet<String>,
+    terms: Vec<String>,
     /// With [`Sensitivity`], the terms in the form in which a document must have one.
     exact_terms: BTreeSet<String>,
     negated_terms: BTreeSet<String>,
     phrases: Vec<String>,
     negated_phrases: Vec<String>,
+    /// What words in the language of the index mean to the search. Texts repeat their words, and finding a stem is slow.
+    meanings: Mutex<HashMap<Box<str>, Meaning>>,
 }
+
+/// What a word means to a search.
+#[derive(Clone, Copy, Debug)]
+struct Meaning {
+    is_stop_word: bool,
+    /// The position of its term among those of the search.
+    wanted: Option<usize>,
+    is_negated: bool,
+}
+
+/// The most words whose meanings are kept, and the longest of them.
+const MEANINGS_MAX: usize = 16_384;
+const MEANING_WORD_BYTES_MAX: usize = 24;
 
 /// How often a term occurs in a text.
 #[derive(Default)]
@@ -98,7 +113,7 @@ impl TextQuery {
         Bound {
             fields: Arc::clone(fields),
             language,
-            terms: set(&words.wanted, Sensitivity::default()),
+            terms: set(&words.wanted, Sensitivity::default()).into_iter().collect(),
             exact_terms: if self.sensitivity.is_none() {
                 BTreeSet::new()
             } else {
@@ -107,6 +122,7 @@ impl TextQuery {
             negated_terms: set(&words.unwanted, self.sensitivity),
             phrases: phrases(&words.phrases),
             negated_phrases: phrases(&words.unwanted_phrases),
+            meanings: Mutex::default(),
         }
     }
 
@@ -161,6 +177,23 @@ struct Found {
 }
 
 impl Bound {
+    fn meaning(&self, word: &str, language: Language, known: &mut HashMap<Box<str>, Meaning>) -> Meaning {
+        let is_kept = language == self.fields.default_language && word.len() <= MEANING_WORD_BYTES_MAX;
+        if let Some(meaning) = known.get(word).filter(|_| is_kept) {
+            return *meaning;
+        }
+        let term = term(word, language, Sensitivity::default());
+        let meaning = Meaning {
+            is_stop_word: term.is_none(),
+            wanted: term.as_ref().and_then(|term| self.terms.binary_search(term).ok()),
+            is_negated: term.is_some_and(|term| self.negated_terms.contains(&term)),
+        };
+        if is_kept && known.len() < MEANINGS_MAX {
+            known.insert(word.into(), meaning);
+        }
+        meaning
+    }
+
     fn examine(
         &self,
         text: &Text<'_>,
@@ -169,18 +202,21 @@ impl Bound {
         cx: &EvalContext,
     ) -> Result<()> {
         let Text { text, language, weight } = *text;
-        let (mut occurrences, mut words) = (BTreeMap::<&str, Occurrences>::new(), 0_u32);
-        for term in terms(text, language, Sensitivity::default()) {
-            words += 1;
-            if let Some(wanted) = self.terms.get(&term) {
+        let (mut occurrences, mut counted) = (BTreeMap::<usize, Occurrences>::new(), 0_u32);
+        let mut known = self.meanings.lock().unwrap_or_else(PoisonError::into_inner);
+        for word in words(text, language) {
+            let Meaning { is_stop_word, wanted, is_negated } = self.meaning(word, language, &mut known);
+            counted += u32::from(!is_stop_word);
+            if let Some(wanted) = wanted {
                 let of_term = occurrences.entry(wanted).or_default();
                 of_term.frequency += 0.5_f64.powi(of_term.count.min(1_000).cast_signed());
                 of_term.count += 1;
             }
-            found.is_unwanted |= sensitivity.is_none() && self.negated_terms.contains(&term);
+            found.is_unwanted |= sensitivity.is_none() && is_negated;
         }
-        for (term, Occurrences { count, frequency }) in occurrences {
-            let share = f64::from(count) / f64::from(words);
+        drop(known);
+        for (wanted, Occurrences { count, frequency }) in occurrences {
+            let (term, share) = (&self.terms[wanted], f64::from(count) / f64::from(counted));
             // A field that is nothing but the term counts a little more.
             let whole = if text.len() == term.len() && text.eq_ignore_ascii_case(term) { 1.1 } else { 1.0 };
             found.score += f64::from(weight) * frequency * (0.5 * share + 0.5) * whole;

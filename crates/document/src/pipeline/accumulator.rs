@@ -1,6 +1,6 @@
 //! Accumulators: what `$group` computes from the rows of a group.
 //!
-//! `parse` finds them in one sorted table of names. A stage evaluates [`GroupField::input`] for each row, and adds the
+//! `parse` finds them in one sorted table of names. A stage evaluates an [`Input`] for each row, and adds the
 //! value to the state, which returns how much it grew, so that the stage can limit its memory. `partial` transfers the
 //! states of the shards to the router.
 //!
@@ -262,28 +262,37 @@ impl AccumulatorState {
         }
     }
 
-    /// Adds what [`GroupField::input`] returned for a row. Returns the growth of the state in bytes.
-    ///
-    /// [`GroupField::input`]: super::stage::GroupField::input
+    /// Adds the value of a row without a copy of it. Returns false if the state must get its own value from
+    /// [`AccumulatorState::add`].
+    #[inline]
+    pub(crate) fn add_borrowed(&mut self, value: Option<&Value<'_>>) -> bool {
+        match (self, value.and_then(Numeric::of)) {
+            (AccumulatorState::Count(count), _) => *count += 1,
+            (AccumulatorState::Sum(sum), Some(number)) => sum.add(number),
+            (AccumulatorState::Avg { sum, count }, Some(number)) => {
+                sum.add(number);
+                *count += 1;
+            }
+            (AccumulatorState::StdDev(variance), Some(number)) => variance.add(number.to_f64()),
+            (AccumulatorState::Sum(_) | AccumulatorState::Avg { .. } | AccumulatorState::StdDev(_), None) => {
+            }
+            (AccumulatorState::Extreme { wanted, best: Some(best), collation }, _) => {
+                return value.is_none_or(|value| collation.compare(value, &Value::from(&*best)) != *wanted);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Adds the input of a row. Returns the growth of the state in bytes.
     pub(crate) fn add(&mut self, input: impl Into<Input>) -> Result<usize> {
         let Input { value, limit, key } = input.into();
         match self {
-            AccumulatorState::Count(count) => *count += 1,
-            AccumulatorState::Sum(sum) => {
-                if let Some(number) = number(&value) {
-                    sum.add(number);
-                }
-            }
-            AccumulatorState::Avg { sum, count } => {
-                if let Some(number) = number(&value) {
-                    sum.add(number);
-                    *count += 1;
-                }
-            }
-            AccumulatorState::StdDev(variance) => {
-                if let Some(number) = number(&value) {
-                    variance.add(number.to_f64());
-                }
+            AccumulatorState::Count(_)
+            | AccumulatorState::Sum(_)
+            | AccumulatorState::Avg { .. }
+            | AccumulatorState::StdDev(_) => {
+                self.add_borrowed(value.as_ref().map(Value::from).as_ref());
             }
             AccumulatorState::Extreme { wanted, best, collation } => {
                 return Ok(keep_extreme(*wanted, best, value, collation));

@@ -9,6 +9,7 @@
 //! first appeared.
 
 pub mod accumulator;
+mod needs;
 mod rearrange;
 mod router_stage;
 mod row;
@@ -20,6 +21,7 @@ mod transfer;
 use base::{Code, Error, Result, limits};
 use bson::Bson;
 
+pub use needs::{NeededFields, needed_fields};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
     CollectionStatistics, Facet, FieldMatch, GraphLookup, Lookup, Merge, Out, OutputCollection,
@@ -41,6 +43,8 @@ use crate::value::{DocRef, Value};
 pub struct Pipeline {
     /// The stages in order. A stage that stands for several others (`$sortByCount`) was already replaced by them.
     pub stages: Vec<Stage>,
+    /// For each stage, the position of the given one that it comes from. Empty if they were rearranged.
+    pub origins: Vec<usize>,
 }
 
 impl Pipeline {
@@ -48,6 +52,12 @@ impl Pipeline {
     ///
     /// Errors are MongoDB's, for example 40324 for an unknown stage.
     pub fn parse(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
+        let parsed = Pipeline::parse_in_order(stages, vars)?;
+        Ok(parsed.arranged(vars))
+    }
+
+    /// Like [`Pipeline::parse`], but every stage stays in its place.
+    pub fn parse_in_order(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         vars.folding.parse(|| {
             let pipeline = Pipeline::parse_unchecked(stages, vars)?;
             router_stage::check_positions(&pipeline.stages)?;
@@ -55,27 +65,41 @@ impl Pipeline {
         })
     }
 
-    /// Like [`Pipeline::parse`], without checking that stages are at positions where they are allowed.
+    /// Parses one stage of a pipeline that was checked as a whole. Returns the stages that it stands for.
+    pub fn parse_stage(stage: DocRef<'_>, vars: &Variables) -> Result<Vec<Stage>> {
+        let ((name, argument), mut parsed) = (name_and_argument(stage)?, Vec::new());
+        vars.folding.parse(|| stage::parse(name, &argument, vars, &mut parsed))?;
+        Ok(parsed)
+    }
+
+    /// The pipeline as [`Pipeline::parse`] returns it, if it was parsed in order with these variables.
+    #[must_use]
+    pub fn arranged(mut self, vars: &Variables) -> Pipeline {
+        if !vars.keeps_order {
+            rearrange::filter_and_limit_early(&mut self.stages);
+        }
+        bound_sorts(&mut self.stages);
+        Pipeline { origins: Vec::new(), ..self }
+    }
+
+    /// Like [`Pipeline::parse_in_order`], without checking that stages are at positions where they are allowed.
     pub(crate) fn parse_unchecked(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         if stages.len() > limits::PIPELINE_STAGES_MAX {
             let message =
                 format!("Pipeline length must be no longer than {} stages.", limits::PIPELINE_STAGES_MAX);
             return Err(Error::new(Code(7_749_501), message));
         }
-        let mut parsed = Vec::with_capacity(stages.len());
-        for stage in stages {
+        let (mut parsed, mut origins) = (Vec::with_capacity(stages.len()), Vec::with_capacity(stages.len()));
+        for (origin, stage) in stages.iter().enumerate() {
             let document = Value::from(stage).as_document().ok_or_else(|| {
                 Error::type_mismatch("Each element of the 'pipeline' array must be an object")
             })?;
             let (name, argument) = name_and_argument(document)?;
             stage::parse(name, &argument, vars, &mut parsed)?;
+            origins.resize(parsed.len(), origin);
         }
         check_sorts(&parsed)?;
-        if !vars.keeps_order {
-            rearrange::filter_and_limit_early(&mut parsed);
-        }
-        bound_sorts(&mut parsed);
-        Ok(Pipeline { stages: parsed })
+        Ok(Pipeline { stages: parsed, origins })
     }
 
     /// Divides the pipeline between the shards and the router.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::memory::memory_bytes;
 use crate::metadata::Metadata;
-use crate::value::{DocBuf, DocRef};
+use crate::value::{DocBuf, DocRef, DocWriter, RawDoc, Value};
 
 /// A document, as it was stored or as a stage created it.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +31,7 @@ pub struct AnnotatedRow {
 
 impl Row {
     /// The document for reading.
+    #[inline]
     pub fn as_doc(&self) -> DocRef<'_> {
         match self {
             Row::Raw(bytes) => bytes.as_doc(),
@@ -40,6 +41,7 @@ impl Row {
     }
 
     /// What is known about the document besides its fields.
+    #[inline]
     pub fn metadata(&self) -> Option<&Arc<Metadata>> {
         match self {
             Row::Annotated(annotated) => Some(&annotated.metadata),
@@ -49,6 +51,7 @@ impl Row {
 
     /// The document with this metadata, or without any.
     #[must_use]
+    #[inline]
     pub fn with_metadata(self, metadata: Option<&Arc<Metadata>>) -> Row {
         let row = match self {
             Row::Annotated(annotated) => annotated.row,
@@ -91,6 +94,52 @@ impl Row {
     /// The row of bytes from [`Row::append_to`].
     pub(crate) fn from_record(bytes: &[u8]) -> Row {
         Row::Raw(DocBuf::from_validated(Bytes::copy_from_slice(bytes)))
+    }
+
+    /// A row with these fields.
+    pub(crate) fn of_fields<'n>(fields: impl IntoIterator<Item = (&'n str, Bson)>) -> Row {
+        let fields: smallvec::SmallVec<[(&str, Bson); 4]> = fields.into_iter().collect();
+        match DocWriter::of(fields.iter().map(|(name, value)| (*name, Value::from(value)))) {
+            Some(written) => Row::Raw(written),
+            None => Row::Tree(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()),
+        }
+    }
+
+    /// The bytes of the row with another value of a field, which `write` adds with the name that it gets. The field stays in its
+    /// place, or becomes the last one. `None` unless the row is bytes, and has documents along the path.
+    pub(crate) fn with_field(
+        &self,
+        path: &[crate::path::Part],
+        write: &dyn Fn(&mut DocWriter, &[u8]),
+    ) -> Option<Row> {
+        fn copy(
+            writer: &mut DocWriter,
+            raw: RawDoc<'_>,
+            path: &[crate::path::Part],
+            write: &dyn Fn(&mut DocWriter, &[u8]),
+        ) -> Option<()> {
+            let (first, rest) = path.split_first()?;
+            let (mut elements, mut outcome) = (raw.iter(), None);
+            while let Some(element) = elements.next_element() {
+                match element.name == first.name.as_bytes() {
+                    false => writer.element(&element),
+                    true if outcome.is_some() => {}
+                    true if rest.is_empty() => {
+                        write(writer, element.name);
+                        outcome = Some(Some(()));
+                    }
+                    true if element.is_document() => writer.nested(element.name, false, |writer| {
+                        outcome = Some(copy(writer, RawDoc::new(element.value), rest, write));
+                    }),
+                    true => return None,
+                }
+            }
+            outcome.unwrap_or_else(|| rest.is_empty().then(|| write(writer, first.name.as_bytes())))
+        }
+        let DocRef::Raw(raw) = self.as_doc() else { return None };
+        let mut writer = DocWriter::with_capacity(raw.bytes().len().min(1024) + 64);
+        copy(&mut writer, raw, path, write)?;
+        writer.finish().map(Row::Raw)
     }
 
     /// The document as an owned tree.

@@ -31,18 +31,13 @@ pub(crate) fn split(stages: &[Stage]) -> ShardSplit {
     let local = stages.iter().take_while(|stage| stage.is_local()).count();
     let (shard, rest) = stages.split_at(local);
     let mut shard = shard.to_vec();
+    if let Some(((partial, merging), rest)) =
+        rest.split_first().and_then(|(next, rest)| Some((next.halves()?, rest)))
+    {
+        shard.push(partial);
+        return ShardSplit { shard, merge: None, router: [&merging, rest].concat() };
+    }
     match rest.split_first() {
-        Some((Stage::Group(group), rest)) => split_group(shard, group.clone(), &[], rest),
-        Some((Stage::Count(field), rest)) => split_group(shard, count_group(field), &[without_id()], rest),
-        Some((Stage::Sample(size), rest)) => {
-            shard.push(Stage::PartialSample(*size));
-            ShardSplit { shard, merge: None, router: [&[Stage::MergeSamples(*size)], rest].concat() }
-        }
-        Some((Stage::VectorSearch(search), rest)) => {
-            shard.push(Stage::PartialVectorSearch(search.clone()));
-            let router = [&[Stage::MergeVectorSearches(search.clone())], rest].concat();
-            ShardSplit { shard, merge: None, router }
-        }
         Some((sort @ Stage::Sort { spec, .. }, rest)) => {
             shard.push(sort.clone());
             shard.extend(leading_limit(rest).map(Stage::Limit));
@@ -55,12 +50,27 @@ pub(crate) fn split(stages: &[Stage]) -> ShardSplit {
     }
 }
 
-/// Puts a partial group on the shards. There is no sort before the group, so its rows have no defined order: `$first`
-/// and `$push` may process the shards one after the other.
-fn split_group(mut shard: Vec<Stage>, group: Group, then: &[Stage], rest: &[Stage]) -> ShardSplit {
-    shard.push(Stage::PartialGroup(group.clone()));
-    let router = [&[Stage::MergeGroups(group)], then, rest].concat();
-    ShardSplit { shard, merge: None, router }
+impl Stage {
+    /// The stage that each shard runs, and those that merge their results, if the work of this one can be shared. Its rows must have
+    /// no defined order: `$first` and `$push` may process the shards one after the other.
+    pub fn halves(&self) -> Option<(Stage, Vec<Stage>)> {
+        Some(match self {
+            Stage::Group(group) => {
+                (Stage::PartialGroup(group.clone()), vec![Stage::MergeGroups(group.clone())])
+            }
+            Stage::Count(field) => (
+                Stage::PartialGroup(count_group(field)),
+                vec![Stage::MergeGroups(count_group(field)), without_id()],
+            ),
+            Stage::Sample(size) => {
+                (Stage::PartialSample { size: *size, population: None }, vec![Stage::MergeSamples(*size)])
+            }
+            Stage::VectorSearch(search) => {
+                (Stage::PartialVectorSearch(search.clone()), vec![Stage::MergeVectorSearches(search.clone())])
+            }
+            _ => return None,
+        })
+    }
 }
 
 /// A group of all rows that is equivalent to `$count`. Without rows it returns no group, as `$count` returns no row.

@@ -8,7 +8,7 @@ use bson::{Bson, Document};
 use super::{FieldAction, Fields, Mode};
 use crate::context::EvalContext;
 use crate::memory::memory_bytes;
-use crate::value::{ArrayRef, DocBuf, DocRef, RawDoc, Value};
+use crate::value::{ArrayRef, DocRef, Value};
 
 /// Memory limit of the values computed for array elements, in bytes. In memory, a value takes several times its encoded
 /// size.
@@ -22,26 +22,6 @@ pub(super) fn transform(fields: &Fields, mode: Mode, doc: DocRef<'_>, cx: &EvalC
         Computation { root: doc, cx, in_array: false, bytes: 0 }.fields(fields, &mut out)?;
     }
     Ok(out)
-}
-
-/// Copies the bytes of the fields that the projection keeps. Every node must be `Keep` or `Drop`.
-pub(super) fn copy(fields: &Fields, mode: Mode, raw: RawDoc<'_>) -> DocBuf {
-    let mut bytes = Vec::with_capacity(raw.bytes().len());
-    bytes.extend_from_slice(&[0; 4]);
-    let mut elements = raw.iter();
-    while let Some(element) = elements.next_element() {
-        let node = std::str::from_utf8(element.name).ok().and_then(|name| fields.get(name));
-        if stays(node, mode) {
-            bytes.push(element.tag);
-            bytes.extend_from_slice(element.name);
-            bytes.push(0);
-            bytes.extend_from_slice(element.value);
-        }
-    }
-    bytes.push(0);
-    let len = i32::try_from(bytes.len()).expect("no longer than the document it was copied from");
-    bytes.splice(..4, len.to_le_bytes());
-    DocBuf::from_validated(bytes.into())
 }
 
 fn stays(node: Option<&FieldAction>, mode: Mode) -> bool {

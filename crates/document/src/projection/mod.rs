@@ -8,6 +8,7 @@
 //! Expressions read the original document.
 
 mod apply;
+mod bytes;
 mod elements;
 mod parse;
 
@@ -31,8 +32,8 @@ pub struct Projection {
     root: Fields,
     /// The path before a positional `.$`.
     positional: Option<Path>,
-    /// Whether every entry keeps or drops a top-level field, so that the bytes can be copied.
-    copies: bool,
+    /// Whether it can be applied to bytes.
+    writes_bytes: bool,
 }
 
 /// How fields are treated that the specification does not name.
@@ -103,6 +104,47 @@ impl Projection {
         }
     }
 
+    /// The top-level field whose value every document has in this one afterwards. `None` if there is no such field.
+    pub fn source_of<'a>(&'a self, field: &'a str) -> Option<&'a str> {
+        match self.root.get(field) {
+            Some(FieldAction::Computed(expression)) => {
+                expression.as_field_path().filter(|path| path.parts().len() == 1).map(Path::first)
+            }
+            _ => self.keeps(field).then_some(field),
+        }
+    }
+
+    /// The top-level fields of which something stays. `None` if all stay that it does not name.
+    pub fn included(&self) -> Option<impl Iterator<Item = &str>> {
+        let stays = |(_, action): &&(String, FieldAction)| {
+            !matches!(action, FieldAction::Drop | FieldAction::Computed(_))
+        };
+        (self.mode == Mode::Inclusion)
+            .then(|| self.root.entries.iter().filter(stays).map(|(name, _)| name.as_str()))
+    }
+
+    /// The top-level fields within which fields are computed.
+    pub(crate) fn computed_below(&self) -> impl Iterator<Item = &str> {
+        let computes = |(_, action): &&(String, FieldAction)| matches!(action, FieldAction::Fields(inner) if inner.computes);
+        self.root.entries.iter().filter(computes).map(|(name, _)| name.as_str())
+    }
+
+    /// All its expressions. `None` if it also reads the document in another way.
+    pub(crate) fn expressions(&self) -> Option<Vec<&Expression>> {
+        let (mut found, mut unread) = (Vec::new(), vec![&self.root]);
+        while let Some(fields) = unread.pop() {
+            for (_, action) in &fields.entries {
+                match action {
+                    FieldAction::Computed(expression) => found.push(expression),
+                    FieldAction::Fields(inner) => unread.push(inner),
+                    FieldAction::ElementMatch(_) => return None,
+                    FieldAction::Keep | FieldAction::Drop | FieldAction::Slice(_) => {}
+                }
+            }
+        }
+        Some(found)
+    }
+
     /// Whether it contains expressions or `$elemMatch`, so that it may take long.
     pub fn computes(&self) -> bool {
         self.root.computes
@@ -123,16 +165,17 @@ impl Projection {
         positional: Option<&MatchDetails>,
         cx: &EvalContext,
     ) -> Result<DocBuf> {
-        if let (true, DocRef::Raw(raw)) = (self.copies, doc) {
-            cx.read_document(doc)?;
-            return Ok(apply::copy(&self.root, self.mode, raw));
-        }
         let held = cx.memory.used();
-        let mut document = self.transform(doc, cx)?;
-        if let Some(path) = &self.positional {
-            elements::keep_matched(&mut document, path, positional)?;
-        }
-        let result = DocBuf::encode(&document)?;
+        let result = match self.write(doc, cx)? {
+            Some(written) => written,
+            None => {
+                let mut document = self.transform(doc, cx)?;
+                if let Some(path) = &self.positional {
+                    elements::keep_matched(&mut document, path, positional)?;
+                }
+                DocBuf::encode(&document)?
+            }
+        };
         cx.memory.set(held)?;
         let bytes = result.bytes().len();
         if bytes > DOCUMENT_INTERNAL_BYTES_MAX {
@@ -144,6 +187,14 @@ impl Projection {
             ));
         }
         Ok(result)
+    }
+
+    /// The projected document as bytes, if it can be made of the document's bytes. Otherwise [`Projection::transform`] makes it.
+    pub(crate) fn write(&self, doc: DocRef<'_>, cx: &EvalContext) -> Result<Option<DocBuf>> {
+        match doc {
+            DocRef::Raw(raw) if self.writes_bytes => bytes::write(&self.root, self.mode, raw, cx),
+            _ => Ok(None),
+        }
     }
 
     /// The projected document as a tree, for stages, which do not support the positional `.$`.

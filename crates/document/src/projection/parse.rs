@@ -355,13 +355,8 @@ impl<'a> Parser<'a> {
         if mode == Mode::Inclusion && self.root.get("_id").is_none() {
             self.root.push("_id", FieldAction::Keep);
         }
-        let copies = self.positional.is_none()
-            && self
-                .root
-                .entries
-                .iter()
-                .all(|(_, node)| matches!(node, FieldAction::Keep | FieldAction::Drop));
-        Ok(Projection { mode, root: self.root, positional: self.positional, copies })
+        let writes_bytes = self.positional.is_none() && super::bytes::handles(&self.root, true);
+        Ok(Projection { mode, root: self.root, positional: self.positional, writes_bytes })
     }
 }
 

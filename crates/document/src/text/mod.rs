@@ -14,4 +14,4 @@ mod token;
 pub use fields::{ALL_FIELDS, TextFields};
 pub(crate) use fields::{Text, index_term};
 pub use language::Language;
-pub(crate) use token::{Sensitivity, terms};
+pub(crate) use token::{Sensitivity, term, terms, words};

@@ -53,23 +53,30 @@ pub(crate) fn terms(
     language: Language,
     sensitivity: Sensitivity,
 ) -> impl Iterator<Item = String> {
-    words(text, language).filter_map(move |word| {
-        let lower = lower_case(word, language);
-        if language.is_stop_word(&lower) {
-            return None;
-        }
-        let stem = language.stem(if sensitivity.case { word } else { &lower }).into_owned();
-        Some(if sensitivity.diacritics { stem } else { without_diacritics(Cow::Owned(stem)).into_owned() })
-    })
+    words(text, language).filter_map(move |word| term(word, language, sensitivity))
 }
 
-fn words(text: &str, language: Language) -> impl Iterator<Item = &str> {
+/// The term of a word. `None` for a stop word.
+pub(crate) fn term(word: &str, language: Language, sensitivity: Sensitivity) -> Option<String> {
+    let lower = lower_case(word, language);
+    if language.is_stop_word(&lower) {
+        return None;
+    }
+    let stem = language.stem(if sensitivity.case { word } else { &lower }).into_owned();
+    Some(if sensitivity.diacritics { stem } else { without_diacritics(Cow::Owned(stem)).into_owned() })
+}
+
+/// The words of a text, as they are written.
+pub(crate) fn words(text: &str, language: Language) -> impl Iterator<Item = &str> {
     text.split(move |c: char| is_separator(c, language)).filter(|word| !word.is_empty())
 }
 
 fn is_separator(c: char, language: Language) -> bool {
     if c.is_ascii_alphanumeric() || (c == '\'' && language == Language::English) {
         return false;
+    }
+    if c == ' ' {
+        return true;
     }
     let ranges = &*SEPARATOR_RANGES;
     let after = ranges.partition_point(|(start, _)| *start <= c);

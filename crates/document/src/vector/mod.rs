@@ -72,7 +72,7 @@ enum Elements {
 }
 
 /// What the similarities of two vectors are computed from.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Comparison {
     dot: f64,
     /// The square of the length of the document's vector.
@@ -146,8 +146,13 @@ impl QueryVector {
     pub fn score(&self, value: &Value<'_>, similarity: Similarity) -> Option<f64> {
         let score = match (&self.elements, value) {
             (Elements::Floats(own), Value::Array(array)) => {
-                let other = array.iter().map(|element| component(&element));
-                self.float_score(Comparison::of(own, other)?, similarity)?
+                let found = match array {
+                    ArrayRef::Raw(raw) => Comparison::of_doubles(own, raw.bytes()),
+                    ArrayRef::Tree(_) => None,
+                };
+                let found =
+                    found.or_else(|| Comparison::of(own, array.iter().map(|element| component(&element))));
+                self.float_score(found?, similarity)?
             }
             (own, Value::Binary { subtype: VECTOR_SUBTYPE, bytes }) => {
                 self.binary_score(own, bytes, similarity)?
@@ -162,7 +167,7 @@ impl QueryVector {
         let ([kind, padding], other) = bytes.split_first_chunk()?;
         match (own, *kind) {
             (Elements::Floats(own), FLOAT32) => {
-                self.float_score(Comparison::of(own, floats(other).map(Some))?, similarity)
+                self.float_score(Comparison::of_floats(own, other)?, similarity)
             }
             (Elements::Bytes(own), INT8) => {
                 let own: Vec<f32> = own.iter().map(|x| f32::from(*x)).collect();
@@ -226,17 +231,80 @@ impl Elements {
     }
 }
 
+/// The number of sums that are kept side by side, so that the compiler can use vector instructions for them.
+const LANES: usize = 4;
+
+/// The sums of a [`Comparison`], for every [`LANES`]th element.
+#[derive(Default)]
+struct Lanes {
+    dot: [f64; LANES],
+    square: [f64; LANES],
+    distance: [f64; LANES],
+}
+
+impl Lanes {
+    /// Compares a vector with the one whose elements `next` returns.
+    #[inline]
+    fn compare(own: &[f32], mut next: impl FnMut() -> Option<f32>) -> Option<Comparison> {
+        let (mut lanes, (chunks, rest)) = (Lanes::default(), own.as_chunks::<LANES>());
+        for own in chunks {
+            lanes.add(own, &[next()?, next()?, next()?, next()?]);
+        }
+        let mut last = ([0.0; LANES], [0.0; LANES]);
+        for (lane, own) in rest.iter().enumerate() {
+            (last.0[lane], last.1[lane]) = (*own, next()?);
+        }
+        lanes.add(&last.0, &last.1);
+        let [dot, square, distance] =
+            [lanes.dot, lanes.square, lanes.distance].map(|sums| sums.iter().sum::<f64>());
+        (next().is_none() && square.is_finite()).then_some(Comparison { dot, square, distance })
+    }
+
+    #[inline]
+    fn add(&mut self, own: &[f32; LANES], other: &[f32; LANES]) {
+        for lane in 0..LANES {
+            let (own, other) = (f64::from(own[lane]), f64::from(other[lane]));
+            self.dot[lane] += own * other;
+            self.square[lane] += other * other;
+            self.distance[lane] += (own - other) * (own - other);
+        }
+    }
+}
+
 impl Comparison {
+    /// The same as [`Comparison::of`], for the data of a binary vector of floats.
+    fn of_floats(own: &[f32], data: &[u8]) -> Option<Comparison> {
+        let mut other = floats(data);
+        Lanes::compare(own, || other.next())
+    }
+
+    /// The same for the bytes of an array. `None` also if an element is no double.
+    fn of_doubles(own: &[f32], array: &[u8]) -> Option<Comparison> {
+        let (mut rest, mut name_bytes) = (array.get(4..)?, 1);
+        let found = Lanes::compare(own, || {
+            // Names are positions, which get longer but never shorter. Any other name is left to the general reader.
+            while *rest.get(1 + name_bytes)? != 0 {
+                name_bytes += 1;
+            }
+            let (head, value) = rest.split_at_checked(name_bytes + 2)?;
+            let [0x01, name @ .., _] = head else { return None };
+            let (number, after) = value.split_first_chunk().filter(|_| name.iter().all(|byte| *byte != 0))?;
+            rest = after;
+            Some(f64::from_le_bytes(*number) as f32)
+        });
+        found.filter(|_| rest == [0])
+    }
+
     /// `None` if the other vector has another length, or an element that is no finite number.
     fn of(own: &[f32], mut other: impl Iterator<Item = Option<f32>>) -> Option<Comparison> {
-        let mut found = Comparison::default();
-        for own in own {
-            let (own, other) = (f64::from(*own), f64::from(other.next()??));
-            found.dot += own * other;
-            found.square += other * other;
-            found.distance += (own - other) * (own - other);
-        }
-        (other.next().is_none() && found.square.is_finite()).then_some(found)
+        let mut is_valid = true;
+        let found = Lanes::compare(own, || {
+            other.next()?.or_else(|| {
+                is_valid = false;
+                None
+            })
+        });
+        found.filter(|_| is_valid)
     }
 }
 

@@ -9,25 +9,31 @@
 mod distinct;
 mod duplicates;
 mod expired;
+mod leg;
+mod order;
 mod sorter;
 mod source;
 mod validate;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use base::{Code, StepCounter};
 use bytes::Bytes;
-use document::DocBuf;
-use document::external_sort::ExternalSort;
+use document::filter::Node;
+use document::path::{Leaf, Path, walk};
+use document::{DocBuf, DocRef, EvalContext, Value};
 use storage::{Direction, View};
 
 use crate::Failure;
+use crate::demand::Demand;
 use crate::encoding::Count;
-use crate::plan::{Access, IndexAccess, Plan};
+use crate::plan::{Access, Plan};
 use crate::position::{Mark, Place, Position, Rank, ScanPlace, Scanned};
 use crate::read::ReadRequest;
-use sorter::{Sorted, Sorter};
-use source::{Found, Next, Source};
+use order::Stage;
+use sorter::Verdict;
+use source::{Found, Next, Reached, Source};
 
 pub use crate::scope::HashScope;
 pub use distinct::Distinct;
@@ -39,8 +45,6 @@ pub use validate::{ValidationReport, count_non_compliant, validate};
 const FETCH_STEPS: usize = 8;
 /// The number of bytes of a document that count as one step when it is fetched.
 const FETCHED_BYTES_A_STEP: usize = 256;
-/// The steps for finding the next document in sort order.
-const SORT_STEPS: usize = 8;
 
 /// The limits of one call.
 #[derive(Clone, Copy, Debug)]
@@ -90,6 +94,19 @@ pub struct Counters {
     pub returned: u64,
 }
 
+impl Counters {
+    #[inline]
+    fn examined(&self) -> u64 {
+        self.keys_examined + self.docs_examined
+    }
+
+    #[inline]
+    fn count_document(&mut self, through_index: bool) {
+        self.keys_examined += u64::from(through_index);
+        self.docs_examined += 1;
+    }
+}
+
 /// A document with its key, for writes.
 #[derive(Clone, Debug)]
 pub struct Located {
@@ -127,16 +144,8 @@ pub struct FindExecutor {
     held: Option<Box<Given>>,
     /// The position of the last document that was returned.
     last: Option<At>,
-}
-
-/// The stage of a read.
-enum Stage {
-    /// Documents are returned in the order in which they are found.
-    Streaming,
-    /// Documents are collected for a sort. None is returned before all were examined.
-    Collecting(Box<Sorter>),
-    /// Sorted documents are returned. The view is not needed any more.
-    Draining(ExternalSort<Sorted>),
+    /// Whether every document that the scan reaches is one of the read.
+    is_exact: bool,
 }
 
 /// A document to return.
@@ -161,15 +170,10 @@ impl FindExecutor {
             Place::Scan(place) => (Some(&place.mark), None),
             Place::Sort(rank) => (None, Some(rank.clone())),
         };
-        let stage = match (&request.sort, plan.sort_needed) {
-            (Some(sort), true) => {
-                let keep = request.limit.map(|limit| limit.saturating_add(request.skip));
-                Stage::Collecting(Box::new(Sorter::new(sort.clone(), keep, rank)))
-            }
-            _ => Stage::Streaming,
-        };
+        let stage = Stage::first(&plan, &request, rank);
         let source = Source::new(&plan.access, view, mark, request.context.memory.clone());
         Box::new(FindExecutor {
+            is_exact: is_exact(&plan.access, &request, &source),
             plan,
             request,
             source,
@@ -197,55 +201,89 @@ impl FindExecutor {
 
     /// Adds the next documents to `out`.
     pub fn next_batch(&mut self, slice: &Slice, out: &mut Vec<DocBuf>) -> Result<Progress, Failure> {
-        self.fill(slice, &mut |given| out.push(given.located.document))
+        self.fill(slice, &mut |located, _| {
+            out.push(located.document);
+            Ok(true)
+        })
     }
 
     /// Adds the next documents to `out` with their keys. These are the candidates of a write.
     pub fn next_located_batch(&mut self, slice: &Slice, out: &mut Vec<Located>) -> Result<Progress, Failure> {
-        self.fill(slice, &mut |given| out.push(given.located))
+        self.fill(slice, &mut |located, _| {
+            out.push(located);
+            Ok(true)
+        })
     }
 
-    /// Adds the next documents to `out` with the keys by which they are merged. Sort keys never descend. Documents with
-    /// equal sort keys are in the order of their own keys, or of the index that provides the sort order.
+    /// Adds the next documents to `out` with the keys by which they are merged.
     pub fn next_ranked_batch(&mut self, slice: &Slice, out: &mut Vec<Ranked>) -> Result<Progress, Failure> {
-        let (sort, collation) = (self.request.sort.clone(), self.request.collation().clone());
-        let mut outcome = Ok(());
-        let progress = self.fill(slice, &mut |Given { located, at }| {
+        self.visit(slice, true, |ranked| {
+            out.push(ranked);
+            Ok(true)
+        })
+    }
+
+    /// Passes the next documents to `take`, one by one while they are in the CPU's cache, until it returns false.
+    ///
+    /// They have their sort keys if `ranked` is set. These never descend. Documents with equal sort keys are in the order of
+    /// their own keys, or of the index that provides the sort order.
+    pub fn visit(
+        &mut self,
+        slice: &Slice,
+        ranked: bool,
+        mut take: impl FnMut(Ranked) -> base::Result<bool>,
+    ) -> Result<Progress, Failure> {
+        let sort =
+            self.request.sort.clone().filter(|_| ranked).map(|sort| (sort, self.request.collation().clone()));
+        self.fill(slice, &mut |Located { key, document }, at| {
             let sort_key = match (at, &sort) {
-                (At::Sort(rank), _) => Ok(rank.sort_key),
-                (At::Scan(_), Some(sort)) => {
-                    sort.key_by(located.document.as_doc(), &collation).map(Bytes::from)
-                }
-                (At::Scan(_), None) => Ok(Bytes::new()),
+                (_, None) => Bytes::new(),
+                (At::Sort(rank), _) => rank.sort_key.clone(),
+                (At::Scan(_), Some((sort, collation))) => sort.key_by(document.as_doc(), collation)?.into(),
             };
-            match sort_key {
-                Ok(sort_key) => {
-                    out.push(Ranked { document: located.document, sort_key, document_key: located.key });
-                }
-                Err(error) => outcome = Err(error),
-            }
-        })?;
-        outcome?;
-        Ok(progress)
+            take(Ranked { document, sort_key, document_key: key })
+        })
     }
 
     /// Counts the next documents without returning them. Reads only index entries if their bounds are equivalent to the
     /// filter.
     pub fn count_batch(&mut self, examined_max: u64) -> Result<(u64, Progress), Failure> {
         let mut counted = 0;
-        if !self.counts_by_entries() {
-            let progress = self.fill(&Slice::examining(examined_max), &mut |_| counted += 1)?;
+        if !(self.is_exact && matches!(self.stage, Stage::Streaming)) {
+            let progress = self.fill(&Slice::examining(examined_max), &mut |_, _| {
+                counted += 1;
+                Ok(true)
+            })?;
             return Ok((counted, progress));
         }
-        let stop_at = self.examined().saturating_add(examined_max);
-        loop {
-            match self.next_key(stop_at)? {
-                Step::Document(mark) => self.last = Some(At::Scan(mark)),
-                Step::Paused => return Ok((counted, Progress::Paused)),
-                Step::Done => return Ok((counted, Progress::Done)),
+        let stop_at = self.counters.examined().saturating_add(examined_max);
+        while self.request.limit.is_none_or(|limit| self.passed < limit) {
+            match self.next_unread(stop_at)? {
+                Next::Found(_) if self.skipped < self.request.skip => self.skipped += 1,
+                Next::Found(reached) => {
+                    (self.passed, counted) = (self.passed + 1, counted + 1);
+                    self.counters.returned += 1;
+                    self.last = Some(At::Scan(reached.mark));
+                }
+                Next::Paused => return Ok((counted, Progress::Paused)),
+                Next::Done => break,
             }
-            counted += 1;
         }
+        Ok((counted, Progress::Done))
+    }
+
+    /// The number of all documents of the read, if the shard's counter has it. Call it before the first batch.
+    pub fn stored_count(&self) -> Result<Option<u64>, Failure> {
+        let ReadRequest { after, skip, limit, .. } = &*self.request;
+        let is_whole =
+            self.is_exact && matches!(self.plan.access, Access::Collection { .. }) && after.0 == Place::Start;
+        let count = self
+            .source
+            .view()
+            .filter(|_| is_whole)
+            .map(|view| collection_count(view.as_ref()))
+            .transpose()?;
+        Ok(count.map(|count| count.documents.saturating_sub(*skip).min(limit.unwrap_or(u64::MAX))))
     }
 
     /// The position after the last document that a call has returned or counted. If the read has only skipped
@@ -260,26 +298,19 @@ impl FindExecutor {
 
     /// The fields of the index by which the read finds a document. Empty if it uses no index.
     pub fn index_key(&self, document_key: &[u8], document: &DocBuf) -> bson::Document {
-        let access = match &self.plan.access {
-            Access::Index(access) => access,
+        let scan = match &self.plan.access {
+            Access::Index(scan) => Some(scan),
             Access::Document { id, .. } => return bson::doc! { "_id": id.clone() },
-            Access::Union { accesses, .. } => {
-                let finds = |access: &&IndexAccess| access.visits(document_key, document.as_doc(), None);
-                let access = accesses.iter().find(finds);
-                return access
-                    .map(|access| access.index_key(document_key, document.as_doc()))
-                    .unwrap_or_default();
-            }
-            Access::Nothing | Access::Collection { .. } => return bson::Document::new(),
+            other => other.scans().iter().find(|scan| scan.visits(document_key, document.as_doc(), None)),
         };
-        access.index_key(document_key, document.as_doc())
+        scan.map(|scan| scan.index_key(document_key, document.as_doc())).unwrap_or_default()
     }
 
     /// Whether the read continues in a capped collection after a document that was removed meanwhile.
     pub fn has_lost_position(&self) -> Result<bool, Failure> {
         match &self.request.after.0 {
             Place::Scan(ScanPlace { scanned: Scanned::Insertions, mark, .. }) => {
-                Ok(self.source.value(&mark.key)?.is_none())
+                Ok(self.source.view().map(|view| view.get(&mark.key)).transpose()?.flatten().is_none())
             }
             _ => Ok(false),
         }
@@ -317,7 +348,7 @@ impl FindExecutor {
 
     /// Whether the read has a view, or can continue without one.
     pub fn is_ready(&self) -> bool {
-        self.source.has_view() || matches!(self.stage, Stage::Draining(_))
+        self.source.view().is_some() || matches!(self.stage, Stage::Draining(_))
     }
 
     /// Continues with a newer view, directly after the last document or entry that was examined.
@@ -325,28 +356,19 @@ impl FindExecutor {
         self.source.resume(view);
     }
 
-    fn examined(&self) -> u64 {
-        self.counters.keys_examined + self.counters.docs_examined
-    }
-
-    /// Whether index entries are sufficient to count documents. Scopes and an earlier position require the documents
-    /// themselves.
-    fn counts_by_entries(&self) -> bool {
-        matches!(&self.plan.access, Access::Index(access) if access.is_exact)
-            && matches!(self.stage, Stage::Streaming)
-            && self.request.scopes.is_empty()
-            && self.source.knows_by_entries()
-    }
-
-    /// Returns documents until the slice is full.
-    fn fill(&mut self, slice: &Slice, give: &mut dyn FnMut(Given)) -> Result<Progress, Failure> {
+    /// Returns documents until the slice is full, or `give` returns false.
+    fn fill(
+        &mut self,
+        slice: &Slice,
+        give: &mut dyn FnMut(Located, &At) -> base::Result<bool>,
+    ) -> Result<Progress, Failure> {
         let (mut documents, mut bytes) = (0, 0);
-        let stop_at = self.examined().saturating_add(slice.examined_max);
+        let stop_at = self.counters.examined().saturating_add(slice.examined_max);
         while documents < slice.documents_max {
             let given = match self.next_given(stop_at)? {
-                Step::Document(given) => given,
-                Step::Paused => return Ok(Progress::Paused),
-                Step::Done => return Ok(Progress::Done),
+                Next::Found(given) => given,
+                Next::Paused => return Ok(Progress::Paused),
+                Next::Done => return Ok(Progress::Done),
             };
             let length = given.located.document.bytes().len();
             if documents > 0 && length > slice.bytes_max.saturating_sub(bytes) {
@@ -356,154 +378,173 @@ impl FindExecutor {
             documents += 1;
             bytes += length;
             self.counters.returned += 1;
-            self.last = Some(given.at.clone());
-            give(given);
+            if !give(given.located, self.last.insert(given.at))? {
+                break;
+            }
         }
         Ok(Progress::Full)
     }
 
     /// The next document after sort, skip and limit.
-    fn next_given(&mut self, stop_at: u64) -> Result<Step, Failure> {
+    #[inline]
+    fn next_given(&mut self, stop_at: u64) -> Result<Next<Given>, Failure> {
         if let Some(held) = self.held.take() {
-            return Ok(Step::Document(*held));
+            return Ok(Next::Found(*held));
         }
-        loop {
-            if self.request.limit.is_some_and(|limit| self.passed >= limit) {
-                return Ok(Step::Done);
-            }
-            let given = match self.next_ordered(stop_at)? {
-                Step::Document(given) => given,
-                step => return Ok(step),
-            };
-            if self.skipped < self.request.skip {
-                self.skipped += 1;
+        while self.request.limit.is_none_or(|limit| self.passed < limit) {
+            if self.skipped < self.request.skip && self.is_exact && matches!(self.stage, Stage::Streaming) {
+                match self.next_unread(stop_at)? {
+                    Next::Found(_) => self.skipped += 1,
+                    Next::Paused => return Ok(Next::Paused),
+                    Next::Done => break,
+                }
                 continue;
             }
-            self.passed += 1;
-            return Ok(Step::Document(given));
-        }
-    }
-
-    /// As `next_given`, without reading the documents.
-    fn next_key(&mut self, stop_at: u64) -> Result<Step<Mark>, Failure> {
-        loop {
-            if self.request.limit.is_some_and(|limit| self.passed >= limit) {
-                return Ok(Step::Done);
-            }
-            match self.source.next_key(&mut self.counters, stop_at)? {
-                Next::Paused => return Ok(Step::Paused),
-                Next::Done => return Ok(Step::Done),
+            match self.next_ordered(stop_at)? {
                 Next::Found(_) if self.skipped < self.request.skip => self.skipped += 1,
-                Next::Found(mark) => {
+                Next::Found(given) => {
                     self.passed += 1;
-                    self.counters.matched += 1;
-                    self.counters.returned += 1;
-                    return Ok(Step::Document(mark));
+                    return Ok(Next::Found(given));
                 }
+                other => return Ok(other),
             }
         }
+        Ok(Next::Done)
     }
 
-    /// The next document in the order of the sort.
-    fn next_ordered(&mut self, stop_at: u64) -> Result<Step, Failure> {
-        if matches!(self.stage, Stage::Draining(_))
-            && self.within_steps(self.request.context.step(SORT_STEPS))?.is_none()
-        {
-            return Ok(Step::Paused);
-        }
-        if let Stage::Draining(sorted) = &mut self.stage {
-            return Ok(sorted.next_item()?.map_or(Step::Done, Step::of_sorted));
-        }
+    /// The next document of an exact scan, which is not fetched.
+    #[inline]
+    fn next_unread(&mut self, stop_at: u64) -> Result<Next<Reached>, Failure> {
+        let next = self.source.next(&mut self.counters, stop_at, &self.request.context, &mut |_| true)?;
+        self.counters.matched += u64::from(matches!(next, Next::Found(_)));
+        Ok(next)
+    }
+
+    /// The next document that is in all scopes and matches the filter, except for those that a sort has ranked by their entries.
+    #[inline]
+    fn next_matching(&mut self, stop_at: u64) -> Result<Next<Given>, Failure> {
+        // Such a plan is only for a filter that asks for nothing but this `_id`.
+        let is_by_id = matches!(self.plan.access, Access::Document { .. });
         loop {
-            if let Stage::Collecting(sorter) = &self.stage
-                && let Some(last) = sorter.last_key()
-            {
-                self.source.end_before(last);
-            }
-            let given = match self.next_matching(stop_at)? {
-                Step::Document(given) => given,
-                Step::Paused => return Ok(Step::Paused),
-                Step::Done => return self.finish_sort(),
-            };
-            match &mut self.stage {
-                Stage::Collecting(sorter) => {
-                    let is_beyond = sorter.push(given.located, &self.request)?;
-                    if let (true, At::Scan(mark)) = (is_beyond, &given.at) {
-                        self.source.end_ordered(mark.branch);
-                    }
-                }
-                _ => return Ok(Step::Document(given)),
-            }
-        }
-    }
-
-    /// Ends the input of the sort, if there is one, and returns its first document.
-    fn finish_sort(&mut self) -> Result<Step, Failure> {
-        let Stage::Collecting(sorter) = std::mem::replace(&mut self.stage, Stage::Streaming) else {
-            return Ok(Step::Done);
-        };
-        let mut sorted = sorter.finish()?;
-        let first = sorted.next_item()?;
-        self.stage = Stage::Draining(sorted);
-        self.source.release_view();
-        Ok(first.map_or(Step::Done, Step::of_sorted))
-    }
-
-    /// The next document that is in all scopes and matches the filter.
-    fn next_matching(&mut self, stop_at: u64) -> Result<Step, Failure> {
-        loop {
+            let mut sifted = None;
             let found = match self.unfinished.take() {
                 Some(found) => *found,
-                None => match self.source.next(&mut self.counters, stop_at)? {
-                    Next::Found(found) => found,
-                    Next::Paused => return Ok(Step::Paused),
-                    Next::Done => return Ok(Step::Done),
-                },
+                None => {
+                    let request = &*self.request;
+                    let mut sieve = |document: DocRef<'_>| match is_wanted(request, document, false) {
+                        Ok(false) => false,
+                        outcome => {
+                            sifted = Some(outcome);
+                            true
+                        }
+                    };
+                    let reached =
+                        match self.source.next(&mut self.counters, stop_at, &request.context, &mut sieve)? {
+                            Next::Found(reached) => reached,
+                            Next::Paused => return Ok(Next::Paused),
+                            Next::Done => return Ok(Next::Done),
+                        };
+                    if self.is_ranked_by_entry(&reached)? {
+                        continue;
+                    }
+                    let Some(found) = self.source.fetch(reached, &mut self.counters)? else {
+                        match within_steps(&self.request.context, sifted.transpose())? {
+                            Some(_) => continue,
+                            None => return Ok(Next::Paused),
+                        }
+                    };
+                    found
+                }
             };
-            let Some(matches) = self.within_steps(self.is_wanted(&found.document))? else {
+            let outcome =
+                sifted.unwrap_or_else(|| is_wanted(&self.request, found.document.as_doc(), is_by_id));
+            let Some(matches) = within_steps(&self.request.context, outcome)? else {
                 self.unfinished = Some(Box::new(found));
-                return Ok(Step::Paused);
+                return Ok(Next::Paused);
             };
             if matches {
                 self.counters.matched += 1;
+                self.pass_value(&found);
                 let Found { key, document, mark } = found;
-                return Ok(Step::Document(Given { located: Located { key, document }, at: At::Scan(mark) }));
+                return Ok(Next::Found(Given { located: Located { key, document }, at: At::Scan(mark) }));
             }
         }
     }
 
-    fn is_wanted(&self, document: &DocBuf) -> base::Result<bool> {
-        let ReadRequest { filter, scopes, context, .. } = &*self.request;
-        context.step(FETCH_STEPS + document.bytes().len() / FETCHED_BYTES_A_STEP)?;
-        // Such a plan is only for a filter that asks for nothing but this `_id`.
-        let is_by_id = matches!(self.plan.access, Access::Document { .. });
-        Ok(scopes.iter().all(|scope| scope.contains(document.as_doc()))
-            && (is_by_id || filter.matches(document.as_doc(), context)?))
-    }
-
-    /// `None` if the step limit was exceeded.
-    fn within_steps<T>(&self, outcome: base::Result<T>) -> base::Result<Option<T>> {
-        match outcome {
-            Err(error) if error.code == Code::STEP_LIMIT_EXCEEDED => {
-                self.request.context.steps.set_limit(None);
-                Ok(None)
-            }
-            outcome => outcome.map(Some),
+    /// Offers the entry of a document to the sort. Returns whether the document need not be fetched now.
+    #[inline]
+    fn is_ranked_by_entry(&mut self, reached: &Reached) -> base::Result<bool> {
+        let (Stage::Collecting(sorter), Some(entry)) = (&mut self.stage, reached.entry()) else {
+            return Ok(false);
+        };
+        let verdict = sorter.push_entry(reached.mark.branch, entry, self.is_exact, &self.request.context)?;
+        match verdict {
+            Verdict::Unknown => {}
+            Verdict::Handled => self.counters.matched += 1,
+            Verdict::Beyond => self.source.end_ordered(reached.mark.branch),
         }
+        Ok(verdict != Verdict::Unknown)
+    }
+
+    /// Lets a scan that needs one document for each value pass over the other entries with the value of this one.
+    #[inline]
+    fn pass_value(&mut self, found: &Found) {
+        let Access::Index(scan) = &self.plan.access else { return };
+        let Some(field) = scan.distinct_field else { return };
+        let entry = crate::encoding::IndexEntry::of_key(&found.mark.key, found.key.len().saturating_sub(1));
+        let Some((before, value)) = scan.field(field, entry.fields) else { return };
+        // The index has a missing field as null and an empty array as undefined, but they are no values.
+        if let Demand::Values(path) = &self.request.demand
+            && let Some(nullish) = scan.nullish(field, value)
+            && !has_value(found.document.as_doc(), path, &nullish)
+        {
+            return;
+        }
+        self.source.pass([before, value].concat());
     }
 }
 
-/// A document, or the reason why there is none now.
-enum Step<T = Given> {
-    Document(T),
-    Paused,
-    Done,
+/// Whether the keys of a scan are exactly those of the read's documents. Scopes and an earlier position require the documents
+/// themselves.
+fn is_exact(access: &Access, request: &ReadRequest, source: &Source) -> bool {
+    let is_exact = match access {
+        Access::Index(scan) => scan.is_exact && scan.distinct_field.is_none(),
+        Access::Collection { .. } => matches!(request.filter.root(), Node::True),
+        _ => false,
+    };
+    is_exact && request.scopes.is_empty() && source.knows_by_entries()
 }
 
-impl Step {
-    fn of_sorted(sorted: Sorted) -> Step {
-        let located = Located { key: sorted.rank.document_key.clone(), document: sorted.document };
-        Step::Document(Given { located, at: At::Sort(sorted.rank) })
+/// Whether a document is in all scopes of a read, and matches its filter.
+#[inline]
+fn is_wanted(request: &ReadRequest, document: DocRef<'_>, matches: bool) -> base::Result<bool> {
+    let ReadRequest { filter, scopes, context, .. } = request;
+    let bytes = if let DocRef::Raw(raw) = document { raw.bytes().len() } else { 0 };
+    context.step(FETCH_STEPS + bytes / FETCHED_BYTES_A_STEP)?;
+    Ok(scopes.iter().all(|scope| scope.contains(document))
+        && (matches || filter.matches(document, context)?))
+}
+
+/// Whether a document has null or undefined at a path.
+fn has_value(document: DocRef<'_>, path: &str, nullish: &Value<'_>) -> bool {
+    let found = walk(document, Path::parse(path).parts(), Leaf::Traverse, None, &mut |value, _| match value
+        .is_some_and(|value| value.kind() == nullish.kind())
+    {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    });
+    found.is_break()
+}
+
+/// `None` if the step limit was exceeded. It is lifted then.
+#[inline]
+fn within_steps<T>(cx: &EvalContext, outcome: base::Result<T>) -> base::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.code == Code::STEP_LIMIT_EXCEEDED => {
+            cx.steps.set_limit(None);
+            Ok(None)
+        }
+        outcome => outcome.map(Some),
     }
 }
 

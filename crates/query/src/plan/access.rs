@@ -8,17 +8,18 @@ use std::cmp::Ordering;
 use base::IndexId;
 use bson::{Bson, Document};
 use catalog::KeyKind;
+use document::DocRef;
 use document::filter::Predicate;
-use document::sort::{SortDirection, SortSpec};
-use document::{DocRef, key};
+use document::sort::SortSpec;
 use storage::{Direction, KeyRange};
 
 use super::bounds::{Bounds, encoded_ranges, key_ranges};
 use super::collation;
 use super::conditions::{Condition, Conditions, Group};
 use super::coverage::{self, Gap};
+use super::entries::{FieldCheck, FieldPattern};
 use super::rings::Ring;
-use super::{special, wildcard};
+use super::{scalar, special, wildcard};
 use crate::state::ShardIndex;
 use crate::{encoding, index};
 
@@ -28,7 +29,7 @@ pub struct IndexAccess {
     /// The index. `IndexId(0)` denotes the documents themselves, in the order of `_id`.
     pub index: ShardIndex,
     /// A wildcard index as an index on the path that the scan uses. Its key has the fields of the entries.
-    on_path: Option<Box<ShardIndex>>,
+    pub(super) on_path: Option<Box<ShardIndex>>,
     /// For each field of its entries, the values that the scan visits.
     pub bounds: Vec<Bounds>,
     /// The keys that the scan visits, in ascending order.
@@ -37,6 +38,12 @@ pub struct IndexAccess {
     pub direction: Direction,
     /// Whether the scan returns documents in the order of the sort.
     pub provides_sort: bool,
+    /// Whether it does so only within each of its ranges.
+    pub orders_ranges: bool,
+    /// The field from whose value the scan jumps to the next one, as soon as it has found a document with it.
+    pub distinct_field: Option<usize>,
+    /// Whether the bounds of the first field usually leave most documents.
+    pub(super) is_wide: bool,
     /// Whether the entries within the bounds are exactly those of the matching documents.
     pub is_exact: bool,
     /// Whether the scan may reach a document more than once.
@@ -46,14 +53,9 @@ pub struct IndexAccess {
     /// The parts of the scan, if it searches for the nearest documents. Otherwise, it visits `ranges`.
     pub(crate) rings: Vec<Ring>,
     /// The bounds of the fields that `ranges` does not cover. They are checked for each entry.
-    checks: Vec<FieldCheck>,
-}
-
-/// The encoded values that a field of an entry may have.
-#[derive(Clone, Debug)]
-struct FieldCheck {
-    field: usize,
-    allowed: Vec<KeyRange>,
+    pub(super) checks: Vec<FieldCheck>,
+    /// The regular expressions that are checked for each entry.
+    pub(super) patterns: Vec<FieldPattern>,
 }
 
 impl IndexAccess {
@@ -63,7 +65,8 @@ impl IndexAccess {
         conditions: &Conditions<'_>,
         sort: Option<&SortSpec>,
     ) -> IndexAccess {
-        let choose = |index: &ShardIndex| choose_bounds(index, conditions);
+        let is_plain = is_plain(index);
+        let choose = |index: &ShardIndex| choose_bounds(index, conditions, is_plain);
         let is_wildcard = index.spec.key.iter().any(|(_, kind)| kind.is_wildcard());
         let on_path = if is_wildcard { wildcard::on_best_path(index, conditions, &choose) } else { None };
         let (mut gap, mut has_many_paths) = (None, false);
@@ -89,14 +92,23 @@ impl IndexAccess {
         let checks = checks.collect();
         let (read, own) = (&conditions.collation, index.spec.options.collation());
         let sort = sort.filter(|_| collation::has_same_order(&bounds, read, own));
-        let sorted = sort.and_then(|sort| sort_direction(scanned, &bounds, sort));
+        let sorted = sort.and_then(|sort| sort_direction(scanned, &bounds, 0, sort));
+        let in_ranges = bounds.iter().take(kept).take_while(|bounds| bounds.are_points()).count();
+        let by_range = sort.filter(|_| sorted.is_none() && is_plain && index.spec.id != IndexId(0));
+        let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort));
+        let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
+        let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
         IndexAccess {
             index: index.clone(),
             ranges,
-            direction: sorted.unwrap_or(Direction::Forward),
+            direction: sorted.or(by_range).unwrap_or(Direction::Forward),
             provides_sort: sorted.is_some(),
-            is_exact: !has_many_paths && is_exact(scanned, conditions),
-            repeats: index.is_multikey() || has_many_paths,
+            orders_ranges: by_range.is_some(),
+            distinct_field: None,
+            is_wide: is_plain && is_wide(index, conditions, &bounds),
+            is_exact: !has_many_paths && is_exact(scanned, conditions, is_plain),
+            repeats: (index.is_multikey() && !is_one_key) || has_many_paths,
+            patterns,
             gap,
             rings: Vec::new(),
             checks,
@@ -130,18 +142,14 @@ impl IndexAccess {
         self.index.spec.options.unique && self.ranges.len() == 1 && self.bounds.iter().all(Bounds::are_points)
     }
 
-    /// Whether an entry with these encoded fields lies within the bounds, if it is known to be in the ranges.
-    pub(crate) fn accepts(&self, fields: &[u8]) -> bool {
-        let mut rest = fields;
-        let mut field = 0;
-        self.checks.iter().all(|check| {
-            while field < check.field {
-                rest = self.split_field(field, rest).map_or(&[], |(_, rest)| rest);
-                field += 1;
-            }
-            let value = self.split_field(field, rest).map_or(rest, |(value, _)| value);
-            check.allowed.iter().any(|range| range.contains(value))
-        })
+    /// Whether the scan can jump over entries, because a later field has bounds.
+    pub(super) fn can_jump(&self) -> bool {
+        self.is_plain() && !self.checks.is_empty()
+    }
+
+    /// Whether the entries have the values of fields, and no terms, cells or paths.
+    pub(super) fn is_plain(&self) -> bool {
+        is_plain(&self.index)
     }
 
     /// Whether the scan visits the document, at an entry no farther than `until` if that is given.
@@ -187,12 +195,6 @@ impl IndexAccess {
         after.checked_sub(1).and_then(|last| self.ranges.get(last)).is_some_and(|range| range.contains(key))
     }
 
-    fn split_field<'b>(&self, field: usize, bytes: &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
-        let (_, kind) = self.scanned().spec.key.get(field)?;
-        let length = key::encoded_len(bytes, kind.direction() == SortDirection::Descending)?;
-        bytes.split_at_checked(length)
-    }
-
     /// The number of leading fields whose bounds are single values.
     pub(super) fn point_fields(&self) -> usize {
         self.bounds.iter().take_while(|bounds| bounds.are_points()).count()
@@ -220,13 +222,91 @@ struct Chosen {
     group: Group,
 }
 
-fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>) -> Vec<Bounds> {
+fn is_plain(index: &ShardIndex) -> bool {
+    !index.spec.key.iter().any(|(_, kind)| kind.is_special() || kind.is_wildcard())
+}
+
+/// Whether a field of a plain index has one value in each document.
+fn is_scalar(index: &ShardIndex, field: usize) -> bool {
+    arrays_of(index, field).is_empty()
+        && index.spec.key.get(field).is_some_and(|(_, kind)| kind.is_by_value())
+}
+
+/// The conditions, and those around their `$or` if they can narrow a scan of the index. With arrays, these would change the entry
+/// at which a scan finds a document, and so the meaning of a position.
+fn with_outer<'c, 'f>(
+    index: &ShardIndex,
+    conditions: &'c Conditions<'f>,
+) -> impl Iterator<Item = &'c Conditions<'f>> + Clone {
+    let narrows = |_: &&Conditions<'_>| {
+        is_plain(index)
+            && !index.is_multikey()
+            && index.spec.key.iter().any(|(path, _)| conditions.mention(path))
+    };
+    std::iter::once(conditions).chain(conditions.outer.filter(narrows))
+}
+
+/// The bounds of a field that has one value in each document, to which all conditions on it apply.
+fn scalar_bounds(index: &ShardIndex, path: &str, conditions: &Conditions<'_>) -> Bounds {
+    let (read, own) = (&conditions.collation, index.spec.options.collation());
+    // A sparse index that is scanned for missing values would be of no use.
+    let is_usable = |bounds: &Bounds| !index.spec.options.sparse || !bounds.include(&Bson::Null);
+    let known = with_outer(index, conditions);
+    let on_path = known.clone().flat_map(|known| &known.all).filter(|condition| condition.path == path);
+    let of_predicates = on_path.filter_map(|Condition { predicate, .. }| {
+        scalar::bounds(predicate, read, own)
+            .filter(is_usable)
+            .or_else(|| collation::bounds(predicate, read, own))
+    });
+    let ranges = known.flat_map(|known| &known.ranges).filter(|(other, _)| other == path);
+    let of_ranges = ranges.filter_map(|(_, range)| scalar::of_range(range, read, own));
+    let of_ranges = of_ranges.reduce(|a, b| a.intersect(&b)).filter(is_usable);
+    of_predicates.chain(of_ranges).reduce(|a, b| a.intersect(&b)).unwrap_or_else(Bounds::full)
+}
+
+/// See [`IndexAccess::is_wide`].
+fn is_wide(index: &ShardIndex, conditions: &Conditions<'_>, bounds: &[Bounds]) -> bool {
+    let (Some((path, _)), Some(first)) = (index.spec.key.first(), bounds.first()) else { return false };
+    let is_narrowed = |known: &Conditions<'_>| {
+        let narrows = |condition: &Condition<'_>| {
+            condition.path == *path
+                && !scalar::is_wide(condition.predicate)
+                && !matches!(condition.predicate, Predicate::Exists(true))
+        };
+        known.all.iter().any(narrows) || known.ranges.iter().any(|(other, _)| other == path)
+    };
+    match first.is_full() {
+        true => !bounds.iter().all(Bounds::is_full),
+        false => !with_outer(index, conditions).any(is_narrowed),
+    }
+}
+
+/// The regular expressions on those fields of a plain index whose entries have the text.
+fn patterns(index: &ShardIndex, conditions: &Conditions<'_>) -> Vec<FieldPattern> {
+    let pattern = |condition: &Condition<'_>| {
+        let Predicate::Regex(regex) = condition.predicate else { return None };
+        let field = index.spec.key.iter().position(|(path, _)| *path == condition.path)?;
+        has_text(index, field).then(|| FieldPattern { field, regex: regex.clone() })
+    };
+    conditions.all.iter().filter_map(pattern).collect()
+}
+
+fn has_text(index: &ShardIndex, field: usize) -> bool {
+    is_scalar(index, field) && index.spec.id != IndexId(0) && index.spec.options.collation().is_simple()
+}
+
+/// `is_plain` is false for a wildcard index, also in the form that it has for one path.
+fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> Vec<Bounds> {
     let mut chosen: Vec<Chosen> = Vec::new();
     let mut all = Vec::with_capacity(index.spec.key.len());
     let has_all_combinations = special::is_special(index);
     for (field, (path, kind)) in index.spec.key.iter().enumerate() {
         if kind.is_special() {
             all.push(special::bounds(index, path, *kind, conditions));
+            continue;
+        }
+        if is_plain && is_scalar(index, field) {
+            all.push(scalar_bounds(index, path, conditions));
             continue;
         }
         let on_field: Vec<&Condition<'_>> =
@@ -301,34 +381,42 @@ fn may_combine(index: &ShardIndex, earlier: &Chosen, field: usize, group: Group)
     shared.into_iter().all(same_element)
 }
 
-fn arrays_of(index: &ShardIndex, field: usize) -> &[u16] {
+pub(super) fn arrays_of(index: &ShardIndex, field: usize) -> &[u16] {
     index.multikey.get(field).map_or(&[], Vec::as_slice)
 }
 
 /// Whether the bounds are equivalent to the filter. In arrays, the filter may have to check a second predicate.
-fn is_exact(index: &ShardIndex, conditions: &Conditions<'_>) -> bool {
+fn is_exact(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> bool {
+    let (read, own) = (&conditions.collation, index.spec.options.collation());
     let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-    let is_indexed = |condition: &Condition<'_>| {
+    let is_indexed = |Condition { path, predicate, .. }: &Condition<'_>| {
         // Different values can have the same hash or cell.
-        index.spec.key.iter().any(|(path, kind)| *path == condition.path && kind.is_by_value())
-            && !condition.path.split('.').any(is_number)
-            && collation::are_exact(
-                condition.predicate,
-                &conditions.collation,
-                index.spec.options.collation(),
-            )
+        let field = index.spec.key.iter().position(|(name, kind)| name == path && kind.is_by_value());
+        field.filter(|_| !path.split('.').any(is_number)).is_some_and(|field| match predicate {
+            Predicate::Regex(_) => is_plain && has_text(index, field),
+            _ if is_plain && is_scalar(index, field) && !index.spec.options.sparse => {
+                scalar::are_exact(predicate, read, own)
+            }
+            _ => collation::are_exact(predicate, read, own),
+        })
     };
     !conditions.opaque
         && (!index.is_multikey() || conditions.all.len() <= 1)
         && conditions.all.iter().all(is_indexed)
 }
 
-/// The direction in which the scan returns documents in the order of the sort. `None` if there is none.
-fn sort_direction(index: &ShardIndex, bounds: &[Bounds], sort: &SortSpec) -> Option<Direction> {
+/// The direction in which the scan returns documents in the order of the sort. `None` if there is none. The first
+/// `constant` fields count as having a single value.
+fn sort_direction(
+    index: &ShardIndex,
+    bounds: &[Bounds],
+    constant: usize,
+    sort: &SortSpec,
+) -> Option<Direction> {
     let mut wanted = sort.keys.iter().map(|(path, direction)| (path.to_string(), *direction)).peekable();
     let mut scan: Option<Direction> = None;
     for (field, ((path, order), bounds)) in index.spec.key.iter().zip(bounds).enumerate() {
-        let fixed = matches!(&bounds.0[..], [only] if only.is_point());
+        let fixed = field < constant || matches!(&bounds.0[..], [only] if only.is_point());
         let Some((sort_path, sort_order)) = wanted.peek() else { break };
         let is_ordered = order.is_by_value() || (fixed && !order.is_special());
         if sort_path == path && arrays_of(index, field).is_empty() && is_ordered {

@@ -12,21 +12,15 @@ use document::filter::Filter;
 use document::sort::SortSpec;
 use document::{Collation, DocBuf, DocRef, Value, Variables};
 
-use super::{Access, Plan, choose_by_cost, collection_scan, is_hinted, readable};
+use super::{Access, Goal, Plan, collection_scan, is_hinted, readable};
 use crate::Failure;
 use crate::read::{Hint, ReadRequest};
 use crate::shape::Shape;
 use crate::state::ShardState;
-use storage::View;
 
 /// The plan under the restriction of a read. `None` if it has none, or none that can be followed.
-pub(super) fn plan(
-    state: &ShardState,
-    view: &dyn View,
-    request: &ReadRequest,
-    sort: Option<&SortSpec>,
-    limit: Option<u64>,
-) -> Result<Option<Plan>, Failure> {
+pub(super) fn plan(goal: Goal<'_>) -> Result<Option<Plan>, Failure> {
+    let Goal { state, request, .. } = goal;
     let is_filter = request.allowed_indexes.is_empty();
     let allowed = match is_filter {
         true => index_filter(state, request).map(Cow::Owned),
@@ -35,7 +29,7 @@ pub(super) fn plan(
     let Some(allowed) = allowed else { return Ok(None) };
     let is_allowed = |spec: &IndexSpec| allowed.iter().any(|hint| is_hinted(hint, spec));
     let indexes: Vec<_> = readable(state).into_iter().filter(|index| is_allowed(&index.spec)).collect();
-    let plan = choose_by_cost(state, view, &request.filter, sort, limit, &indexes)?;
+    let plan = goal.cheapest(&indexes)?;
     if is_filter || !matches!(plan.access, Access::Collection { .. }) {
         return Ok(Some(plan));
     }

@@ -42,7 +42,7 @@ impl Interval {
         Interval { low, low_inclusive: true, high, high_inclusive: true }
     }
 
-    fn full() -> Interval {
+    pub(super) fn full() -> Interval {
         Interval::closed(Bson::MinKey, Bson::MaxKey)
     }
 
@@ -145,6 +145,22 @@ impl Bounds {
         Bounds(both)
     }
 
+    /// All other values.
+    pub(super) fn complement(&self) -> Bounds {
+        let (mut gaps, mut rest) = (Vec::with_capacity(self.0.len() + 1), Interval::full());
+        for Interval { low, low_inclusive, high, high_inclusive } in self.0.iter().cloned() {
+            let after = Interval { low: high, low_inclusive: !high_inclusive, ..Interval::full() };
+            gaps.push(Interval {
+                high: low,
+                high_inclusive: !low_inclusive,
+                ..std::mem::replace(&mut rest, after)
+            });
+        }
+        gaps.push(rest);
+        gaps.retain(|gap| !gap.is_empty());
+        Bounds(gaps)
+    }
+
     /// Whether the bounds include this value.
     pub(super) fn include(&self, value: &Bson) -> bool {
         !self.intersect(&Bounds::point(value.clone())).0.is_empty()
@@ -176,14 +192,28 @@ impl Bounds {
     pub fn of(predicate: &Predicate) -> Option<Bounds> {
         match predicate {
             Predicate::Eq(value) => equal(value),
-            Predicate::In(list) => one_of(list),
+            Predicate::In(list) => Bounds::of_list(list, Regex::literal_prefix),
             Predicate::Gt(value) | Predicate::Gte(value) | Predicate::Lt(value) | Predicate::Lte(value) => {
                 range(predicate, value)
             }
             Predicate::Exists(false) => equal(&Bson::Null),
-            Predicate::Regex(regex) => Some(matching(regex)),
+            Predicate::Regex(regex) => {
+                Some(Bounds::from_intervals(with_prefix(regex, regex.literal_prefix()).into()))
+            }
             _ => None,
         }
+    }
+
+    /// The bounds of `$in`. `prefix` gives the text with which all matches of a regular expression begin.
+    pub(super) fn of_list(list: &InList, prefix: fn(&Regex) -> Option<String>) -> Option<Bounds> {
+        let mut intervals = Vec::with_capacity(list.values().len());
+        for value in list.values() {
+            intervals.extend(equal(value)?.0);
+        }
+        for regex in list.regexes() {
+            intervals.extend(with_prefix(regex, prefix(regex)));
+        }
+        Some(Bounds::from_intervals(intervals))
     }
 
     /// Whether a predicate is equivalent to its bounds, so that an index entry shows whether its document matches.
@@ -200,7 +230,7 @@ impl Bounds {
 }
 
 /// Whether an entry with this value exists exactly if the document has this value.
-fn is_plain(value: &Bson) -> bool {
+pub(super) fn is_plain(value: &Bson) -> bool {
     match value {
         Bson::Decimal128(number) => !number.to_string().contains("NaN"),
         _ => matches!(
@@ -286,17 +316,6 @@ fn equal(value: &Bson) -> Option<Bounds> {
     }
 }
 
-fn one_of(list: &InList) -> Option<Bounds> {
-    let mut intervals = Vec::with_capacity(list.values().len());
-    for value in list.values() {
-        intervals.extend(equal(value)?.0);
-    }
-    for regex in list.regexes() {
-        intervals.extend(matching(regex).0);
-    }
-    Some(Bounds::from_intervals(intervals))
-}
-
 /// The bounds of a comparison. It only matches values of the same type as its operand.
 fn range(predicate: &Predicate, value: &Bson) -> Option<Bounds> {
     if matches!(value, Bson::Null) && matches!(predicate, Predicate::Gte(_) | Predicate::Lte(_)) {
@@ -320,7 +339,7 @@ fn range(predicate: &Predicate, value: &Bson) -> Option<Bounds> {
 }
 
 /// All values of the type of `value`. `None` for types that are compared with values of other types.
-fn bracket(value: &Bson) -> Option<Interval> {
+pub(super) fn bracket(value: &Bson) -> Option<Interval> {
     let half_open = |low, high| Interval { low, low_inclusive: true, high, high_inclusive: false };
     Some(match value {
         Bson::Double(_) | Bson::Int32(_) | Bson::Int64(_) | Bson::Decimal128(_) => {
@@ -337,21 +356,16 @@ fn bracket(value: &Bson) -> Option<Interval> {
     })
 }
 
-/// The bounds of a regular expression: strings with its literal prefix, or all strings, and the expression itself as a
+/// The values that a regular expression can match: strings with its prefix, or all strings, and the expression itself as a
 /// value.
-fn matching(regex: &Regex) -> Bounds {
-    let mut intervals = Vec::with_capacity(2);
-    let prefix = regex.literal_prefix().unwrap_or_default();
-    let after = after_prefix(&prefix).map_or_else(empty_document, Bson::String);
-    intervals.push(Interval {
-        low: Bson::String(prefix),
-        low_inclusive: true,
-        high: after,
-        high_inclusive: false,
-    });
+pub(super) fn with_prefix(regex: &Regex, prefix: Option<String>) -> [Interval; 2] {
+    let prefix = prefix.unwrap_or_default();
+    let high = after_prefix(&prefix).map_or_else(empty_document, Bson::String);
     let value = Value::Regex { pattern: regex.pattern(), options: regex.options() };
-    intervals.push(Interval::point(value.to_bson()));
-    Bounds::from_intervals(intervals)
+    [
+        Interval { low: Bson::String(prefix), low_inclusive: true, high, high_inclusive: false },
+        Interval::point(value.to_bson()),
+    ]
 }
 
 /// The first string after all strings that start with `prefix`.

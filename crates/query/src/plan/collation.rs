@@ -49,6 +49,11 @@ pub(super) fn are_exact(predicate: &Predicate, read: &Collation, index: &Collati
         }
 }
 
+/// The same for an equality with this value.
+pub(super) fn is_exact_value(value: &Bson, read: &Collation, index: &Collation) -> bool {
+    super::bounds::is_plain(value) && !differs(value, read, index)
+}
+
 /// Whether the filter of a partial index means the same in the read as in the index.
 pub(super) fn is_same_filter(filter: &Filter, read: &Collation, index: &Collation) -> bool {
     read == index || !has_text(filter.root())

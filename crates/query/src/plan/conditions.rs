@@ -5,7 +5,11 @@
 //! their bounds may be combined even if documents have arrays.
 
 use document::Collation;
+use document::expression::FieldRange;
 use document::filter::{Filter, Node, Predicate, TextQuery};
+use document::sort::SortSpec;
+
+use crate::state::ShardIndex;
 
 /// A predicate that every matching document satisfies.
 #[derive(Clone, Debug)]
@@ -34,6 +38,8 @@ impl Group {
 #[derive(Default)]
 pub(super) struct Conditions<'f> {
     pub(super) all: Vec<Condition<'f>>,
+    /// The comparisons in `$expr`, with their dotted paths.
+    pub(super) ranges: Vec<(String, FieldRange<'f>)>,
     /// The branches of each `$or` at the top level.
     pub(super) ors: Vec<&'f [Node]>,
     /// The search of `$text`.
@@ -63,6 +69,20 @@ impl<'f> Conditions<'f> {
         Conditions { outer: Some(outer), ..Conditions::of_node(branch, &outer.collation) }
     }
 
+    /// Whether a condition or a comparison is on this path.
+    pub(super) fn mention(&self, path: &str) -> bool {
+        self.all.iter().any(|condition| condition.path == path)
+            || self.ranges.iter().any(|(other, _)| other == path)
+    }
+
+    /// Whether an index can have bounds from the conditions, or provide the sort. Most have neither, and this is cheap to see.
+    pub(super) fn may_use(&self, index: &ShardIndex, sort: Option<&SortSpec>) -> bool {
+        let sorted = sort.and_then(|sort| sort.keys.first()).map(|(path, _)| path.first());
+        index.spec.key.iter().any(|(path, kind)| {
+            kind.is_wildcard() || kind.is_special() || self.mention(path) || path.split('.').next() == sorted
+        })
+    }
+
     fn collect(&mut self, node: &'f Node, prefix: &str, group: Group) {
         match node {
             Node::And(children) => {
@@ -88,6 +108,11 @@ impl<'f> Conditions<'f> {
                 self.opaque = true;
                 self.text = Some(search);
             }
+            Node::Expr(expression) => {
+                self.opaque = true;
+                self.ranges
+                    .extend(expression.ranges().into_iter().map(|range| (range.path.to_string(), range)));
+            }
             _ => self.opaque = true,
         }
     }
@@ -95,6 +120,7 @@ impl<'f> Conditions<'f> {
     fn add(&mut self, path: String, predicate: &'f Predicate, group: Group) {
         match predicate {
             Predicate::All(predicates) => {
+                self.opaque |= predicates.is_empty();
                 for predicate in predicates {
                     self.add(path.clone(), predicate, group);
                 }

@@ -4,14 +4,15 @@
 //! have not changed since. Its bounds therefore depend on the arrays that the earlier plan knew of, not on those that
 //! this shard has.
 
+use std::sync::Arc;
+
 use base::{Code, Error, IndexId};
-use catalog::IndexState;
 use document::filter::Filter;
 use document::sort::SortSpec;
 use storage::Direction;
 
 use super::conditions::Conditions;
-use super::{Access, IndexAccess, Plan, by_id, is_readable, without_empty};
+use super::{Access, ID_INDEX, IndexAccess, Plan, by_id, is_readable, without_empty};
 use crate::Failure;
 use crate::position::{Mark, Place, Position, ScanPlace, Scanned, UsedIndex};
 use crate::state::{ShardIndex, ShardState};
@@ -37,12 +38,12 @@ pub(super) fn plan(
             if !is_same {
                 return Err(foreign());
             }
-            without_empty(Access::Index(Box::new(access)))
+            without_empty(Access::of_index(access))
         }
         Scanned::Union { or, indexes } if sort.is_none() => union(state, filter, *or, indexes)?,
         Scanned::Union { .. } => return Err(foreign()),
     };
-    Ok(Plan { access, sort_needed: false, rejected: Vec::new() })
+    Ok(Plan::of(access, false))
 }
 
 /// The access path for a position in a scan of documents. All such scans have the same order, so the new one may have
@@ -51,14 +52,13 @@ fn documents(filter: &Filter, sort: Option<&SortSpec>, direction: Direction) -> 
     if let Some(access) = by_id(filter) {
         return Ok(access);
     }
-    let index = ShardIndex::new(catalog::IndexSpec::id_index(), IndexState::Ready);
-    let mut access = IndexAccess::new(&index, &Conditions::of(filter), sort);
+    let mut access = IndexAccess::new(&ID_INDEX, &Conditions::of(filter), sort);
     if sort.is_some() && !(access.provides_sort && access.direction == direction) {
         return Err(foreign());
     }
     access.direction = direction;
     match access.is_bounded() {
-        true => Ok(without_empty(Access::Index(Box::new(access)))),
+        true => Ok(without_empty(Access::of_index(access))),
         false => Ok(Access::Collection { direction, by_insertion: false }),
     }
 }
@@ -68,7 +68,7 @@ fn union(state: &ShardState, filter: &Filter, or: u16, indexes: &[UsedIndex]) ->
     let branches = conditions.ors.get(usize::from(or)).filter(|branches| branches.len() == indexes.len());
     let pairs = branches.ok_or_else(foreign)?.iter().zip(indexes);
     let accesses = pairs.map(|(branch, used)| {
-        index_access(state, used, &Conditions::of_node(branch, filter.collation()), None)
+        index_access(state, used, &Conditions::of_branch(branch, &conditions), None).map(Arc::new)
     });
     Ok(Access::Union { or, accesses: accesses.collect::<Result<_, Failure>>()? })
 }
@@ -81,18 +81,19 @@ fn index_access(
     sort: Option<&SortSpec>,
 ) -> Result<IndexAccess, Failure> {
     let current = if used.id == IndexId(0) {
-        ShardIndex::new(catalog::IndexSpec::id_index(), IndexState::Ready)
+        ID_INDEX.clone()
     } else {
         state.index(used.id).filter(|index| is_readable(index)).ok_or_else(gone)?.clone()
     };
     if used.multikey.len() != current.spec.key.len() {
         return Err(foreign());
     }
-    let repeats = current.is_multikey();
+    let (repeats, has_new_arrays) = (current.is_multikey(), current.multikey != used.multikey);
     let known = ShardIndex { multikey: used.multikey.clone(), ..current };
     let mut access = IndexAccess::new(&known, conditions, sort);
     // A document that has changed since may have more entries than the earlier plan expected.
     access.repeats |= repeats;
+    access.is_exact &= !has_new_arrays;
     Ok(access)
 }
 
@@ -111,13 +112,15 @@ impl Position {
     /// The position after the document that `access` found at `mark`.
     pub(crate) fn in_scan(access: &Access, mark: &Mark) -> Position {
         let (scanned, direction) = match access {
-            Access::Nothing | Access::Document { .. } => (Scanned::Documents, Direction::Forward),
+            Access::Nothing | Access::Document { .. } | Access::Sample { .. } => {
+                (Scanned::Documents, Direction::Forward)
+            }
             Access::Collection { direction, by_insertion: true } => (Scanned::Insertions, *direction),
             Access::Collection { direction, .. } => (Scanned::Documents, *direction),
             Access::Index(access) if access.is_on_id() => (Scanned::Documents, access.direction),
             Access::Index(access) => (Scanned::Index(UsedIndex::of(access)), access.direction),
             Access::Union { or, accesses } => {
-                let indexes = accesses.iter().map(UsedIndex::of).collect();
+                let indexes = accesses.iter().map(|access| UsedIndex::of(access)).collect();
                 (Scanned::Union { or: *or, indexes }, Direction::Forward)
             }
         };

@@ -1,69 +1,193 @@
-//! Estimates the number of entries that a scan would visit, by probes of the index.
+//! Measures access paths by probes of their indexes.
 //!
-//! The planner only needs estimates if it has a choice. Always holds: a probe reads a limited number of entries, so the
-//! cost of planning does not depend on the size of the index.
+//! An entry is read in a small part of the time that its document takes. So the planner can count the entries of the cheapest
+//! path, and of the others until they are known to cost more. Always holds: the entries that the probes of one read visit are
+//! limited, so the cost of planning does not depend on the size of the indexes.
 
-use storage::{Direction, KeyRange, Result, View};
+use std::sync::Arc;
 
-use super::access::IndexAccess;
+use storage::{Cursor, Result, View};
+
+use super::entries::Jumps;
+use super::{Access, IndexAccess};
 use crate::encoding::{self, Count};
 
-/// The maximum number of entries that a probe counts before it extrapolates.
-pub(super) const PROBE_ENTRIES: u64 = 1_000;
-/// The maximum number of ranges that a probe reads before it extrapolates.
-const PROBE_RANGES: usize = 50;
+/// The entries that the probes of a read visit if it needs only a few documents, or if its first plan is probably good.
+pub(super) const ENTRIES_FEW: u64 = 1_000;
+/// The entries that the probes of a read visit at most: one or two milliseconds.
+pub(crate) const ENTRIES_MAX: u64 = 60_000;
+/// The number of entries that are read in the time of one document.
+pub(crate) const ENTRIES_PER_FETCH: u64 = 32;
+/// The same for deciding which probe continues. It is lower, so that no probe costs more than a part of the best plan.
+const PROBED_PER_FETCH: u64 = 8;
+/// The number of entries that a seek counts as.
+const SEEK_ENTRIES: u64 = 16;
+/// The number of ranges after which a probe extrapolates.
+const RANGES_MAX: usize = 50;
+/// The fewest entries that a probe visits in one turn.
+const TURN_ENTRIES_MIN: u64 = 24;
 
 /// The number of documents in the shard.
 pub(super) fn documents(view: &dyn View) -> Result<u64> {
     Ok(Count::decode(view.get(encoding::COUNT_KEY)?.as_deref())?.documents)
 }
 
-/// The number of entries that the scan would visit: counted if there are fewer than `probe`, otherwise guessed from the
-/// bounds.
-pub(super) fn entries(view: &dyn View, access: &IndexAccess, documents: u64, probe: u64) -> Result<f64> {
-    if !access.is_bounded() {
-        return Ok(documents as f64);
-    }
-    let mut counted = 0;
-    let probed = access.ranges.len().min(PROBE_RANGES);
-    for range in access.ranges.iter().take(PROBE_RANGES) {
-        counted += count(view, range, probe - counted)?;
-        if counted >= probe {
-            return Ok(guess(access, documents));
+/// A count of the entries of an access path, which can be continued.
+pub(super) struct Probe<'a> {
+    accesses: &'a [Arc<IndexAccess>],
+    view: &'a Arc<dyn View>,
+    cursor: Option<Box<dyn Cursor>>,
+    /// The access and the range that are being read, and whether the cursor is in that range.
+    at: (usize, usize, bool),
+    ranges_done: usize,
+    jumps: Jumps,
+    /// The entries that were visited, and those of them whose documents the path would fetch.
+    pub(super) entries: u64,
+    pub(super) fetched: u64,
+    pub(super) is_complete: bool,
+}
+
+impl<'a> Probe<'a> {
+    pub(super) fn new(view: &'a Arc<dyn View>, accesses: &'a [Arc<IndexAccess>]) -> Probe<'a> {
+        let (at, jumps) = ((0, 0, false), Jumps::default());
+        Probe {
+            accesses,
+            view,
+            cursor: None,
+            at,
+            ranges_done: 0,
+            jumps,
+            entries: 0,
+            fetched: 0,
+            is_complete: false,
         }
     }
-    Ok(counted as f64 * access.ranges.len() as f64 / probed.max(1) as f64)
-}
 
-/// Whether the scan is known to visit more than `limit` entries. Of a large index, only a part is counted.
-pub(super) fn has_more_entries(view: &dyn View, access: &IndexAccess, limit: u64) -> Result<bool> {
-    let mut counted = 0;
-    for range in &access.ranges {
-        counted += count(view, range, PROBE_ENTRIES.saturating_sub(counted))?;
+    /// A probe of a path that is known to fetch this many documents.
+    pub(super) fn known(view: &'a Arc<dyn View>, fetched: u64) -> Probe<'a> {
+        Probe { fetched, is_complete: true, ..Probe::new(view, &[]) }
     }
-    Ok(counted > limit)
-}
 
-fn count(view: &dyn View, range: &KeyRange, limit: u64) -> Result<u64> {
-    let mut counted = 0;
-    let mut scan = view.scan(range.clone(), Direction::Forward);
-    while counted < limit {
-        match scan.next() {
-            Some(entry) => entry?,
-            None => break,
+    /// The cost of what it has counted, in fetches.
+    pub(super) fn cost(&self) -> u64 {
+        self.fetched + self.entries / ENTRIES_PER_FETCH
+    }
+
+    /// Counts until it has visited this many entries, or all.
+    pub(super) fn advance_to(&mut self, entries: u64) -> Result<()> {
+        while !self.is_complete && self.entries < entries {
+            let (number, position, is_sought) = self.at;
+            let Some(access) = self.accesses.get(number) else {
+                self.is_complete = true;
+                break;
+            };
+            let Some(range) = access.ranges.get(position) else {
+                self.at = (number + 1, 0, false);
+                continue;
+            };
+            if self.ranges_done == RANGES_MAX {
+                self.extrapolate();
+                break;
+            }
+            let cursor = self.cursor.get_or_insert_with(|| Arc::clone(self.view).cursor());
+            if !is_sought {
+                cursor.seek(range.clone(), access.direction);
+                (self.at.2, self.entries) = (true, self.entries + SEEK_ENTRIES);
+            }
+            let Some(pair) = cursor.next()? else {
+                (self.at, self.ranges_done) = ((number, position + 1, false), self.ranges_done + 1);
+                continue;
+            };
+            self.entries += 1;
+            let fields = match access.checks.is_empty() {
+                true => &[],
+                false => encoding::split_index_entry(pair.key, pair.value)?.fields,
+            };
+            match access.rejection(fields).map(|rejection| self.jumps.after(access, &rejection, range)) {
+                None => self.fetched += 1,
+                Some(None) => {}
+                Some(Some(rest)) => {
+                    cursor.seek(rest, access.direction);
+                    self.entries += SEEK_ENTRIES;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn extrapolate(&mut self) {
+        let ranges = self.accesses.iter().map(|access| access.ranges.len() as u64).sum::<u64>();
+        let scale = |counted: u64| counted.saturating_mul(ranges) / RANGES_MAX as u64;
+        (self.entries, self.fetched, self.is_complete) = (scale(self.entries), scale(self.fetched), true);
+    }
+
+    /// The number of documents that the path fetches: counted, or guessed from the count so far and from the bounds.
+    pub(super) fn estimate(&self, documents: u64) -> f64 {
+        let Some(access) = self.accesses.first().filter(|_| !self.is_complete) else {
+            return self.cost() as f64;
         };
-        counted += 1;
+        let floor = self.cost().max(1) as f64;
+        let points = access.point_fields() as i32;
+        let ranges = access.bounded_fields() as i32 - points;
+        // On a logarithmic scale between the count and all documents, each field with single values removes two thirds of
+        // what is left, and each field with ranges one third.
+        floor * (documents as f64 / floor).max(1.0).powf(0.33_f64.powi(points) * 0.67_f64.powi(ranges))
     }
-    Ok(counted)
 }
 
-/// Guesses the number of entries of a scan that has more than a probe counts. Each field with bounds reduces it.
-fn guess(access: &IndexAccess, documents: u64) -> f64 {
-    let floor = PROBE_ENTRIES as f64;
-    let rest = (documents as f64 / floor).max(1.0);
-    let points = access.point_fields() as i32;
-    let ranges = access.bounded_fields() as i32 - points;
-    // On a logarithmic scale between the minimum and all documents, each field with single values removes two thirds of
-    // what is left, and each field with ranges one third.
-    floor * rest.powf(0.33_f64.powi(points) * 0.67_f64.powi(ranges))
+/// Continues the probe that has the lowest cost so far, until that one is complete or all have visited `entries_max` together.
+pub(super) fn race(probes: &mut [Probe<'_>], entries_max: u64) -> Result<()> {
+    let mut visited = 0;
+    while visited < entries_max {
+        let so_far =
+            |probe: &&mut Probe<'_>| (probe.fetched + probe.entries / PROBED_PER_FETCH, probe.is_complete);
+        let Some(probe) = probes.iter_mut().min_by_key(so_far).filter(|probe| !probe.is_complete) else {
+            break;
+        };
+        let turn = (probe.entries / 4).max(TURN_ENTRIES_MIN);
+        probe.advance_to(probe.entries + turn)?;
+        visited += turn;
+    }
+    Ok(())
+}
+
+/// The position of the cheapest path that is known to cost at most this many fetches.
+pub(crate) fn cheapest_within(view: &Arc<dyn View>, paths: &[Access], fetches: u64) -> Result<Option<usize>> {
+    let mut best = None;
+    let mut fetches_max = fetches;
+    for (position, path) in paths.iter().enumerate().filter(|(_, path)| !path.scans().is_empty()) {
+        let mut probe = Probe::new(view, path.scans());
+        while !probe.is_complete && probe.cost() <= fetches_max && probe.entries < ENTRIES_MAX {
+            probe.advance_to(
+                probe.entries + (fetches_max - probe.cost()).max(TURN_ENTRIES_MIN).min(ENTRIES_MAX),
+            )?;
+        }
+        if probe.is_complete && probe.cost() <= fetches_max {
+            (best, fetches_max) = (Some(position), probe.cost());
+        }
+    }
+    Ok(best)
+}
+
+/// Whether the values of a field repeat at the start of a scan, so that it pays to jump from one to the next.
+pub(super) fn has_repeated_values(view: &Arc<dyn View>, access: &IndexAccess, field: usize) -> Result<bool> {
+    const ENTRIES: usize = 128;
+    const VALUES_MAX: usize = ENTRIES / 4;
+    let (mut cursor, mut last, mut values, mut entries) = (Arc::clone(view).cursor(), Vec::new(), 0, 0);
+    for range in access.ranges.iter().take(RANGES_MAX) {
+        cursor.seek(range.clone(), access.direction);
+        while let Some(pair) = cursor.next()? {
+            let fields = encoding::split_index_entry(pair.key, pair.value)?.fields;
+            let value = access.field(field, fields).map_or(fields, |(_, value)| value);
+            if value != last {
+                value.clone_into(&mut last);
+                values += 1;
+            }
+            entries += 1;
+            if entries == ENTRIES {
+                return Ok(values <= VALUES_MAX);
+            }
+        }
+    }
+    Ok(true)
 }

@@ -1,8 +1,8 @@
 //! Index selection: chooses an access path for a filter and a sort.
 //!
 //! The router calls it before it executes a read or looks for the candidates of a write. Always holds: a plan reaches
-//! every matching document of the view. The filter is checked on each document, so a plan determines the speed of a
-//! read, not its result.
+//! every matching document of the view that the read demands. The filter is checked on each document that is returned, so a plan
+//! determines the speed of a read, not its result.
 
 mod access;
 mod allowed;
@@ -10,14 +10,20 @@ mod bounds;
 mod collation;
 mod conditions;
 mod continued;
+mod cost;
 mod coverage;
+mod entries;
 mod estimate;
 mod range;
 mod rings;
+mod scalar;
+mod shortcut;
 mod special;
 mod suggestion;
 mod unusable;
 mod wildcard;
+
+use std::sync::{Arc, LazyLock};
 
 use base::{Code, Error, IndexId};
 use bson::Bson;
@@ -34,6 +40,8 @@ pub(crate) use access::first_field_ranges;
 pub use allowed::{filters, shape_of};
 pub use bounds::{Bounds, Interval};
 pub use coverage::Gap;
+pub(crate) use entries::{EntryOrder, Jumps};
+pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
 pub use suggestion::IndexableFields;
 pub(crate) use unusable::unusable;
 
@@ -43,13 +51,11 @@ use crate::position::Place;
 use crate::read::{Hint, IndexRange, ReadRequest};
 use crate::state::{ShardIndex, ShardState};
 use conditions::Conditions;
+use cost::{Goal, union_of};
 
-/// The maximum number of branches of an `$or` for which a plan has index scans.
-const UNION_BRANCHES_MAX: usize = 50;
-/// The cost of fetching a document, relative to that of reading an index entry.
-const FETCH_COST: f64 = 3.0;
-/// The cost of sorting `n` documents, divided by `n * log2(n)`.
-const SORT_COST: f64 = 0.3;
+/// The documents themselves, as an index.
+static ID_INDEX: LazyLock<ShardIndex> =
+    LazyLock::new(|| ShardIndex::new(IndexSpec::id_index(), IndexState::Ready));
 
 /// An execution plan.
 #[derive(Clone, Debug)]
@@ -60,6 +66,8 @@ pub struct Plan {
     pub sort_needed: bool,
     /// The access paths that were considered and rejected.
     pub rejected: Vec<Access>,
+    /// Whether the executor changes to one of those if this one does not find its documents soon.
+    pub is_tentative: bool,
 }
 
 /// An access path: how a plan reaches the documents.
@@ -82,14 +90,50 @@ pub enum Access {
         by_insertion: bool,
     },
     /// A scan of an index or of ranges of it.
-    Index(Box<IndexAccess>),
+    Index(Arc<IndexAccess>),
     /// Scans of several indexes, one after the other. Each document is returned once.
     Union {
         /// The number of the `$or` in the filter that the scans implement.
         or: u16,
         /// A scan for each branch of the `$or`.
-        accesses: Vec<IndexAccess>,
+        accesses: Vec<Arc<IndexAccess>>,
     },
+    /// Documents that were drawn at random.
+    Sample {
+        /// Their keys, in ascending order.
+        keys: Vec<Bytes>,
+        /// The number of documents from which they were drawn.
+        population: u64,
+    },
+}
+
+impl Plan {
+    /// A plan that had no rivals.
+    pub fn of(access: Access, sort_needed: bool) -> Plan {
+        Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false }
+    }
+}
+
+impl Access {
+    fn of_index(access: IndexAccess) -> Access {
+        Access::Index(Arc::new(access))
+    }
+
+    /// Its scans of indexes.
+    pub fn scans(&self) -> &[Arc<IndexAccess>] {
+        match self {
+            Access::Index(access) => std::slice::from_ref(access),
+            Access::Union { accesses, .. } => accesses,
+            Access::Nothing | Access::Document { .. } | Access::Collection { .. } | Access::Sample { .. } => {
+                &[]
+            }
+        }
+    }
+
+    /// Whether it returns documents in the order of the sort for which it was planned.
+    pub fn provides_sort(&self) -> bool {
+        matches!(self, Access::Index(access) if access.provides_sort)
+    }
 }
 
 /// Whether a hint names this index.
@@ -115,7 +159,7 @@ fn order_of(value: &Bson) -> Bson {
 
 /// Chooses a plan. Fails with `BadValue` if the hint names no index or the position does not belong to this read, and
 /// with `QueryPlanKilled` (175) if the index of the position cannot be read here.
-pub fn plan(state: &ShardState, view: &dyn View, request: &ReadRequest) -> Result<Plan, Failure> {
+pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> Result<Plan, Failure> {
     if request.filter.collation() != request.collation() {
         // The filter that matches everything has no collation of its own.
         let filter = Filter::clone(&request.filter).with_collation(request.collation().clone());
@@ -123,42 +167,38 @@ pub fn plan(state: &ShardState, view: &dyn View, request: &ReadRequest) -> Resul
     }
     let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
     let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
+    let goal = Goal { state, view, request, sort, limit };
     match &request.after.0 {
-        Place::Start => Ok(rings::divide(choose(state, view, request, sort, limit)?, state, request)),
+        Place::Start => Ok(rings::divide(choose(goal)?, state, request)),
         // The hint and the range determine the scan.
         Place::Scan(_) if request.index_range != IndexRange::default() => {
-            let plan = choose(state, view, request, sort, limit)?;
+            let plan = choose(goal)?;
             if plan.sort_needed { Err(continued::foreign()) } else { Ok(plan) }
         }
         Place::Scan(place) => continued::plan(state, &request.filter, sort, place),
         // An index would return documents with equal sort keys in another order than the position's sort.
         Place::Sort(_) if sort.is_some() => {
-            let unsorted = choose(state, view, request, None, None)?;
+            let unsorted = choose(Goal { sort: None, limit: None, ..goal })?;
             Ok(rings::divide(Plan { sort_needed: true, ..unsorted }, state, request))
         }
         Place::Sort(_) => Err(continued::foreign()),
     }
 }
 
-fn choose(
-    state: &ShardState,
-    view: &dyn View,
-    request: &ReadRequest,
-    sort: Option<&SortSpec>,
-    limit: Option<u64>,
-) -> Result<Plan, Failure> {
+fn choose(goal: Goal<'_>) -> Result<Plan, Failure> {
+    let Goal { state, request, sort, .. } = goal;
     if request.index_range != IndexRange::default()
         && !matches!(request.hint, Some(Hint::Name(_) | Hint::Key(_)))
     {
         return Err(range::no_hint().into());
     }
     if matches!(request.filter.root(), Node::False) {
-        return Ok(Plan { access: Access::Nothing, sort_needed: false, rejected: Vec::new() });
+        return Ok(Plan::of(Access::Nothing, false));
     }
     if request.hint.is_none()
         && let Some(access) = by_id(&request.filter)
     {
-        return Ok(Plan { access, sort_needed: false, rejected: Vec::new() });
+        return Ok(Plan::of(access, false));
     }
     if special::is_needed(&request.filter) {
         special::check(state, &readable(state), &request.filter, request.hint.as_ref())?;
@@ -167,14 +207,19 @@ fn choose(
     if is_restricted
         && !special::is_needed(&request.filter)
         && request.index_range == IndexRange::default()
-        && let Some(plan) = allowed::plan(state, view, request, sort, limit)?
+        && let Some(plan) = allowed::plan(goal)?
     {
         return Ok(plan);
     }
     if let Some(hint) = &request.hint {
         return hinted(state, request, sort, hint);
     }
-    choose_by_cost(state, view, &request.filter, sort, limit, &readable(state))
+    let indexes = readable(state);
+    let plain = goal.cheapest(&indexes)?;
+    let is_whole = request.after.0 == Place::Start && request.skip == 0 && request.limit.is_none();
+    let shortcut =
+        if is_whole && !request.filter.is_search() { goal.shortcut(&plain, &indexes)? } else { None };
+    Ok(shortcut.unwrap_or(plain))
 }
 
 /// Whether an index filter of the collection applies to the read.
@@ -212,10 +257,10 @@ fn hinted(
 ) -> Result<Plan, Failure> {
     if let Hint::Natural(direction) = hint {
         let access = collection_scan(state, *direction);
-        return Ok(Plan { access, sort_needed: sort.is_some(), rejected: Vec::new() });
+        return Ok(Plan::of(access, sort.is_some()));
     }
     let indexes = readable(state);
-    let hinted = indexes.iter().filter(|index| is_hinted(hint, &index.spec));
+    let hinted = indexes.iter().copied().filter(|index| is_hinted(hint, &index.spec));
     if hinted.clone().any(|index| hinted.clone().any(|other| index.spec.name != other.spec.name)) {
         let message = "error processing query: planner returned error :: caused by :: Hint matched multiple indexes, must \
                        hint by index name";
@@ -241,15 +286,13 @@ fn hinted(
         return Ok(finish(access, sort, Vec::new()));
     }
     let mut ors = (0..).zip(&conditions.ors);
-    let union = ors.find_map(|(or, branches)| {
-        Some((or, union_of(std::slice::from_ref(index), branches, &conditions, None)?))
-    });
+    let union = ors.find_map(|(or, branches)| Some((or, union_of(&[index], branches, &conditions, None)?)));
     let Some((or, accesses)) = union else {
         let message = "error processing query: planner returned error :: caused by :: No query solutions: the hinted \
                        wildcard index has no path of the filter";
         return Err(Error::new(Code::NO_QUERY_EXECUTION_PLANS, message).into());
     };
-    Ok(Plan { access: Access::Union { or, accesses }, sort_needed: sort.is_some(), rejected: Vec::new() })
+    Ok(Plan::of(Access::Union { or, accesses }, sort.is_some()))
 }
 
 fn collection_scan(state: &ShardState, direction: Direction) -> Access {
@@ -257,10 +300,8 @@ fn collection_scan(state: &ShardState, direction: Direction) -> Access {
 }
 
 /// The index on `_id` and all complete indexes that are not hidden.
-fn readable(state: &ShardState) -> Vec<ShardIndex> {
-    let id_index = ShardIndex::new(IndexSpec::id_index(), IndexState::Ready);
-    let ready = ready(state).filter(|index| !index.spec.options.hidden);
-    std::iter::once(id_index).chain(ready.cloned()).collect()
+fn readable(state: &ShardState) -> Vec<&ShardIndex> {
+    std::iter::once(&*ID_INDEX).chain(ready(state).filter(|index| !index.spec.options.hidden)).collect()
 }
 
 /// All complete indexes except the one on `_id`.
@@ -273,167 +314,9 @@ fn is_readable(index: &ShardIndex) -> bool {
     index.state == IndexState::Ready && index.has_known_keys()
 }
 
-/// An access path with the planner's estimate.
-struct Candidate {
-    access: Access,
-    provides_sort: bool,
-    entries: f64,
-    bounded: bool,
-}
-
-fn choose_by_cost(
-    state: &ShardState,
-    view: &dyn View,
-    filter: &Filter,
-    sort: Option<&SortSpec>,
-    limit: Option<u64>,
-    indexes: &[ShardIndex],
-) -> Result<Plan, Failure> {
-    let conditions = Conditions::of(filter);
-    let mut accesses: Vec<IndexAccess> = indexes
-        .iter()
-        .map(|index| IndexAccess::new(index, &conditions, sort))
-        .filter(IndexAccess::is_useful)
-        .collect();
-    accesses.sort_by(access::by_shape);
-    let ors = (0..).zip(&conditions.ors);
-    // With a limit, the executor stops an ordered scan as soon as its other documents are too far behind.
-    let partial = sort.filter(|_| limit.is_some());
-    let unions =
-        ors.filter_map(|(or, branches)| Some((or, union_of(indexes, branches, &conditions, partial)?)));
-    let unions: Vec<(u16, Vec<IndexAccess>)> = unions.collect();
-    if let ([_], true) = (&accesses[..], unions.is_empty()) {
-        let only = accesses.pop().expect("there is one");
-        return Ok(finish(only, sort, Vec::new()));
-    }
-    if accesses.is_empty() && unions.is_empty() {
-        if let Some(access) = of_few_documents(indexes, &conditions, sort, view)? {
-            return Ok(finish(access, sort, Vec::new()));
-        }
-        let access = collection_scan(state, Direction::Forward);
-        return Ok(Plan { access, sort_needed: sort.is_some(), rejected: Vec::new() });
-    }
-    if let Some(position) = accesses.iter().position(IndexAccess::is_of_one_key) {
-        let only = accesses.remove(position);
-        let rejected = accesses.into_iter().map(|access| Access::Index(Box::new(access)));
-        return Ok(finish(only, sort, rejected.collect()));
-    }
-    let documents = estimate::documents(view)?;
-    let mut probe = estimate::PROBE_ENTRIES;
-    let mut candidates = Vec::with_capacity(accesses.len() + unions.len());
-    for access in accesses {
-        let entries = estimate::entries(view, &access, documents, probe)?;
-        // A path that is known to be much worse than another one needs no better estimate, unless its order may
-        // compensate for that.
-        if sort.is_none() {
-            probe = probe.min(4 * entries as u64 + 20);
-        }
-        let (provides_sort, bounded) = (access.provides_sort, access.is_bounded());
-        candidates.push(Candidate {
-            access: Access::Index(Box::new(access)),
-            provides_sort,
-            entries,
-            bounded,
-        });
-    }
-    for (or, accesses) in unions {
-        let mut entries = 0.0;
-        for access in &accesses {
-            let visited = estimate::entries(view, access, documents, probe)?;
-            entries += match limit {
-                Some(limit) if access.provides_sort => visited.min(2.0 * limit as f64),
-                _ => visited,
-            };
-        }
-        candidates.push(Candidate {
-            access: Access::Union { or, accesses },
-            provides_sort: false,
-            entries,
-            bounded: true,
-        });
-    }
-    Ok(cheapest(candidates, sort.is_some(), limit))
-}
-
-/// The scan of a whole sparse or partial index that has every matching document, but only few others.
-fn of_few_documents(
-    indexes: &[ShardIndex],
-    conditions: &Conditions<'_>,
-    sort: Option<&SortSpec>,
-    view: &dyn View,
-) -> Result<Option<IndexAccess>, Failure> {
-    let leaves_out =
-        |index: &&ShardIndex| index.spec.options.sparse || index.spec.options.partial_filter.is_some();
-    for index in indexes.iter().filter(leaves_out) {
-        let access = IndexAccess::new(index, conditions, sort);
-        if access.gap.is_none() {
-            let worthwhile = estimate::documents(view)? as f64 / FETCH_COST;
-            if !estimate::has_more_entries(view, &access, worthwhile as u64)? {
-                return Ok(Some(access));
-            }
-        }
-    }
-    Ok(None)
-}
-
-/// An index scan for each branch of an `$or`. `None` if a branch has none.
-///
-/// With `sort`, a scan is preferred that provides this order if another one has as many single values.
-fn union_of(
-    indexes: &[ShardIndex],
-    branches: &[Node],
-    outer: &Conditions<'_>,
-    sort: Option<&SortSpec>,
-) -> Option<Vec<IndexAccess>> {
-    if branches.len() > UNION_BRANCHES_MAX {
-        return None;
-    }
-    branches
-        .iter()
-        .map(|branch| {
-            let conditions = Conditions::of_branch(branch, outer);
-            let accesses = indexes.iter().map(|index| IndexAccess::new(index, &conditions, sort));
-            let complete = accesses.filter(|access| access.gap.is_none() && access.is_bounded());
-            let is_ordered = |a: &IndexAccess, b: &IndexAccess| b.provides_sort.cmp(&a.provides_sort);
-            complete.min_by(|a, b| {
-                let by_points = b.point_fields().cmp(&a.point_fields());
-                by_points.then_with(|| is_ordered(a, b)).then_with(|| access::by_shape(a, b))
-            })
-        })
-        .collect()
-}
-
-fn cheapest(mut candidates: Vec<Candidate>, sorted: bool, limit: Option<u64>) -> Plan {
-    let fewest = candidates.iter().map(|candidate| candidate.entries).fold(f64::INFINITY, f64::min);
-    let cost = |candidate: &Candidate| {
-        let entries = candidate.entries;
-        let ordered = candidate.provides_sort || !sorted;
-        // With a limit, an ordered scan ends early. The more of its documents match, the earlier it ends.
-        let visited = match limit {
-            Some(limit) if ordered => entries.min(limit as f64 * entries / fewest.max(1.0)),
-            _ => entries,
-        };
-        let sort_cost = if ordered { 0.0 } else { entries * (entries + 2.0).log2() * SORT_COST };
-        visited * FETCH_COST + sort_cost + if candidate.bounded { 0.0 } else { f64::EPSILON }
-    };
-    let best = (0..candidates.len())
-        .min_by(|&a, &b| cost_at(&candidates, a, &cost).total_cmp(&cost_at(&candidates, b, &cost)))
-        .expect("there is a candidate");
-    let chosen = candidates.remove(best);
-    Plan {
-        sort_needed: sorted && !chosen.provides_sort,
-        access: without_empty(chosen.access),
-        rejected: candidates.into_iter().map(|candidate| candidate.access).collect(),
-    }
-}
-
-fn cost_at(candidates: &[Candidate], position: usize, cost: &dyn Fn(&Candidate) -> f64) -> f64 {
-    candidates.get(position).map_or(f64::INFINITY, cost)
-}
-
 fn finish(access: IndexAccess, sort: Option<&SortSpec>, rejected: Vec<Access>) -> Plan {
     let sort_needed = sort.is_some() && !access.provides_sort;
-    Plan { access: without_empty(Access::Index(Box::new(access))), sort_needed, rejected }
+    Plan { rejected, ..Plan::of(without_empty(Access::of_index(access)), sort_needed) }
 }
 
 /// Contradictory bounds leave nothing to scan.

@@ -56,7 +56,7 @@ pub(super) fn divide(plan: Plan, state: &ShardState, request: &ReadRequest) -> P
         return plan;
     }
     match index.and_then(|index| scan(index, &request.filter, near, sort, request)) {
-        Some(access) => Plan { access: Access::Index(Box::new(access)), ..plan },
+        Some(access) => Plan { access: Access::of_index(access), ..plan },
         None => plan,
     }
 }

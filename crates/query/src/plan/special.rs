@@ -74,7 +74,7 @@ pub(super) fn is_needed(filter: &Filter) -> bool {
 /// `$near` in a time series.
 pub(super) fn check(
     state: &ShardState,
-    indexes: &[ShardIndex],
+    indexes: &[&ShardIndex],
     filter: &Filter,
     hint: Option<&Hint>,
 ) -> Result<()> {
@@ -87,7 +87,7 @@ pub(super) fn check(
         }
         let has_text = |index: &&ShardIndex| index.spec.options.text.is_some();
         let is_hidden = || state.indexes.iter().filter(has_text).any(|index| index.spec.options.hidden);
-        let index = indexes.iter().find(has_text).ok_or_else(|| match is_hidden() {
+        let index = indexes.iter().copied().find(has_text).ok_or_else(|| match is_hidden() {
             true => no_plan("need exactly one text index for $text query"),
             false => no_text_index(),
         })?;
@@ -96,7 +96,7 @@ pub(super) fn check(
     filter.near().map_or(Ok(()), |(path, near)| check_near(indexes, &path.to_string(), near))
 }
 
-fn check_text(index: &ShardIndex, indexes: &[ShardIndex], filter: &Filter) -> Result<()> {
+fn check_text(index: &ShardIndex, indexes: &[&ShardIndex], filter: &Filter) -> Result<()> {
     let conditions = Conditions::of(filter);
     let is_usable = |conditions: &Conditions<'_>| {
         let mut prefix = index.spec.key.iter().take_while(|(_, kind)| *kind != KeyKind::Text);
@@ -119,7 +119,7 @@ fn check_text(index: &ShardIndex, indexes: &[ShardIndex], filter: &Filter) -> Re
             let access = super::IndexAccess::new(index, &conditions, None);
             access.gap.is_none() && access.is_bounded()
         };
-        if !is_usable(&conditions) && !indexes.iter().any(is_indexed) {
+        if !is_usable(&conditions) && !indexes.iter().copied().any(is_indexed) {
             return Err(no_plan(
                 "Failed to produce a solution for TEXT under OR - other non-TEXT clauses under OR have to be indexed as \
                  well.",
@@ -129,7 +129,7 @@ fn check_text(index: &ShardIndex, indexes: &[ShardIndex], filter: &Filter) -> Re
     Ok(())
 }
 
-fn check_near(indexes: &[ShardIndex], path: &str, near: &Near) -> Result<()> {
+fn check_near(indexes: &[&ShardIndex], path: &str, near: &Near) -> Result<()> {
     let grids = indexes.iter().flat_map(|index| {
         let on_path = index.spec.key.iter().filter(move |(field, _)| field == path);
         on_path.filter_map(move |(_, kind)| index.spec.grid(*kind))

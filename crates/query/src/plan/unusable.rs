@@ -8,7 +8,8 @@ use document::filter::Node;
 use document::sort::SortSpec;
 
 use super::conditions::Conditions;
-use super::{Access, Gap, IndexAccess, Plan, UNION_BRANCHES_MAX, collation, readable, ready, union_of};
+use super::cost::UNION_BRANCHES_MAX;
+use super::{Gap, IndexAccess, Plan, collation, readable, ready, union_of};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
@@ -33,16 +34,11 @@ pub(crate) fn unusable<'s>(
 }
 
 fn uses(plan: &Plan, index: &ShardIndex) -> bool {
-    let is_same = |access: &IndexAccess| access.index.spec.id == index.spec.id;
-    match &plan.access {
-        Access::Index(access) => is_same(access),
-        Access::Union { accesses, .. } => accesses.iter().any(is_same),
-        Access::Nothing | Access::Document { .. } | Access::Collection { .. } => false,
-    }
+    plan.access.scans().iter().any(|access| access.index.spec.id == index.spec.id)
 }
 
 /// `None` if the index is usable, or has nothing to do with the read. `indexes` are all that the planner knows.
-fn reason(index: &ShardIndex, request: &ReadRequest, indexes: &[ShardIndex]) -> Option<&'static str> {
+fn reason(index: &ShardIndex, request: &ReadRequest, indexes: &[&ShardIndex]) -> Option<&'static str> {
     let root = request.filter.root();
     let sort = request.sort.as_deref().filter(|sort| has_sort_field(index, sort));
     let whole = Conditions::of_node(root, request.collation());

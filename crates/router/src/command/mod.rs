@@ -251,6 +251,9 @@ pub struct ScanCommand {
     /// its part of the pipeline.
     #[cbor(n(10), default)]
     pub rearranged: bool,
+    /// The stages that the shard applies to the documents of `read`. From cluster version 5 on, they take the place of `pipeline`.
+    #[n(11)]
+    pub stages: Option<Vec<query::tree::StageSpec>>,
 }
 
 /// The limits of one batch of a scan.

@@ -84,7 +84,7 @@ impl PlanRecorder {
         match &plan.access {
             Access::Nothing => self.add_stage(PlanStage::Nothing),
             Access::Document { .. } => self.add_stage(PlanStage::Lookup),
-            Access::Collection { .. } => self.add_stage(PlanStage::CollectionScan),
+            Access::Collection { .. } | Access::Sample { .. } => self.add_stage(PlanStage::CollectionScan),
             Access::Index(access) => self.add_index(&key_pattern(access)),
             Access::Union { accesses, .. } => {
                 accesses.iter().for_each(|access| self.add_index(&key_pattern(access)))

@@ -160,6 +160,7 @@ pub(crate) fn scan_of(command: FindCommand, size: &BatchSize) -> (ScanCommand, b
         tail_wait_ms: None,
         annotated: false,
         rearranged: false,
+        stages: None,
     };
     (scan, command.single_batch)
 }

@@ -7,6 +7,7 @@ use base::Result;
 use bson::{Bson, Document, doc};
 use catalog::CollectionRecord;
 use document::pipeline::Pipeline;
+use query::tree::PlanTree;
 
 use super::Coordinator;
 use crate::OperationContext;
@@ -14,7 +15,6 @@ use crate::cluster::resolve::{Place, places_of, places_of_read};
 use crate::command::{CountCommand, ExplainCommand, Verbosity};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
-use crate::shard_service::divide::divide;
 
 impl Coordinator {
     /// Asks every affected shard for its plan, and combines the plans.
@@ -27,8 +27,9 @@ impl Coordinator {
     ) -> Result<OperationReply> {
         let places = match (&command, command.read()) {
             (ExplainCommand::Aggregate(command), _) => {
-                let pipeline = Pipeline::parse(&command.pipeline, &command.read.parse_variables())?;
-                places_of(record, &divide(pipeline).filter)
+                let (given, variables) = (&command.pipeline, command.read.parse_variables());
+                let pipeline = Pipeline::parse_in_order(given, &variables)?;
+                places_of(record, &PlanTree::new(given, pipeline, command.read.clone(), &variables)?.filter)
             }
             (_, Some(read)) => places_of_read(record, read)?,
             (_, None) => Vec::new(),

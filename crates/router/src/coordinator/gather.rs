@@ -16,10 +16,11 @@ use base::limits::BATCH_BYTES_MAX;
 use base::{Code, Error, NodeId, Reservation, Result, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionRecord;
-use document::filter::is_by_distance;
+use document::filter::{Filter, is_by_distance};
 use document::pipeline::Row;
 use document::{DocBuf, HashRange, ShardKey};
 use query::execute::HashScope;
+use query::tree::Merge;
 
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of};
@@ -28,7 +29,6 @@ use crate::command::{CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply,
 use crate::context::read_time::ReadAt;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, ShardClient, unexpected};
-use crate::shard_service::divide::Divided;
 
 /// Minimum bytes of a part's batch, however many parts there are.
 const PART_BYTES_MIN: usize = 256 * 1024;
@@ -178,14 +178,13 @@ impl Gather {
         client: &Arc<ShardClient>,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
-        divided: &Divided,
+        (filter, merge): (&Filter, Merge),
         scan: ScanCommand,
     ) -> Gather {
-        let mut gather = Gather::new(client, cx, record, places_of(record, &divided.filter), scan);
-        gather.sorted = divided.sort.is_some();
-        gather.grouped = divided.groups;
-        gather.is_annotated = divided.is_annotated();
-        gather.scan.annotated = gather.is_annotated;
+        let mut gather = Gather::new(client, cx, record, places_of(record, filter), scan);
+        gather.sorted = merge == Merge::Sorted;
+        gather.grouped = merge == Merge::Complete;
+        gather.is_annotated = gather.scan.annotated;
         gather
     }
 
@@ -385,8 +384,7 @@ impl Gather {
         if self.needs_more() {
             return None;
         }
-        let first = |part: &'_ Part| part.buffer.front().map(|(key, _)| key.clone());
-        parts.filter_map(|(at, part)| Some((first(part)?, at))).min().map(|(_, at)| at)
+        parts.filter_map(|(at, part)| Some((&part.buffer.front()?.0, at))).min().map(|(_, at)| at)
     }
 
     /// The size of the batch that each part is asked for.

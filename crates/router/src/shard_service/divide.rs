@@ -1,7 +1,7 @@
-//! Divides an aggregation pipeline between the shards and the coordinator.
+//! Divides an aggregation pipeline between the shards and the coordinator, in a cluster before version 5.
 //!
-//! The shard service and the coordinator divide the same pipeline with the same result. The shard service executes
-//! its part, and the coordinator the rest.
+//! There, the shard service and the coordinator divide the same pipeline, and nodes of every such version must have the same result.
+//! So this never changes. Later clusters use `query::tree`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,10 +62,16 @@ pub(crate) fn divide(pipeline: Pipeline) -> Divided {
 
 /// As [`divide`], on a shard, which knows the indexes of its collection.
 pub(crate) fn divide_on_shard(mut pipeline: Pipeline, place: Option<&Place>) -> Result<Divided> {
-    if let (Some(Stage::GeoNear(stage)), Some(place)) = (pipeline.stages.first_mut(), place) {
-        stage.choose_key(&place.location_fields())?;
-    }
+    choose_key(&mut pipeline.stages, place)?;
     Ok(divide(pipeline))
+}
+
+/// Lets a leading `$geoNear` find its field among the indexes of the collection.
+pub(crate) fn choose_key(stages: &mut [Stage], place: Option<&Place>) -> Result<()> {
+    match (stages.first_mut(), place) {
+        (Some(Stage::GeoNear(stage)), Some(place)) => stage.choose_key(&place.location_fields()),
+        _ => Ok(()),
+    }
 }
 
 /// Assigns the search of a `$geoNear` to the shards, and what `divide` does of the stages after it. `router` are the

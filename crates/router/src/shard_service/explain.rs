@@ -3,18 +3,19 @@
 use base::{Namespace, Result};
 use bson::{Bson, Document, doc};
 use document::DocBuf;
-use document::filter::Node;
-use document::pipeline::{Pipeline, Stage};
+use document::pipeline::Pipeline;
+use query::demand::Demand;
 use query::execute::{Counters, FindExecutor, Progress, Slice};
 use query::explain::{execution_stats, query_planner, unusable_indexes};
 use query::plan::{Access, Plan, has_index_filter};
 use query::read::ReadRequest;
+use query::tree::{PlanTree, ShardStages};
 
 use super::ShardService;
 use crate::OperationContext;
-use crate::cluster::resolve::Place;
+use crate::cluster::resolve::{Place, sole_place};
 use crate::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
-use crate::shard_service::divide::divide_on_shard;
+use crate::shard_service::divide::choose_key;
 
 /// Is called for each document that an explained read finds.
 pub(super) type Observe<'o> = &'o mut (dyn FnMut(&DocBuf) -> Result<()> + Send);
@@ -48,28 +49,31 @@ impl ShardService {
         command: &AggregateCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
-        let mut request = self.cluster.parse_read(cx, place, &command.read)?;
-        let pipeline = Pipeline::parse(&command.pipeline, &request.context.variables)?;
-        let divided = divide_on_shard(pipeline, place)?;
-        let taken = match divided.shard.first() {
-            // Its filter and its order are not stages of their own.
-            Some(Stage::GeoNear(_)) => 0,
-            _ => {
-                usize::from(!matches!(divided.filter.root(), Node::True))
-                    + usize::from(divided.sort.is_some())
-            }
-        };
-        (request.filter, request.sort, request.limit) = (divided.filter, divided.sort, divided.limit);
-        // The shard takes at most a leading $match and $sort from the pipeline. The plan shows their arguments.
-        let read = ReadSpec {
-            filter: stage_argument(&command.pipeline, "$match")?,
-            sort: command.pipeline.get(..taken).map_or(Ok(None), |taken| stage_argument(taken, "$sort"))?,
-            limit: request.limit,
-            collation: command.read.collation.clone(),
-            ..ReadSpec::default()
-        };
+        let variables = self.cluster.read_context(cx, place, &command.read).variables;
+        let pipeline = Pipeline::parse_in_order(&command.pipeline, &variables)?;
+        let tree = PlanTree::new(&command.pipeline, pipeline, command.read.clone(), &variables)?;
+        let mut read = tree.read.clone();
+        if place.is_some_and(|place| sole_place(&place.record).is_none()) {
+            // The documents to skip may be in any shard.
+            (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
+        }
+        let mut request = self.cluster.parse_read(cx, place, &read)?;
+        let mut part = ShardStages::parse(&tree.shard, &variables)?;
+        choose_key(&mut part.stages, place)?;
+        part.direct(&mut request);
         let target = (place, &command.namespace);
-        let read = self.explain_read(cx, target, (&read, request), verbosity, &mut |_| Ok(())).await?;
+        let mut explained =
+            self.explain_read(cx, target, (&read, request), verbosity, &mut |_| Ok(())).await?;
+        if let Ok(planner) = explained.get_document_mut("queryPlanner") {
+            planner.insert("psdbPlan", tree.describe());
+        }
+        // The other stages are listed as the client wrote them.
+        let is_in_read = |(stage, name): &(&Bson, &&str)| {
+            stage.as_document().is_some_and(|stage| stage.contains_key(name))
+        };
+        let has_filter = command.pipeline.iter().zip(&["$match"]).filter(is_in_read).count();
+        let sorts = command.pipeline.iter().skip(has_filter).zip(&["$sort"]).filter(is_in_read).count();
+        let (read, taken) = (explained, has_filter + sorts);
         let later: Vec<Bson> = command.pipeline.iter().skip(taken).cloned().collect();
         if later.is_empty() {
             return Ok(read);
@@ -121,7 +125,7 @@ impl ShardService {
             stats
         };
         let Some((shard, mut executor)) = executor else {
-            let plan = Plan { access: Access::Nothing, sort_needed: false, rejected: Vec::new() };
+            let plan = Plan::of(Access::Nothing, false);
             let mut reply = explanation(&plan);
             if verbosity > Verbosity::QueryPlanner {
                 reply.insert("executionStats", execution(&plan, &Counters::default(), 0));
@@ -131,7 +135,8 @@ impl ShardService {
         let started = self.cluster.clock.monotonic();
         let mut reply = explanation(executor.plan());
         if verbosity > Verbosity::QueryPlanner {
-            let bytes = self.run_to_end(cx, shard, &mut executor, observe).await?;
+            let bytes =
+                self.run_to_end(cx, shard, &mut executor, request.demand == Demand::Number, observe).await?;
             let elapsed = self.cluster.clock.monotonic().since(started);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
             let counters = executor.counters();
@@ -148,15 +153,17 @@ impl ShardService {
         cx: &OperationContext,
         shard: base::ShardId,
         executor: &mut FindExecutor,
+        only_counts: bool,
         observe: Observe<'_>,
     ) -> Result<i64> {
         let mut documents = Vec::new();
         let mut bytes = 0;
         loop {
-            let progress = self.cluster.step(
-                shard,
-                executor.next_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut documents),
-            )?;
+            let outcome = match only_counts {
+                true => executor.count_batch(Slice::EXAMINED_DEFAULT).map(|(_, progress)| progress),
+                false => executor.next_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut documents),
+            };
+            let progress = self.cluster.step(shard, outcome)?;
             for document in documents.drain(..) {
                 observe(&document)?;
                 bytes += document.bytes().len() as i64;
@@ -167,12 +174,6 @@ impl ShardService {
             self.cluster.yield_and_check_deadline(cx).await?;
         }
     }
-}
-
-/// The argument of the first stage called `name`, if it is one of the first two stages.
-fn stage_argument(pipeline: &[Bson], name: &str) -> Result<Option<DocBuf>> {
-    let argument = |stage: &Bson| stage.as_document()?.get_document(name).ok().cloned();
-    pipeline.iter().take(2).find_map(argument).map(|document| DocBuf::encode(&document)).transpose()
 }
 
 /// The hashes by which clients recognise reads of the same shape. The key also depends on the indexes that the shape cannot use.

@@ -29,7 +29,8 @@ impl ShardService {
         // Without a filter, a count reads the number of documents and scans nothing.
         let scans = !matches!(request.filter.root(), Node::True) || request.hint.is_some();
         let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
-        let request = Box::new(ReadRequest { skip: 0, limit, ..*request });
+        let request =
+            Box::new(ReadRequest { skip: 0, limit, demand: query::demand::Demand::Number, ..*request });
         let shown = ReadSpec { skip: 0, limit: None, projection: None, ..read.clone() };
         let target = (place.filter(|_| scans), namespace);
         let mut explained =

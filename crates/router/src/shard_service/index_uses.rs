@@ -40,11 +40,7 @@ impl IndexUses {
         let count = |access: &IndexAccess| {
             self.counter(shard, &access.index.spec).reads.fetch_add(1, Ordering::Relaxed);
         };
-        match access {
-            Access::Index(access) => count(access),
-            Access::Union { accesses, .. } => accesses.iter().for_each(count),
-            Access::Nothing | Access::Document { .. } | Access::Collection { .. } => {}
-        }
+        access.scans().iter().for_each(|scan| count(scan));
     }
 
     /// How often reads of the shard have used these indexes.

@@ -25,6 +25,7 @@ mod prepare;
 mod read;
 mod scan;
 pub(crate) mod search;
+mod searched;
 mod seek;
 pub(crate) mod statistics;
 mod tail;

@@ -4,6 +4,7 @@ use base::Result;
 use bson::Bson;
 use document::filter::Node;
 use document::path::Path;
+use query::demand::Demand;
 use query::execute::{Distinct, Progress, Slice, collection_count};
 
 use super::ShardService;
@@ -20,7 +21,8 @@ impl ShardService {
         place: Option<&Place>,
         command: &CountCommand,
     ) -> Result<u64> {
-        let request = self.cluster.parse_read(cx, place, &command.read)?;
+        let mut request = self.cluster.parse_read(cx, place, &command.read)?;
+        request.demand = Demand::Number;
         let Some(place) = place else { return Ok(0) };
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
             let Some((view, _)) = self.view(cx, place).await? else { return Ok(0) };
@@ -50,7 +52,8 @@ impl ShardService {
         place: Option<&Place>,
         command: &DistinctCommand,
     ) -> Result<Vec<Bson>> {
-        let request = self.cluster.parse_read(cx, place, &command.read)?;
+        let mut request = self.cluster.parse_read(cx, place, &command.read)?;
+        request.demand = Demand::Values(command.key.clone());
         let mut distinct = Distinct::new(Path::parse_bounded(&command.key)?);
         let Some(place) = place else { return Ok(Vec::new()) };
         let context = request.context.clone();

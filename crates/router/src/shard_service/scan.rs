@@ -10,13 +10,16 @@ use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
 use bytes::Bytes;
 use document::filter::Filter;
-use document::pipeline::{Pipeline, Row, Runner};
+use document::pipeline::{Pipeline, Row, Runner, Stage};
 use document::projection::Projection;
 use document::{DocBuf, EvalContext};
 use query::Failure;
+use query::demand::Demand;
 use query::execute::{FindExecutor, Progress, Ranked, Slice};
+use query::plan::Access;
 use query::position::Position;
 use query::state::ShardState;
+use query::tree::ShardStages;
 use replica::ReadView;
 
 use super::ShardService;
@@ -24,7 +27,7 @@ use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::cursor::OpenCursor;
-use crate::shard_service::divide::divide_on_shard;
+use crate::shard_service::divide::{choose_key, divide_on_shard};
 
 /// The rest of a scan.
 pub(crate) struct ScanCursor {
@@ -43,6 +46,10 @@ pub(crate) struct ScanCursor {
 
 /// Maximum number of groups that are returned in one step.
 const DRAINED_ROWS: usize = 256;
+/// Maximum number of counted documents that stages get in one step.
+const COUNTED_ROWS: u64 = 16_384;
+/// What stages get for a document of which they need no field.
+const EMPTY_DOCUMENT: &[u8] = &[5, 0, 0, 0, 0];
 
 /// What a scan does with the documents that it finds.
 struct Output {
@@ -58,6 +65,8 @@ struct Output {
     stages: Option<Runner>,
     /// Whether these stages group, so that there are no results before the end.
     groups: bool,
+    /// If they only count: the documents that were counted and not passed to them yet, and whether these are the last.
+    counted: Option<(u64, Progress)>,
     /// Whether all documents have been grouped, so that the groups can be returned.
     is_grouped: bool,
     /// Whether the results have this metadata too, for the router's stages.
@@ -97,7 +106,7 @@ impl ShardService {
         place: Option<&Place>,
         command: &ScanCommand,
     ) -> Result<Option<Box<ScanCursor>>> {
-        if !command.pipeline.is_empty() {
+        if !command.pipeline.is_empty() || command.stages.is_some() {
             self.cluster.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
@@ -133,39 +142,58 @@ impl ShardService {
             let message = "$expr cannot be used with a positional projection";
             return Err(Error::new(base::Code::QUERY_FEATURE_NOT_ALLOWED, message));
         }
-        let (mut stages, mut groups, mut is_annotated) = (None, false, false);
-        if !command.pipeline.is_empty() {
+        let (mut part, mut is_annotated) = (ShardStages::default(), false);
+        if let Some(stages) = &command.stages {
+            (part, is_annotated) =
+                (ShardStages::parse(stages, &request.context.variables)?, command.annotated);
+            choose_key(&mut part.stages, place)?;
+            part.direct(&mut request);
+        } else if !command.pipeline.is_empty() {
             request.context.variables.keeps_order = !command.rearranged;
             let stages_given = Pipeline::parse(&command.pipeline, &request.context.variables)?;
             let divided = divide_on_shard(stages_given, place)?;
-            (groups, is_annotated) = (divided.groups, command.annotated || divided.is_annotated());
-            (request.filter, request.sort) = (divided.filter, divided.sort);
+            is_annotated = command.annotated || divided.is_annotated();
+            (request.filter, request.sort, part.stages) = (divided.filter, divided.sort, divided.shard);
             request.limit = smaller(request.limit, divided.limit);
-            stages = (!divided.shard.is_empty()).then(|| Runner::new(&divided.shard));
         }
         let Some((place, (view, state))) = shard else { return Ok(None) };
         let is_search = request.filter.is_search();
         let transforms = projection.is_some()
             || command.read.return_key
             || command.read.show_record_id
-            || stages.is_some()
+            || !part.stages.is_empty()
             || is_annotated;
-        let output = (transforms || is_search || command.ranked).then(|| Output {
+        let counts = request.demand == Demand::Number && part.is_blocking();
+        let mut output = (transforms || is_search || command.ranked).then(|| Output {
             is_search,
             filter: Arc::clone(&request.filter),
             projection,
             returns_key: command.read.return_key,
             shows_record_id: command.read.show_record_id,
-            stages,
-            groups,
+            stages: None,
+            groups: part.is_blocking(),
+            counted: None,
             is_grouped: false,
             is_annotated,
             context: request.context.clone(),
         });
+        let executor = self.start_on(cx, place, view, &state, request)?;
+        if let Some(output) = output.as_mut().filter(|_| !part.stages.is_empty()) {
+            if let (Access::Sample { population: all, .. }, [Stage::PartialSample { population, .. }]) =
+                (&executor.plan().access, &mut part.stages[..])
+            {
+                *population = Some(*all);
+            }
+            if counts {
+                let stored = self.cluster.step(place.shard, executor.stored_count())?;
+                output.counted = Some(stored.map_or((0, Progress::Paused), |all| (all, Progress::Done)));
+            }
+            output.stages = Some(Runner::new(&part.stages));
+        }
         Ok(Some(Box::new(ScanCursor {
             place: place.clone(),
             replica: self.cluster.host.shard(place.shard).map(|replica| replica.replica()),
-            executor: self.start_on(cx, place, view, &state, request)?,
+            executor,
             output: output.map(Box::new),
             ranked: command.ranked,
             view_since,
@@ -306,7 +334,7 @@ impl ScanCursor {
             return self.executor.next_batch(slice, &mut reply.documents);
         };
         let mut out = Vec::new();
-        let progress = output.process(&mut self.executor, slice, &mut out)?;
+        let progress = output.process(&mut self.executor, slice, self.ranked, &mut out)?;
         for (document, sort_key) in out {
             reply.documents.push(document);
             if self.ranked {
@@ -323,19 +351,21 @@ impl Output {
         &mut self,
         executor: &mut FindExecutor,
         slice: &Slice,
+        ranked: bool,
         out: &mut Vec<(DocBuf, Bytes)>,
     ) -> Result<Progress, Failure> {
         if self.is_grouped {
             return self.drain(slice.documents_max.min(DRAINED_ROWS), out);
         }
         if !self.groups {
-            return self.transform(executor, slice, out);
+            return self.transform(executor, slice, ranked, out);
         }
-        let mut found = Vec::new();
-        let progress = executor.next_ranked_batch(&Slice::examining(slice.examined_max), &mut found)?;
-        for Ranked { document, sort_key, .. } in found {
-            self.add(document, &sort_key, out)?;
-        }
+        let progress = match self.counted {
+            Some(counted) => self.count(executor, counted, slice, out)?,
+            None => executor.visit(&Slice::examining(slice.examined_max), false, |found| {
+                self.add(found.document, &found.sort_key, out).map(|()| true)
+            })?,
+        };
         if progress == Progress::Done {
             self.is_grouped = true;
             self.stages.iter_mut().try_for_each(Runner::finish)?;
@@ -344,44 +374,55 @@ impl Output {
         Ok(progress)
     }
 
+    /// Gives the stages an empty row for each of the next documents.
+    fn count(
+        &mut self,
+        executor: &mut FindExecutor,
+        counted: (u64, Progress),
+        slice: &Slice,
+        out: &mut Vec<(DocBuf, Bytes)>,
+    ) -> Result<Progress, Failure> {
+        let (left, progress) =
+            if counted.1 == Progress::Done { counted } else { executor.count_batch(slice.examined_max)? };
+        let now = if progress == Progress::Done { left.min(COUNTED_ROWS) } else { left };
+        for _ in 0..now {
+            self.add(DocBuf::from_validated(Bytes::from_static(EMPTY_DOCUMENT)), &Bytes::new(), out)?;
+        }
+        self.counted = Some((left - now, progress));
+        Ok(if left > now { Progress::Paused } else { progress })
+    }
+
     /// Finds and processes one document after the other, because the slice limits the results: a small document may have
     /// a large one.
     fn transform(
         &mut self,
         executor: &mut FindExecutor,
         slice: &Slice,
+        ranked: bool,
         out: &mut Vec<(DocBuf, Bytes)>,
     ) -> Result<Progress, Failure> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        let examined = |executor: &FindExecutor| {
-            let counters = executor.counters();
-            counters.keys_examined + counters.docs_examined
-        };
-        let stop_at = examined(executor).saturating_add(slice.examined_max);
-        while out.len() < slice.documents_max && (out.is_empty() || bytes < slice.bytes_max) {
-            let examined_max = stop_at.saturating_sub(examined(executor));
-            let one = Slice { documents_max: 1, bytes_max: usize::MAX, examined_max };
-            let progress = executor.next_ranked_batch(&one, &mut found)?;
+        if self.returns_key {
+            let mut found = Vec::new();
+            let progress = executor.next_ranked_batch(slice, &mut found)?;
+            for Ranked { document, sort_key, document_key } in found {
+                let index_key = DocBuf::encode(&executor.index_key(&document_key, &document))?;
+                out.push((self.with_record_id(index_key, &document_key)?, sort_key));
+            }
+            return Ok(progress);
+        }
+        let mut bytes = 0;
+        let unlimited = Slice { documents_max: usize::MAX, bytes_max: usize::MAX, ..*slice };
+        executor.visit(&unlimited, ranked, |Ranked { document, sort_key, document_key }| {
             let before = out.len();
-            for Ranked { document, sort_key, document_key } in found.drain(..) {
-                if self.returns_key {
-                    let index_key = DocBuf::encode(&executor.index_key(&document_key, &document))?;
-                    out.push((self.with_record_id(index_key, &document_key)?, sort_key));
-                    continue;
-                }
-                self.add(document, &sort_key, out)?;
-                if self.shows_record_id
-                    && let Some((document, _)) = out.last_mut()
-                {
+            self.add(document, &sort_key, out)?;
+            for (document, _) in out.iter_mut().skip(before) {
+                if self.shows_record_id {
                     *document = self.with_record_id(document.clone(), &document_key)?;
                 }
+                bytes += document.bytes().len();
             }
-            bytes += out.iter().skip(before).map(|(document, _)| document.bytes().len()).sum::<usize>();
-            if progress != Progress::Full {
-                return Ok(progress);
-            }
-        }
-        Ok(Progress::Full)
+            Ok(out.len() < slice.documents_max && (out.is_empty() || bytes < slice.bytes_max))
+        })
     }
 
     /// The document with a field `$recordId`, if the read requests it: a number that stays the same as long as the

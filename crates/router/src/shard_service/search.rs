@@ -244,7 +244,7 @@ impl ShardService {
         state: &ShardState,
         request: Box<ReadRequest>,
     ) -> Result<Box<FindExecutor>> {
-        let plan = self.cluster.step(shard, plan(state, view.as_ref(), &request))?;
+        let plan = self.cluster.step(shard, plan(state, &view, &request))?;
         Ok(FindExecutor::new(plan, request, view))
     }
 }

@@ -1,8 +1,8 @@
 //! `insert`, `update` and `delete`: converts their statements to requests to the shard's owner loop.
 //!
 //! Consecutive statements that need no search (inserts, and filters on `_id`) share one request and one Raft entry. A
-//! statement that needs a search is sent by itself, with the documents that were found. If such a document was
-//! changed meanwhile and no longer matches, the search is repeated. A write is acknowledged when it is fsynced on a
+//! statement that needs a search is sent with the documents that were found: by itself, or with others that cannot affect
+//! its search (`searched`). If such a document was changed meanwhile and no longer matches, the search is repeated. A write is acknowledged when it is fsynced on a
 //! majority.
 
 use std::borrow::Cow;
@@ -20,6 +20,7 @@ use query::read::{ReadRequest, ReadSpec};
 
 use super::ShardService;
 use super::metrics::lookups;
+use super::searched::{Equalities, Searched};
 use super::target;
 use super::time_series;
 use crate::OperationContext;
@@ -30,9 +31,9 @@ use crate::command::{Found, StatementCount, WriteCommand, WriteReply, WriteState
 use crate::shard_service::prepare::exceeded_step_limit;
 
 /// Maximum bytes of documents in one request. A larger command becomes several entries.
-const REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
+pub(super) const REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
 /// Maximum number of statements in one request.
-const REQUEST_STATEMENTS_MAX: usize = 1_000;
+pub(super) const REQUEST_STATEMENTS_MAX: usize = 1_000;
 
 /// How often an upsert finds nothing, but collides with a document that matches, before it fails. A hint for a sparse or partial
 /// index can hide such a document from every search.
@@ -58,12 +59,14 @@ pub(crate) struct WriteContext<'a> {
 /// A parsed statement.
 pub(crate) struct Prepared {
     index: usize,
-    statement_id: i32,
+    pub(super) statement_id: i32,
     /// Bytes of its document or its filter.
-    bytes: usize,
+    pub(super) bytes: usize,
     pub(crate) op: WriteOp,
     /// How to find its documents. `None` if `op` has their keys.
-    search: Option<Box<ReadRequest>>,
+    pub(super) search: Option<Box<ReadRequest>>,
+    /// What it searches for, if it may share a request with other statements that search.
+    pub(super) equalities: Option<Equalities>,
 }
 
 impl<'a> WriteContext<'a> {
@@ -115,10 +118,15 @@ impl ShardService {
         // The first error aborts a transaction.
         let ordered = command.ordered || cx.at.writes().is_some();
         let context = WriteContext { ordered, counts: command.counts, ..context };
+        let shares_searches = command.statements.len() > 1 && cx.found.is_none() && cx.at.writes().is_none();
         let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
             let ids = (index, command.statement_id(index));
-            self.parse_statement(&context, ids, statement, ReturnDocument::None)
-                .map_err(|error| (index, error))
+            let parsed = self.parse_statement(&context, ids, statement, ReturnDocument::None);
+            let mut prepared = parsed.map_err(|error| (index, error))?;
+            if shares_searches && prepared.search.is_some() {
+                prepared.equalities = Equalities::of(statement, &prepared.op);
+            }
+            Ok(prepared)
         });
         self.run(&context, prepared).await
     }
@@ -134,7 +142,7 @@ impl ShardService {
         let target = match statement {
             WriteStatement::Insert(document) => {
                 let (bytes, op) = (document.bytes().len(), WriteOp::Insert { document: document.clone() });
-                return Ok(Prepared { index, statement_id, bytes, op, search: None });
+                return Ok(Prepared { index, statement_id, bytes, op, search: None, equalities: None });
             }
             WriteStatement::Update(update) => &update.target,
             WriteStatement::Delete(target) => target,
@@ -172,7 +180,7 @@ impl ShardService {
             _ => WriteOp::Delete { candidates, filter, multi, return_document },
         };
         let bytes = target.filter.as_ref().map_or(0, |filter| filter.bytes().len());
-        Ok(Prepared { index, statement_id, bytes, op, search })
+        Ok(Prepared { index, statement_id, bytes, op, search, equalities: None })
     }
 
     /// Executes statements in order. `Err` items are statements that could not be parsed.
@@ -183,9 +191,18 @@ impl ShardService {
     ) -> Result<WriteReply> {
         let mut reply = WriteReply::default();
         let mut pending = Pending::default();
+        let mut searched: Option<Box<Searched>> = None;
         for item in prepared {
             context.cx.interrupt.check()?;
-            if pending.statements.is_empty() {
+            let is_apart = |searched: &mut Box<Searched>| {
+                !item.as_ref().is_ok_and(|statement| searched.takes(statement))
+            };
+            if let Some(searched) = searched.take_if(is_apart)
+                && Box::pin(self.send_searched(context, *searched, &mut reply)).await?.is_stop()
+            {
+                return Ok(reply);
+            }
+            if pending.statements.is_empty() && searched.is_none() {
                 // Earlier statements were sent, and their parsed form is gone.
                 context.variables.memory.set(0)?;
             }
@@ -201,6 +218,10 @@ impl ShardService {
                     pending.add(statement);
                     Progress::Continue
                 }
+                Ok(statement) if statement.equalities.is_some() => {
+                    searched.get_or_insert_default().add(statement);
+                    Progress::Continue
+                }
                 Ok(statement) => Box::pin(self.search_and_send(context, statement, &mut reply)).await?,
                 Err((index, error)) => {
                     reply.write_errors.push((index, error));
@@ -211,7 +232,10 @@ impl ShardService {
                 return Ok(reply);
             }
         }
-        self.send_pending(context, &mut pending, &mut reply).await?;
+        match searched {
+            Some(searched) => Box::pin(self.send_searched(context, *searched, &mut reply)).await?,
+            None => self.send_pending(context, &mut pending, &mut reply).await?,
+        };
         Ok(reply)
     }
 
@@ -252,7 +276,7 @@ impl ShardService {
     }
 
     /// Executes at least the first of these statements, and all of them unless the shard puts one off.
-    async fn send_some(
+    pub(super) async fn send_some(
         &self,
         context: &WriteContext<'_>,
         statements: &Arc<[Statement]>,
@@ -284,7 +308,7 @@ impl ShardService {
     }
 
     /// Executes one statement whose documents must be found first.
-    async fn search_and_send(
+    pub(super) async fn search_and_send(
         &self,
         context: &WriteContext<'_>,
         prepared: Prepared,
@@ -539,13 +563,13 @@ pub(crate) fn upsert_collision() -> Error {
     Error::new(Code::DUPLICATE_KEY, message)
 }
 
-fn is_lost(result: &StatementResult) -> bool {
+pub(super) fn is_lost(result: &StatementResult) -> bool {
     matches!(result.outcome, Ok(Outcome::LostCandidate))
 }
 
 /// Whether to go on with the next statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
+pub(super) enum Progress {
     Continue,
     Stop,
 }
@@ -555,7 +579,7 @@ impl Progress {
         if ordered { Progress::Stop } else { Progress::Continue }
     }
 
-    fn is_stop(self) -> bool {
+    pub(super) fn is_stop(self) -> bool {
         self == Progress::Stop
     }
 }
@@ -625,6 +649,19 @@ impl WriteContext<'_> {
                 StatementResult { outcome: result.outcome.map(|last| sum_outcomes(earlier, last)), ..result }
             }
             _ => result,
+        }
+    }
+
+    /// Adds the result of a statement that was sent with others to the reply.
+    pub(super) fn report(
+        &self,
+        reply: &mut WriteReply,
+        statement: &Prepared,
+        result: StatementResult,
+    ) -> Progress {
+        match self.collect(reply, statement.index, Some(statement.statement_id), result) {
+            true => Progress::after_error(self.ordered),
+            false => Progress::Continue,
         }
     }
 

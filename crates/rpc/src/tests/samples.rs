@@ -89,6 +89,7 @@ fn read() -> ReadSpec {
         show_record_id: true,
         memory_only: true,
         allowed_indexes: vec![Hint::Name("a_1".to_owned())],
+        demand: Some(query::demand::Demand::FirstOfEach("a.b".to_owned())),
     }
 }
 
@@ -164,7 +165,19 @@ pub(super) fn scan() -> ScanCommand {
         tail_wait_ms: Some(u64::MAX),
         annotated: true,
         rearranged: true,
+        stages: Some(shard_part()),
     }
+}
+
+/// Stages in every role.
+fn shard_part() -> Vec<query::tree::StageSpec> {
+    let part = |given: Vec<Bson>| {
+        let variables = document::Variables::default();
+        let parsed = document::pipeline::Pipeline::parse_in_order(&given, &variables).expect("valid");
+        query::tree::PlanTree::new(&given, parsed, ReadSpec::default(), &variables).expect("planned").shard
+    };
+    let top = [doc! { "$set": { "b": "$a" } }, doc! { "$sort": { "b": 1 } }, doc! { "$limit": 3 }];
+    [part(top.map(Bson::from).into()), part(vec![doc! { "$sortByCount": "$a" }.into()])].concat()
 }
 
 /// One shard's part of an aggregation, without optional fields.
@@ -179,6 +192,7 @@ fn scan_of_stages() -> ScanCommand {
         tail_wait_ms: None,
         annotated: false,
         rearranged: false,
+        stages: None,
         ..scan()
     }
 }

@@ -14,8 +14,8 @@ use crate::display::show_value;
 use crate::filter::{Filter, InList, Node, Predicate};
 use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::Stage;
-use crate::pipeline::row::{remove_path, set_path};
-use crate::value::{ArrayRef, DocRef, Value};
+use crate::pipeline::row::{Row, remove_path, set_path};
+use crate::value::{ArrayRef, DocBuf, DocRef, DocWriter, RawElement, Value};
 
 const NAME: &str = "$lookup";
 
@@ -46,12 +46,27 @@ pub struct FieldMatch {
 impl FieldMatch {
     /// The filter for the matching documents of the other collection.
     pub fn filter(&self, row: DocRef<'_>, collation: &Collation) -> Filter {
-        equal_to_one_of(&self.foreign, local_values(row, &self.local), collation)
+        self.filter_for(self.values(row), collation)
     }
 
     /// The same filter as a document, to be sent to other nodes.
     pub fn query(&self, row: DocRef<'_>) -> Document {
-        query_for(&self.foreign, local_values(row, &self.local))
+        self.query_for(self.values(row))
+    }
+
+    /// The values of a row that the field of other documents is compared with.
+    pub fn values(&self, row: DocRef<'_>) -> Vec<Bson> {
+        local_values(row, &self.local)
+    }
+
+    /// The filter for the documents that match a row with one of these values.
+    pub fn filter_for(&self, values: Vec<Bson>, collation: &Collation) -> Filter {
+        equal_to_one_of(&self.foreign, values, collation)
+    }
+
+    /// The same filter as a document.
+    pub fn query_for(&self, values: Vec<Bson>) -> Document {
+        query_for(&self.foreign, values)
     }
 }
 
@@ -126,6 +141,30 @@ impl Lookup {
     pub fn attach(&self, row: &mut Document, found: Vec<Document>) {
         let found = found.into_iter().map(Bson::Document).collect();
         set_path(row, self.as_field.parts(), Bson::Array(found));
+    }
+
+    /// Like [`Lookup::attach`], for documents as bytes.
+    pub fn joined(&self, row: Row, found: &[DocBuf]) -> Row {
+        let documents = || found.iter().map(|document| Value::Document(document.as_doc()));
+        row.with_field(self.as_field.parts(), &|writer, name| writer.array(name, documents())).unwrap_or_else(
+            || {
+                let mut row = row.into_tree();
+                self.attach(&mut row, found.iter().map(DocBuf::to_document).collect());
+                Row::Tree(row)
+            },
+        )
+    }
+
+    /// Like [`Lookup::attach_one`], for a document as bytes.
+    pub fn joined_with_one(&self, row: &Row, found: &DocBuf) -> Row {
+        let write = |writer: &mut DocWriter, name: &[u8]| {
+            writer.element(&RawElement { tag: 0x03, name, value: found.bytes() })
+        };
+        row.with_field(self.as_field.parts(), &write).unwrap_or_else(|| {
+            let mut row = row.as_doc().to_document();
+            self.attach_one(&mut row, found.to_document());
+            Row::Tree(row)
+        })
     }
 
     /// Adds one document in place of the array, for a `$unwind` that follows.

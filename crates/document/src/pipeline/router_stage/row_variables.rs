@@ -41,6 +41,11 @@ impl RowVariables {
         self.variables.iter().map(|(name, _)| name.as_str())
     }
 
+    /// The expressions.
+    pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        self.variables.iter().map(|(_, expression)| expression)
+    }
+
     /// Defines the variables without values, to check the pipeline that uses them.
     pub(crate) fn declare(&self, variables: &mut Variables) {
         self.names().for_each(|name| variables.declare(name));

@@ -6,22 +6,23 @@
 //! Invariants: keys that compare equal form one group (1 and 1.0), whose `_id` is the first of them. Groups are
 //! returned in the order in which their keys first appeared, or by their keys if they did not fit into memory.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use base::{Code, Error, Reservation, Result, limits};
 use bson::{Bson, Document};
+use smallvec::SmallVec;
 
 use super::bucket::Buckets;
 use super::sorter::Sorter;
 use super::{Part, Stage, Step};
 use crate::collation::Collation;
 use crate::context::{EvalContext, Variables};
-use crate::expression::Expression;
+use crate::expression::{Expression, Operand};
 use crate::memory::memory_bytes;
 use crate::number::arithmetic::Numeric;
 use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::pipeline::accumulator::{Accumulator, AccumulatorState, Input};
+use crate::pipeline::accumulator::{Accumulator, AccumulatorState};
 use crate::pipeline::row::Row;
 use crate::pipeline::runner::{Emit, Flow};
 use crate::value::{DocRef, Value};
@@ -110,10 +111,21 @@ pub(super) fn parse_field(name: &str, value: &Value<'_>, vars: &Variables) -> Re
 }
 
 impl GroupField {
-    /// What the accumulator gets from a document of the group with this key.
-    pub(crate) fn input(&self, document: DocRef<'_>, group: &Bson, cx: &EvalContext) -> Result<Input> {
-        let value = self.argument.evaluate(document, cx).map_err(group_error)?;
-        self.accumulator.input(value, document, group, cx).map_err(group_error)
+    /// Adds a document to the state of its group. Returns the growth in bytes.
+    #[inline]
+    fn add(
+        &self,
+        state: &mut AccumulatorState,
+        document: DocRef<'_>,
+        group: &Bson,
+        cx: &EvalContext,
+    ) -> Result<usize> {
+        let value = self.argument.borrow(document, cx).map_err(group_error)?;
+        if state.add_borrowed(value.as_ref().map(Operand::value).as_ref()) {
+            return Ok(0);
+        }
+        let value = value.map(|value| value.check_depth().and_then(|()| value.keep(cx))).transpose()?;
+        state.add(self.accumulator.input(value, document, group, cx).map_err(group_error)?)
     }
 }
 
@@ -138,7 +150,9 @@ struct GroupState {
 const STATES_FIELD: &str = "p";
 
 pub(super) struct GroupStep {
-    group: Group,
+    group: Arc<Group>,
+    /// Whether two fields have one name. The last of them counts.
+    has_repeated_names: bool,
     part: Part,
     /// Maps the encoding of a key to its position in `groups`. Never iterated, because its order is random.
     index: HashMap<Vec<u8>, usize>,
@@ -152,12 +166,17 @@ pub(super) struct GroupStep {
     /// The partial row after the last group that was merged from `spilled`.
     next_spilled: Option<(Vec<u8>, Row)>,
     encoded: Vec<u8>,
+    /// The encoding of the last row's key and its position, because rows often follow others of their group.
+    last: (Vec<u8>, usize),
 }
 
 impl GroupStep {
     pub(super) fn new(group: Group, part: Part) -> GroupStep {
+        let names: BTreeSet<&str> =
+            group.fields.iter().map(|field| field.name.as_str()).chain(["_id"]).collect();
         GroupStep {
-            group,
+            has_repeated_names: names.len() <= group.fields.len(),
+            group: Arc::new(group),
             part,
             index: HashMap::new(),
             groups: Vec::new(),
@@ -167,6 +186,7 @@ impl GroupStep {
             spilled: None,
             next_spilled: None,
             encoded: Vec::new(),
+            last: (Vec::new(), usize::MAX),
         }
     }
 
@@ -174,14 +194,19 @@ impl GroupStep {
         self.group.fields.iter().map(|field| field.accumulator.start(collation)).collect()
     }
 
-    fn position_of(&mut self, id: Bson, collation: &Collation) -> usize {
-        self.encoded.clear();
-        collation.encode(&Value::from(&id), &mut self.encoded);
-        if let Some(position) = self.index.get(&self.encoded) {
-            return *position;
+    /// The position of the group whose key is in `encoded`.
+    #[inline]
+    fn find(&mut self) -> Option<usize> {
+        if self.last.0 != self.encoded || self.last.1 >= self.groups.len() {
+            self.last.1 = *self.index.get(&self.encoded)?;
+            std::mem::swap(&mut self.last.0, &mut self.encoded);
         }
-        let position = self.groups.len();
-        let states = self.new_states(collation);
+        Some(self.last.1)
+    }
+
+    /// Adds the group whose key is in `encoded`, and returns its position.
+    fn begin_group(&mut self, id: Bson, collation: &Collation) -> usize {
+        let (position, states) = (self.groups.len(), self.new_states(collation));
         self.memory_bytes +=
             2 * self.encoded.len() + memory_bytes(&id) + states.len() * size_of::<AccumulatorState>() + 64;
         self.index.insert(self.encoded.clone(), position);
@@ -189,16 +214,61 @@ impl GroupStep {
         position
     }
 
-    fn take_row(&mut self, row: &Row, cx: &EvalContext) -> Result<()> {
-        let mut id = self.group.id.evaluate(row.as_doc(), cx)?.unwrap_or(Bson::Null);
-        if let Some(buckets) = &self.group.buckets {
-            id = buckets.key_of(&id, cx.collation())?;
+    fn position_of(&mut self, id: Bson, collation: &Collation) -> usize {
+        self.encoded.clear();
+        collation.encode(&Value::from(&id), &mut self.encoded);
+        self.find().unwrap_or_else(|| self.begin_group(id, collation))
+    }
+
+    /// The position of a document's group. Only the first document of a group pays for a copy of the key.
+    fn position_for(&mut self, group: &Group, document: DocRef<'_>, cx: &EvalContext) -> Result<usize> {
+        if let Some(buckets) = &group.buckets {
+            let value = group.id.evaluate(document, cx)?.unwrap_or(Bson::Null);
+            return Ok(self.position_of(buckets.key_of(&value, cx.collation())?, cx.collation()));
         }
-        let position = self.position_of(id, cx.collation());
+        let encode = |value: &Operand<'_>, out: &mut Vec<u8>| {
+            let value = value.value();
+            cx.read(&value).map(|()| cx.collation().encode(&value, out))
+        };
+        self.encoded.clear();
+        let id = match group.id.as_object() {
+            None => {
+                let value = group.id.borrow(document, cx)?.unwrap_or(Operand::Borrowed(Value::Null));
+                encode(&value, &mut self.encoded)?;
+                match self.find() {
+                    Some(position) => return Ok(position),
+                    None => value.keep(cx)?,
+                }
+            }
+            Some(fields) => {
+                let mut values: SmallVec<[(&String, Operand<'_>); 4]> = SmallVec::new();
+                for (name, field) in fields {
+                    let value = field.borrow(document, cx)?;
+                    self.encoded.push(u8::from(value.is_some()));
+                    if let Some(value) = value {
+                        encode(&value, &mut self.encoded)?;
+                        values.push((name, value));
+                    }
+                    // Many fields may have the same large value.
+                    check_group("$group", self.encoded.len())?;
+                }
+                if let Some(position) = self.find() {
+                    return Ok(position);
+                }
+                let kept = values.into_iter().map(|(name, value)| Ok((name.clone(), value.keep(cx)?)));
+                Bson::Document(kept.collect::<Result<Document>>()?)
+            }
+        };
+        Operand::Borrowed(Value::from(&id)).check_depth()?;
+        Ok(self.begin_group(id, cx.collation()))
+    }
+
+    fn take_row(&mut self, row: &Row, cx: &EvalContext) -> Result<()> {
+        let (group, document) = (Arc::clone(&self.group), row.as_doc());
+        let position = self.position_for(&group, document, cx)?;
         if let Some(GroupState { id, states }) = self.groups.get_mut(position) {
-            let needing = self.group.fields.iter().zip(states).filter(|(_, state)| state.needs_input());
-            for (field, state) in needing {
-                self.memory_bytes += state.add(field.input(row.as_doc(), id, cx)?)?;
+            for (field, state) in group.fields.iter().zip(states).filter(|(_, state)| state.needs_input()) {
+                self.memory_bytes += field.add(state, document, id, cx)?;
             }
         }
         Ok(())
@@ -216,8 +286,8 @@ impl GroupStep {
 
     /// The key and the states of a partial row.
     fn read_partial(&self, row: Row) -> Result<(Bson, Vec<Bson>)> {
-        let mut row = row.into_tree();
-        match (row.remove("_id"), row.remove(STATES_FIELD)) {
+        let field = |name: &str| row.as_doc().get(name).map(|value| value.to_bson());
+        match (field("_id"), field(STATES_FIELD)) {
             (Some(id), Some(Bson::Array(partials))) if partials.len() == self.group.fields.len() => {
                 Ok((id, partials))
             }
@@ -241,11 +311,11 @@ impl GroupStep {
 
     /// Moves all groups to the sorter, as partial rows.
     fn unload(&mut self, sorter: &mut Sorter, cx: &EvalContext) -> Result<()> {
-        self.index = HashMap::new();
+        (self.index, self.last.1) = (HashMap::new(), usize::MAX);
         for group in std::mem::take(&mut self.groups) {
             let mut key = Vec::new();
             cx.collation().encode(&Value::from(&group.id), &mut key);
-            sorter.add(key, Row::Tree(group.into_partial()), cx)?;
+            sorter.add(key, group.into_partial(), cx)?;
         }
         self.memory_bytes = 0;
         cx.reserve(&mut self.reserved, 0)
@@ -278,12 +348,9 @@ impl GroupStep {
 
 impl GroupState {
     /// The row `{_id: key, p: [state, ...]}`.
-    fn into_partial(self) -> Document {
-        let states: Vec<Bson> = self.states.into_iter().map(AccumulatorState::into_partial).collect();
-        let mut document = Document::new();
-        document.insert("_id", self.id);
-        document.insert(STATES_FIELD, states);
-        document
+    fn into_partial(self) -> Row {
+        let states = self.states.into_iter().map(AccumulatorState::into_partial).collect();
+        Row::of_fields([("_id", self.id), (STATES_FIELD, Bson::Array(states))])
     }
 }
 
@@ -339,13 +406,14 @@ impl Step for GroupStep {
             return Ok(None);
         };
         if self.part == Part::Shard {
-            return Ok(Some(Row::Tree(group.into_partial())));
+            return Ok(Some(group.into_partial()));
         }
-        let mut document = Document::new();
-        document.insert("_id", group.id);
-        for (field, state) in self.group.fields.iter().zip(group.states) {
-            document.insert(field.name.clone(), state.finish());
-        }
-        Ok(Some(Row::Tree(document)))
+        let names = self.group.fields.iter().map(|field| field.name.as_str());
+        let fields = std::iter::once(("_id", group.id))
+            .chain(names.zip(group.states.into_iter().map(AccumulatorState::finish)));
+        Ok(Some(match self.has_repeated_names {
+            true => Row::Tree(fields.map(|(name, value)| (name.to_owned(), value)).collect()),
+            false => Row::of_fields(fields),
+        }))
     }
 }

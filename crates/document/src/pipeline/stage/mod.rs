@@ -94,7 +94,12 @@ pub enum Stage {
     /// `$sample`, with the number of rows
     Sample(u64),
     /// The shards' part of a `$sample`: returns rows with their random ranks. Only a split creates it.
-    PartialSample(u64),
+    PartialSample {
+        /// The number of rows.
+        size: u64,
+        /// The number of the shard's documents, if its read returns only a sample of them.
+        population: Option<u64>,
+    },
     /// The router's part of a `$sample`: merges the shards' rows by their ranks. Only a split creates it.
     MergeSamples(u64),
     /// `$vectorSearch`
@@ -255,7 +260,7 @@ impl Stage {
             | Stage::Count(_)
             | Stage::BucketAuto(_)
             | Stage::Sample(_)
-            | Stage::PartialSample(_)
+            | Stage::PartialSample { .. }
             | Stage::MergeSamples(_)
             | Stage::VectorSearch(_)
             | Stage::PartialVectorSearch(_)
@@ -276,7 +281,7 @@ impl Stage {
     /// Whether the stage is a shard's part of one that needs all rows. Its results are known after the shard's last row,
     /// and only the router's part can read them.
     pub fn is_partial(&self) -> bool {
-        matches!(self, Stage::PartialGroup(_) | Stage::PartialSample(_) | Stage::PartialVectorSearch(_))
+        matches!(self, Stage::PartialGroup(_) | Stage::PartialSample { .. } | Stage::PartialVectorSearch(_))
     }
 
     /// The stage's name, as `explain` shows it.
@@ -297,7 +302,7 @@ impl Stage {
             Stage::GeoNear(_) => "$geoNear",
             Stage::BucketAuto(_) => "$bucketAuto",
             Stage::Sample(_) => "$sample",
-            Stage::PartialSample(_) => "partial $sample",
+            Stage::PartialSample { .. } => "partial $sample",
             Stage::MergeSamples(_) => "merging $sample",
             Stage::VectorSearch(_) => "$vectorSearch",
             Stage::PartialVectorSearch(_) => "partial $vectorSearch",
@@ -329,9 +334,11 @@ impl Stage {
             Stage::ReplaceRoot(root) => Box::new(replace_root::ReplaceRootStep::new(root.clone())),
             Stage::GeoNear(stage) => Box::new(geo_near::GeoNearStep::new((**stage).clone())),
             Stage::BucketAuto(stage) => Box::new(bucket_auto::BucketAutoStep::new(stage.clone())),
-            Stage::Sample(size) => Box::new(sample::SampleStep::new(*size, Part::Whole)),
-            Stage::PartialSample(size) => Box::new(sample::SampleStep::new(*size, Part::Shard)),
-            Stage::MergeSamples(size) => Box::new(sample::SampleStep::new(*size, Part::Router)),
+            Stage::Sample(size) => Box::new(sample::SampleStep::new(*size, Part::Whole, None)),
+            Stage::PartialSample { size, population } => {
+                Box::new(sample::SampleStep::new(*size, Part::Shard, *population))
+            }
+            Stage::MergeSamples(size) => Box::new(sample::SampleStep::new(*size, Part::Router, None)),
             Stage::VectorSearch(search) => vector_step(search, Part::Whole),
             Stage::PartialVectorSearch(search) => vector_step(search, Part::Shard),
             Stage::MergeVectorSearches(search) => vector_step(search, Part::Router),

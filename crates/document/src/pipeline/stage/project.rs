@@ -30,7 +30,10 @@ impl ProjectStep {
 
 impl Step for ProjectStep {
     fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        let document = self.projection.transform(row.as_doc(), cx)?;
-        emit(Row::Tree(document).with_metadata(row.metadata()))
+        let projected = match self.projection.write(row.as_doc(), cx)? {
+            Some(written) => Row::Raw(written),
+            None => Row::Tree(self.projection.transform(row.as_doc(), cx)?),
+        };
+        emit(projected.with_metadata(row.metadata()))
     }
 }

@@ -62,18 +62,37 @@ const ROW_FIELD: &str = "d";
 pub(super) struct SampleStep {
     part: Part,
     sorter: Sorter,
+    /// If the rows are a sample themselves: their number, and the number of documents from which they were drawn.
+    drawn: Option<(u64, u64)>,
+    /// All ranks are below this share of the possible ones.
+    share: f64,
 }
 
 impl SampleStep {
-    pub(super) fn new(size: u64, part: Part) -> SampleStep {
-        SampleStep { part, sorter: Sorter::new(Some(size)) }
+    /// `population` is set if the rows were drawn from so many documents.
+    pub(super) fn new(size: u64, part: Part, population: Option<u64>) -> SampleStep {
+        let drawn = population.map(|population| (size, population));
+        SampleStep { part, sorter: Sorter::new(Some(size)), drawn, share: 1.0 }
+    }
+
+    /// Rows that were drawn get the ranks that the lowest of all documents would have, so that a large shard is not outweighed by a
+    /// small one. These are evenly distributed below the next higher rank.
+    fn next_rank(&mut self, cx: &EvalContext) -> u64 {
+        if let Some((size, population)) = self.drawn.take() {
+            let gap = |lower: u64| {
+                (1.0 - cx.random.next_f64()).ln() / population.saturating_sub(lower).max(1) as f64
+            };
+            self.share = -(0..=size).map(gap).sum::<f64>().exp_m1();
+        }
+        let rank = cx.random.next_u64();
+        if self.share < 1.0 { (rank as f64 * self.share) as u64 } else { rank }
     }
 }
 
 impl Step for SampleStep {
     fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
         let (rank, row) = match self.part {
-            Part::Whole | Part::Shard => (cx.random.next_u64(), row),
+            Part::Whole | Part::Shard => (self.next_rank(cx), row),
             Part::Router => {
                 let mut row = row.into_tree();
                 match (row.remove(RANK_FIELD), row.remove(ROW_FIELD)) {

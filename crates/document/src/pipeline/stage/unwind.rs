@@ -8,7 +8,7 @@ use crate::context::{EvalContext, Variables};
 use crate::path::{Path, parse_field_path};
 use crate::pipeline::row::{Row, remove_path, set_path};
 use crate::pipeline::runner::{Emit, Flow};
-use crate::value::{DocRef, Value};
+use crate::value::{ArrayRef, DocRef, RawElement, Value};
 
 /// A parsed `$unwind`.
 #[derive(Clone, Debug)]
@@ -106,6 +106,24 @@ impl UnwindStep {
         UnwindStep { unwind }
     }
 
+    /// Emits a copy of a row's bytes for each element. `None` if the row needs a tree, or has no elements.
+    fn unwind_bytes(&self, row: &Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Option<Flow>> {
+        let (path, array) = (self.unwind.path.parts(), nested(row.as_doc(), &self.unwind.path));
+        let (Some(Value::Array(ArrayRef::Raw(array))), None) = (array, &self.unwind.index_field) else {
+            return Ok(None);
+        };
+        let (mut elements, mut flow) = (array.iter(), None);
+        while let Some(element) = elements.next_element().filter(|_| flow != Some(Flow::Done)) {
+            let unwound =
+                row.with_field(path, &|writer, name| writer.element(&RawElement { name, ..element }));
+            // It depends on the row alone, so it happens at the first element or never.
+            let Some(unwound) = unwound else { return Ok(None) };
+            cx.read_document(unwound.as_doc())?;
+            flow = Some(emit(unwound.with_metadata(row.metadata()))?);
+        }
+        Ok(flow)
+    }
+
     /// Emits a row unchanged, but with a null index if one is requested.
     fn emit_whole(&self, row: Row, emit: Emit<'_>) -> Result<Flow> {
         if self.unwind.index_field.is_none() {
@@ -121,6 +139,9 @@ impl UnwindStep {
 impl Step for UnwindStep {
     fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
         cx.read_document(row.as_doc())?;
+        if let Some(flow) = self.unwind_bytes(&row, cx, emit)? {
+            return Ok(flow);
+        }
         let preserves = self.unwind.preserves_empty;
         let elements: Vec<Bson> = match nested(row.as_doc(), &self.unwind.path) {
             Some(Value::Array(array)) => array.iter().map(|element| element.to_bson()).collect(),

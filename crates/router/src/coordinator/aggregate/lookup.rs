@@ -1,15 +1,15 @@
-//! `$lookup`: finds the documents of another collection that belong to each row.
+//! A `$lookup` with a pipeline, which runs for each row. `join` has the one without.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::{Reservation, Result};
+use base::{Namespace, Reservation, Result};
 use bson::{Bson, Document};
 use document::pipeline::{FieldMatch, Lookup, Row, Unwind};
 use document::{DocRef, EvalContext, Variables};
 
 use super::open::PipelineScope;
-use super::other_collection::{FoundDocuments, OtherCollection};
+use super::other_collection::FoundDocuments;
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
 use crate::coordinator::Coordinator;
@@ -22,7 +22,7 @@ pub(crate) struct LookupStream {
     /// The `$unwind` of the added array, if it follows. The array is then never built.
     unwind: Option<Unwind>,
     /// `None` if the pipeline creates its own documents.
-    other: Option<OtherCollection>,
+    other: Option<Namespace>,
     /// The results of a pipeline that are the same for every row.
     constant: Option<FoundDocuments>,
     /// The row that is being unwound.
@@ -45,14 +45,9 @@ impl LookupStream {
         lookup: Lookup,
         unwind: Option<Unwind>,
     ) -> LookupStream {
-        let other = lookup.from.as_ref().map(|name| OtherCollection::new(scope.collection(name)));
+        let other = lookup.from.as_ref().map(|name| scope.collection(name));
         let input = Input::new(input);
         LookupStream { input, scope, lookup, unwind, other, constant: None, unwinding: None }
-    }
-
-    /// Releases the read view of the other collection between two requests of the client.
-    pub(super) fn release(&mut self) {
-        self.other.iter_mut().for_each(OtherCollection::release);
     }
 }
 
@@ -123,11 +118,6 @@ impl Coordinator {
         let pipeline = lookup.pipeline.as_ref().filter(|pipeline| !pipeline.stages.is_empty());
         // A variable that cannot be computed is an error, even if nothing uses it.
         let check_variables = || lookup.variables.define(row, &mut Variables::default(), context);
-        if let (Some(fields), None, Some(other)) = (&lookup.fields, pipeline, other.as_mut()) {
-            check_variables()?;
-            let (filter, query) = (|| Ok(fields.filter(row, context.collation())), || fields.query(row));
-            return self.find_others(cx, context, scope, other, filter, query).await;
-        }
         if let Some(known) = constant.as_ref() {
             check_variables()?;
             return known.copy();
@@ -141,8 +131,7 @@ impl Coordinator {
             let position = usize::from(other.is_none()).min(stages.len());
             stages.insert(position, match_stage(fields, row));
         }
-        let collection = other.as_ref().map(|other| other.namespace.clone());
-        let found = self.run_pipeline(cx, context, &own_scope, collection, stages).await?;
+        let found = self.run_pipeline(cx, context, &own_scope, other.clone(), stages).await?;
         if lookup.is_uncorrelated() {
             let copy = found.copy()?;
             *constant = Some(found);

@@ -15,6 +15,7 @@ mod cluster_catalog;
 mod explain;
 mod facet;
 mod graph_lookup;
+mod join;
 mod lookup;
 mod merge;
 mod open;

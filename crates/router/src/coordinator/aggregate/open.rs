@@ -4,16 +4,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::limits::BATCH_BYTES_MAX;
-use base::versions::EARLY_FILTERS;
+use base::versions::{EARLY_FILTERS, SHARD_PARTS};
 use base::{Namespace, Result};
 use bson::Bson;
 use document::pipeline::{Pipeline, RouterStage, Row, Runner, Stage};
 use document::{EvalContext, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use query::tree::{Merge, PlanTree};
 
 use super::facet::FacetStream;
 use super::graph_lookup::GraphLookupStream;
+use super::join::JoinStream;
 use super::lookup::LookupStream;
 use super::merge::MergeStream;
 use super::out::OutStream;
@@ -40,6 +42,8 @@ pub(super) struct PipelineScope {
     read: ReadSpec,
     /// The variables of the command and of the stages around the pipeline.
     variables: Variables,
+    /// Whether the shards can be sent their parts of a plan.
+    sends_parts: bool,
 }
 
 impl PipelineScope {
@@ -51,6 +55,7 @@ impl PipelineScope {
             database: command.namespace.database.clone(),
             read: ReadSpec { hint: None, ..command.read.clone() },
             variables,
+            sends_parts: version >= SHARD_PARTS,
         }
     }
 
@@ -62,7 +67,7 @@ impl PipelineScope {
     /// The scope of a pipeline within a stage that defines variables.
     pub(super) fn with_variables(&self, variables: Variables) -> Result<PipelineScope> {
         let read = ReadSpec { variables: variables.clone().encode()?, ..self.read.clone() };
-        Ok(PipelineScope { database: self.database.clone(), read, variables })
+        Ok(PipelineScope { database: self.database.clone(), read, variables, sends_parts: self.sends_parts })
     }
 
     /// The scope of a view's pipeline, which may use system variables that the command does not mention.
@@ -110,14 +115,14 @@ impl Coordinator {
     ) -> BoxFuture<'a, Result<RowStream>> {
         async move {
             let variables = self.cluster.parse_context(cx, scope.variables());
-            let parsed = Pipeline::parse(&pipeline, &variables)?;
-            let rows = self.open_parsed(cx, context, scope, input, pipeline, parsed).await?;
+            let parsed = Pipeline::parse_in_order(&pipeline, &variables)?;
+            let rows = self.open_parsed(cx, context, scope, input, pipeline, (parsed, &variables)).await?;
             Ok(rows.with_parsed(variables))
         }
         .boxed()
     }
 
-    /// Starts a pipeline that was parsed. The stages that only the router executes may have been added to the parsed ones.
+    /// Starts a pipeline that was parsed in order. Stages that only the router executes may have been added to the parsed ones.
     pub(super) async fn open_parsed(
         &self,
         cx: &OperationContext,
@@ -125,25 +130,27 @@ impl Coordinator {
         scope: &Arc<PipelineScope>,
         input: PipelineInput,
         mut pipeline: Vec<Bson>,
-        mut parsed: Pipeline,
+        (mut parsed, variables): (Pipeline, &Variables),
     ) -> Result<RowStream> {
+        let after =
+            |rows, parsed: Pipeline| self.through_stages(scope, rows, parsed.arranged(variables).stages);
         if let Some(Stage::Router(RouterStage::RankFusion(fusion))) = parsed.stages.first() {
             let rows = self.open_fusion(cx, context, scope, input, fusion).await?;
             parsed.stages.remove(0);
-            return self.through_stages(scope, rows, parsed.stages);
+            return after(rows, parsed);
         }
         let PipelineInput { collection, read } = input;
         if let Some(Stage::Router(RouterStage::Source(source))) = parsed.stages.first() {
             let rows = self.source_rows(cx, context, (&scope.database, collection.as_ref()), source).await?;
             parsed.stages.remove(0);
-            return self.through_stages(scope, RowStream::Rows(rows.into()), parsed.stages);
+            return after(RowStream::Rows(rows.into()), parsed);
         }
         let Some(namespace) = collection else {
-            return self.through_stages(scope, RowStream::Rows(VecDeque::new()), parsed.stages);
+            return after(RowStream::Rows(VecDeque::new()), parsed);
         };
         if is_catalog_view(&namespace) {
             let rows = self.config_documents(cx, &namespace).await?.into_iter().map(Row::Tree).collect();
-            return self.through_stages(scope, RowStream::Rows(rows), parsed.stages);
+            return after(RowStream::Rows(rows), parsed);
         }
         let Some(record) = self.cluster.collection_for(cx, &namespace).await? else {
             if let Some(view) = self.resolve_view(cx, &namespace)? {
@@ -153,7 +160,7 @@ impl Coordinator {
                 let pipeline = [view.pipeline, pipeline].concat();
                 return self.open(cx, context, scope, input, pipeline).await;
             }
-            let divided = divide(parsed);
+            let divided = divide(parsed.arranged(variables));
             divided.check_without_collection(&namespace)?;
             return self.through_stages(scope, RowStream::Rows(VecDeque::new()), divided.router);
         };
@@ -162,18 +169,28 @@ impl Coordinator {
                 (Some(resolved), Some(first)) => *first = resolved,
                 _ => {
                     let rows = RowStream::Rows(VecDeque::new());
-                    return self.through_stages(scope, rows, divide(parsed).router);
+                    return self.through_stages(scope, rows, divide(parsed.arranged(variables)).router);
                 }
             }
         }
-        let divided = divide(parsed);
-        if divided.router.iter().any(|stage| matches!(stage, Stage::Sort { .. })) {
+        let mut scan = pipeline_scan(namespace, read.unwrap_or_else(|| scope.read.clone()));
+        let (filter, merge, router) = if scope.sends_parts {
+            let tree = PlanTree::new(&pipeline, parsed, *scan.read, variables)?;
+            (scan.read, scan.stages, scan.annotated) =
+                (Box::new(tree.read), Some(tree.shard), tree.is_annotated);
+            (tree.filter, tree.merge, tree.router)
+        } else {
+            let divided = divide(parsed.arranged(variables));
+            (scan.pipeline, scan.rearranged) = (before_router_stages(pipeline), !variables.keeps_order);
+            scan.annotated = divided.is_annotated();
+            let merge = if divided.sort.is_some() { Merge::Sorted } else { Merge::Any };
+            (divided.filter, if divided.groups { Merge::Complete } else { merge }, divided.router)
+        };
+        if router.iter().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
-        let read = read.unwrap_or_else(|| scope.read.clone());
-        let scan = pipeline_scan(namespace, read, pipeline, !scope.variables.keeps_order);
-        let gather = Gather::of_pipeline(&self.client, cx, &record, &divided, scan);
-        self.through_stages(scope, RowStream::Shards(Box::new(gather)), divided.router)
+        let gather = Gather::of_pipeline(&self.client, cx, &record, (&filter, merge), scan);
+        self.through_stages(scope, RowStream::Shards(Box::new(gather)), router)
     }
 
     /// Passes rows through stages that the router executes.
@@ -203,7 +220,12 @@ impl Coordinator {
                         Some(Stage::Unwind(unwind)) => Some(unwind),
                         _ => None,
                     };
-                    RowStream::Lookup(Box::new(LookupStream::new(rows, scope, *lookup, unwind)))
+                    match JoinStream::fields_of(&lookup) {
+                        Some(fields) => {
+                            RowStream::Join(Box::new(JoinStream::new(rows, scope, (*lookup, unwind), fields)))
+                        }
+                        None => RowStream::Lookup(Box::new(LookupStream::new(rows, scope, *lookup, unwind))),
+                    }
                 }
                 RouterStage::GraphLookup(lookup) => {
                     RowStream::GraphLookup(Box::new(GraphLookupStream::new(rows, scope, *lookup)))
@@ -234,24 +256,23 @@ fn through_run(rows: RowStream, run: &mut Vec<Stage>) -> RowStream {
     RowStream::stages(rows, runner)
 }
 
-/// The scan that each shard executes for an aggregation. It has only the stages before the first one that needs the
-/// router: the shards divide them in the same way.
-fn pipeline_scan(
-    namespace: Namespace,
-    read: ReadSpec,
-    mut pipeline: Vec<Bson>,
-    rearranged: bool,
-) -> ScanCommand {
+/// The stages before the first one that needs the router. The shards of an older cluster divide them in the same way.
+fn before_router_stages(mut pipeline: Vec<Bson>) -> Vec<Bson> {
     let needs_router = |stage: &Bson| {
         let name = stage.as_document().and_then(|stage| stage.keys().next());
         name.is_some_and(|name| RouterStage::has_name(name))
     };
     let for_shards = pipeline.iter().position(needs_router).unwrap_or(pipeline.len());
     pipeline.truncate(for_shards);
+    pipeline
+}
+
+/// The scan of an aggregation, without its stages.
+fn pipeline_scan(namespace: Namespace, read: ReadSpec) -> ScanCommand {
     ScanCommand {
         namespace,
         read: Box::new(read),
-        pipeline,
+        pipeline: Vec::new(),
         ranked: false,
         after: None,
         scopes: Vec::new(),
@@ -259,6 +280,7 @@ fn pipeline_scan(
         keep: true,
         tail_wait_ms: None,
         annotated: false,
-        rearranged,
+        rearranged: false,
+        stages: None,
     }
 }

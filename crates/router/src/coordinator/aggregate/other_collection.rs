@@ -1,6 +1,6 @@
-//! The other collection of a `$lookup` or `$graphLookup`, which is read for one row after the other.
+//! The other collection of a `$lookup` or `$graphLookup`, which is read for one row or one batch of rows after the other.
 //!
-//! If this node leads its only shard, one read view serves all rows of a batch. Otherwise each row needs a pipeline of its
+//! If this node leads its only shard, one read view serves all rows of a batch. Otherwise each read needs a pipeline of its
 //! own, which finds the shards, the views and the collections that show the catalog.
 
 use std::sync::Arc;
@@ -102,31 +102,49 @@ impl Coordinator {
         filter: impl FnOnce() -> Result<Filter> + Send,
         query: impl FnOnce() -> Document + Send,
     ) -> Result<FoundDocuments> {
+        let (mut found, name) = (self.no_documents(), other.namespace.collection.clone());
+        let keep = |row| found.add(row, &|limit| too_many_documents(&name, limit));
+        self.visit_others(cx, context, (scope, other), (), (|()| filter(), |()| query()), keep).await?;
+        Ok(found)
+    }
+
+    /// Passes the documents of another collection that match a condition to `keep`. One of the two functions makes the condition of
+    /// its `operand`: parsed, or as a document.
+    pub(super) async fn visit_others<T: Send>(
+        &self,
+        cx: &OperationContext,
+        context: &EvalContext,
+        (scope, other): (&Arc<PipelineScope>, &mut OtherCollection),
+        operand: T,
+        (filter, query): (impl FnOnce(T) -> Result<Filter> + Send, impl FnOnce(T) -> Document + Send),
+        mut keep: impl FnMut(Row) -> Result<()> + Send,
+    ) -> Result<()> {
         self.renew_access(cx, other).await?;
         let (shard, view, state) = match &other.access {
             Some((_, Access::Here { shard, view, state })) => (*shard, view, state),
-            Some((_, Access::Absent)) => return Ok(self.no_documents()),
+            Some((_, Access::Absent)) => return Ok(()),
             _ => {
-                let stages = vec![Bson::Document(bson::doc! { "$match": query() })];
-                return self.run_pipeline(cx, context, scope, Some(other.namespace.clone()), stages).await;
+                let stages = vec![Bson::Document(bson::doc! { "$match": query(operand) })];
+                let input = PipelineInput::of_stage(Some(other.namespace.clone()));
+                let rows = self.open(cx, context, scope, input, stages).await?;
+                return self.pull_all(cx, context, rows, keep).await;
             }
         };
-        let request = Box::new(ReadRequest::new(Arc::new(filter()?), context.clone()));
+        let request = Box::new(ReadRequest::new(Arc::new(filter(operand)?), context.clone()));
         let mut executor = self.shards.executor(shard, Arc::clone(view), state, request)?;
         self.shards.counters.count_plan(cx, executor.plan());
         let slice =
             Slice { bytes_max: DOCUMENT_INTERNAL_BYTES_MAX, ..Slice::examining(Slice::EXAMINED_DEFAULT) };
-        let (mut found, mut slice_of_found) = (self.no_documents(), Vec::<DocBuf>::new());
-        let refused = |limit| too_many_documents(&other.namespace.collection, limit);
+        let mut slice_of_found = Vec::<DocBuf>::new();
         loop {
             let outcome = executor.next_batch(&slice, &mut slice_of_found);
             self.shards.counters.count_slice(cx, &mut executor);
             let progress = self.cluster.step(shard, outcome)?;
             for document in slice_of_found.drain(..) {
-                found.add(Row::Raw(document), &refused)?;
+                keep(Row::Raw(document))?;
             }
             if progress == Progress::Done {
-                return Ok(found);
+                return Ok(());
             }
             self.cluster.yield_and_check_deadline(cx).await?;
         }

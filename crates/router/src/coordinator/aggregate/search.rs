@@ -65,9 +65,10 @@ impl Coordinator {
             for (position, ranked) in fusion.inputs.iter().enumerate() {
                 let stages = [first_stages.clone(), ranked.pipeline.stages.clone()].concat();
                 let variables = self.cluster.parse_context(cx, scope.variables());
-                let mut parsed = Pipeline::parse(&stages, &variables)?;
+                let mut parsed = Pipeline::parse_in_order(&stages, &variables)?;
                 RankFusion::rank(position, &mut parsed);
-                let rows = self.open_parsed(cx, context, scope, input.clone(), stages, parsed).await?;
+                let rows =
+                    self.open_parsed(cx, context, scope, input.clone(), stages, (parsed, &variables)).await?;
                 inputs.push_back(rows.with_parsed(variables));
             }
             let runner = Runner::new(&fusion.combining_stages()?);

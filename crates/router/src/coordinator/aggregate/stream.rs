@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::facet::FacetStream;
 use super::graph_lookup::GraphLookupStream;
+use super::join::JoinStream;
 use super::lookup::LookupStream;
 use super::merge::MergeStream;
 use super::out::OutStream;
@@ -37,7 +38,9 @@ pub(crate) enum RowStream {
     Shared(mpsc::Receiver<Arc<[Row]>>),
     /// Stages that need only their input.
     Stages(Box<StagesStream>),
-    /// `$lookup`
+    /// `$lookup` by fields alone
+    Join(Box<JoinStream>),
+    /// `$lookup` with a pipeline
     Lookup(Box<LookupStream>),
     /// `$graphLookup`
     GraphLookup(Box<GraphLookupStream>),
@@ -153,6 +156,7 @@ impl Coordinator {
                     None => Ok(false),
                 },
                 RowStream::Stages(stages) => self.pull_stages(cx, context, stages, rows_max, out).await,
+                RowStream::Join(join) => self.pull_join(cx, context, join, rows_max, out).await,
                 RowStream::Lookup(lookup) => self.pull_lookup(cx, context, lookup, rows_max, out).await,
                 RowStream::GraphLookup(lookup) => {
                     self.pull_graph_lookup(cx, context, lookup, rows_max, out).await
@@ -281,7 +285,7 @@ impl RowStream {
     /// Releases the read views of other collections. The client may request the next batch much later.
     pub(super) fn release_views(&mut self) {
         self.visit(&mut |stream| match stream {
-            RowStream::Lookup(lookup) => lookup.release(),
+            RowStream::Join(join) => join.other.release(),
             RowStream::GraphLookup(lookup) => lookup.release(),
             _ => {}
         });
@@ -293,6 +297,7 @@ impl RowStream {
         let below = match self {
             RowStream::Rows(_) | RowStream::Shards(_) | RowStream::Shared(_) => None,
             RowStream::Stages(stages) => stages.input.stream_mut(),
+            RowStream::Join(join) => join.input.stream_mut(),
             RowStream::Lookup(lookup) => lookup.input.stream_mut(),
             RowStream::GraphLookup(lookup) => lookup.input.stream_mut(),
             RowStream::Union(union) => union.current_mut(),

@@ -65,7 +65,13 @@ fn parse(inner: &Call<'_>) -> Result<ExplainCommand> {
         "aggregate" => aggregate::parse(inner).map(ExplainCommand::Aggregate),
         "count" => count::parse(inner).map(ExplainCommand::Count),
         "delete" => only_statement(delete::parse(inner)?),
-        "distinct" => read(distinct::parse(inner)?.read),
+        "distinct" => {
+            let command = distinct::parse(inner)?;
+            read(router::command::ReadSpec {
+                demand: Some(query::demand::Demand::Values(command.key)),
+                ..command.read
+            })
+        }
         "find" => read(*find::parse(inner)?.read),
         "findAndModify" => {
             let FindAndModifyCommand { namespace, statement, .. } = find_and_modify::parse(inner)?;

@@ -101,6 +101,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<FindCommand> {
     Ok(FindCommand {
         namespace,
         read: Box::new(ReadSpec {
+        demand: None,
             filter: call.document("filter"),
             sort: call.document("sort"),
             projection: call.document("projection"),

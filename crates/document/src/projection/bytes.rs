@@ -1,0 +1,112 @@
+//! Applies a projection to the bytes of a document, and writes bytes: the fields that stay are copied without being decoded.
+//!
+//! It handles every projection that computes only top-level fields and selects no array elements. The result is that of `apply`.
+
+use base::Result;
+use smallvec::SmallVec;
+
+use super::{FieldAction, Fields, Mode};
+use crate::context::EvalContext;
+use crate::expression::Operand;
+use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement};
+
+/// Up to this many names are compared one by one.
+const LINEAR_NAMES_MAX: usize = 12;
+
+/// Whether [`write`] handles these fields.
+pub(super) fn handles(fields: &Fields, is_top: bool) -> bool {
+    fields.entries.iter().all(|(_, action)| match action {
+        FieldAction::Keep | FieldAction::Drop => true,
+        FieldAction::Computed(_) => is_top,
+        FieldAction::Fields(inner) => handles(inner, false),
+        FieldAction::Slice(_) | FieldAction::ElementMatch(_) => false,
+    })
+}
+
+/// The projected document. `None` if a computed value needs a tree.
+pub(super) fn write(
+    fields: &Fields,
+    mode: Mode,
+    raw: RawDoc<'_>,
+    cx: &EvalContext,
+) -> Result<Option<DocBuf>> {
+    let root = DocRef::Raw(raw);
+    cx.read_document(root)?;
+    // For each entry that is computed and not written yet: its value, which may be missing.
+    let mut computed: SmallVec<[Option<Option<Operand<'_>>>; 6]> = SmallVec::new();
+    for (_, action) in fields.entries.iter().filter(|_| fields.computes) {
+        computed.push(match action {
+            FieldAction::Computed(expression) => Some(expression.borrow(root, cx)?),
+            _ => None,
+        });
+    }
+    let mut writer =
+        DocWriter::with_capacity(64 + if mode == Mode::Exclusion { raw.bytes().len() } else { 64 });
+    let add = |writer: &mut DocWriter, name: &str, value: Option<Operand<'_>>| {
+        let Some(value) = value else { return Ok(()) };
+        value.check_depth()?;
+        cx.read(&value.value())?;
+        let before = writer.size_bytes();
+        writer.field(name, &value.value());
+        cx.hold(writer.size_bytes() - before)
+    };
+    let mut elements = raw.iter();
+    while let Some(element) = elements.next_element() {
+        let position = fields.position(element.name);
+        match position.and_then(|position| fields.entries.get(position)) {
+            // Where other fields stay, a computed one replaces an existing one in its place.
+            Some((name, FieldAction::Computed(_))) if mode == Mode::Exclusion => {
+                let value = position.and_then(|position| computed.get_mut(position)?.take());
+                add(&mut writer, name, value.flatten())?;
+            }
+            entry => copy(&mut writer, entry.map(|(_, action)| action), mode, &element),
+        }
+    }
+    for ((name, _), value) in fields.entries.iter().zip(computed) {
+        add(&mut writer, name, value.flatten())?;
+    }
+    Ok(writer.finish())
+}
+
+#[inline]
+fn copy(writer: &mut DocWriter, action: Option<&FieldAction>, mode: Mode, element: &RawElement<'_>) {
+    match (action, mode) {
+        (Some(FieldAction::Keep), _) | (None, Mode::Exclusion) => writer.element(element),
+        (Some(FieldAction::Fields(inner)), _) => copy_below(writer, inner, mode, element),
+        _ => {}
+    }
+}
+
+/// Applies the fields to a document, or to each element of an array. Other values stay only in an exclusion.
+fn copy_below(writer: &mut DocWriter, fields: &Fields, mode: Mode, element: &RawElement<'_>) {
+    let mut inner = RawDoc::new(element.value).iter();
+    if element.is_document() {
+        writer.nested(element.name, false, |writer| {
+            while let Some(field) = inner.next_element() {
+                let entry = fields.position(field.name).and_then(|position| fields.entries.get(position));
+                copy(writer, entry.map(|(_, action)| action), mode, &field);
+            }
+        });
+    } else if element.is_array() {
+        writer.nested(element.name, true, |writer| {
+            let mut names = ElementNames::default();
+            while let Some(item) = inner.next_element() {
+                if item.is_document() || item.is_array() || mode == Mode::Exclusion {
+                    copy_below(writer, fields, mode, &RawElement { name: names.next_name(), ..item });
+                }
+            }
+        });
+    } else if mode == Mode::Exclusion {
+        writer.element(element);
+    }
+}
+
+impl Fields {
+    #[inline]
+    fn position(&self, name: &[u8]) -> Option<usize> {
+        match self.entries.len() <= LINEAR_NAMES_MAX {
+            true => self.entries.iter().position(|(known, _)| known.as_bytes() == name),
+            false => self.index.get(std::str::from_utf8(name).ok()?).copied(),
+        }
+    }
+}

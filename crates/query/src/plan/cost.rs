@@ -1,0 +1,216 @@
+//! The choice between access paths by their cost.
+//!
+//! A path that visits exactly the matching documents, in the right order, is taken at once. Others are measured (`estimate`).
+//! What no probe can tell is how soon a scan with a limit finds its documents. Such a plan is tentative: the executor compares it
+//! with its rivals again while it runs.
+
+use std::sync::Arc;
+
+use document::filter::Node;
+use document::sort::SortSpec;
+use storage::{Direction, View};
+
+use super::access::by_shape;
+use super::conditions::Conditions;
+use super::estimate::{self, Probe};
+use super::{Access, IndexAccess, Plan, collection_scan, finish, without_empty};
+use crate::demand::Demand;
+use crate::failure::Failure;
+use crate::read::ReadRequest;
+use crate::state::{ShardIndex, ShardState};
+
+/// The most branches of an `$or` for which a plan has index scans: a position counts them in 16 bits.
+pub(super) const UNION_BRANCHES_MAX: usize = u16::MAX as usize;
+/// The number of documents that a collection scan reads in the time of one fetch.
+const SCANNED_PER_FETCH: u64 = 4;
+/// The cost of sorting `n` documents, in fetches, divided by `n * log2(n)`.
+const SORT_COST: f64 = 0.1;
+/// A shard with fewer documents is read quickly with any plan.
+const FEW_DOCUMENTS: u64 = 1_000;
+/// The most documents that a tentative plan holds back.
+const TENTATIVE_LIMIT_MAX: u64 = 2_000;
+/// The most ranges whose first entries are cheaper to read than any other plan is likely to be.
+const MERGED_RANGES_MAX: usize = 200;
+
+/// A read, with the order and the number of the documents that its access path must provide.
+#[derive(Clone, Copy)]
+pub(super) struct Goal<'a> {
+    pub(super) state: &'a ShardState,
+    pub(super) view: &'a Arc<dyn View>,
+    pub(super) request: &'a ReadRequest,
+    pub(super) sort: Option<&'a SortSpec>,
+    pub(super) limit: Option<u64>,
+}
+
+impl Goal<'_> {
+    /// The cheapest plan with these indexes.
+    pub(super) fn cheapest(&self, indexes: &[&ShardIndex]) -> Result<Plan, Failure> {
+        let conditions = Conditions::of(&self.request.filter);
+        let related = indexes.iter().filter(|index| conditions.may_use(index, self.sort));
+        let complete = related.map(|index| IndexAccess::new(index, &conditions, self.sort));
+        let mut accesses: Vec<IndexAccess> = complete.filter(|access| access.gap.is_none()).collect();
+        let has_bounds = accesses.iter().any(IndexAccess::is_bounded);
+        accesses.retain(|access| access.is_useful() || (!has_bounds && access.can_jump()));
+        accesses.sort_by(by_shape);
+        let best = accesses.iter().position(IndexAccess::is_of_one_key);
+        if let Some(best) = best.or_else(|| accesses.iter().position(|access| self.is_ideal(access))) {
+            let best = accesses.remove(best);
+            return Ok(finish(best, self.sort, accesses.into_iter().map(Access::of_index).collect()));
+        }
+        let mut paths: Vec<Access> = accesses.into_iter().map(Access::of_index).collect();
+        // With a limit, the executor stops an ordered scan as soon as its other documents are too far behind.
+        let partial = self.sort.filter(|_| self.limit.is_some());
+        for (or, branches) in (0..).zip(&conditions.ors) {
+            self.request.context.steps.check()?;
+            paths.extend(
+                union_of(indexes, branches, &conditions, partial)
+                    .map(|accesses| Access::Union { or, accesses }),
+            );
+        }
+        if paths.is_empty() {
+            return self.without_bounds(indexes, &conditions);
+        }
+        self.measured(paths)
+    }
+
+    /// Whether no other path can be better: this one fetches only documents that the read returns.
+    fn is_ideal(&self, access: &IndexAccess) -> bool {
+        let is_merged =
+            access.orders_ranges && self.limit.is_some() && access.ranges.len() <= MERGED_RANGES_MAX;
+        let is_narrow = !access.is_wide || access.provides_sort || self.request.demand == Demand::Number;
+        access.is_exact
+            && access.checks.is_empty()
+            && access.patterns.is_empty()
+            && is_narrow
+            && (self.sort.is_none() || access.provides_sort || is_merged)
+    }
+
+    /// A scan of the collection, or of a whole sparse or partial index that has every matching document and only few others.
+    fn without_bounds(&self, indexes: &[&ShardIndex], conditions: &Conditions<'_>) -> Result<Plan, Failure> {
+        let leaves_out =
+            |index: &&&ShardIndex| index.spec.options.sparse || index.spec.options.partial_filter.is_some();
+        for index in indexes.iter().filter(leaves_out) {
+            let access = IndexAccess::new(index, conditions, self.sort);
+            if access.gap.is_none() {
+                let scans = [Arc::new(access)];
+                let mut probe = Probe::new(self.view, &scans);
+                probe.advance_to(estimate::ENTRIES_FEW)?;
+                if probe.fetched <= estimate::documents(self.view.as_ref())? / 3 {
+                    let [access] = scans.clone();
+                    return Ok(finish(Arc::unwrap_or_clone(access), self.sort, Vec::new()));
+                }
+            }
+        }
+        Ok(Plan::of(collection_scan(self.state, Direction::Forward), self.sort.is_some()))
+    }
+
+    /// The cheapest of these paths, or a collection scan if they are all wide.
+    fn measured(&self, mut paths: Vec<Access>) -> Result<Plan, Failure> {
+        let is_wide = |path: &Access| path.scans().iter().any(|scan| scan.is_wide) && !path.provides_sort();
+        if paths.len() == 1 && !paths.iter().any(is_wide) {
+            return Ok(self.plan_with(0, paths));
+        }
+        let documents = estimate::documents(self.view.as_ref())?;
+        if documents < FEW_DOCUMENTS {
+            paths.retain(|path| path.provides_sort() || path.scans().iter().all(|scan| scan.is_bounded()));
+        }
+        if paths.is_empty() || (documents >= FEW_DOCUMENTS && paths.iter().all(is_wide)) {
+            paths.insert(0, collection_scan(self.state, Direction::Forward));
+        }
+        let estimates = self.estimates(&paths, documents)?;
+        // A guess does not justify a wide path.
+        let is_fit = |(path, (_, is_counted)): &(&Access, &(f64, bool))| *is_counted || !is_wide(path);
+        let fewest = estimates.iter().map(|(fetches, _)| *fetches).fold(f64::INFINITY, f64::min);
+        let costs = (0..).zip(paths.iter().zip(&estimates)).filter(|(_, pair)| is_fit(pair));
+        let costs =
+            costs.map(|(position, (path, (fetches, _)))| (position, self.cost(path, *fetches, fewest)));
+        let best = costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position);
+        Ok(self.plan_with(best, paths))
+    }
+
+    /// For each path: the documents that it fetches if it runs to its end, and whether they were counted.
+    fn estimates(&self, paths: &[Access], documents: u64) -> Result<Vec<(f64, bool)>, Failure> {
+        let probe = |path| match path {
+            &Access::Collection { .. } => Probe::known(self.view, documents / SCANNED_PER_FETCH),
+            Access::Index(scan) if !scan.is_bounded() && scan.checks.is_empty() => {
+                Probe::known(self.view, documents)
+            }
+            path => Probe::new(self.view, path.scans()),
+        };
+        let mut probes: Vec<Probe<'_>> = paths.iter().map(probe).collect();
+        let may_end_early = self.sort.is_none() || paths.iter().any(Access::provides_sort);
+        let entries_max = match self.limit.filter(|_| may_end_early) {
+            Some(limit) => limit.saturating_mul(10).clamp(estimate::ENTRIES_FEW / 4, estimate::ENTRIES_MAX),
+            None => estimate::ENTRIES_MAX,
+        };
+        estimate::race(&mut probes, entries_max)?;
+        // The order of a path may make up for more entries than the best one has.
+        let counted = probes.iter().filter(|probe| probe.is_complete).map(Probe::cost).min();
+        let worthwhile = counted.map_or(0, |cost| cost.saturating_mul(8).saturating_add(64).min(entries_max));
+        for (probe, _) in probes.iter_mut().zip(paths).filter(|(_, path)| path.provides_sort()) {
+            probe.advance_to(worthwhile.min(estimate::ENTRIES_FEW))?;
+        }
+        Ok(probes.iter().map(|probe| (probe.estimate(documents), probe.is_complete)).collect())
+    }
+
+    /// The cost of a path that fetches this many documents, if the most selective one fetches `fewest`.
+    fn cost(&self, path: &Access, fetches: f64, fewest: f64) -> f64 {
+        let is_ordered = path.provides_sort() || self.sort.is_none();
+        // With a limit, an ordered scan ends early. The more of its documents match, the earlier it ends.
+        let until_limit = |limit: u64| limit as f64 * fetches / fewest.max(1.0);
+        let fetched = match (self.limit, ordered_parts(path)) {
+            (Some(limit), _) if is_ordered => fetches.min(until_limit(limit)),
+            (Some(limit), Some(parts)) => fetches.min(2.0 * parts as f64 * until_limit(limit)),
+            _ => fetches,
+        };
+        fetched + if is_ordered { 0.0 } else { fetched * (fetched + 2.0).log2() * SORT_COST }
+    }
+
+    fn plan_with(&self, position: usize, mut paths: Vec<Access>) -> Plan {
+        let chosen = paths.remove(position);
+        let sort_needed = self.sort.is_some() && !chosen.provides_sort();
+        let has_rival = paths.iter().flat_map(Access::scans).any(|scan| scan.is_bounded() || scan.can_jump());
+        let ends_early = !sort_needed && self.limit.is_some_and(|limit| limit <= TENTATIVE_LIMIT_MAX);
+        Plan {
+            access: without_empty(chosen),
+            sort_needed,
+            rejected: paths,
+            is_tentative: has_rival && ends_early,
+        }
+    }
+}
+
+/// The number of parts of a path, if each returns its documents in the order of the sort.
+fn ordered_parts(path: &Access) -> Option<usize> {
+    let parts = |scan: &Arc<IndexAccess>| match scan.provides_sort {
+        true => Some(1),
+        false => scan.orders_ranges.then_some(scan.ranges.len()),
+    };
+    path.scans().iter().map(parts).sum::<Option<usize>>().filter(|parts| *parts > 0)
+}
+
+/// An index scan for each branch of an `$or`. `None` if a branch has none.
+///
+/// With `sort`, a scan is preferred that provides this order if another one has as many single values.
+pub(super) fn union_of(
+    indexes: &[&ShardIndex],
+    branches: &[Node],
+    outer: &Conditions<'_>,
+    sort: Option<&SortSpec>,
+) -> Option<Vec<Arc<IndexAccess>>> {
+    if branches.len() > UNION_BRANCHES_MAX {
+        return None;
+    }
+    let best = |branch: &Node| {
+        let conditions = Conditions::of_branch(branch, outer);
+        let related = indexes.iter().filter(|index| conditions.may_use(index, None));
+        let accesses = related.map(|index| IndexAccess::new(index, &conditions, sort));
+        let complete = accesses.filter(|access| access.gap.is_none() && access.is_bounded());
+        let best = complete.min_by(|a, b| {
+            let by_points = a.is_wide.cmp(&b.is_wide).then(b.point_fields().cmp(&a.point_fields()));
+            by_points.then(b.provides_sort.cmp(&a.provides_sort)).then_with(|| by_shape(a, b))
+        });
+        best.map(Arc::new)
+    };
+    branches.iter().map(best).collect()
+}

@@ -1,0 +1,97 @@
+//! A shard's part of a plan: as the router sends it, and parsed.
+
+use std::fmt;
+use std::sync::Arc;
+
+use base::{Code, Error, Result};
+use document::display::show_document;
+use document::pipeline::{Pipeline, Stage};
+use document::sort::SortSpec;
+use document::{DocBuf, Variables};
+use minicbor::{Decode, Encode};
+
+use crate::read::ReadRequest;
+
+/// A stage that a shard runs.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(map)]
+pub struct StageSpec {
+    /// A stage as a client writes it.
+    #[n(0)]
+    pub(super) text: DocBuf,
+    /// Which of the stages that it stands for is meant: `$sortByCount` is a `$group` and a `$sort`.
+    #[n(1)]
+    pub(super) nth: u32,
+    #[n(2)]
+    pub(super) role: Role,
+}
+
+/// What a shard does of a stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) enum Role {
+    /// All of it.
+    #[n(0)]
+    Whole,
+    /// It returns states that the router merges.
+    #[n(1)]
+    Partial,
+    /// Of a sort, it returns this many rows.
+    #[n(2)]
+    Top(#[n(0)] u64),
+}
+
+/// The parsed stages of a shard.
+#[derive(Debug, Default)]
+pub struct ShardStages {
+    /// Each handles single documents, except perhaps the last one.
+    pub stages: Vec<Stage>,
+}
+
+impl ShardStages {
+    /// Parses a shard's part. Fails like the parsers of its stages, and with `InternalError` (1) if a shard cannot run them.
+    pub fn parse(specs: &[StageSpec], variables: &Variables) -> Result<ShardStages> {
+        let invalid = || Error::new(Code::INTERNAL_ERROR, "A shard cannot run its part of the pipeline");
+        let mut stages = Vec::with_capacity(specs.len());
+        for (position, StageSpec { text, nth, role }) in specs.iter().enumerate() {
+            let stage = Pipeline::parse_stage(text.as_doc(), variables)?.into_iter().nth(*nth as usize);
+            let is_last = position + 1 == specs.len();
+            stages.push(match (stage.ok_or_else(invalid)?, role) {
+                (stage, Role::Whole) if stage.is_local() => stage,
+                (stage, Role::Partial) if is_last => stage.halves().ok_or_else(invalid)?.0,
+                (Stage::Sort { spec, .. }, Role::Top(limit)) if is_last => {
+                    Stage::Sort { spec, limit: Some(*limit) }
+                }
+                _ => return Err(invalid()),
+            });
+        }
+        Ok(ShardStages { stages })
+    }
+
+    /// Whether there are no results before the shard's last document.
+    pub fn is_blocking(&self) -> bool {
+        self.stages.last().is_some_and(|stage| !stage.is_local())
+    }
+
+    /// Lets a read find the documents of a first stage that searches. `$geoNear` must know its key by then.
+    pub fn direct(&self, request: &mut ReadRequest) {
+        match self.stages.first() {
+            Some(Stage::GeoNear(stage)) => {
+                request.filter = Arc::new(stage.filter());
+                request.sort = (!self.is_blocking()).then(|| Arc::new(SortSpec::by_distance()));
+            }
+            Some(Stage::PartialVectorSearch(search)) => request.filter = Arc::new(search.filter().clone()),
+            _ => {}
+        }
+    }
+}
+
+impl fmt::Display for StageSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.role {
+            Role::Whole => {}
+            Role::Partial => write!(f, "partial ")?,
+            Role::Top(limit) => write!(f, "first {limit} of ")?,
+        }
+        write!(f, "{}", show_document(self.text.as_doc()))
+    }
+}
