@@ -49,8 +49,11 @@ pub const INSERTS_WITHOUT_SNAPSHOT: u32 = 3;
 /// From this version on, the cluster rebuilds damaged replicas and nodes, and nodes migrate their stores to format 2.
 pub const SELF_REPAIR: u32 = 4;
 
-/// From this version on, the router plans a pipeline alone, and sends each shard its part.
+/// From this version on, the router plans a pipeline alone, and sends each shard, or all shards of a node, their part.
 pub const SHARD_PARTS: u32 = 5;
+
+/// From this version on, index entries have payloads, long keys are cut, and collections have implicit indexes.
+pub const RICH_ENTRIES: u32 = 5;
 
 /// A range of versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]

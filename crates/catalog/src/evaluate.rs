@@ -3,6 +3,7 @@
 //! This file has the commands that found and join a cluster, create and drop collections, and change users and roles. Each
 //! other family of commands has its own file. Invariant: an evaluation only reads the catalog.
 
+mod implicit;
 mod index_rules;
 mod indexes;
 mod nodes;
@@ -233,7 +234,7 @@ impl Catalog {
         let shards = self.new_shards(&mut counters, first_epoch(), &ranges)?;
         let shard_key =
             sharding.map_or_else(|| vec!["_id".to_owned()], |sharding| sharding.shard_key.clone());
-        let record = CollectionRecord {
+        let mut record = CollectionRecord {
             id: self.counters.collection,
             uuid,
             namespace: namespace.clone(),
@@ -243,7 +244,7 @@ impl Catalog {
             index_drops: 0,
             failures: Vec::new(),
             next_index: IndexId(u32::try_from(indexes.len()).unwrap_or(u32::MAX)),
-            births: first_birth(options, &shard_key, &indexes).into_iter().collect(),
+            births: Vec::new(),
             indexes,
             shard_key,
             shards_min: count,
@@ -258,6 +259,8 @@ impl Catalog {
             search_indexes: Vec::new(),
             search_index_changes: 0,
         };
+        self.add_implicit_indexes(&mut record, IndexState::Ready);
+        record.births.extend(first_birth(options, &record.shard_key, &record.indexes));
         counters.collection = record.id.next();
         batch.put(COUNTERS_KEY, encode(&counters));
         put_collection(batch, &record);

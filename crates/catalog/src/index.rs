@@ -91,6 +91,9 @@ pub struct IndexOptions {
     /// is set when indexes are listed.
     #[serde(skip)]
     pub clustered: bool,
+    /// Whether the catalog has added it for its own purposes, so that clients do not see it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_implicit: bool,
     /// How often `collMod` has changed the options. A shard never replaces options by older ones.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub changes: u32,
@@ -115,6 +118,8 @@ pub enum KeyKind {
     Plane,
     /// `"text"`: by the terms of the texts in [`IndexOptions::text`]. The path is [`KeyKind::TEXT_PATH`].
     Text,
+    /// By the number of elements of its vector, which the entry has in packed form. Only implicit indexes have it.
+    Vector,
 }
 
 impl KeyKind {
@@ -126,9 +131,9 @@ impl KeyKind {
         !matches!(self, KeyKind::Hashed) && !self.is_special()
     }
 
-    /// Whether an entry has a part of a value: a cell of a location or a term of a text.
+    /// Whether an entry has a part of a value: a cell of a location, a term of a text, or a packed vector.
     pub fn is_special(self) -> bool {
-        matches!(self, KeyKind::Sphere | KeyKind::Plane | KeyKind::Text)
+        matches!(self, KeyKind::Sphere | KeyKind::Plane | KeyKind::Text | KeyKind::Vector)
     }
 
     /// The order of the entries.
@@ -153,6 +158,7 @@ impl KeyKind {
             KeyKind::Sphere => "2dsphere".into(),
             KeyKind::Plane => "2d".into(),
             KeyKind::Text => "text".into(),
+            KeyKind::Vector => "vector".into(),
         }
     }
 }
@@ -278,6 +284,11 @@ impl IndexSpec {
     /// Whether this is the second part of the index on `_id`, after [`IndexSpec::id_index`].
     pub fn is_collated_id_index(&self) -> bool {
         self.id != IndexId(0) && self.name == ID_INDEX
+    }
+
+    /// Whether clients see it as an index of its own.
+    pub fn is_shown(&self) -> bool {
+        !self.options.is_implicit && !self.is_collated_id_index()
     }
 
     /// Whether each shard can enforce the index's uniqueness on its own: the index is not unique, or has every field of

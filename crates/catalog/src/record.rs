@@ -275,7 +275,7 @@ pub struct CollectionRecord {
 impl CollectionRecord {
     /// The index called `name`.
     pub fn index(&self, name: &str) -> Option<&(IndexSpec, IndexState)> {
-        self.indexes.iter().find(|(spec, _)| spec.name == name)
+        self.indexes.iter().find(|(spec, _)| spec.name == name && !spec.options.is_implicit)
     }
 
     /// The search index called `name`.

@@ -9,7 +9,7 @@
 use crate::collation::Collation;
 use crate::number::{Decimal, Scaled, truncate_to_double};
 use crate::order::{rank, type_rank};
-use crate::value::{ArrayRef, DocRef, Value};
+use crate::value::{ArrayRef, DocRef, Kind, Value};
 
 /// The terminator of strings, documents and arrays. It sorts below every byte that can take its place.
 const END: u8 = 0x00;
@@ -63,6 +63,53 @@ fn encode_descending_by(value: &Value<'_>, collation: &Collation, out: &mut Vec<
 /// The key hash of an encoded key: xxh3, 64 bits, seed 0. Stable across versions and machines.
 pub fn hash(encoded: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(encoded)
+}
+
+/// A hash of 128 bits, which stands for bytes that are too long for a key. It is stable too.
+pub fn wide_hash(encoded: &[u8]) -> [u8; 16] {
+    xxhash_rust::xxh3::xxh3_128(encoded).to_be_bytes()
+}
+
+/// Whether [`decode`] gives back exactly this value.
+#[inline]
+pub fn can_decode(value: &Value<'_>) -> bool {
+    match *value {
+        Value::Int64(number) => number.unsigned_abs() <= EXACT_INTEGER_MAX,
+        Value::Double(number) => !number.is_nan() && number.to_bits() != (-0.0_f64).to_bits(),
+        Value::Binary { subtype, .. } => subtype != 2,
+        Value::Null
+        | Value::Int32(_)
+        | Value::String(_)
+        | Value::ObjectId(_)
+        | Value::Boolean(_)
+        | Value::DateTime(_) => true,
+        _ => false,
+    }
+}
+
+/// The value of a known type that has this encoding. `None` if there is none.
+pub fn decode<'b>(bytes: &[u8], descending: bool, kind: Kind, buffer: &'b mut Vec<u8>) -> Option<Value<'b>> {
+    let mask = if descending { 0xFF } else { 0x00 };
+    let payload = bytes.get(1..)?;
+    let word = || Some(u64::from_be_bytes(payload.first_chunk::<8>()?.map(|byte| byte ^ mask)));
+    let double = || word().map(|bits| f64::from_bits(if bits >> 63 == 1 { bits ^ 1 << 63 } else { !bits }));
+    Some(match kind {
+        Kind::NULL => Value::Null,
+        Kind::INT32 => Value::Int32(double()? as i32),
+        Kind::INT64 => Value::Int64(double()? as i64),
+        Kind::DOUBLE => Value::Double(double()?),
+        Kind::STRING => Value::String(decode_text(bytes, descending, buffer)?),
+        Kind::OBJECT_ID => Value::ObjectId(payload.first_chunk::<12>()?.map(|byte| byte ^ mask)),
+        Kind::BOOLEAN => Value::Boolean(payload.first()? ^ mask == 1),
+        Kind::DATE => Value::DateTime((word()? ^ 1 << 63).cast_signed()),
+        Kind::BINARY => {
+            buffer.clear();
+            buffer.extend(payload.get(4..)?.iter().map(|byte| byte ^ mask));
+            let (subtype, bytes) = buffer.split_first()?;
+            Value::Binary { subtype: *subtype, bytes }
+        }
+        _ => return None,
+    })
 }
 
 /// The length of the first of several encoded values, in bytes. `descending` says how it was encoded. `None` when the

@@ -54,4 +54,4 @@ pub use hash_range::HashRange;
 pub use index_hash::index_hash;
 pub use random::Random;
 pub use shard_key::ShardKey;
-pub use value::{ArrayRef, DocBuf, DocRef, Kind, RawDoc, Value};
+pub use value::{ArrayRef, DocBuf, DocRef, DocWriter, Kind, RawDoc, Value};

@@ -129,6 +129,25 @@ pub enum Value<'a> {
 pub struct Kind(pub i32);
 
 impl Kind {
+    /// `double`.
+    pub const DOUBLE: Kind = Kind(1);
+    /// `string`.
+    pub const STRING: Kind = Kind(2);
+    /// `binData`.
+    pub const BINARY: Kind = Kind(5);
+    /// `objectId`.
+    pub const OBJECT_ID: Kind = Kind(7);
+    /// `bool`.
+    pub const BOOLEAN: Kind = Kind(8);
+    /// `date`.
+    pub const DATE: Kind = Kind(9);
+    /// `null`.
+    pub const NULL: Kind = Kind(10);
+    /// `int`.
+    pub const INT32: Kind = Kind(16);
+    /// `long`.
+    pub const INT64: Kind = Kind(18);
+
     /// The alias that `$type` knows and messages print.
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -460,10 +479,10 @@ impl<'a> RawDoc<'a> {
                 return None;
             }
             let name_len = name_len(after_tag)?;
-            // Most other names differ in their length or their first letter, and then no call compares them.
+            // Most other names differ in their length or their first letter. Names are too short for a call to pay off.
             let found = name_len == name.len()
                 && after_tag.first() == name.as_bytes().first().or(Some(&0))
-                && after_tag.starts_with(name.as_bytes());
+                && after_tag.iter().zip(name.as_bytes()).all(|(a, b)| a == b);
             let value = after_tag.get(name_len + 1..)?;
             let value_len = value_len(tag, value)?;
             if found {
@@ -582,27 +601,44 @@ fn name_len(bytes: &[u8]) -> Option<usize> {
     Some(start + bytes.get(start..)?.iter().position(|byte| *byte == 0)?)
 }
 
-/// Size of the value of type `tag` at the start of `bytes`, in bytes.
-#[inline]
-pub(crate) fn value_len(tag: u8, bytes: &[u8]) -> Option<usize> {
-    let prefixed = |extra: usize| length(bytes)?.checked_add(extra);
-    match tag {
-        0x01 | 0x09 | 0x11 | 0x12 => Some(8),
-        0x02 | 0x0D | 0x0E => prefixed(4),
-        0x03 | 0x04 | 0x0F => prefixed(0),
-        0x05 => prefixed(5),
-        0x06 | 0x0A | 0xFF | 0x7F => Some(0),
-        0x07 => Some(12),
-        0x08 => Some(1),
-        0x0B => {
-            let pattern_len = memchr::memchr(0, bytes)? + 1;
-            Some(pattern_len + memchr::memchr(0, bytes.get(pattern_len..)?)? + 1)
-        }
-        0x0C => prefixed(16),
-        0x10 => Some(4),
-        0x13 => Some(16),
-        _ => None,
+/// In [`SIZES`]: the value begins with a length, to which the rest of the number is added.
+const PREFIXED: u8 = 64;
+/// For each type byte, the size of its values. A table is faster than a jump that depends on the type.
+const SIZES: [u8; 256] = {
+    let (mut sizes, mut tag) = ([u8::MAX; 256], 0);
+    while tag < sizes.len() {
+        sizes[tag] = match tag {
+            0x01 | 0x09 | 0x11 | 0x12 => 8,
+            0x02 | 0x0D | 0x0E => PREFIXED + 4,
+            0x03 | 0x04 | 0x0F => PREFIXED,
+            0x05 => PREFIXED + 5,
+            0x06 | 0x0A | 0xFF | 0x7F => 0,
+            0x07 => 12,
+            0x08 => 1,
+            0x0C => PREFIXED + 16,
+            0x10 => 4,
+            0x13 => 16,
+            _ => u8::MAX,
+        };
+        tag += 1;
     }
+    sizes
+};
+
+/// Size of the value of type `tag` at the start of `bytes`, in bytes.
+#[inline(always)]
+pub(crate) fn value_len(tag: u8, bytes: &[u8]) -> Option<usize> {
+    match SIZES[usize::from(tag)] {
+        size @ ..PREFIXED => Some(usize::from(size)),
+        u8::MAX => regex_len(bytes).filter(|_| tag == 0x0B),
+        size => Some(length(bytes)? + usize::from(size - PREFIXED)),
+    }
+}
+
+#[cold]
+fn regex_len(bytes: &[u8]) -> Option<usize> {
+    let pattern_len = memchr::memchr(0, bytes)? + 1;
+    Some(pattern_len + memchr::memchr(0, bytes.get(pattern_len..)?)? + 1)
 }
 
 #[inline]

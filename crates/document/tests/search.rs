@@ -98,7 +98,7 @@ proptest! {
         let filter = bson::doc! { "$text": { "$search": search } };
         let filter = Filter::parse(DocRef::Tree(&filter), &variables).expect("a search");
         let terms = filter.text().expect("a search").index_terms();
-        prop_assert!(terms.iter().all(|term| indexed.contains(term)));
+        prop_assert!(terms.iter().all(|term| indexed.contains_key(term)));
         prop_assert_eq!(filter.matches(DocRef::Tree(&document), &context()).expect("no limit"), !terms.is_empty());
     }
 }

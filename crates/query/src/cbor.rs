@@ -44,7 +44,7 @@ pub(crate) fn decode_index_keys<C>(
     context: &mut C,
 ) -> Result<Vec<Bytes>, minicbor::decode::Error> {
     let keys: Vec<Bytes> = base::cbor::bytes::decode(decoder, context)?;
-    match keys.iter().all(|key| key.first() == Some(&TAG_INDEX) && key.len() <= KEY_BYTES_MAX) {
+    match keys.iter().all(|key| key.first() == Some(&TAG_INDEX) && key.len() <= storage::KEY_BYTES_MAX) {
         true => Ok(keys),
         false => Err(minicbor::decode::Error::message("a key does not belong to an index")),
     }
@@ -89,7 +89,9 @@ pub fn decode_written_pairs<C>(
 ) -> Result<Vec<(Bytes, Option<Bytes>)>, minicbor::decode::Error> {
     let pairs: Vec<(Bytes, Option<Bytes>)> = base::cbor::bytes::decode(decoder, context)?;
     for (key, value) in &pairs {
-        if !matches!(key.first(), Some(&(TAG_DOCUMENT | TAG_INDEX | TAG_META))) || key.len() > KEY_BYTES_MAX {
+        if !matches!(key.first(), Some(&(TAG_DOCUMENT | TAG_INDEX | TAG_META)))
+            || key.len() > storage::KEY_BYTES_MAX
+        {
             let message = format!("{} bytes are not a key that a transaction writes", key.len());
             return Err(minicbor::decode::Error::message(message));
         }

@@ -51,7 +51,7 @@ const PLACED: u8 = b'd';
 /// Bytes of a document's key in the key of a note about it.
 const DISPLACED_KEY_BYTES_MAX: usize = 1_024;
 /// Bytes before an index entry's own: tag and index id.
-const INDEX_PREFIX_BYTES: usize = 5;
+pub(crate) const INDEX_PREFIX_BYTES: usize = 5;
 
 /// The key of the document whose `_id` is `id`.
 pub fn document_key(id: &Value<'_>) -> Vec<u8> {
@@ -168,18 +168,40 @@ pub fn index_entry_key(index: IndexId, fields: &[u8], document_key: &[u8]) -> Ve
     out
 }
 
-/// The value of an index entry: version, CRC-32, and the number of bytes that the fields take in the key. The checksum
+/// The value of an index entry: version, CRC-32, the number of bytes that the fields take in the key, and the payload. The checksum
 /// also covers the key.
-pub fn index_entry_value(entry_key: &[u8], fields_bytes: usize) -> Bytes {
-    let fields_bytes = u32::try_from(fields_bytes).expect("a document's fields are shorter than 4 GiB");
-    let mut out = Vec::with_capacity(9);
-    out.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
-    out.extend_from_slice(&fields_bytes.to_le_bytes());
-    let crc = entry_crc(entry_key, &fields_bytes.to_le_bytes());
-    if let Some(slot) = out.get_mut(1..5) {
-        slot.copy_from_slice(&crc.to_le_bytes());
-    }
+pub fn index_entry_value(entry_key: &[u8], fields_bytes: usize, payload: &[u8]) -> Bytes {
+    let mut out = Vec::with_capacity(9 + payload.len());
+    write_entry_value(crc_of_key(entry_key), fields_bytes, payload, &mut out);
     Bytes::from(out)
+}
+
+/// Appends the key and the value of an index entry. Returns where the value begins.
+pub(crate) fn write_index_entry(
+    index: IndexId,
+    (fields, document_key): (&[u8], &[u8]),
+    payload: &[u8],
+    out: &mut Vec<u8>,
+) -> usize {
+    let start = out.len();
+    for part in
+        [&[TAG_INDEX], &index.get().to_be_bytes()[..], fields, document_key.get(1..).unwrap_or_default()]
+    {
+        out.extend_from_slice(part);
+    }
+    let value = out.len();
+    write_entry_value(crc_of_key(&out[start..]), fields.len(), payload, out);
+    value
+}
+
+fn write_entry_value(mut crc: crc32fast::Hasher, fields_bytes: usize, payload: &[u8], out: &mut Vec<u8>) {
+    let length =
+        u32::try_from(fields_bytes).expect("a document's fields are shorter than 4 GiB").to_le_bytes();
+    crc.update(&length);
+    crc.update(payload);
+    for part in [&[FORMAT_VERSION], &crc.finalize().to_le_bytes()[..], &length, payload] {
+        out.extend_from_slice(part);
+    }
 }
 
 /// A decoded index entry.
@@ -189,6 +211,8 @@ pub struct IndexEntry<'a> {
     pub fields: &'a [u8],
     /// The document's key, without its tag.
     pub id: &'a [u8],
+    /// What else the entry tells of the document (`index`). May be empty.
+    pub payload: &'a [u8],
 }
 
 impl IndexEntry<'_> {
@@ -202,10 +226,12 @@ impl IndexEntry<'_> {
 }
 
 /// Decodes an index entry. Returns a fault if its version, checksum or length is wrong.
-pub fn decode_index_entry<'a>(entry_key: &'a [u8], value: &[u8]) -> Result<IndexEntry<'a>> {
-    if let Some((&[version, c0, c1, c2, c3], length)) = value.split_first_chunk::<5>() {
+pub fn decode_index_entry<'a>(entry_key: &'a [u8], value: &'a [u8]) -> Result<IndexEntry<'a>> {
+    if let Some((&[version, c0, c1, c2, c3], rest)) = value.split_first_chunk::<5>() {
         check_version(entry_key, version)?;
-        if u32::from_le_bytes([c0, c1, c2, c3]) != entry_crc(entry_key, length) {
+        let mut crc = crc_of_key(entry_key);
+        crc.update(rest);
+        if u32::from_le_bytes([c0, c1, c2, c3]) != crc.finalize() {
             return Err(damaged(entry_key, "has a wrong checksum"));
         }
     }
@@ -214,22 +240,22 @@ pub fn decode_index_entry<'a>(entry_key: &'a [u8], value: &[u8]) -> Result<Index
 
 /// Like [`decode_index_entry`], for bytes that have passed another checksum.
 #[inline]
-pub(crate) fn split_index_entry<'a>(entry_key: &'a [u8], value: &[u8]) -> Result<IndexEntry<'a>> {
+pub(crate) fn split_index_entry<'a>(entry_key: &'a [u8], value: &'a [u8]) -> Result<IndexEntry<'a>> {
     let short = || damaged(entry_key, "is too short for an index entry");
-    let &[version, _, _, _, _, l0, l1, l2, l3] = value else { return Err(short()) };
+    let &[version, _, _, _, _, l0, l1, l2, l3, ref payload @ ..] = value else { return Err(short()) };
     check_version(entry_key, version)?;
     let rest = entry_key.get(INDEX_PREFIX_BYTES..).ok_or_else(short)?;
     let (fields, id) =
         rest.split_at_checked(u32::from_le_bytes([l0, l1, l2, l3]) as usize).ok_or_else(short)?;
-    Ok(IndexEntry { fields, id })
+    Ok(IndexEntry { fields, id, payload })
 }
 
 impl<'a> IndexEntry<'a> {
-    /// The entry with this key, whose `id` is known to have this length.
+    /// The entry with this key, whose `id` is known to have this length. It has no payload.
     pub(crate) fn of_key(entry_key: &'a [u8], id_bytes: usize) -> IndexEntry<'a> {
         let rest = entry_key.get(INDEX_PREFIX_BYTES..).unwrap_or_default();
         let (fields, id) = rest.split_at(rest.len().saturating_sub(id_bytes));
-        IndexEntry { fields, id }
+        IndexEntry { fields, id, payload: &[] }
     }
 }
 
@@ -456,11 +482,10 @@ fn check_version(key: &[u8], version: u8) -> Result<()> {
     Err(damaged(key, &format!("has format version {version}; this build reads {FORMAT_VERSION}")))
 }
 
-fn entry_crc(entry_key: &[u8], length: &[u8]) -> u32 {
+fn crc_of_key(entry_key: &[u8]) -> crc32fast::Hasher {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(entry_key);
-    hasher.update(length);
-    hasher.finalize()
+    hasher
 }
 
 #[cfg(test)]
@@ -495,9 +520,12 @@ mod tests {
     fn an_index_entry_contains_its_fields_and_the_key_of_its_document() {
         let document_key = document_key(&Value::Int32(5));
         let key = index_entry_key(IndexId(2), b"fields", &document_key);
-        let value = index_entry_value(&key, 6);
+        let value = index_entry_value(&key, 6, b"more");
         let entry = decode_index_entry(&key, &value).expect("intact");
-        assert_eq!((entry.fields, entry.document_key()), (&b"fields"[..], document_key));
+        assert_eq!(
+            (entry.fields, entry.payload, entry.document_key()),
+            (&b"fields"[..], &b"more"[..], document_key)
+        );
         assert!(index_range(IndexId(2)).contains(&key) && !index_range(IndexId(3)).contains(&key));
         let mut moved = key.clone();
         moved[1] ^= 1;

@@ -5,11 +5,18 @@
 //! without any field, a partial index has only documents that match its filter, a wildcard index has a key for each path
 //! (`wildcard`), and indexes of locations and texts have parts of them (`special`). Always holds: in all other indexes,
 //! every value that a filter can see at an indexed path has a key, so a scan of the right bounds misses no document.
+//!
+//! A key that is too long for the store is cut: it has its first bytes and the hash of all. An entry also has a payload: the types of
+//! the values (`payload`), the score of a term, or a packed vector.
 
+mod payload;
+mod run;
 mod special;
 mod wildcard;
 
-use base::limits::INDEX_KEYS_PER_DOCUMENT_MAX;
+use std::collections::BTreeMap;
+
+use base::limits::{INDEX_KEYS_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
 use base::{Code, Error, Result};
 use bson::Bson;
 use catalog::{IndexSpec, KeyKind};
@@ -17,6 +24,14 @@ use document::key_values::{Arrays, Others, add_arrays, walk};
 use document::sort::SortDirection;
 use document::{Collation, DocRef, Value, key};
 use smallvec::SmallVec;
+
+pub(crate) use payload::Cover;
+pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece};
+
+/// Longer fields are cut. No release has stored such an entry whole.
+const FIELDS_BYTES_MAX: usize = KEY_BYTES_MAX - crate::encoding::INDEX_PREFIX_BYTES - 1;
+/// The bytes that stay of them.
+pub(crate) const CUT_FIELDS_BYTES: usize = 1_024;
 
 /// An array in a field of a hashed index.
 const ARRAY_IN_HASHED_INDEX: Code = Code(16766);
@@ -31,8 +46,20 @@ pub struct IndexKeys {
     pub arrays: SmallVec<[(u16, u16); 2]>,
     /// The number of keys, including duplicates.
     pub generated: usize,
-    /// Their bytes.
+    /// Their bytes, before any was cut.
     pub generated_bytes: usize,
+    /// Whether one was cut.
+    pub has_cut: bool,
+    /// The payload of all keys that have no score.
+    payload: payload::Payload,
+    scores: BTreeMap<Vec<u8>, [u8; 4]>,
+}
+
+impl IndexKeys {
+    /// The payload of one of the keys.
+    pub fn payload(&self, fields: &[u8]) -> &[u8] {
+        self.scores.get(fields).map_or(&self.payload, |score| score)
+    }
 }
 
 /// The keys of `document` in the index `spec`. Fails with `CannotIndexParallelArrays` (171) if two fields have
@@ -80,18 +107,25 @@ pub(crate) fn is_position(component: &str) -> bool {
 }
 
 fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'_>) -> Result<IndexKeys> {
-    let mut found = IndexKeys::default();
-    visit_keys(spec, source, &mut |kinds, values, arrays| {
-        let fields = encode(kinds, values, spec.options.collation());
+    let (mut found, parts) = (IndexKeys::default(), special::Parts::of(spec, source.0)?);
+    visit_keys(spec, source, &parts, &mut |kinds, values, arrays| {
+        let mut fields = encode(kinds, values, spec.options.collation());
         admit(&fields)?;
         found.generated += 1;
         found.generated_bytes += fields.len();
+        found.has_cut |= cut(&mut fields);
+        found.scores.extend(parts.score(kinds, values).map(|score| (fields.clone(), score.to_le_bytes())));
         if found.keys.last() != Some(&fields) {
             found.keys.push(fields);
         }
         add_arrays(&mut found.arrays, arrays);
         check_count(found.generated)
     })?;
+    let is_plain = !spec.key.iter().any(|(_, kind)| kind.is_special() || kind.is_wildcard());
+    found.payload = match is_plain && !found.has_cut && !found.keys.is_empty() {
+        true => payload::of_document(spec, source.0),
+        false => parts.into_packed().into(),
+    };
     if found.keys.len() > 1 {
         found.keys.sort_unstable();
         found.keys.dedup();
@@ -103,8 +137,11 @@ fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'
 /// absent field is null. A wildcard has two values: the path and the value there.
 pub fn values_of_key(spec: &IndexSpec, document: DocRef<'_>, fields: &[u8]) -> Option<Vec<Bson>> {
     let mut found = None;
-    visit_keys(spec, (document, Others::Documents), &mut |kinds, values, _| {
-        if encode(kinds, values, spec.options.collation()) == fields {
+    let parts = special::Parts::of(spec, document).ok()?;
+    visit_keys(spec, (document, Others::Documents), &parts, &mut |kinds, values, _| {
+        let mut own = encode(kinds, values, spec.options.collation());
+        cut(&mut own);
+        if own == fields {
             found =
                 Some(values.iter().map(|value| value.map_or(Bson::Null, |value| value.to_bson())).collect());
         }
@@ -121,11 +158,10 @@ type VisitKey<'v> = dyn FnMut(&[KeyKind], &[Option<Value<'_>>], &Arrays) -> Resu
 fn visit_keys(
     spec: &IndexSpec,
     (document, others): (DocRef<'_>, Others),
+    parts: &special::Parts,
     visit: &mut VisitKey<'_>,
 ) -> Result<()> {
-    if let Some(filter) = &spec.options.partial_filter
-        && !filter.matches(document, spec.options.collation())?
-    {
+    if parts.is_left_out {
         return Ok(());
     }
     let kinds: SmallVec<[KeyKind; 4]> = spec.key.iter().map(|(_, kind)| *kind).collect();
@@ -133,7 +169,7 @@ fn visit_keys(
         return wildcard::visit_keys(spec, &kinds, document, visit);
     }
     if kinds.iter().any(|kind| kind.is_special()) {
-        return special::visit_keys(spec, &kinds, (document, others), visit);
+        return special::visit_keys(spec, &kinds, (document, others), parts, visit);
     }
     let paths = spec.key.iter().map(|(path, _)| path.as_str());
     walk(paths, document, others, &mut |values, arrays| {
@@ -168,6 +204,15 @@ fn encode(kinds: &[KeyKind], values: &[Option<Value<'_>>], collation: &Collation
         }
     }
     fields
+}
+
+/// Cuts the encoded fields of a key if they are too long. Returns whether they were.
+fn cut(fields: &mut Vec<u8>) -> bool {
+    let is_long = fields.len() > FIELDS_BYTES_MAX;
+    if is_long {
+        *fields = [&fields[..CUT_FIELDS_BYTES], &key::wide_hash(fields)].concat();
+    }
+    is_long
 }
 
 /// Appends an encoded value of a document.

@@ -16,6 +16,7 @@ pub mod layered;
 pub mod index;
 pub mod transaction;
 pub mod state;
+pub mod union;
 
 // Requests.
 pub mod demand;

@@ -7,10 +7,9 @@
 //! access path and the path components at which they had arrays, because these determine the bounds of a scan. It does
 //! not contain `skip` and `limit`: the caller that continues a read requests only what is left of it.
 
-use base::limits::KEY_BYTES_MAX;
 use base::{Error, IndexId, Result};
 use bytes::{BufMut, Bytes};
-use storage::Direction;
+use storage::{Direction, KEY_BYTES_MAX};
 
 /// The version of the encoding.
 const VERSION: u8 = 1;

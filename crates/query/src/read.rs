@@ -11,9 +11,12 @@ use base::{Code, Error, Result};
 use bson::Document;
 use bytes::Bytes;
 use document::filter::Filter;
+use document::metadata::{Metadata, MetadataField};
 use document::number::Number;
+use document::pipeline::{NeededFields, fields_of_read};
 use document::projection::Projection;
 use document::sort::SortSpec;
+use document::vector::WantedVector;
 use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
 use minicbor::data::Type;
 use minicbor::encode::Write;
@@ -121,6 +124,10 @@ pub struct ReadRequest {
     pub scopes: Vec<HashScope>,
     /// What the reader does with the documents.
     pub demand: Demand,
+    /// The only top-level fields that the filter, the sort and the reader need. The documents of the read may lack the others.
+    pub fields: NeededFields,
+    /// The vector by whose similarity the sort ranks the documents.
+    pub similar: Option<Arc<WantedVector>>,
     /// The context in which the filter is evaluated.
     pub context: EvalContext,
 }
@@ -222,6 +229,12 @@ impl ReadRequest {
         if sort.metadata().next().is_none() {
             return sort.key_by(document, self.collation());
         }
+        if let Some(wanted) = &self.similar {
+            let score = wanted.score(document, &self.context)?;
+            let metadata =
+                score.map(|score| Metadata::default().with(MetadataField::VectorSearchScore, score));
+            return sort.key_with(document, metadata.as_ref(), self.collation());
+        }
         let metadata = match self.filter.metadata(document, &self.context) {
             // The read pauses between documents, not while it sorts one.
             Err(error) if error.code == Code::STEP_LIMIT_EXCEEDED => {
@@ -247,8 +260,15 @@ impl ReadRequest {
             after: Position::start(),
             scopes: Vec::new(),
             demand: Demand::Documents,
+            fields: None,
+            similar: None,
             context,
         }
+    }
+
+    /// Declares that the reader applies this projection, or else needs only these fields.
+    pub fn need_only(&mut self, projection: Option<&Projection>, later: NeededFields) {
+        self.fields = fields_of_read((&self.filter, self.sort.as_deref()), projection, later);
     }
 
     /// How strings compare.

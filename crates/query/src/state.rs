@@ -55,6 +55,9 @@ pub struct ShardState {
     /// Whether `prepared` and `committed` are stored in a record of their own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub transactions_apart: bool,
+    /// Whether new index entries have payloads, and may have cut keys. Programs before cluster version 5 know neither.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rich_entries: bool,
     /// The options of the collection since `epoch`.
     #[serde(default, skip_serializing_if = "CollectionOptions::is_empty")]
     pub options: CollectionOptions,
@@ -163,19 +166,28 @@ pub struct ShardIndex {
     /// the first entry.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub sort_keys: u32,
+    /// Whether a document has had a key that was too long, and was cut (`index`). The entries then no longer tell the values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_cut_keys: bool,
 }
 
 impl ShardIndex {
     /// An index without documents that have an array.
     pub fn new(spec: IndexSpec, state: IndexState) -> ShardIndex {
         let multikey = vec![Vec::new(); spec.key.len()];
-        ShardIndex { spec, state, multikey, sort_keys: 0 }
+        ShardIndex { spec, state, multikey, sort_keys: 0, has_cut_keys: false }
     }
 
     /// Whether this program computes the same sort keys as the one that has written the entries. Otherwise, it can neither
     /// read nor maintain the index.
     pub fn has_known_keys(&self) -> bool {
         self.spec.options.collation().is_simple() || matches!(self.sort_keys, 0 | SORT_KEYS)
+    }
+
+    /// Whether a plan that uses it fits this index of another shard too.
+    pub(crate) fn is_read_like(&self, other: &ShardIndex) -> bool {
+        let facts = |index: &ShardIndex| (index.spec.id, index.state, index.sort_keys, index.has_cut_keys);
+        facts(self) == facts(other) && self.multikey == other.multikey
     }
 
     /// Whether writes maintain its entries.
@@ -204,6 +216,7 @@ impl ShardState {
             prepared: Vec::new(),
             committed: Vec::new(),
             transactions_apart: false,
+            has_rich_entries: false,
             options: CollectionOptions::default(),
             indexes: Arc::default(),
         }

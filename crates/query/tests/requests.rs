@@ -190,7 +190,7 @@ fn validation_finds_missing_and_stray_entries_and_damaged_documents() {
     let mut batch = storage::KvBatch::default();
     batch.delete(keys[0].clone());
     let stray = query::encoding::index_entry_key(index, b"\x18", b"d\x18");
-    batch.put(stray.clone(), query::encoding::index_entry_value(&stray, 1));
+    batch.put(stray.clone(), query::encoding::index_entry_value(&stray, 1, &[]));
     let documents = shard.keys(query::encoding::document_range());
     batch.put(documents[1].clone(), &b"\x01not a document"[..]);
     shard.apply(&batch);
@@ -215,7 +215,7 @@ fn changes_of_a_document_remove_the_entries_of_earlier_versions() {
         let id = query::encoding::document_key(&document::Value::Int32(1));
         let former = query::encoding::index_entry_key(index, &fields, &id);
         let mut batch = storage::KvBatch::default();
-        batch.put(former.clone(), query::encoding::index_entry_value(&former, fields.len()));
+        batch.put(former.clone(), query::encoding::index_entry_value(&former, fields.len(), &[]));
         shard.apply(&batch);
         assert_eq!(shard.keys(query::encoding::index_range(index)).len(), 2);
         let filter = doc! { "_id": 1 };
@@ -346,6 +346,7 @@ fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
         route_unchecked: false,
         interrupt: Some(base::Interrupt::new()),
         moves_documents: true,
+        allows_rich_entries: true,
     };
     let command = ShardCommand::Write(request(vec![op]));
     let (batch, reply) =

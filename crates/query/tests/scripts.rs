@@ -83,8 +83,11 @@ fn plans_agree_with_the_scripts() {
 fn trees_agree_with_the_scripts() {
     support::run_scripts("tree", || {
         |name: &str, arguments: &[&str]| {
-            let ("tree", [pipeline]) = (name, arguments) else { return Err(format!("unknown command {name}").into()) };
-            let (given, variables) = (support::tree(&format!("{{stages: {pipeline}}}")), document::Variables::default());
+            let ("tree", [pipeline]) = (name, arguments) else {
+                return Err(format!("unknown command {name}").into());
+            };
+            let (given, variables) =
+                (support::tree(&format!("{{stages: {pipeline}}}")), document::Variables::default());
             let given = given.get_array("stages")?;
             let parsed = document::pipeline::Pipeline::parse_in_order(given, &variables)?;
             let tree = query::tree::PlanTree::new(given, parsed, ReadSpec::default(), &variables)?;

@@ -103,6 +103,7 @@ impl Shard {
             route_unchecked: false,
             interrupt: None,
             moves_documents: false,
+            allows_rich_entries: true,
         };
         let view = self.view();
         let (mut entry, mut replies) = (KvBatch::default(), Vec::new());

@@ -361,7 +361,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
 
     /// Lets the replicas use what all nodes of a cluster with this version can read.
     pub fn follow_cluster_version(&self, version: u32) {
-        self.inner.context.compresses.fetch_or(version >= base::versions::SELF_REPAIR, Ordering::Relaxed);
+        self.inner.context.cluster_version.fetch_max(version, Ordering::Relaxed);
     }
 
     /// Refuses new requests, finishes proposed ones, and flushes the store.

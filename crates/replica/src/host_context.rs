@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
@@ -83,8 +83,8 @@ pub(crate) struct HostContext {
     pub(crate) origin: Instant,
     /// Whether the whole node is stopping, not just one replica.
     pub(crate) stopping: AtomicBool,
-    /// Whether all nodes of the cluster can read compressed entries.
-    pub(crate) compresses: AtomicBool,
+    /// A version that all nodes of the cluster support. Zero until this node has a catalog.
+    pub(crate) cluster_version: AtomicU32,
     /// Bytes applied since the last flush.
     pub(crate) unflushed_bytes: AtomicU64,
     /// Notified when these bytes exceed the limit.
@@ -103,7 +103,7 @@ impl HostContext {
             damages: Damages::default(),
             origin: Instant::now(),
             stopping: AtomicBool::new(false),
-            compresses: AtomicBool::new(false),
+            cluster_version: AtomicU32::new(0),
             unflushed_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
             receiving: Mutex::default(),
@@ -125,7 +125,8 @@ impl HostContext {
 
     /// A form of an entry above [`crate::entry::SENDABLE_BYTES_MAX`] that can be sent, if there is one.
     pub(crate) fn compress(&self, data: &[u8]) -> Option<Vec<u8>> {
-        self.compresses.load(Ordering::Relaxed).then(|| crate::entry::compress(data)).flatten()
+        let is_readable = self.cluster_version.load(Ordering::Relaxed) >= base::versions::SELF_REPAIR;
+        is_readable.then(|| crate::entry::compress(data)).flatten()
     }
 
     /// Whether the bug is injected. Always false in a release build.

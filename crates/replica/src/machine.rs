@@ -26,6 +26,8 @@ pub struct EvaluateContext {
     pub command_timestamp: Timestamp,
     /// Whether to accept commands that were routed by another version of the shard map. Only an injected bug sets it.
     pub route_unchecked: bool,
+    /// A version that all nodes of the cluster support.
+    pub cluster_version: u32,
 }
 
 /// The state machine of a Raft group.

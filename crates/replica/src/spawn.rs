@@ -26,6 +26,11 @@ pub trait Spawner: Send + Sync + 'static {
         self.spawn(task);
     }
 
+    /// The number of further queries that would have a core of their own now.
+    fn idle_query_threads(&self) -> usize {
+        1
+    }
+
     /// Runs work that may block for long: flushes, creating and dropping keyspaces.
     fn blocking(&self, work: Work);
 
@@ -63,6 +68,10 @@ impl Spawner for ThreadSpawner {
 
     fn spawn_query(&self, task: BoxFuture<'static, ()>) {
         self.queries.spawn(task);
+    }
+
+    fn idle_query_threads(&self) -> usize {
+        self.queries.idle()
     }
 
     fn blocking(&self, work: Work) {

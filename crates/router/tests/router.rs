@@ -10,6 +10,8 @@ mod commands;
 mod config;
 #[path = "router/contention.rs"]
 mod contention;
+#[path = "router/entries.rs"]
+mod entries;
 #[path = "router/indexes.rs"]
 mod indexes;
 #[path = "router/large_keys.rs"]

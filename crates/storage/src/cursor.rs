@@ -37,8 +37,16 @@ pub trait Cursor: Send {
     /// Begins to read another range.
     fn seek(&mut self, range: KeyRange, direction: Direction);
 
+    /// The same for a range that has at most one key.
+    fn seek_one(&mut self, range: KeyRange, direction: Direction) {
+        self.seek(range, direction);
+    }
+
     /// The next key of the range with its value.
     fn next(&mut self) -> Result<Option<Pair<'_>>>;
+
+    /// What [`Cursor::next`] has returned last.
+    fn current(&self) -> Option<Pair<'_>>;
 
     /// The value of a key that probably exists. Does not move the cursor.
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>>;

@@ -125,7 +125,11 @@ impl<V: View + ?Sized> Cursor for ScanCursor<V> {
 
     fn next(&mut self) -> Result<Option<Pair<'_>>> {
         self.current = self.scan.as_mut().and_then(Iterator::next).transpose()?;
-        Ok(self.current.as_ref().map(|(key, value)| Pair { key, value, key_owner: key, value_owner: value }))
+        Ok(self.current())
+    }
+
+    fn current(&self) -> Option<Pair<'_>> {
+        self.current.as_ref().map(|(key, value)| Pair { key, value, key_owner: key, value_owner: value })
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {

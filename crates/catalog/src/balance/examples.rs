@@ -223,7 +223,12 @@ fn busy_primaries_are_exchanged_for_idle_ones() {
 
 /// The plan for a collection whose shards have these sizes in bytes and operations per second.
 fn resized(shards: &[(u64, u64)]) -> Vec<Action> {
-    let mut cluster = Cluster::new(1, &[None]).with_shards(&vec![nodes(&[1]); shards.len()]);
+    resized_with(BalancerSettings { has_own_split_bytes: true, ..BalancerSettings::default() }, 1, shards)
+}
+
+fn resized_with(settings: BalancerSettings, node_count: usize, shards: &[(u64, u64)]) -> Vec<Action> {
+    let mut cluster = Cluster::new(1, &vec![None; node_count]).with_shards(&vec![nodes(&[1]); shards.len()]);
+    cluster.run(&Command::ChangeBalancerSettings { settings });
     for (load, (bytes, operations)) in cluster.loads.values_mut().zip(shards) {
         *load = ShardLoad { bytes: *bytes, operations_per_s: *operations, documents: 100_000, ..*load };
     }
@@ -237,6 +242,14 @@ fn shards_that_are_too_large_or_too_busy_are_split() {
     assert_eq!(resized(&[(GIB + 1, 0)]), split(100, 2));
     assert_eq!(resized(&[(GIB + 1, 0), (5 * GIB, 0)]), split(101, 8), "only the largest of a collection");
     assert_eq!(resized(&[(GIB, 50_000)]), split(100, 4));
+}
+
+#[test]
+fn by_default_shards_grow_larger_once_every_node_can_lead_one() {
+    let split = vec![Action::Split { shard: ShardId(100), into: 2 }];
+    let plan = |node_count, bytes| resized_with(BalancerSettings::default(), node_count, &[(bytes, 0)]);
+    assert_eq!((plan(1, 8 * GIB), plan(1, 8 * GIB + 1)), (vec![], split.clone()));
+    assert_eq!((plan(2, GIB), plan(2, GIB + 1)), (vec![], split));
 }
 
 #[test]

@@ -57,6 +57,8 @@ pub(crate) struct Shard<'a> {
 pub(crate) struct Model<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) settings: BalancerSettings,
+    /// The number of nodes that take replicas.
+    pub(super) data_nodes: usize,
     pub(super) nodes: Vec<NodeLoad<'a>>,
     pub(super) shards: Vec<Shard<'a>>,
     /// Collections that are being resharded.
@@ -79,6 +81,7 @@ impl<'a> Model<'a> {
         let mut model = Model {
             catalog,
             settings: catalog.cluster().balancer,
+            data_nodes: catalog.nodes().filter(|node| node.takes_replicas()).count(),
             nodes: nodes(catalog, observed),
             shards: Vec::new(),
             resharding: observed.resharding.clone(),

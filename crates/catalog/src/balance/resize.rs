@@ -42,10 +42,15 @@ fn is_settled(model: &Model<'_>, shard: usize) -> bool {
     !held.is_busy && held.is_known
 }
 
+/// The size above which a shard is split.
+fn split_bytes(model: &Model<'_>, shard: usize) -> u64 {
+    model.settings.split_bytes_of(model.shards[shard].record.shard_map.shards.len(), model.data_nodes)
+}
+
 /// How many times a shard exceeds its limit for bytes or operations, whichever is larger.
 fn excess(model: &Model<'_>, shard: usize) -> u64 {
     let load = model.shards[shard].load;
-    let by_bytes = load.bytes.div_ceil(model.settings.split_bytes);
+    let by_bytes = load.bytes.div_ceil(split_bytes(model, shard));
     let is_divisible = load.documents >= SPLIT_DOCUMENTS_MIN;
     let by_operations = load.operations_per_s.div_ceil(model.settings.split_operations_per_s);
     by_bytes.max(if is_divisible { by_operations } else { 0 })
@@ -61,8 +66,8 @@ fn split(model: &Model<'_>, shards: Range<usize>) -> Option<Proposal> {
     if into < 2 || held.load.documents < into || hashes < into {
         return None;
     }
-    let what = if held.load.bytes > model.settings.split_bytes {
-        format!("{} bytes, more than {}", held.load.bytes, model.settings.split_bytes)
+    let what = if held.load.bytes > split_bytes(model, worst) {
+        format!("{} bytes, more than {}", held.load.bytes, split_bytes(model, worst))
     } else {
         format!(
             "{} operations per second, more than {}",

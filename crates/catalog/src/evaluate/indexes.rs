@@ -57,7 +57,11 @@ impl Catalog {
             added.push(spec.id);
             record.next_index = spec.id.next();
             record.indexes.push((spec, IndexState::Building));
-            let live = record.indexes.iter().filter(|(_, state)| state.is_live()).count();
+            let live = record
+                .indexes
+                .iter()
+                .filter(|(spec, state)| state.is_live() && !spec.options.is_implicit)
+                .count();
             if live > INDEXES_MAX {
                 let message = format!("add index fails, too many indexes for {}: {live}", record.namespace);
                 return Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
@@ -90,7 +94,9 @@ impl Catalog {
         let changed = IndexSpec { options: options.clone(), ..spec.clone() };
         self.check_supports_index(&changed)?;
         self.check_unique(&record, &changed)?;
-        let same = |spec: &IndexSpec| spec.id != index && spec.has_same_signature(&changed);
+        let same = |spec: &IndexSpec| {
+            spec.id != index && !spec.options.is_implicit && spec.has_same_signature(&changed)
+        };
         if let Some(other) = record.indexes.iter().find(|(spec, state)| state.is_live() && same(spec)) {
             let message = format!("the index would be equivalent to another one: {}", other.0.name);
             return Err(Error::new(Code::INDEX_OPTIONS_CONFLICT, message));
@@ -136,8 +142,14 @@ impl Catalog {
         let Ok(mut record) = self.active_collection(collection) else { return Reply::Done };
         for (spec, state) in &mut record.indexes {
             if spec.id == failure.index && *state == IndexState::Building {
-                *state = IndexState::Failed;
-                record.failures.push(failure.clone());
+                if spec.options.is_implicit {
+                    // No client would drop it.
+                    *state = IndexState::Dropping;
+                    record.built.retain(|(index, _)| *index != failure.index);
+                } else {
+                    *state = IndexState::Failed;
+                    record.failures.push(failure.clone());
+                }
                 put_collection(batch, &record);
                 break;
             }
@@ -222,7 +234,8 @@ impl Catalog {
 /// Whether this index exists. Fails when its name belongs to another one, or when it exists with another name or other
 /// options.
 fn exists_already(record: &CollectionRecord, index: &IndexSpec<()>) -> Result<bool> {
-    let live = || record.indexes.iter().filter(|(_, state)| state.is_live()).map(|(spec, _)| spec);
+    let is_own = |(spec, state): &&(IndexSpec, IndexState)| state.is_live() && !spec.options.is_implicit;
+    let live = || record.indexes.iter().filter(is_own).map(|(spec, _)| spec);
     // The index on `_id` has the options that follow from the collection, whatever it is called.
     if let Some(spec) = live().find(|spec| spec.id == IndexId(0) && spec.key == index.key) {
         let [requested, existing] =

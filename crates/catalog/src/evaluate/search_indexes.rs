@@ -7,7 +7,7 @@ use storage::KvBatch;
 
 use super::moved_on;
 use crate::state::put_collection;
-use crate::{Catalog, Reply, SearchIndexRecord};
+use crate::{Catalog, IndexState, Reply, SearchIndexRecord};
 
 impl Catalog {
     /// Replaces the search indexes of a collection.
@@ -35,6 +35,8 @@ impl Catalog {
         }
         record.search_indexes = indexes.to_vec();
         record.search_index_changes += 1;
+        super::implicit::drop_needless(&mut record);
+        self.add_implicit_indexes(&mut record, IndexState::Building);
         put_collection(batch, &record);
         Ok(Reply::Done)
     }

@@ -14,6 +14,9 @@ pub struct BalancerSettings {
     pub enabled: bool,
     /// A shard with more bytes is split. Two neighbours are merged if they have less than a quarter of it together.
     pub split_bytes: u64,
+    /// Whether a client has set `split_bytes`, also if to its default.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_split_bytes: bool,
     /// A shard with more operations per second is split.
     pub split_operations_per_s: u64,
     /// Largest number of replicas that may move to or from a node at the same time, at least one.
@@ -27,6 +30,7 @@ impl Default for BalancerSettings {
         BalancerSettings {
             enabled: true,
             split_bytes: 1024 * 1024 * 1024,
+            has_own_split_bytes: false,
             split_operations_per_s: 20_000,
             moves_per_node_max: 2,
             node_dead_after_s: 300,
@@ -40,6 +44,17 @@ impl BalancerSettings {
 
     /// The shortest `node_dead_after_s`, because a restart takes almost as long.
     const DEAD_AFTER_S_MIN: u32 = 5;
+
+    /// By default, how many times larger shards may grow once every node can lead one. It bounds the time of a rebuild.
+    const SPREAD_FACTOR: u64 = 8;
+
+    /// The size above which a shard is split, if its collection has this many shards for this many nodes with data. Every read
+    /// without the shard key asks all shards, so by default a collection gets no more of them than the cluster can use.
+    pub(crate) fn split_bytes_of(&self, shards: usize, nodes: usize) -> u64 {
+        let is_default =
+            !self.has_own_split_bytes && self.split_bytes == BalancerSettings::default().split_bytes;
+        self.split_bytes * if is_default && shards >= nodes { BalancerSettings::SPREAD_FACTOR } else { 1 }
+    }
 
     /// Fails with `BadValue` (2) when a setting is out of range.
     pub(crate) fn check(&self) -> Result<()> {

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base::{Code, Error, Result};
 
 use crate::context::{EvalContext, Variables};
-use crate::text::{Language, Sensitivity, Text, TextFields, index_term, term, terms, words};
+use crate::text::{Language, Occurrences, Sensitivity, Text, TextFields, index_term, term, terms, words};
 use crate::value::{DocRef, Value};
 
 /// A search.
@@ -56,14 +56,6 @@ struct Meaning {
 /// The most words whose meanings are kept, and the longest of them.
 const MEANINGS_MAX: usize = 16_384;
 const MEANING_WORD_BYTES_MAX: usize = 24;
-
-/// How often a term occurs in a text.
-#[derive(Default)]
-struct Occurrences {
-    count: u32,
-    /// Each occurrence counts half as much as the one before.
-    frequency: f64,
-}
 
 impl TextQuery {
     /// Parses the operand of `$text`.
@@ -208,18 +200,13 @@ impl Bound {
             let Meaning { is_stop_word, wanted, is_negated } = self.meaning(word, language, &mut known);
             counted += u32::from(!is_stop_word);
             if let Some(wanted) = wanted {
-                let of_term = occurrences.entry(wanted).or_default();
-                of_term.frequency += 0.5_f64.powi(of_term.count.min(1_000).cast_signed());
-                of_term.count += 1;
+                occurrences.entry(wanted).or_default().add();
             }
             found.is_unwanted |= sensitivity.is_none() && is_negated;
         }
         drop(known);
-        for (wanted, Occurrences { count, frequency }) in occurrences {
-            let (term, share) = (&self.terms[wanted], f64::from(count) / f64::from(counted));
-            // A field that is nothing but the term counts a little more.
-            let whole = if text.len() == term.len() && text.eq_ignore_ascii_case(term) { 1.1 } else { 1.0 };
-            found.score += f64::from(weight) * frequency * (0.5 * share + 0.5) * whole;
+        for (wanted, occurrences) in occurrences {
+            found.score += occurrences.score(&self.terms[wanted], (text, weight), counted);
         }
         if !sensitivity.is_none() {
             for term in terms(text, language, sensitivity) {

@@ -101,6 +101,21 @@ impl Cell {
         [column, column + size, row, row + size].map(|side| f64::from(side) / f64::from(SIDE))
     }
 
+    /// Whether it may have a point of a circle on the sphere. Much faster than the test of its region.
+    pub(super) fn may_touch(self, center: Vector, radius: f64) -> bool {
+        let ((face, ..), [left, right, bottom, top]) = (self.place(), self.sides());
+        let middle =
+            unproject(face, plane_of_side(left.midpoint(right)), plane_of_side(bottom.midpoint(top)));
+        // No line across a cell is longer than the angle of its side, so no point is farther from the middle than two halves of it.
+        let reach = radius + (right - left) * 2.0 * FRAC_PI_4 + 4.0 * MARGIN;
+        let chord = [middle.x - center.x, middle.y - center.y, middle.z - center.z]
+            .iter()
+            .map(|d| d * d)
+            .sum::<f64>()
+            .sqrt();
+        reach >= std::f64::consts::PI || chord <= 2.0 * (reach / 2.0).sin()
+    }
+
     /// The part of the sphere that it stands for, a little enlarged.
     pub(super) fn region(self, steps: &StepCounter) -> Result<Region> {
         let (face, ..) = self.place();

@@ -7,10 +7,10 @@
 use std::f64::consts::PI;
 use std::ops::ControlFlow;
 
-use base::{Code, Error, Result, StepCounter};
+use base::{Code, Error, Result};
 
 use super::cell::Cover;
-use super::grid::{Grid, cover_of_circle};
+use super::grid::Grid;
 use super::parse::{self, Surplus};
 use super::sphere::Vector;
 use super::{EARTH_RADIUS_M, Geometry, Position};
@@ -115,15 +115,18 @@ impl Near {
         Near { max: self.max.min(distance), ..*self }
     }
 
-    /// A distance that no location exceeds, or the greatest one that is allowed. In the plane, it is that of the default
-    /// bounds of an index.
-    pub fn reach(&self) -> f64 {
-        let farthest = match self.center {
+    /// A distance that no location exceeds. In the plane, it is that of the default bounds of an index.
+    pub fn farthest(&self) -> f64 {
+        match self.center {
             Center::Plane(_) => 360.0,
             Center::Sphere { is_geojson: true, .. } => PI * EARTH_RADIUS_M,
             Center::Sphere { .. } => PI,
-        };
-        farthest.min(self.max)
+        }
+    }
+
+    /// The same, or the greatest distance that is allowed.
+    pub fn reach(&self) -> f64 {
+        self.farthest().min(self.max)
     }
 
     /// The cells of the sphere that a matching location touches. `None` if they are not limited.
@@ -131,7 +134,7 @@ impl Near {
         let Center::Sphere { point, is_geojson } = self.center else { return None };
         // Distances are rounded. The cells are enlarged by more than that.
         let radius = if is_geojson { self.max / EARTH_RADIUS_M } else { self.max };
-        if radius >= PI { None } else { cover_of_circle(point, radius, &StepCounter::default()).ok() }
+        if radius >= PI { None } else { Cover::on_sphere(|cell| Ok(cell.may_touch(point, radius))).ok() }
     }
 
     /// Two corners of a box in the plane around all matching points. `None` if there is none.

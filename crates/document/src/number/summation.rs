@@ -71,6 +71,11 @@ impl Summation {
         self.widest = self.widest.max(kind);
     }
 
+    /// Adds a number many times.
+    pub(crate) fn add_times(&mut self, number: i32, times: u64) {
+        self.add_integer(i128::from(number) * i128::from(times));
+    }
+
     /// Removes a finite number that was added before. The sum keeps its type.
     pub fn remove(&mut self, number: Numeric) {
         match number {
@@ -169,6 +174,10 @@ impl Summation {
 
     fn add_integer(&mut self, number: i128) {
         self.integers = self.integers.saturating_add(number);
+        if let Ok(small) = i32::try_from(number) {
+            // The conversions of 128 bits are slow.
+            return self.add_double(f64::from(small));
+        }
         let rounded = number as f64;
         let rest = (number - rounded as i128) as f64;
         if rest != 0.0 {

@@ -21,7 +21,7 @@ mod transfer;
 use base::{Code, Error, Result, limits};
 use bson::Bson;
 
-pub use needs::{NeededFields, needed_fields};
+pub use needs::{NeededFields, fields_of_read, needed_fields};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
     CollectionStatistics, Facet, FieldMatch, GraphLookup, Lookup, Merge, Out, OutputCollection,

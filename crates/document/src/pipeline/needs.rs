@@ -8,6 +8,7 @@ use super::accumulator::Accumulator;
 use super::{Pipeline, RouterStage, Stage};
 use crate::context::Variables;
 use crate::expression::Expression;
+use crate::filter::Filter;
 use crate::path::Path;
 use crate::projection::Projection;
 use crate::sort::SortSpec;
@@ -21,6 +22,21 @@ pub fn needed_fields<'s>(
     variables: &Variables,
 ) -> NeededFields {
     stages.rev().fold(None, |later, stage| needs(stage, later, variables))
+}
+
+/// The fields that a read needs: those of its filter and its sort, and what its projection needs, or else `later`.
+pub fn fields_of_read(
+    (filter, sort): (&Filter, Option<&SortSpec>),
+    projection: Option<&Projection>,
+    later: NeededFields,
+) -> NeededFields {
+    let mut fields = match projection {
+        Some(projection) if projection.is_positional() => return None,
+        Some(projection) => of_projection(projection, later)?,
+        None => later?,
+    };
+    fields.extend(filter.top_level_fields()?);
+    sort.into_iter().fold(Some(fields), with_sort)
 }
 
 /// The fields that a stage needs, if the stages after it need `later`.
@@ -44,6 +60,10 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
                     _ => with_expression(fields, &field.argument),
                 }
             })
+        }
+        Stage::SetWindowFields(stage) => {
+            let (expressions, paths) = stage.inputs();
+            expressions.into_iter().fold(paths.into_iter().fold(later, with_path), with_expression)
         }
         Stage::ReplaceRoot(root) => with_expression(none(), &root.expression),
         Stage::Router(RouterStage::Lookup(lookup)) => {

@@ -75,6 +75,11 @@ impl Runner {
         Ok(flow)
     }
 
+    /// Takes the last row this many times again, if the first stage only counts it. Returns whether it has.
+    pub fn repeat_last(&mut self, times: u64) -> bool {
+        self.steps.first_mut().is_some_and(|step| step.repeat_last(times))
+    }
+
     /// Marks the end of the input.
     pub fn finish(&mut self) -> Result<()> {
         self.done = true;

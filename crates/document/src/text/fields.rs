@@ -2,7 +2,7 @@
 //!
 //! The language of a text is that of the innermost document around it that names one, or else that of the index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use base::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
@@ -38,12 +38,44 @@ pub(crate) struct Text<'a> {
 
 type Visit<'v, 'a> = dyn FnMut(Text<'a>) -> Result<()> + 'v;
 
+/// How often a term occurs in a text.
+#[derive(Default)]
+pub(crate) struct Occurrences {
+    count: u32,
+    /// Each occurrence counts half as much as the one before.
+    frequency: f64,
+}
+
+impl Occurrences {
+    pub(crate) fn add(&mut self) {
+        self.frequency += 0.5_f64.powi(self.count.min(1_000).cast_signed());
+        self.count += 1;
+    }
+
+    /// What they add to the score of a document. The text has `counted` terms.
+    pub(crate) fn score(&self, term: &str, (text, weight): (&str, u32), counted: u32) -> f64 {
+        let share = f64::from(self.count) / f64::from(counted);
+        // A field that is nothing but the term counts a little more.
+        let whole = if text.len() == term.len() && text.eq_ignore_ascii_case(term) { 1.1 } else { 1.0 };
+        f64::from(weight) * self.frequency * (0.5 * share + 0.5) * whole
+    }
+}
+
 impl TextFields {
-    /// The terms of a document, as the index has them. Fails with 17261 or 17262 if it names an unknown language.
-    pub fn index_terms(&self, document: DocRef<'_>) -> Result<BTreeSet<String>> {
-        let mut found = BTreeSet::new();
-        self.visit(document, true, &mut |Text { text, language, .. }| {
-            found.extend(terms(text, language, Sensitivity::default()).map(index_term));
+    /// The terms of a document as the index has them, each with what it adds to the score of a search. Fails with 17261 or 17262
+    /// if the document names an unknown language.
+    pub fn index_terms(&self, document: DocRef<'_>) -> Result<BTreeMap<String, f64>> {
+        let mut found = BTreeMap::<String, f64>::new();
+        self.visit(document, true, &mut |Text { text, language, weight }| {
+            let (mut all, mut counted) = (BTreeMap::<String, Occurrences>::new(), 0);
+            for term in terms(text, language, Sensitivity::default()) {
+                all.entry(term).or_default().add();
+                counted += 1;
+            }
+            for (term, occurrences) in all {
+                let score = occurrences.score(&term, (text, weight), counted);
+                *found.entry(index_term(term)).or_default() += score;
+            }
             Ok(())
         })?;
         Ok(found)

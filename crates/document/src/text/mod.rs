@@ -12,6 +12,6 @@ mod language;
 mod token;
 
 pub use fields::{ALL_FIELDS, TextFields};
-pub(crate) use fields::{Text, index_term};
+pub(crate) use fields::{Occurrences, Text, index_term};
 pub use language::Language;
 pub(crate) use token::{Sensitivity, term, terms, words};

@@ -1,7 +1,6 @@
 //! The definition of a search index of the type `vectorSearch`: which fields have vectors, and how they are compared.
 //!
-//! A search compares the query with every document, so the index has no entries. Options that tune those of MongoDB are
-//! accepted, and change nothing.
+//! Every search is exact. Options that tune the indexes of MongoDB are accepted, and change nothing.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ use crate::path::Path;
 use crate::value::{DocRef, Value};
 
 /// The greatest number of dimensions of a vector.
-const DIMENSIONS_MAX: i64 = 8192;
+pub(super) const DIMENSIONS_MAX: i64 = 8192;
 
 /// A parsed definition.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,6 +96,11 @@ impl VectorIndex {
             }
         }
         Ok(())
+    }
+
+    /// The paths of its vectors.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.fields.iter().map(|field| field.path.to_string())
     }
 
     /// The field with vectors at a path. Fails with `UnknownError` (8) if there is none.

@@ -3,15 +3,18 @@
 //! A document has a vector as an array of numbers, or as BSON's binary vector (subtype 9) of floats, bytes or bits. The
 //! score of a similarity is greater for more similar vectors, and between 0 and 1, as MongoDB documents it.
 //!
-//! `index` has the definition that says which fields are vectors, and `filter` the conditions that a search can have.
+//! `index` has the definition that says which fields are vectors, `filter` the conditions that a search can have, and
+//! `packed` the form of a vector in an index entry.
 
 mod filter;
 mod index;
+mod packed;
 
 use base::{Code, Error, Result};
 use bson::Bson;
 
 pub use index::{VectorField, VectorIndex};
+pub use packed::{WantedVector, pack};
 
 use crate::display::show_value;
 use crate::value::{ArrayRef, DocRef, Value};

@@ -78,7 +78,7 @@ pub(super) fn stored_keys(
         // Its keys may take gigabytes. It has entries only if an earlier release has begun the build.
         let first = index::first_key(spec, document.as_doc());
         let first = first.map(|fields| encoding::index_entry_key(spec.id, &fields, document_key));
-        let Some(first) = first.filter(|key| key.len() <= base::limits::KEY_BYTES_MAX) else {
+        let Some(first) = first.filter(|key| key.len() <= storage::KEY_BYTES_MAX) else {
             return Ok(None);
         };
         if scratch.get(&first)?.is_none() {

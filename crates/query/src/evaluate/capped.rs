@@ -26,7 +26,7 @@ impl Maintainer<'_> {
         document_key: &[u8],
     ) -> Result<(), Stop> {
         let place_key = encoding::place_key(document_key);
-        check_key_length(&place_key)?;
+        check_key_length(place_key.len(), base::limits::KEY_BYTES_MAX)?;
         let order_key = encoding::order_key(self.commit, scratch.next_number(self.commit)?);
         staged.put(place_key, encoding::encode_record(&order_key));
         staged.put(order_key, encoding::encode_record(document_key));

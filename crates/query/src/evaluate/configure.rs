@@ -178,6 +178,6 @@ fn other_reshard(reshard: ReshardId) -> Error {
     Error::new(Code::ILLEGAL_OPERATION, format!("The shard does not write change notes for {reshard}"))
 }
 
-fn no_index(id: IndexId) -> Error {
+pub(super) fn no_index(id: IndexId) -> Error {
     Error::new(Code::INDEX_NOT_FOUND, format!("The shard has no index with id {}", id.get()))
 }

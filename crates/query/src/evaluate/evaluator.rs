@@ -12,13 +12,17 @@ use std::sync::Arc;
 use base::{SessionId, ShardId};
 use storage::{Direction, KvBatch, Result};
 
+use super::build::Watches;
 use super::locks::Locks;
 use super::notes::Changed;
 use super::probe::Fences;
 use super::retry::Remembered;
 use super::retry_record::{RetryPage, RetryRecord};
 use super::unique::{KeyReservation, NewKeys, Reservations, ReservedCommand};
-use super::{Derived, DocumentCheck, Evaluation, Reader, ShardCommand, ShardReply, WriteContext, evaluate};
+use super::{
+    ConfigChange, Derived, DocumentCheck, Evaluation, Reader, ShardCommand, ShardReply, WriteContext,
+    evaluate,
+};
 use crate::encoding::{self, Count, RetryKey};
 use crate::state::ShardState;
 
@@ -39,12 +43,14 @@ pub struct Evaluator {
     locks: Locks,
 }
 
-/// The state of sessions: decoded retry records of those that wrote recently, ballots, and reserved keys.
+/// The state of sessions: decoded retry records of those that wrote recently, ballots, and reserved keys. Also the
+/// filters of index builds.
 #[derive(Default)]
 pub(super) struct Records {
     sessions: HashMap<SessionId, Kept>,
     pub(super) fences: Fences,
     pub(super) reservations: Reservations,
+    pub(super) watches: Watches,
 }
 
 /// The latest retry records of a session: the shard's own, and those that were copied from other shards.
@@ -147,6 +153,13 @@ impl Evaluator {
         command: &ShardCommand,
         reserved: Option<&ReservedCommand>,
     ) -> Result<(KvBatch, base::Result<ShardReply>)> {
+        let has_indexes = || {
+            !self.state.indexes.is_empty()
+                || matches!(command, ShardCommand::Configure(ConfigChange::AddIndex(_)))
+        };
+        if cx.allows_rich_entries && !self.state.has_rich_entries && has_indexes() {
+            (self.state.has_rich_entries, self.state_changed) = (true, true);
+        }
         let new_keys = NewKeys::new(reserved);
         let derived =
             Derived { count: self.count, check: &self.check, locks: &self.locks, new_keys: &new_keys };
@@ -159,6 +172,7 @@ impl Evaluator {
             let reply = self.records.reservations.reserve(&self.state, cx, command, new_keys);
             return Ok((KvBatch::default(), Ok(reply)));
         }
+        self.records.watches.note(&batch);
         if self.state.noting.is_some() {
             self.changed.add(&batch, cx.commit_timestamp);
         }

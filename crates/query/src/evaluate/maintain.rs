@@ -3,11 +3,14 @@
 //! Always holds: after a step is kept, every maintained index has exactly the entries of the document's current
 //! version. An index that is being built has no entries of older documents before the backfill has processed them.
 
+use std::sync::LazyLock;
+
 use base::limits::KEY_BYTES_MAX;
 use base::{Code, Error, Namespace, Timestamp};
 use bson::{Bson, Document};
 use catalog::{IndexSpec, IndexState, KeyKind};
 use document::display::show_document;
+use document::path::Path;
 use document::update::Update;
 use document::{DocBuf, DocRef};
 use smallvec::SmallVec;
@@ -20,6 +23,8 @@ use super::unique::NewKeys;
 use crate::encoding;
 use crate::index::{self, IndexKeys};
 use crate::state::{ShardIndex, ShardState};
+
+static ID_PATH: LazyLock<Path> = LazyLock::new(|| Path::parse("_id"));
 
 /// Writes documents of one shard under one commit timestamp.
 pub(super) struct Maintainer<'a> {
@@ -41,7 +46,7 @@ impl Maintainer<'_> {
         document_key: &[u8],
         document: &DocBuf,
     ) -> Result<(), Stop> {
-        check_key_length(document_key)?;
+        check_key_length(document_key.len(), KEY_BYTES_MAX)?;
         self.locks.check_document(document_key)?;
         if self.unique.is_some() && scratch.get(document_key)?.is_some() {
             return Err(self.duplicate_id(document_key, document));
@@ -63,7 +68,12 @@ impl Maintainer<'_> {
 
     /// The indexes whose keys an update can change.
     pub(super) fn touched(&self, update: &Update) -> SmallVec<[&ShardIndex; 4]> {
-        self.maintained().filter(|index| touches(update, &index.spec)).collect()
+        if self.state.indexes.is_empty() {
+            return SmallVec::new();
+        }
+        // An equal `_id` may have another type, which payloads have.
+        let touches_all = update.touches(&ID_PATH);
+        self.maintained().filter(|index| touches_all || touches(update, &index.spec)).collect()
     }
 
     /// Replaces a document by a new version. `touched` are the indexes whose keys may differ.
@@ -167,7 +177,7 @@ impl Maintainer<'_> {
         let mut missing = SmallVec::new();
         for fields in keys.keys.drain(..) {
             let entry_key = encoding::index_entry_key(index.spec.id, &fields, document_key);
-            check_key_length(&entry_key)?;
+            self.check_entry_length(&entry_key)?;
             if scratch.get(&entry_key)?.is_none() {
                 missing.push(fields);
             }
@@ -198,10 +208,26 @@ impl Maintainer<'_> {
         for fields in old_keys.iter().filter(|fields| new.keys.binary_search(fields).is_err()) {
             staged.delete(encoding::index_entry_key(id, fields, document_key));
         }
-        for fields in new.keys.iter().filter(|fields| old_keys.binary_search(fields).is_err()) {
+        if new.has_cut {
+            if !self.state.has_rich_entries {
+                check_key_length(new.generated_bytes.max(KEY_BYTES_MAX + 1), KEY_BYTES_MAX)?;
+            }
+            staged.met_cut_key(index);
+        }
+        for fields in &new.keys {
+            let payload = if self.state.has_rich_entries { new.payload(fields) } else { &[] };
+            let kept = old.filter(|_| old_keys.binary_search(fields).is_ok());
+            if kept.is_some_and(|old| !self.state.has_rich_entries || old.payload(fields) == payload) {
+                continue;
+            }
             let entry_key = encoding::index_entry_key(id, fields, document_key);
-            check_key_length(&entry_key)?;
+            // The backfill adds a missing entry, after its checks.
+            if kept.is_some() && index.state != IndexState::Ready && scratch.get(&entry_key)?.is_none() {
+                continue;
+            }
+            self.check_entry_length(&entry_key)?;
             if index.spec.options.refuses_duplicates()
+                && kept.is_none()
                 && let Some(new_keys) = self.unique
             {
                 self.check_unique(scratch, &index.spec, fields, document_key, document)?;
@@ -211,16 +237,19 @@ impl Maintainer<'_> {
                     return Err(self.duplicate_in(&index.spec, fields, document).into());
                 }
             }
-            let value = encoding::index_entry_value(&entry_key, fields.len());
+            let value = encoding::index_entry_value(&entry_key, fields.len(), payload);
             staged.put(entry_key, value);
         }
-        for &(field, component) in &new.arrays {
-            let known = index.multikey.get(usize::from(field)).is_some_and(|met| met.contains(&component));
-            if !known {
-                staged.met_array(id, field, component);
-            }
-        }
+        staged.met_arrays(index, &new.arrays);
         Ok(())
+    }
+
+    /// Fields just short enough to stay whole need room for the `_id`.
+    fn check_entry_length(&self, entry_key: &[u8]) -> Result<(), Error> {
+        check_key_length(
+            entry_key.len(),
+            if self.state.has_rich_entries { storage::KEY_BYTES_MAX } else { KEY_BYTES_MAX },
+        )
     }
 
     /// Whether another shard may have a key of the document in a unique index.
@@ -286,22 +315,18 @@ pub(super) fn unique_key(spec: &IndexSpec, fields: &[u8]) -> Vec<u8> {
 }
 
 /// The length of a key in the store must fit in 16 bits.
-pub(super) fn check_key_length(key: &[u8]) -> Result<(), Error> {
-    if key.len() <= KEY_BYTES_MAX {
+pub(super) fn check_key_length(bytes: usize, bytes_max: usize) -> Result<(), Error> {
+    if bytes <= bytes_max {
         return Ok(());
     }
-    let message = format!(
-        "The key of a document or an index entry has {} bytes, but the maximum is {KEY_BYTES_MAX}",
-        key.len()
-    );
+    let message =
+        format!("The key of a document or an index entry has {bytes} bytes, but the maximum is {bytes_max}");
     Err(Error::new(Code::KEY_TOO_LONG, message))
 }
 
 /// Whether the update can change the keys of a document in the index.
 fn touches(update: &Update, spec: &IndexSpec) -> bool {
-    let in_key = |(path, kind): &(String, KeyKind)| {
-        kind.is_wildcard() || update.touches(&document::path::Path::parse(path))
-    };
+    let in_key = |(path, kind): &(String, KeyKind)| kind.is_wildcard() || update.touches(&Path::parse(path));
     let filter = spec.options.partial_filter.as_ref();
     let text = spec.options.text.as_ref();
     spec.key.iter().any(in_key)

@@ -7,6 +7,7 @@
 //! readers and commands give equal evaluations.
 
 mod allowance;
+mod build;
 mod capped;
 mod configure;
 mod evaluator;
@@ -40,6 +41,7 @@ use self::locks::Locks;
 use self::retry_record::RetryRecord;
 use self::unique::NewKeys;
 use crate::encoding::{Count, CountChange};
+use crate::index::{ChangedDocuments, RunPiece};
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
 
@@ -66,7 +68,11 @@ pub enum ShardCommand {
     CheckKeys(Arc<KeyCheck>),
     /// Changes the shard's state, as the catalog has decided.
     Configure(ConfigChange),
-    /// Adds the missing entries of an index that is being built.
+    /// Notes in a filter which documents change from now on, as long as the caller keeps it.
+    Watch(Arc<ChangedDocuments>),
+    /// Adds entries of a sorted run to an index that is being built.
+    AddEntries(Box<RunPiece>),
+    /// Adds the missing entries of some documents to an index that is being built.
     Backfill {
         /// The collection's name, for messages.
         namespace: Namespace,
@@ -249,6 +255,8 @@ pub struct WriteContext {
     pub interrupt: Option<Interrupt>,
     /// Whether an update may move a document to another shard. The caller inserts it there, in the same transaction.
     pub moves_documents: bool,
+    /// Whether the shard may begin to write rich index entries, because all nodes can read them.
+    pub allows_rich_entries: bool,
 }
 
 /// The result of an evaluation.
@@ -275,7 +283,7 @@ pub enum ShardReply {
     Write(Vec<StatementResult>),
     /// To `Transaction`, for the steps `Commit` and `Decide`.
     Decided(Decision),
-    /// To `Transaction`, for the other steps.
+    /// To `Transaction`, for the other steps, and to `Watch`.
     Done,
     /// To any command that adds keys to a global unique index. Nothing was written yet.
     Reserved(Box<ReservedCommand>),
@@ -283,6 +291,8 @@ pub enum ShardReply {
     Taken(Vec<Bytes>),
     /// To `Configure`.
     Configured,
+    /// To `AddEntries`: the keys of the documents whose entries were not added. They need a backfill.
+    LeftOut(Vec<Bytes>),
     /// To `Backfill`.
     Backfilled {
         /// The number of documents that were processed, from the first on. The others did not fit into the entry.
@@ -394,6 +404,13 @@ fn evaluate(
             unique::check(state, &mut records.reservations, derived.locks, reader, check)
         }
         ShardCommand::Configure(change) => Ok(configure::change(state, change)),
+        ShardCommand::Watch(changed) => {
+            records.watches.add(changed);
+            Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
+        }
+        ShardCommand::AddEntries(piece) => {
+            build::add_entries(state, (&records.watches, derived.locks), reader, piece)
+        }
         ShardCommand::Backfill { namespace, index, document_keys } => {
             configure::backfill(state, derived, reader, namespace, *index, document_keys)
         }

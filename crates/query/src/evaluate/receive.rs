@@ -147,7 +147,7 @@ fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) ->
             return Ok(Evaluation::refused(error));
         }
     }
-    let mut new = scratch.state_with_arrays(state);
+    let mut new = scratch.state_with_novelties(state);
     let source = new.source_mut(batch.source).expect("the caller has checked the source");
     source.number = batch.number;
     source.reached = batch.reached.clone();

@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use base::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
+use base::limits::ENTRY_BYTES_MAX;
 use base::{IndexId, Timestamp};
 use bytes::Bytes;
-use storage::{Direction, KeyRange, KvBatch, KvOp, Result};
+use storage::{Direction, KEY_BYTES_MAX, KeyRange, KvBatch, KvOp, Result};
 
 use super::{Evaluation, Reader, ShardReply};
 use crate::encoding::{self, CountChange};
-use crate::state::ShardState;
+use crate::state::{ShardIndex, ShardState};
 
 /// Size of a request's changes after which it leaves the rest of its work to the next request. All other writes of the
 /// shard wait for a request, and its changes are one entry of the Raft log.
@@ -27,14 +27,17 @@ pub(super) struct Staged {
     ops: Vec<KvOp>,
     documents: i64,
     bytes: i64,
-    arrays: Vec<ArrayMet>,
+    novelties: Vec<(IndexId, Novelty)>,
 }
 
-/// An array on the path of an index's field, at a component where no document had one before.
-struct ArrayMet {
-    index: IndexId,
-    field: u16,
-    component: u16,
+/// What no document has had in an index before. The shard's state records it for the planner.
+enum Novelty {
+    /// An array on the path of a field, at this component.
+    Array {
+        field: u16,
+        component: u16,
+    },
+    CutKey,
 }
 
 impl Staged {
@@ -51,9 +54,20 @@ impl Staged {
         }
     }
 
-    /// Records that a document has an array at a component where no document had one before.
-    pub(super) fn met_array(&mut self, index: IndexId, field: u16, component: u16) {
-        self.arrays.push(ArrayMet { index, field, component });
+    /// Records where a document has arrays in an index.
+    pub(super) fn met_arrays(&mut self, index: &ShardIndex, arrays: &[(u16, u16)]) {
+        for &(field, component) in arrays {
+            if !index.multikey.get(usize::from(field)).is_some_and(|met| met.contains(&component)) {
+                self.novelties.push((index.spec.id, Novelty::Array { field, component }));
+            }
+        }
+    }
+
+    /// Records that a key of a document was cut.
+    pub(super) fn met_cut_key(&mut self, index: &ShardIndex) {
+        if !index.has_cut_keys {
+            self.novelties.push((index.spec.id, Novelty::CutKey));
+        }
     }
 
     /// Counts the replacement of a document of `old` bytes by one of `new` bytes. `None` means no document.
@@ -79,7 +93,7 @@ pub(super) struct Scratch<'r> {
     changed_bytes: usize,
     documents: i64,
     bytes: i64,
-    arrays: Vec<ArrayMet>,
+    novelties: Vec<(IndexId, Novelty)>,
     /// The last place that was assigned in the insertion order of a capped collection.
     last_place: Option<(Timestamp, u32)>,
     /// The key of the last place whose document was removed because it was the oldest, and the number of these documents.
@@ -98,7 +112,7 @@ impl<'r> Scratch<'r> {
             changed_bytes: 0,
             documents: 0,
             bytes: 0,
-            arrays: Vec::new(),
+            novelties: Vec::new(),
             last_place: None,
             removed_oldest: (None, 0),
         }
@@ -193,7 +207,7 @@ impl<'r> Scratch<'r> {
     pub(super) fn keep(&mut self, staged: Staged) {
         self.documents += staged.documents;
         self.bytes += staged.bytes;
-        self.arrays.extend(staged.arrays);
+        self.novelties.extend(staged.novelties);
         let bytes: usize =
             staged.ops.iter().map(|op| op.key().len() + op.value().map_or(0, Bytes::len)).sum();
         self.changed_bytes += bytes;
@@ -251,26 +265,30 @@ impl<'r> Scratch<'r> {
 
     /// Completes the evaluation with this new state.
     pub(super) fn finish_with(mut self, old: &ShardState, new: ShardState, reply: ShardReply) -> Evaluation {
-        self.arrays.clear();
+        self.novelties.clear();
         Evaluation { new_state: (new != *old).then(|| Box::new(new)), ..self.finish(old, reply) }
     }
 
-    /// Completes the evaluation. If documents had arrays at new path components, it changes the state.
+    /// Completes the evaluation. If documents had novelties, it changes the state.
     pub(super) fn finish(self, state: &ShardState, reply: ShardReply) -> Evaluation {
         let counted = self.counted();
-        let new_state = (!self.arrays.is_empty()).then(|| Box::new(self.state_with_arrays(state)));
+        let new_state = (!self.novelties.is_empty()).then(|| Box::new(self.state_with_novelties(state)));
         Evaluation { new_state, counted, ..Evaluation::new(self.batch, Ok(reply)) }
     }
 
-    /// The shard's state with the new path components that have arrays.
-    pub(super) fn state_with_arrays(&self, state: &ShardState) -> ShardState {
+    /// The shard's state with the novelties.
+    pub(super) fn state_with_novelties(&self, state: &ShardState) -> ShardState {
         let mut state = state.clone();
-        for met in &self.arrays {
+        for (index, novelty) in &self.novelties {
+            let index = state.index_mut(*index).expect("a novelty is met in an index of this state");
+            let Novelty::Array { field, component } = novelty else {
+                index.has_cut_keys = true;
+                continue;
+            };
             let components =
-                state.index_mut(met.index).and_then(|index| index.multikey.get_mut(usize::from(met.field)));
-            let components = components.expect("an array is met in a field of an index of this state");
-            if let Err(position) = components.binary_search(&met.component) {
-                components.insert(position, met.component);
+                index.multikey.get_mut(usize::from(*field)).expect("an array is met in a field of the index");
+            if let Err(position) = components.binary_search(component) {
+                components.insert(position, *component);
             }
         }
         state

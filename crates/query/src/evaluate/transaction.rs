@@ -210,7 +210,7 @@ impl Shard<'_> {
         let time = self.cx.commit_timestamp;
         let evaluation = match commits {
             Some((others, _)) if !others.is_empty() => {
-                let mut new = scratch.state_with_arrays(self.state);
+                let mut new = scratch.state_with_novelties(self.state);
                 new.committed.push(Committed { id, time, others: others.clone() });
                 scratch.finish_with(self.state, new, ShardReply::Decided(Decision::Committed(time)))
             }
@@ -338,7 +338,7 @@ impl Shard<'_> {
             Ok(record) => scratch.put(key, record),
             Err(error) => return Ok(Evaluation::refused(error)),
         }
-        let mut new = scratch.state_with_arrays(self.state);
+        let mut new = scratch.state_with_novelties(self.state);
         new.prepared.retain(|prepared| prepared.id != id);
         Ok(Evaluation { record, ..scratch.finish_with(self.state, new, ShardReply::Done) })
     }

@@ -8,7 +8,7 @@ use storage::kv::prefix_end;
 use storage::{Direction, KeyRange};
 
 use crate::encoding;
-use crate::plan::{Access, IndexAccess};
+use crate::plan::{Access, IndexAccess, Search};
 use crate::position::Mark;
 
 /// A range still to be scanned.
@@ -19,9 +19,6 @@ pub(super) struct Leg {
     pub(super) direction: Direction,
     pub(super) kind: LegKind,
     pub(super) order: LegOrder,
-    /// If the scan searches for the nearest documents: the greatest sort key that no document has which earlier legs have
-    /// not found.
-    pub(super) beyond: Option<Bytes>,
 }
 
 pub(super) enum LegKind {
@@ -46,7 +43,7 @@ pub(super) enum LegOrder {
 impl Leg {
     /// A leg that reads documents without an index.
     fn of_documents(range: KeyRange, direction: Direction, kind: LegKind) -> Leg {
-        Leg { branch: 0, range, direction, kind, order: LegOrder::None, beyond: None }
+        Leg { branch: 0, range, direction, kind, order: LegOrder::None }
     }
 
     fn of_document(key: &Bytes, through_index: bool) -> Leg {
@@ -107,14 +104,24 @@ pub(super) fn legs_of(access: &Access) -> VecDeque<Leg> {
             legs.push_back(Leg::of_documents(range, *direction, kind));
         }
         Access::Index(_) | Access::Union { .. } => {
-            (0..=u16::MAX).zip(access.scans()).for_each(|(branch, scan)| push_legs(branch, scan, &mut legs));
+            // The executor adds one ring after the other.
+            for (branch, scan) in
+                (0..=u16::MAX).zip(access.scans()).filter(|(_, scan)| scan.search != Some(Search::Rings))
+            {
+                push_legs(branch, scan, &scan.ranges, &mut legs);
+            }
         }
     }
     legs
 }
 
-/// The ranges of an index scan in the order in which it visits them.
-fn push_legs(branch: u16, access: &Arc<IndexAccess>, legs: &mut VecDeque<Leg>) {
+/// Adds ranges of an index scan in the order in which it visits them.
+pub(super) fn push_legs(
+    branch: u16,
+    access: &Arc<IndexAccess>,
+    ranges: &[KeyRange],
+    legs: &mut VecDeque<Leg>,
+) {
     let order = match (access.provides_sort, access.orders_ranges) {
         (true, _) => LegOrder::Branch,
         (false, true) => LegOrder::Leg,
@@ -127,15 +134,10 @@ fn push_legs(branch: u16, access: &Arc<IndexAccess>, legs: &mut VecDeque<Leg>) {
             true => LegKind::Documents { through_index: true },
             false => LegKind::Entries(Arc::clone(access)),
         };
-        Leg { branch, range: range.clone(), direction: access.direction, kind, order, beyond: None }
+        Leg { branch, range: range.clone(), direction: access.direction, kind, order }
     };
-    for ring in &access.rings {
-        let beyond = Some(Bytes::copy_from_slice(&ring.beyond)).filter(|beyond| !beyond.is_empty());
-        legs.extend(ring.ranges.iter().map(|range| Leg { beyond: beyond.clone(), ..leg(range) }));
-    }
     match access.direction {
-        _ if !access.rings.is_empty() => {}
-        Direction::Forward => legs.extend(access.ranges.iter().map(leg)),
-        Direction::Reverse => legs.extend(access.ranges.iter().rev().map(leg)),
+        Direction::Forward => legs.extend(ranges.iter().map(leg)),
+        Direction::Reverse => legs.extend(ranges.iter().rev().map(leg)),
     }
 }

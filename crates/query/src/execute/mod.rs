@@ -6,11 +6,13 @@
 //! operation's interrupt ends it, and callers can limit the steps of the first call. Always holds: a document that does
 //! not match the filter costs no allocation here. Each document is returned at most once.
 
+mod candidates;
 mod distinct;
 mod duplicates;
 mod expired;
 mod leg;
 mod order;
+mod search;
 mod sorter;
 mod source;
 mod validate;
@@ -146,6 +148,7 @@ pub struct FindExecutor {
     last: Option<At>,
     /// Whether every document that the scan reaches is one of the read.
     is_exact: bool,
+    searching: Option<Box<search::Searching>>,
 }
 
 /// A document to return.
@@ -171,9 +174,10 @@ impl FindExecutor {
             Place::Sort(rank) => (None, Some(rank.clone())),
         };
         let stage = Stage::first(&plan, &request, rank);
-        let source = Source::new(&plan.access, view, mark, request.context.memory.clone());
+        let source = Source::new(&plan.access, view, mark, &request);
         Box::new(FindExecutor {
             is_exact: is_exact(&plan.access, &request, &source),
+            searching: search::Searching::of(&plan, &request),
             plan,
             request,
             source,
@@ -270,6 +274,30 @@ impl FindExecutor {
             }
         }
         Ok((counted, Progress::Done))
+    }
+
+    /// Keys that divide a read of the whole collection, in any order, into this many parts of similar sizes. Empty if it is another
+    /// read, or has fewer documents than `documents_min`. Call it before the first batch.
+    pub fn dividing_keys(&self, parts: usize, documents_min: u64) -> Result<Vec<Bytes>, Failure> {
+        let ReadRequest { after, sort, skip, limit, context, .. } = &*self.request;
+        let is_whole = matches!(
+            self.plan.access,
+            Access::Collection { direction: Direction::Forward, by_insertion: false }
+        ) && (&after.0, sort, *skip, *limit) == (&Place::Start, &None, 0, None);
+        let Some(view) = self.source.view().filter(|_| is_whole) else { return Ok(Vec::new()) };
+        let documents = collection_count(view.as_ref())?.documents;
+        let (count, random) = ((documents / 512).clamp(64, 1_024) as usize, document::Random::new(documents));
+        let mut random = || context.steps.check().ok().map(|()| random.next_u64());
+        let keys = match documents >= documents_min {
+            true => view.sample(&crate::encoding::document_range(), count, &mut random)?.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        Ok((1..parts).filter_map(|part| keys.get(part * keys.len() / parts).cloned()).collect())
+    }
+
+    /// Restricts such a read to the documents from one of these keys on, and before another.
+    pub fn restrict(&mut self, start: Option<&Bytes>, end: Option<&Bytes>) {
+        self.source.restrict(start, end);
     }
 
     /// The number of all documents of the read, if the shard's counter has it. Call it before the first batch.

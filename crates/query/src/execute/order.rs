@@ -154,7 +154,7 @@ impl FindExecutor {
         let is_sorted = self.request.sort.as_ref().is_some_and(|sort| !sort.is_empty());
         (self.plan.sort_needed, self.plan.is_tentative) =
             (is_sorted && !self.plan.access.provides_sort(), false);
-        self.source = Source::new(&self.plan.access, view, None, self.request.context.memory.clone());
+        self.source = Source::new(&self.plan.access, view, None, &self.request);
         self.is_exact = super::is_exact(&self.plan.access, &self.request, &self.source);
         self.stage = Stage::first(&self.plan, &self.request, None);
         self.counters.matched = 0;
@@ -162,21 +162,10 @@ impl FindExecutor {
     }
 
     fn collect(&mut self, stop_at: u64) -> Result<bool, Failure> {
-        loop {
-            if let Stage::Collecting(sorter) = &self.stage
-                && let Some(last) = sorter.last_key()
-            {
-                self.source.end_before(last);
-            }
-            match (self.next_matching(stop_at)?, &mut self.stage) {
-                (Next::Found(Given { located, at: At::Scan(mark) }), Stage::Collecting(sorter)) => {
-                    if sorter.push(located, &self.request)? == Verdict::Beyond {
-                        self.source.end_ordered(mark.branch);
-                    }
-                }
-                (Next::Paused, _) => return Ok(false),
-                _ => break,
-            }
+        let has_ended =
+            if self.searching.is_some() { self.search(stop_at)? } else { self.collect_scan(stop_at)? };
+        if !has_ended {
+            return Ok(false);
         }
         if let Stage::Collecting(sorter) = std::mem::replace(&mut self.stage, Stage::Streaming) {
             match self.is_exact && sorter.ranks_entries() {
@@ -188,6 +177,21 @@ impl FindExecutor {
             }
         }
         Ok(true)
+    }
+
+    /// Gives the sort the documents that are left in the scan.
+    pub(super) fn collect_scan(&mut self, stop_at: u64) -> Result<bool, Failure> {
+        loop {
+            match (self.next_matching(stop_at)?, &mut self.stage) {
+                (Next::Found(Given { located, at: At::Scan(mark) }), Stage::Collecting(sorter)) => {
+                    if sorter.push(located, &self.request)? == Verdict::Beyond {
+                        self.source.end_ordered(mark.branch);
+                    }
+                }
+                (Next::Paused, _) => return Ok(false),
+                _ => return Ok(true),
+            }
+        }
     }
 
     fn fetch_winners(&mut self, stop_at: u64) -> Result<bool, Failure> {

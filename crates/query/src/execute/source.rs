@@ -10,14 +10,16 @@ use std::sync::Arc;
 use base::{Code, Reservation};
 use bytes::{Buf, Bytes};
 use document::{DocBuf, DocRef, EvalContext, RawDoc};
-use storage::{Cursor, Direction, View};
+use storage::{Cursor, Direction, KeyRange, View};
 
 use super::Counters;
-use super::leg::{Leg, LegKind, LegOrder, legs_of};
+use super::leg::{Leg, LegKind, LegOrder, legs_of, push_legs};
 use crate::Failure;
 use crate::encoding::{self, IndexEntry};
+use crate::index::Cover;
 use crate::plan::{Access, IndexAccess, Jumps};
 use crate::position::Mark;
+use crate::read::ReadRequest;
 
 /// The memory of a key in a set, without its bytes: the slot in a table that may be half empty, and the allocation.
 const SEEN_KEY_BYTES: usize = 2 * size_of::<Box<[u8]>>() + 24;
@@ -38,8 +40,8 @@ pub(super) struct Reached {
 }
 
 enum Target {
-    /// The mark is an index entry, which ends with this many bytes of the document's key.
-    Entry(usize),
+    /// The mark is an index entry, which ends with this many bytes of the document's key. It has its payload if the read uses it.
+    Entry(usize, Bytes),
     /// The mark is the key of this document.
     Document(DocBuf),
     /// The mark is a place of the document with this key.
@@ -79,6 +81,9 @@ struct EntryState {
     /// The fields with which the entries begin that are not needed any more, and how many of them were stepped over.
     passed: Option<(Vec<u8>, u32)>,
     text: Vec<u8>,
+    /// For each branch, how documents are made of its entries. Empty if no branch has the fields that the read needs.
+    covers: Vec<Option<Cover>>,
+    wants_payloads: bool,
 }
 
 /// What a scan needs that may reach a document more than once.
@@ -92,8 +97,10 @@ struct Repeats {
 impl Reached {
     /// The index entry at which the document was reached.
     pub(super) fn entry(&self) -> Option<IndexEntry<'_>> {
-        match self.target {
-            Target::Entry(id_bytes) => Some(IndexEntry::of_key(&self.mark.key, id_bytes)),
+        match &self.target {
+            Target::Entry(id_bytes, payload) => {
+                Some(IndexEntry { payload, ..IndexEntry::of_key(&self.mark.key, *id_bytes) })
+            }
             Target::Document(_) | Target::Placed(_) => None,
         }
     }
@@ -105,7 +112,7 @@ impl Source {
         access: &Access,
         view: Arc<dyn View>,
         after: Option<&Mark>,
-        memory: Reservation,
+        request: &ReadRequest,
     ) -> Source {
         let mut legs = legs_of(access);
         if let Some(mark) = after {
@@ -119,14 +126,23 @@ impl Source {
                 };
                 Box::new(Repeats { seen: HashSet::new(), earlier: after.map(until) })
             });
+        // Scopes and an earlier scan ask for other fields.
+        let is_alone = request.scopes.is_empty() && (after.is_none() || repeats.is_none());
+        let covers = request.fields.as_ref().filter(|_| is_alone).map_or_else(Vec::new, |fields| {
+            let has_entries = |scan: &&Arc<IndexAccess>| scan.is_plain() && !scan.is_on_id();
+            scans.iter().map(|scan| Cover::new(&Some(scan).filter(has_entries)?.index.spec, fields)).collect()
+        });
+        let wants_payloads =
+            covers.iter().any(Option::is_some) || scans.iter().any(|scan| scan.search.is_some());
         Source {
             view: Some(view),
             cursor: None,
             legs,
             is_sought: false,
             last: None,
-            memory,
-            entries: None,
+            memory: request.context.memory.clone(),
+            entries: wants_payloads
+                .then(|| Box::new(EntryState { covers, wants_payloads, ..EntryState::default() })),
             repeats,
         }
     }
@@ -164,17 +180,21 @@ impl Source {
         }
     }
 
-    /// Fetches a document that was reached. `None` if an earlier scan has returned it.
+    /// Fetches a document that was reached, or makes it of its entry. `None` if an earlier scan has returned it.
     #[inline]
     pub(super) fn fetch(
         &mut self,
         reached: Reached,
         counters: &mut Counters,
     ) -> Result<Option<Found>, Failure> {
+        let covered = self.entries.as_mut().and_then(|state| {
+            state.covers.get_mut(usize::from(reached.mark.branch))?.as_mut()?.document(reached.entry()?)
+        });
         let (key, document) = match (reached.entry().map(|entry| entry.document_key()), reached.target) {
             (_, Target::Document(document)) => (reached.mark.key.clone(), Some(document)),
             (_, Target::Placed(key)) => (key.clone(), self.document(&key)?),
-            (key, Target::Entry(_)) => {
+            (key, Target::Entry(..)) if covered.is_some() => (key.unwrap_or_default().into(), covered),
+            (key, Target::Entry(..)) => {
                 let key = key.unwrap_or_default();
                 counters.docs_examined += 1;
                 let document = self.document(&key)?;
@@ -202,12 +222,19 @@ impl Source {
         self.entries.get_or_insert_default().passed = Some((fields, 0));
     }
 
-    /// Ends the scan if all documents that are left have a sort key above `last`.
-    pub(super) fn end_before(&mut self, last: &[u8]) {
-        if self.legs.front().and_then(|leg| leg.beyond.as_ref()).is_some_and(|beyond| last <= &beyond[..]) {
-            self.end_leg();
-            self.legs.clear();
+    /// Replaces the ends of the first leg, before it is read.
+    pub(super) fn restrict(&mut self, start: Option<&Bytes>, end: Option<&Bytes>) {
+        if let Some(Leg { range, .. }) = self.legs.front_mut() {
+            *range = KeyRange {
+                start: start.unwrap_or(&range.start).clone(),
+                end: end.or(range.end.as_ref()).cloned(),
+            };
         }
+    }
+
+    /// Continues a scan that has ended with further ranges.
+    pub(super) fn extend(&mut self, access: &Arc<IndexAccess>, ranges: &[KeyRange]) {
+        push_legs(0, access, ranges, &mut self.legs);
     }
 
     /// Ends the part of the scan whose documents follow the last one of this branch in the order of the sort.
@@ -256,9 +283,13 @@ impl Source {
     fn enter_leg(&mut self) {
         if let (false, Some(leg)) = (self.is_sought, self.legs.front()) {
             let view = self.view.as_ref().expect("a running read has a view");
-            self.cursor
-                .get_or_insert_with(|| Arc::clone(view).cursor())
-                .seek(leg.range.clone(), leg.direction);
+            let cursor = self.cursor.get_or_insert_with(|| Arc::clone(view).cursor());
+            match &leg.kind {
+                LegKind::Entries(scan) if scan.is_of_one_key() && scan.is_plain() => {
+                    cursor.seek_one(leg.range.clone(), leg.direction);
+                }
+                _ => cursor.seek(leg.range.clone(), leg.direction),
+            }
             self.is_sought = true;
         }
     }
@@ -366,7 +397,12 @@ impl Source {
                     Ok(true) if is_new(&mut self.repeats, &self.memory, entry.id)? => {
                         let mark =
                             Mark { branch: leg.branch, key: self.last.insert(pair.shared_key()).clone() };
-                        return Ok(Next::Found(Reached { mark, target: Target::Entry(entry.id.len()) }));
+                        let payload =
+                            if state.wants_payloads { pair.shared(entry.payload) } else { Bytes::new() };
+                        return Ok(Next::Found(Reached {
+                            mark,
+                            target: Target::Entry(entry.id.len(), payload),
+                        }));
                     }
                     Ok(_) => None,
                 }

@@ -77,7 +77,7 @@ pub fn validate(
     report.keys_per_index.push(("_id_".to_owned(), found.documents));
     for (index, expected) in ready.iter().zip(expected) {
         let entries = check_index(&mut report, view, index, expected, steps)?;
-        if !index.spec.is_collated_id_index() {
+        if index.spec.is_shown() {
             report.keys_per_index.push((index.spec.name.clone(), entries));
         }
     }
@@ -182,9 +182,20 @@ fn check_entries(
     }
     for fields in &keys.keys {
         let entry_key = encoding::index_entry_key(index.spec.id, fields, document_key);
-        if view.get(&entry_key)?.is_none() {
+        let Some(value) = view.get(&entry_key)? else {
             report.error(encoding::damaged(document_key, &format!("has no entry in index {name}")).message);
+            continue;
+        };
+        let payload =
+            encoding::decode_index_entry(&entry_key, &value).map(|entry| entry.payload).unwrap_or_default();
+        if !payload.is_empty() && payload != keys.payload(fields) {
+            report.error(
+                encoding::damaged(document_key, &format!("has an outdated entry in index {name}")).message,
+            );
         }
+    }
+    if keys.has_cut && !index.has_cut_keys {
+        report.error(format!("index {name} is not marked for a key that was cut"));
     }
     Ok(keys.keys.len() as u64)
 }

@@ -1,10 +1,10 @@
-//! The keys of a document in an index of locations or texts.
+//! The keys of a document in an index of locations, texts or vectors.
 //!
 //! Instead of the value of its field, an entry has a cell that a location touches, or a term of a text. A document has
 //! an entry for every combination of the cells, terms and values of its fields, so conditions on different fields can be
 //! combined although there are arrays. Always holds: a document without locations and texts has no entry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use base::{Code, Error, Result};
@@ -24,23 +24,63 @@ const ARRAY_BESIDE_TEXT: Code = Code(16_675);
 /// The values of a field of the key. None if the field is absent.
 type Values<'a> = Vec<Option<Value<'a>>>;
 
+/// What is computed of a document once for all its keys in an index.
+#[derive(Default)]
+pub(super) struct Parts {
+    /// Whether the index is partial, and does not have the document.
+    pub(super) is_left_out: bool,
+    /// The terms of its texts, with their scores.
+    terms: BTreeMap<String, f64>,
+    /// The number of elements of its vector, and the packed form.
+    vector: Option<(i32, Vec<u8>)>,
+}
+
+impl Parts {
+    #[inline]
+    pub(super) fn of(spec: &IndexSpec, document: DocRef<'_>) -> Result<Parts> {
+        let mut parts = Parts::default();
+        if let Some(filter) = &spec.options.partial_filter {
+            parts.is_left_out = !filter.matches(document, spec.options.collation())?;
+        }
+        if let Some(fields) = spec.options.text.as_ref().filter(|_| !parts.is_left_out) {
+            parts.terms = fields.index_terms(document)?;
+        }
+        if let [(path, KeyKind::Vector)] = &spec.key[..] {
+            parts.vector = document::vector::pack(document, &Path::parse(path));
+        }
+        Ok(parts)
+    }
+
+    /// The score of the term in a key.
+    #[inline]
+    pub(super) fn score(&self, kinds: &[KeyKind], values: &[Option<Value<'_>>]) -> Option<f32> {
+        let (_, term) = kinds.iter().zip(values).find(|(kind, _)| **kind == KeyKind::Text)?;
+        self.terms.get(term.as_ref()?.as_str()?).map(|score| *score as f32)
+    }
+
+    /// Empty without a vector.
+    pub(super) fn into_packed(self) -> Vec<u8> {
+        self.vector.map(|(_, packed)| packed).unwrap_or_default()
+    }
+}
+
 /// Calls `visit` for every key that the document has in the index.
 pub(super) fn visit_keys(
     spec: &IndexSpec,
     kinds: &[KeyKind],
     (document, others): (DocRef<'_>, Others),
+    parts: &Parts,
     visit: &mut VisitKey<'_>,
 ) -> Result<()> {
-    let terms = match &spec.options.text {
-        Some(fields) => fields.index_terms(document)?,
-        None => BTreeSet::new(),
-    };
     let mut arrays = Arrays::new();
     let mut fields: SmallVec<[Values<'_>; 4]> = SmallVec::new();
     let mut is_empty = true;
     for (position, (path, kind)) in (0_u16..).zip(&spec.key) {
         let values: Values<'_> = match (kind, spec.grid(*kind)) {
-            (KeyKind::Text, _) => terms.iter().map(|term| Some(Value::String(term))).collect(),
+            (KeyKind::Text, _) => parts.terms.keys().map(|term| Some(Value::String(term))).collect(),
+            (KeyKind::Vector, _) => {
+                parts.vector.iter().map(|(count, _)| Some(Value::Int32(*count))).collect()
+            }
             (_, Some(grid)) => cells(grid, document, path)?.into_iter().map(Value::Int64).map(Some).collect(),
             _ => plain(position, path, (document, others), &mut arrays)?,
         };

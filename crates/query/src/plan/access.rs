@@ -18,7 +18,7 @@ use super::collation;
 use super::conditions::{Condition, Conditions, Group};
 use super::coverage::{self, Gap};
 use super::entries::{FieldCheck, FieldPattern};
-use super::rings::Ring;
+use super::search::Search;
 use super::{scalar, special, wildcard};
 use crate::state::ShardIndex;
 use crate::{encoding, index};
@@ -50,8 +50,8 @@ pub struct IndexAccess {
     pub(crate) repeats: bool,
     /// Why the scan may miss matching documents. `None` if it misses none.
     pub gap: Option<Gap>,
-    /// The parts of the scan, if it searches for the nearest documents. Otherwise, it visits `ranges`.
-    pub(crate) rings: Vec<Ring>,
+    /// How it finds the best documents of a search, if it does not visit all.
+    pub(crate) search: Option<Search>,
     /// The bounds of the fields that `ranges` does not cover. They are checked for each entry.
     pub(super) checks: Vec<FieldCheck>,
     /// The regular expressions that are checked for each entry.
@@ -98,7 +98,7 @@ impl IndexAccess {
         let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort));
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
-        IndexAccess {
+        let access = IndexAccess {
             index: index.clone(),
             ranges,
             direction: sorted.or(by_range).unwrap_or(Direction::Forward),
@@ -110,10 +110,38 @@ impl IndexAccess {
             repeats: (index.is_multikey() && !is_one_key) || has_many_paths,
             patterns,
             gap,
-            rings: Vec::new(),
+            search: None,
             checks,
             bounds,
             on_path,
+        };
+        if index.has_cut_keys { access.with_cut_keys() } else { access }
+    }
+
+    /// The scan of an index whose entries may have only the first bytes of their fields. It relies on no more than these.
+    #[cold]
+    fn with_cut_keys(self) -> IndexAccess {
+        const BYTES: usize = encoding::INDEX_PREFIX_BYTES + index::CUT_FIELDS_BYTES;
+        let mut ranges: Vec<KeyRange> = Vec::with_capacity(self.ranges.len());
+        for KeyRange { mut start, end } in self.ranges {
+            start.truncate(BYTES);
+            let end = end.and_then(|end| {
+                if end.len() > BYTES { storage::kv::prefix_end(&end[..BYTES]) } else { Some(end) }
+            });
+            match ranges.last_mut().filter(|last| last.contains(&start)) {
+                Some(last) => last.end = end,
+                None => ranges.push(KeyRange { start, end }),
+            }
+        }
+        IndexAccess {
+            ranges,
+            provides_sort: false,
+            orders_ranges: false,
+            is_exact: false,
+            repeats: self.repeats || self.index.is_multikey(),
+            checks: Vec::new(),
+            patterns: Vec::new(),
+            ..self
         }
     }
 
@@ -138,7 +166,7 @@ impl IndexAccess {
     }
 
     /// Whether at most one document can lie within the bounds, because they are one key of a unique index.
-    pub(super) fn is_of_one_key(&self) -> bool {
+    pub(crate) fn is_of_one_key(&self) -> bool {
         self.index.spec.options.unique && self.ranges.len() == 1 && self.bounds.iter().all(Bounds::are_points)
     }
 
@@ -147,9 +175,9 @@ impl IndexAccess {
         self.is_plain() && !self.checks.is_empty()
     }
 
-    /// Whether the entries have the values of fields, and no terms, cells or paths.
-    pub(super) fn is_plain(&self) -> bool {
-        is_plain(&self.index)
+    /// Whether the entries have the whole values of fields, and no terms, cells or paths.
+    pub(crate) fn is_plain(&self) -> bool {
+        is_plain(&self.index) && !self.index.has_cut_keys
     }
 
     /// Whether the scan visits the document, at an entry no farther than `until` if that is given.

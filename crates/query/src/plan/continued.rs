@@ -36,7 +36,7 @@ pub(super) fn plan(
             let access = index_access(state, used, &Conditions::of(filter), sort)?;
             let is_same = access.direction == place.direction && access.provides_sort == sort.is_some();
             if !is_same {
-                return Err(foreign());
+                return Err(if access.index.has_cut_keys { gone() } else { foreign() });
             }
             without_empty(Access::of_index(access))
         }

@@ -64,7 +64,7 @@ impl IndexAccess {
     #[inline]
     pub(crate) fn rejection<'a>(&'a self, fields: &'a [u8]) -> Option<Rejection<'a>> {
         self.checks.iter().find_map(|FieldCheck { field, allowed }| {
-            let (before, value) = self.field(*field, fields).unwrap_or((&[], fields));
+            let (before, value) = self.field(*field, fields)?;
             let next = allowed.partition_point(|range| &range.start[..] <= value);
             let last = next.checked_sub(1).and_then(|last| allowed.get(last));
             (!last.is_some_and(|range| range.contains(value))).then_some(Rejection { before, value, allowed })

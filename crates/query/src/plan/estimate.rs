@@ -159,7 +159,7 @@ pub(crate) fn cheapest_within(view: &Arc<dyn View>, paths: &[Access], fetches: u
         let mut probe = Probe::new(view, path.scans());
         while !probe.is_complete && probe.cost() <= fetches_max && probe.entries < ENTRIES_MAX {
             probe.advance_to(
-                probe.entries + (fetches_max - probe.cost()).max(TURN_ENTRIES_MIN).min(ENTRIES_MAX),
+                probe.entries + (fetches_max - probe.cost()).clamp(TURN_ENTRIES_MIN, ENTRIES_MAX),
             )?;
         }
         if probe.is_complete && probe.cost() <= fetches_max {

@@ -17,6 +17,7 @@ mod estimate;
 mod range;
 mod rings;
 mod scalar;
+mod search;
 mod shortcut;
 mod special;
 mod suggestion;
@@ -42,6 +43,8 @@ pub use bounds::{Bounds, Interval};
 pub use coverage::Gap;
 pub(crate) use entries::{EntryOrder, Jumps};
 pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
+pub(crate) use rings::Rings;
+pub(crate) use search::Search;
 pub use suggestion::IndexableFields;
 pub(crate) use unusable::unusable;
 
@@ -139,6 +142,7 @@ impl Access {
 /// Whether a hint names this index.
 fn is_hinted(hint: &Hint, spec: &IndexSpec) -> bool {
     match hint {
+        _ if spec.options.is_implicit => false,
         Hint::Name(name) => *name == spec.name,
         Hint::Key(key) => {
             let field = |(path, order): (&String, &Bson)| (path.clone(), order_of(order));
@@ -169,7 +173,7 @@ pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> 
     let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
     let goal = Goal { state, view, request, sort, limit };
     match &request.after.0 {
-        Place::Start => Ok(rings::divide(choose(goal)?, state, request)),
+        Place::Start => Ok(search::improve(choose(goal)?, state, request)),
         // The hint and the range determine the scan.
         Place::Scan(_) if request.index_range != IndexRange::default() => {
             let plan = choose(goal)?;
@@ -179,7 +183,7 @@ pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> 
         // An index would return documents with equal sort keys in another order than the position's sort.
         Place::Sort(_) if sort.is_some() => {
             let unsorted = choose(Goal { sort: None, limit: None, ..goal })?;
-            Ok(rings::divide(Plan { sort_needed: true, ..unsorted }, state, request))
+            Ok(search::improve(Plan { sort_needed: true, ..unsorted }, state, request))
         }
         Place::Sort(_) => Err(continued::foreign()),
     }

@@ -1,13 +1,9 @@
 //! Searches for the nearest documents, if only some of them are needed: the scan begins around the point and widens.
 //!
-//! A search by distance without a greatest distance would otherwise visit all locations. The index is scanned in rings:
-//! first the cells that are at most a few metres away, then those at eight times this distance, and so on. The executor
-//! stops when it has enough documents that are nearer than the next ring. Always holds: a document that the rings up to
-//! a radius have not found is farther away than that.
+//! A search by distance without a greatest distance would otherwise visit all locations. The index is scanned in rings. Each is as
+//! wide as the density of the earlier ones suggests. The executor stops when it has enough documents within a ring. Always holds: a
+//! document that the rings up to a radius have not found is farther away than that.
 
-use std::iter::successors;
-
-use catalog::IndexState;
 use document::filter::{Filter, Predicate};
 use document::geo::Near;
 use document::metadata::{Metadata, MetadataField};
@@ -15,92 +11,104 @@ use document::sort::SortSpec;
 use storage::KeyRange;
 
 use super::conditions::Conditions;
-use super::{Access, IndexAccess, Plan, is_readable};
+use super::search::Search;
+use super::{Access, IndexAccess, Plan, readable};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
-/// The number of rings, with that of all other locations.
-const RINGS: usize = 8;
-/// The radius of a ring, relative to that of the one inside.
-const GROWTH: f64 = 8.0;
+/// The first radius, as a part of the greatest distance. On the earth, it is 76 metres.
+const FIRST_RADIUS: f64 = 1.0 / 262_144.0;
+/// The first radius of a search with a near limit is at least this part of the limit.
+const FIRST_OF_LIMITED: f64 = 1.0 / 16.0;
+/// The radius of a ring, relative to that of the one inside: at least, and at most.
+const GROWTH: (f64, f64) = (1.5, 8.0);
 
-/// A part of the scan.
-#[derive(Clone, Debug)]
-pub(crate) struct Ring {
-    /// The keys that the scan visits. Those of inner rings may be among them.
-    pub(crate) ranges: Vec<KeyRange>,
-    /// The sort key of a document that is as far away as the documents that inner rings have found. All that only this ring
-    /// finds are farther away.
-    pub(crate) beyond: Vec<u8>,
+/// The progress of a search.
+#[derive(Debug, Default)]
+pub(crate) struct Rings {
+    /// All documents up to this distance were found.
+    radius: Option<f64>,
+    has_all: bool,
 }
 
-/// Divides the scan for a search by distance into rings, if the read needs only the nearest documents.
-pub(super) fn divide(plan: Plan, state: &ShardState, request: &ReadRequest) -> Plan {
-    let (Some((path, near)), Some(sort), Some(_)) = (request.filter.near(), &request.sort, request.limit)
-    else {
-        return plan;
-    };
+impl Rings {
+    /// The keys of the next ring, among which are those of the inner ones. `None` if the read needs no further document.
+    ///
+    /// `matched` documents were found so far. `last` is the sort key of the last one to return, if they are enough.
+    pub(crate) fn next(
+        &mut self,
+        access: &IndexAccess,
+        request: &ReadRequest,
+        matched: u64,
+        last: Option<&[u8]>,
+    ) -> base::Result<Option<Vec<KeyRange>>> {
+        let Some((_, near)) = request.filter.near().filter(|_| !self.has_all) else { return Ok(None) };
+        let mut radius = match self.radius {
+            None => first_radius(near),
+            Some(radius) => {
+                if last.is_some_and(|last| sort_key(radius, request).is_ok_and(|key| *last <= *key)) {
+                    return Ok(None);
+                }
+                // The cells of a ring have about twice the area of its circle.
+                let needed = request.limit.unwrap_or(0).saturating_add(request.skip) as f64;
+                radius * (3.0 * needed / (matched as f64 + 0.5)).sqrt().clamp(GROWTH.0, GROWTH.1)
+            }
+        };
+        request.context.steps.check()?;
+        while radius > 0.0 && radius < near.reach() && !near.allows(radius) {
+            radius *= GROWTH.0;
+        }
+        (self.radius, self.has_all) = (Some(radius), radius >= near.reach() || radius <= 0.0);
+        Ok(Some(if self.has_all {
+            access.ranges.clone()
+        } else {
+            within(access, &request.filter, near, radius)
+        }))
+    }
+}
+
+fn first_radius(near: &Near) -> f64 {
+    (near.farthest() * FIRST_RADIUS).min(near.reach() * FIRST_OF_LIMITED)
+}
+
+/// The sort key of a document at this distance.
+fn sort_key(distance: f64, request: &ReadRequest) -> base::Result<Vec<u8>> {
+    let (metadata, empty) =
+        (Metadata::default().with(MetadataField::GeoNearDistance, distance), bson::Document::new());
+    SortSpec::by_distance().key_with(document::DocRef::Tree(&empty), Some(&metadata), request.collation())
+}
+
+fn within(access: &IndexAccess, filter: &Filter, near: &Near, radius: f64) -> Vec<KeyRange> {
+    let within = Predicate::Near(Box::new(near.within(radius)));
+    let mut conditions = Conditions::of(filter);
+    for condition in
+        conditions.all.iter_mut().filter(|condition| matches!(condition.predicate, Predicate::Near(_)))
+    {
+        condition.predicate = &within;
+    }
+    IndexAccess::new(&access.index, &conditions, None).ranges
+}
+
+/// The scan in rings that replaces a plan, if the read is for the nearest documents.
+pub(super) fn scan(plan: &Plan, state: &ShardState, request: &ReadRequest) -> Option<IndexAccess> {
+    let (path, near) =
+        request.filter.near().filter(|_| request.sort.as_deref() == Some(&SortSpec::by_distance()))?;
     let path = path.to_string();
     let has_locations = |index: &&ShardIndex| {
         let mut fields = index.spec.key.iter().filter(|(field, _)| *field == path);
         fields.any(|(_, kind)| index.spec.grid(*kind).is_some_and(|grid| near.fits(&grid)))
     };
-    let index = match &plan.access {
-        Access::Collection { .. } => {
-            state.indexes.iter().filter(|index| is_usable(index)).find(has_locations)
-        }
-        Access::Index(access) => Some(&access.index).filter(has_locations),
-        _ => None,
+    let all = match &plan.access {
+        Access::Collection { .. } => IndexAccess::new(
+            readable(state).into_iter().find(has_locations)?,
+            &Conditions::of(&request.filter),
+            None,
+        ),
+        Access::Index(access) if has_locations(&&access.index) => IndexAccess::clone(access),
+        _ => return None,
     };
-    if !plan.sort_needed || **sort != SortSpec::by_distance() {
-        return plan;
-    }
-    match index.and_then(|index| scan(index, &request.filter, near, sort, request)) {
-        Some(access) => Plan { access: Access::of_index(access), ..plan },
-        None => plan,
-    }
-}
-
-fn is_usable(index: &ShardIndex) -> bool {
-    is_readable(index) && index.state == IndexState::Ready && !index.spec.options.hidden
-}
-
-fn scan(
-    index: &ShardIndex,
-    filter: &Filter,
-    near: &Near,
-    sort: &SortSpec,
-    request: &ReadRequest,
-) -> Option<IndexAccess> {
-    let mut all = IndexAccess::new(index, &Conditions::of(filter), None);
-    if all.gap.is_some() {
-        return None;
-    }
-    let sort_key = |distance: f64| {
-        let metadata = Metadata::default().with(MetadataField::GeoNearDistance, distance);
-        let empty = bson::Document::new();
-        sort.key_with(document::DocRef::Tree(&empty), Some(&metadata), request.collation())
-    };
-    let (mut rings, mut beyond) = (Vec::with_capacity(RINGS), Vec::new());
-    let radii = successors(Some(near.reach()), |radius| Some(radius / GROWTH)).take(RINGS).skip(1);
-    let radii: Vec<f64> = radii.filter(|radius| near.allows(*radius)).collect();
-    for radius in radii.into_iter().rev() {
-        let within = Predicate::Near(Box::new(near.within(radius)));
-        let mut conditions = Conditions::of(filter);
-        let is_near = |predicate: &Predicate| matches!(predicate, Predicate::Near(_));
-        conditions.all.iter_mut().filter(|condition| is_near(condition.predicate)).for_each(|condition| {
-            condition.predicate = &within;
-        });
-        let ranges = IndexAccess::new(index, &conditions, None).ranges;
-        if ranges == all.ranges {
-            break;
-        }
-        rings.push(Ring { ranges, beyond: std::mem::replace(&mut beyond, sort_key(radius).ok()?) });
-    }
-    if rings.is_empty() {
-        return None;
-    }
-    rings.push(Ring { ranges: all.ranges.clone(), beyond });
-    (all.rings, all.repeats) = (rings, true);
-    Some(all)
+    // Without a field before the locations that has bounds, or with too many of them, a ring would be no part of the index.
+    let mut before = all.index.spec.key.iter().zip(&all.bounds).take_while(|((field, _), _)| *field != path);
+    let is_divisible = all.gap.is_none() && before.all(|(_, bounds)| bounds.are_points());
+    is_divisible.then_some(IndexAccess { search: Some(Search::Rings), repeats: true, ..all })
 }

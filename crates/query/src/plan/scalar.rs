@@ -39,6 +39,10 @@ pub(super) fn are_exact(predicate: &Predicate, read: &Collation, index: &Collati
     match predicate {
         Predicate::Ne(value) => are_values(&Predicate::Eq(value.clone()), read, index),
         Predicate::Not(excluded) => matches!(&excluded[..], [only] if are_values(only, read, index)),
+        // No other type compares equal to one of these.
+        Predicate::Type(types) => {
+            types.kinds().iter().all(|kind| [Kind::DATE, Kind::OBJECT_ID, Kind::BOOLEAN].contains(kind))
+        }
         other => are_values(other, read, index),
     }
 }

@@ -29,7 +29,7 @@ pub(crate) fn unusable<'s>(
 ) -> Vec<(&'s str, &'static str)> {
     let usable = readable(state);
     // A hint overrides every reason. Clients know only one index on `_id`.
-    let others = ready(state).filter(|index| !uses(plan, index) && !index.spec.is_collated_id_index());
+    let others = ready(state).filter(|index| !uses(plan, index) && index.spec.is_shown());
     others.filter_map(|index| Some((index.spec.name.as_str(), reason(index, request, &usable)?))).collect()
 }
 

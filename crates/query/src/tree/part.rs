@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use document::display::show_document;
-use document::pipeline::{Pipeline, Stage};
+use document::pipeline::{Pipeline, Stage, needed_fields};
 use document::sort::SortSpec;
 use document::{DocBuf, Variables};
 use minicbor::{Decode, Encode};
 
 use crate::read::ReadRequest;
+
+/// The greatest limit of a search for vectors for which the read finds the best documents. Otherwise the stage compares all.
+const SORTED_VECTORS_MAX: u64 = 1_000;
 
 /// A stage that a shard runs.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -72,15 +75,22 @@ impl ShardStages {
         self.stages.last().is_some_and(|stage| !stage.is_local())
     }
 
-    /// Lets a read find the documents of a first stage that searches. `$geoNear` must know its key by then.
+    /// Lets a read find the documents of a first stage that searches, and leave out fields that no stage needs. `$geoNear` must know
+    /// its key by then.
     pub fn direct(&self, request: &mut ReadRequest) {
         match self.stages.first() {
             Some(Stage::GeoNear(stage)) => {
                 request.filter = Arc::new(stage.filter());
                 request.sort = (!self.is_blocking()).then(|| Arc::new(SortSpec::by_distance()));
             }
-            Some(Stage::PartialVectorSearch(search)) => request.filter = Arc::new(search.filter().clone()),
-            _ => {}
+            Some(Stage::PartialVectorSearch(search)) => {
+                request.filter = Arc::new(search.filter().clone());
+                if let Some(wanted) = search.wanted().filter(|_| search.limit() <= SORTED_VECTORS_MAX) {
+                    request.sort = Some(Arc::new(SortSpec::by_vector_score()));
+                    (request.limit, request.similar) = (Some(search.limit()), Some(Arc::new(wanted)));
+                }
+            }
+            _ => request.need_only(None, needed_fields(self.stages.iter(), &request.context.variables)),
         }
     }
 }

@@ -22,9 +22,9 @@ pub type Rule = fn(&mut Vec<Operator<'_>>, &Variables) -> Result<()>;
 pub const RULES: [(&str, Rule); 5] = [
     ("filter early", filter_early),
     ("keep the last of several sorts", keep_last_sort),
-    ("limit early", limit_early),
+    ("limit early", |operators, variables| limit_early(operators, variables)),
     ("sort early", sort_early),
-    ("bound sorts", bound_sorts),
+    ("bound sorts", |operators, variables| bound_sorts(operators, variables)),
 ];
 
 /// Most conditions of a filter that are moved one by one.
@@ -141,7 +141,7 @@ fn keep_last_sort(operators: &mut Vec<Operator<'_>>, _: &Variables) -> Result<()
 }
 
 /// Moves `$skip` and `$limit` before the stages that make one row of each row.
-fn limit_early(operators: &mut Vec<Operator<'_>>, _: &Variables) -> Result<()> {
+fn limit_early(operators: &mut [Operator<'_>], _: &Variables) -> Result<()> {
     for position in 0..operators.len() {
         if matches!(operators[position].stage, Stage::Skip(_) | Stage::Limit(_)) {
             let passed =
@@ -171,7 +171,7 @@ fn sort_early(operators: &mut Vec<Operator<'_>>, _: &Variables) -> Result<()> {
 }
 
 /// Lets each sort keep only the rows that the `$skip`s and the `$limit` after it need.
-fn bound_sorts(operators: &mut Vec<Operator<'_>>, _: &Variables) -> Result<()> {
+fn bound_sorts(operators: &mut [Operator<'_>], _: &Variables) -> Result<()> {
     for position in 0..operators.len() {
         if let [Operator { stage: Stage::Sort { limit, .. }, .. }, later @ ..] = &mut operators[position..] {
             *limit = rows_needed(later).map(|(rows, _)| rows).or(*limit);

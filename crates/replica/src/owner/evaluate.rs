@@ -143,6 +143,7 @@ impl<M: StateMachine> Owner<M> {
             commit_timestamp: time,
             command_timestamp: clock.tick(),
             route_unchecked: self.context.has_bug(Bug::EpochNotChecked),
+            cluster_version: self.context.cluster_version.load(std::sync::atomic::Ordering::Relaxed),
         };
         let leader = self.role.leader_mut().expect("only a leader evaluates");
         let machine = leader.machine.as_mut().expect("a leader loads its machine before it evaluates");

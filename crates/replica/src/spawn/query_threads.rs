@@ -110,6 +110,12 @@ impl QueryThreads {
         QueryThreads { shared: Arc::new(Shared { runtime, threads_min, priority, queue, task_ready }) }
     }
 
+    /// The number of cores that no task uses or waits for.
+    pub(crate) fn idle(&self) -> usize {
+        let queue = self.shared.queue.lock();
+        self.shared.threads_min.saturating_sub(queue.threads - queue.idle + queue.ready())
+    }
+
     /// Runs a task until it ends.
     pub(crate) fn spawn(&self, future: BoxFuture<'static, ()>) {
         let state = TaskState { future: Some(future), ..TaskState::default() };

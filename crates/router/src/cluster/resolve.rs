@@ -113,6 +113,12 @@ impl Place {
         Place { since: revision.unwrap_or(self.placement().since), ..self }
     }
 
+    /// The shards after this one in the shard map.
+    pub(crate) fn later(&self) -> impl Iterator<Item = Place> {
+        (self.position + 1..self.record.shard_map.shards.len())
+            .map(|position| Place::at(&self.record, position))
+    }
+
     /// The fields of the collection's text index, for `$text`.
     pub(crate) fn text_fields(&self) -> Option<Arc<TextFields>> {
         self.record.indexes.iter().find_map(|(index, _)| index.options.text.clone())
@@ -194,7 +200,7 @@ impl Cluster {
 /// The indexes that clients see: all except those that are being dropped.
 pub(crate) fn live_indexes(record: &CollectionRecord) -> impl Iterator<Item = &IndexSpec> {
     let live = record.indexes.iter().filter(|(_, state)| state.is_live()).map(|(spec, _)| spec);
-    live.filter(|spec| !spec.is_collated_id_index())
+    live.filter(|spec| spec.is_shown())
 }
 
 /// The indexes that replies count. The index on `_id` is not among them if it is only the order of the documents in MongoDB,

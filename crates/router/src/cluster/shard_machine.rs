@@ -46,6 +46,7 @@ impl StateMachine for ShardMachine {
             route_unchecked: cx.route_unchecked,
             interrupt: None,
             moves_documents: false,
+            allows_rich_entries: cx.cluster_version >= base::versions::RICH_ENTRIES,
         };
         let (changes, reply) = self.evaluator.evaluate(&cx, &ShardReader(reader), command)?;
         *batch = changes;

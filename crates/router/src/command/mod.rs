@@ -254,6 +254,10 @@ pub struct ScanCommand {
     /// The stages that the shard applies to the documents of `read`. From cluster version 5 on, they take the place of `pipeline`.
     #[n(11)]
     pub stages: Option<Vec<query::tree::StageSpec>>,
+    /// Further shards that are read as one with this one, in the order of their hashes, each with the version of the shard map by
+    /// which it was routed. From cluster version 5 on.
+    #[n(12)]
+    pub others: Option<Vec<(base::ShardId, base::Epoch)>>,
 }
 
 /// The limits of one batch of a scan.
@@ -295,6 +299,9 @@ pub struct ScanReply {
     /// Whether this is the last batch.
     #[n(4)]
     pub is_done: bool,
+    /// What the replicas of the scan's other shards had applied.
+    #[n(5)]
+    pub others_applied: Option<Vec<(base::ShardId, base::LogIndex)>>,
 }
 
 /// Decodes a batch. Either all documents have sort keys, or none has.

@@ -498,7 +498,8 @@ fn built(record: &CollectionRecord, wanted: &[IndexSpec<()>]) -> Option<Result<(
     let mut is_building = false;
     // The index on `_id` exists, whatever a command calls it.
     for index in wanted.iter().filter(|index| index.key != id_key) {
-        let named = || record.indexes.iter().filter(|(spec, _)| spec.name == index.name);
+        let named =
+            || record.indexes.iter().filter(|(spec, _)| spec.name == index.name && !spec.options.is_implicit);
         if let Some((_, state)) = named().find(|(_, state)| state.is_live()) {
             is_building |= *state == IndexState::Building;
             continue;

@@ -155,7 +155,8 @@ impl Controller {
         for record in catalog.active().filter(|record| record.options.expire_after_s.is_some()) {
             let Some(series) = &record.options.time_series else { continue };
             let is_led = all_places(record).iter().any(|place| self.cluster.leads(place));
-            let is_indexed = record.indexes.iter().any(|(spec, _)| is_by_time(spec, series));
+            let is_indexed =
+                record.indexes.iter().any(|(spec, _)| spec.is_shown() && is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
                 let index = IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false);
                 if let Err(error) = self.add_indexes(&cx, record.id, &[index]).await {

@@ -3,8 +3,8 @@
 //! `reconcile` starts a build on the node of the shard's primary, and a new primary starts it again. Each of these
 //! steps can be repeated:
 //! 1. The shard commits that writes maintain the index.
-//! 2. A read view that is opened after that lists all older documents.
-//! 3. Their missing entries go through the owner loop in batches, which use the current version of each document.
+//! 2. The entries of the older documents are made of read views and sorted, one run after the other (`query::index::Run`).
+//! 3. They go through the owner loop in pieces. Documents that have changed meanwhile get a backfill, which uses their current version.
 //! 4. The shard commits that the index is ready, and then the catalog does.
 //!
 //! If an index cannot be built, the catalog marks it as failed, with the reason for the client.
@@ -13,11 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, CollectionId, IndexId, Namespace, Result, ShardId};
+use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
-use storage::Direction;
+use query::index::{ChangedDocuments, Run, RunBuilder};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Controller;
+use crate::cluster::Cluster;
 use crate::cluster::retry::ends_command;
 use crate::controller::reconcile::PENDING_INTERVAL;
 use crate::shard_service::ShardService;
@@ -25,6 +28,10 @@ use crate::{OperationContext, ShardHandle};
 
 /// Most documents in one backfill entry. Client writes are executed in between.
 const BACKFILL_BATCH: usize = 500;
+/// The runs that a node has in memory at a time.
+pub(super) const RUNS_MAX: usize = 2;
+/// The documents that are added to a run before other queries have their turn.
+const RUN_SLICE: usize = 500;
 /// Number of index entries that one purge entry removes.
 const PURGE_BATCH: usize = 2_000;
 
@@ -62,7 +69,7 @@ impl Controller {
                     Command::IndexFailed { collection, failure: IndexFailure::new(index, &error) }
                 }
             };
-            // The next leader, or the next reconciliation, builds the index again. Existing entries make this cheap.
+            // The next leader, or the next reconciliation, builds the index again.
             if let Err(error) = controller.cluster.change_catalog(command).await {
                 tracing::debug!(%error, "could not report the result of an index build to the catalog");
             }
@@ -95,7 +102,8 @@ impl Controller {
 
     fn builder(&self, record: &CollectionRecord, spec: &IndexSpec, shard: &ShardHandle) -> Builder {
         let (shards, namespace) = (Arc::clone(&self.shards), record.namespace.clone());
-        Builder { shards, shard: shard.clone(), namespace, spec: spec.clone() }
+        let (cluster, runs) = (Arc::clone(&self.cluster), Arc::clone(&self.runs));
+        Builder { cluster, runs, shards, shard: shard.clone(), namespace, spec: spec.clone() }
     }
 
     /// Whether the index must still be built, according to the current catalog. This node's copy may be behind.
@@ -134,6 +142,8 @@ impl Controller {
 
 /// What a build needs.
 struct Builder {
+    cluster: Arc<Cluster>,
+    runs: Arc<Semaphore>,
     shards: Arc<ShardService>,
     shard: ShardHandle,
     namespace: Namespace,
@@ -144,34 +154,62 @@ impl Builder {
     async fn run(&self) -> Result<()> {
         let shard = &self.shard;
         self.write_unlocked(ShardCommand::Configure(ConfigChange::AddIndex(self.spec.clone()))).await?;
-        self.backfill(shard).await?;
+        let mut rest = Some(query::encoding::document_range());
+        while let Some(documents) = rest {
+            let _permit = self.runs.acquire().await;
+            let changed = Arc::new(ChangedDocuments::default());
+            shard.write(ShardCommand::Watch(Arc::clone(&changed))).await?;
+            let (view, state) = shard.read().await?;
+            let mut run = self
+                .sorted(RunBuilder::new(self.spec.clone(), state.has_rich_entries, view, documents))
+                .await?;
+            let mut left_out = std::mem::take(&mut run.left_out);
+            for piece in run.pieces(&changed) {
+                match shard.write(ShardCommand::AddEntries(Box::new(piece))).await? {
+                    ShardReply::LeftOut(keys) => left_out.extend(keys),
+                    other => unreachable!("a shard replied to entries with {other:?}"),
+                }
+            }
+            left_out.sort_unstable();
+            left_out.dedup();
+            for keys in left_out.chunks(BACKFILL_BATCH) {
+                self.backfill(keys).await?;
+            }
+            rest = run.rest;
+        }
         shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
         Ok(())
     }
 
-    async fn backfill(&self, shard: &ShardHandle) -> Result<()> {
-        let (view, _) = shard.read().await?;
-        let mut keys = view.scan(query::encoding::document_range(), Direction::Forward);
-        loop {
-            let batch: Vec<_> = keys.by_ref().take(BACKFILL_BATCH).collect();
-            let (more, mut document_keys) = (batch.len() == BACKFILL_BATCH, Vec::with_capacity(batch.len()));
-            for pair in batch {
-                document_keys.push(pair.map_err(|fault| shard.report(fault))?.0);
-            }
-            loop {
-                let (namespace, index) = (self.namespace.clone(), self.spec.id);
-                let backfill =
-                    ShardCommand::Backfill { namespace, index, document_keys: document_keys.clone() };
-                match self.write_unlocked(backfill).await? {
-                    ShardReply::Backfilled { documents, .. } if documents == document_keys.len() => break,
-                    ShardReply::Backfilled { documents, .. } => drop(document_keys.drain(..documents)),
-                    other => unreachable!("a shard replied to a backfill with {other:?}"),
+    /// Makes a run on the query threads.
+    async fn sorted(&self, mut run: RunBuilder) -> Result<Run> {
+        let (done, told) = oneshot::channel();
+        self.cluster.spawn_query(Box::pin(async move {
+            let sorted = async {
+                while run.add(RUN_SLICE)? {
+                    tokio::task::yield_now().await;
                 }
-            }
-            if !more {
-                return Ok(());
+                Ok(run.finish())
+            };
+            // The node may be stopping.
+            let _ = done.send(sorted.await);
+        }));
+        let stopped = |_| base::Error::new(Code::INTERRUPTED_AT_SHUTDOWN, "the index build was interrupted");
+        told.await.map_err(stopped)?.map_err(|fault| self.shard.report(fault))
+    }
+
+    async fn backfill(&self, mut keys: &[Bytes]) -> Result<()> {
+        while !keys.is_empty() {
+            let (namespace, index) = (self.namespace.clone(), self.spec.id);
+            match self
+                .write_unlocked(ShardCommand::Backfill { namespace, index, document_keys: keys.to_vec() })
+                .await?
+            {
+                ShardReply::Backfilled { documents, .. } => keys = &keys[documents..],
+                other => unreachable!("a shard replied to a backfill with {other:?}"),
             }
         }
+        Ok(())
     }
 
     /// Sends a command until no transaction that is being committed keeps the shard from executing it.

@@ -58,6 +58,8 @@ pub(crate) struct Controller {
     /// Describes this process, for the cluster's status.
     describe: Arc<dyn Fn() -> bson::Document + Send + Sync>,
     builds: background::Running<index_build::BuildKey>,
+    /// Limits the memory of these builds.
+    runs: Arc<tokio::sync::Semaphore>,
     copies: background::Running<ShardId>,
     /// The shards whose transactions are being completed.
     settling: background::Running<ShardId>,
@@ -86,6 +88,7 @@ impl Controller {
             client,
             describe,
             builds: background::Running::default(),
+            runs: Arc::new(tokio::sync::Semaphore::new(index_build::RUNS_MAX)),
             copies: background::Running::default(),
             settling: background::Running::default(),
             copy_pace: Pace::new(copy_shard::COPY_BYTES_PER_S),

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use base::{Code, Error, Namespace, ReshardId, Result, ShardId};
 use bson::{Bson, Document};
 use catalog::{
-    Catalog, CollectionOptions, CollectionRecord, Command, Failure, IndexState, Reply, ReshardPlan,
-    ReshardStep, ShardPlacement, Sharding,
+    Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, Failure, IndexState, Reply,
+    ReshardPlan, ReshardStep, ShardPlacement, Sharding,
 };
 use document::HashRange;
 use document::shard_key::SHARD_KEY_FIELDS_MAX;
@@ -213,8 +213,12 @@ impl Controller {
         };
         loop {
             match self.change_seen_catalog(&command).await {
-                Ok(Reply::Reshard(id)) => return self.await_reshard(cx, &record, id).await,
-                Ok(_) => return Ok(()),
+                Ok(reply) => {
+                    if let Reply::Reshard(id) = reply {
+                        self.await_reshard(cx, &record, id).await?;
+                    }
+                    return self.await_implicit_indexes(cx, &record).await;
+                }
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     if !self.await_balancer(cx, &record).await? {
                         return Err(refusal);
@@ -240,8 +244,26 @@ impl Controller {
             }
             Some(_) => Ok(false),
             // The reshard has just ended, or an index is being built.
-            None => Ok(now.indexes.iter().all(|(_, state)| *state != IndexState::Building)),
+            None => {
+                self.await_implicit_indexes(cx, record).await?;
+                Ok(now
+                    .indexes
+                    .iter()
+                    .all(|(spec, state)| *state != IndexState::Building || spec.options.is_implicit))
+            }
         }
+    }
+
+    /// Waits until no implicit index of the collection is being built.
+    async fn await_implicit_indexes(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
+        self.await_catalog(cx, |catalog| {
+            let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
+            let mut indexes = now.iter().flat_map(|now| &now.indexes);
+            indexes
+                .all(|(spec, state)| *state != IndexState::Building || !spec.options.is_implicit)
+                .then_some(())
+        })
+        .await
     }
 
     /// Waits for the end of a reshard. Fails with the error for which it was aborted.
@@ -311,8 +333,8 @@ fn check_sharded(record: &CollectionRecord) -> Result<()> {
     }
 }
 
-/// The fields of a shard key. Each must be 1 or "hashed", which mean the same: documents are distributed by the hash
-/// of all fields. Fails with `BadValue` (2).
+/// The fields of a shard key by whose hash documents are distributed: all of them, unless the first one is "hashed". Fails with
+/// `BadValue` (2) if one is neither 1 nor "hashed".
 fn key_fields(key: &Document) -> Result<Vec<String>> {
     if key.is_empty() || key.len() > SHARD_KEY_FIELDS_MAX {
         return Err(Error::bad_value(format!(
@@ -336,7 +358,11 @@ fn key_fields(key: &Document) -> Result<Vec<String>> {
         }
         Ok(path.clone())
     };
-    key.iter().map(field).collect()
+    let mut fields: Vec<String> = key.iter().map(field).collect::<Result<_>>()?;
+    if matches!(key.values().next(), Some(Bson::String(_))) {
+        fields.truncate(1);
+    }
+    Ok(fields)
 }
 
 /// The selected shard of the shard map. Fails with `ShardNotFound` (70).

@@ -161,6 +161,7 @@ pub(crate) fn scan_of(command: FindCommand, size: &BatchSize) -> (ScanCommand, b
         annotated: false,
         rearranged: false,
         stages: None,
+        others: None,
     };
     (scan, command.single_batch)
 }

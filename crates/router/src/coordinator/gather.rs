@@ -4,7 +4,7 @@
 //! A [`Gather`] is such a read, for `find` or `aggregate`. Each of its parts covers a range of hashes and has the
 //! position after which it continues. A part may lose its cursor, its shard may get another primary, or a reshard may
 //! replace the shard. The part is then divided among the shards that have its documents, and each continues after the
-//! same position.
+//! same position. At first, a part may cover all shards that one node leads.
 //!
 //! Always holds: each document of a part is returned once. With a sort, nothing is returned before every part has a
 //! document or has ended.
@@ -22,6 +22,7 @@ use document::{DocBuf, HashRange, ShardKey};
 use query::execute::HashScope;
 use query::tree::Merge;
 
+use super::together;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of};
 use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
@@ -71,6 +72,8 @@ pub(crate) struct Gather {
 struct Part {
     shard_key: Vec<String>,
     range: HashRange,
+    /// Further shards that are read as one with its own.
+    others: Vec<Place>,
     /// The ranges that contained these documents under earlier shard keys of the collection, since the read began.
     earlier: Vec<HashScope>,
     /// The shard that has the documents. `None` if it must be looked up again.
@@ -82,22 +85,26 @@ struct Part {
     /// The position after which to continue without a cursor. `None` at the start.
     position: Option<Bytes>,
     buffer: VecDeque<(Bytes, DocBuf)>,
+    /// The size of its keys and documents.
+    buffered_bytes: usize,
     is_done: bool,
 }
 
 impl Part {
-    fn whole(place: Place) -> Part {
+    fn whole((place, others): (Place, Vec<Place>)) -> Part {
         let placement = place.placement();
         let range = placement.hashes;
         Part {
             shard_key: place.record.shard_key.clone(),
             range,
+            others,
             earlier: Vec::new(),
             place: Some(place),
             is_scoped: false,
             cursor: None,
             position: None,
             buffer: VecDeque::new(),
+            buffered_bytes: 0,
             is_done: false,
         }
     }
@@ -112,23 +119,33 @@ impl Part {
 
     /// Divides the part among the shards that have its documents according to `record`.
     fn relocated(&self, record: &Arc<CollectionRecord>) -> Vec<Part> {
+        let others = self.others.iter().map(|place| place.placement().hashes);
+        std::iter::once(self.range)
+            .chain(others)
+            .flat_map(|range| self.relocated_range(range, record))
+            .collect()
+    }
+
+    fn relocated_range(&self, range: HashRange, record: &Arc<CollectionRecord>) -> Vec<Part> {
         let same_key = record.shard_key == self.shard_key;
         let mut earlier = self.earlier.clone();
-        if !same_key && self.range != HashRange::WHOLE {
-            earlier.push(self.scope());
+        if !same_key && range != HashRange::WHOLE {
+            earlier.push(HashScope { range, ..self.scope() });
         }
         let cut = |place: Place| {
             let hashes = place.placement().hashes;
-            let range = if same_key { self.range } else { HashRange::WHOLE };
+            let range = if same_key { range } else { HashRange::WHOLE };
             hashes.intersection(range).map(|owned| Part {
                 shard_key: record.shard_key.clone(),
                 range: owned,
+                others: Vec::new(),
                 earlier: earlier.clone(),
                 is_scoped: owned != hashes,
                 place: Some(place),
                 cursor: None,
                 position: self.position.clone(),
                 buffer: VecDeque::new(),
+                buffered_bytes: 0,
                 is_done: false,
             })
         };
@@ -139,7 +156,10 @@ impl Part {
 impl Part {
     fn take(&mut self, node: NodeId, reply: ScanReply) {
         let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
-        self.buffer.extend(ranks.zip(reply.documents));
+        let sized = ranks
+            .zip(reply.documents)
+            .inspect(|(key, document)| self.buffered_bytes += key.len() + document.bytes().len());
+        self.buffer.extend(sized);
         self.is_done = reply.is_done;
         self.cursor = reply.cursor.map(|cursor| (node, cursor));
         self.position = (!reply.position.is_empty()).then_some(reply.position);
@@ -158,7 +178,7 @@ impl Gather {
         Gather {
             client: Arc::clone(client),
             record: Arc::clone(record),
-            parts: places.into_iter().map(Part::whole).collect(),
+            parts: together::group(client, cx, places).into_iter().map(Part::whole).collect(),
             sorted: scan.read.sort.is_some() || is_nearest_first(&scan.read),
             grouped: false,
             is_annotated: false,
@@ -247,6 +267,7 @@ impl Gather {
                 part.buffer.push_front((key, document));
                 return Ok(true);
             }
+            part.buffered_bytes -= key.len() + length;
             if self.skip > 0 {
                 self.skip -= 1;
                 continue;
@@ -329,7 +350,8 @@ impl Gather {
         self.end();
         if let Some(record) = record {
             self.record = Arc::clone(record);
-            self.parts = all_places(record).into_iter().map(Part::whole).collect();
+            self.parts =
+                all_places(record).into_iter().map(|place| Part::whole((place, Vec::new()))).collect();
         }
         Ok(())
     }
@@ -355,8 +377,7 @@ impl Gather {
     }
 
     fn count_memory(&self) -> Result<()> {
-        let documents = self.parts.iter().flat_map(|part| &part.buffer);
-        self.memory.set(documents.map(|(key, document)| key.len() + document.bytes().len()).sum())
+        self.memory.set(self.parts.iter().map(|part| part.buffered_bytes).sum())
     }
 
     /// Whether all buffers are empty and no part can have more documents.
@@ -421,6 +442,8 @@ impl Gather {
             after: part.position.clone(),
             scopes,
             size,
+            others: (!part.others.is_empty())
+                .then(|| part.others.iter().map(|place| (place.shard, place.since)).collect()),
             ..self.scan.clone()
         };
         Some(Asked { place, node: None, operation: Operation::Scan(scan) })
@@ -446,7 +469,7 @@ impl Gather {
             if self.grouped {
                 // None of its results were used, so it starts again.
                 part.position = None;
-                part.buffer.clear();
+                (part.buffer, part.buffered_bytes) = (VecDeque::new(), 0);
             }
         }
     }

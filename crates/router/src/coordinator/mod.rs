@@ -32,6 +32,7 @@ mod shard_statistics;
 mod spread;
 mod statistics;
 mod tail;
+mod together;
 pub(crate) mod transactions;
 
 use std::sync::Arc;

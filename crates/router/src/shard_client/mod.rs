@@ -365,6 +365,13 @@ impl ShardClient {
         executed: Executed,
     ) -> Result<OperationReply, PeerFailure> {
         self.note_seen(shard, executed.applied);
+        if let OperationReply::Scan(reply) = &executed.reply {
+            reply
+                .others_applied
+                .iter()
+                .flatten()
+                .for_each(|(shard, applied)| self.note_seen(*shard, *applied));
+        }
         if let Some(part) = &executed.plans {
             cx.offload.record(|plans| plans.add(part));
         }

@@ -32,7 +32,9 @@ impl ShardService {
         match command {
             ExplainCommand::Aggregate(command) => self.explain_aggregate(cx, place, command, verbosity).await,
             ExplainCommand::Read { namespace, read } => {
-                let request = self.cluster.parse_read(cx, place, read)?;
+                let mut request = self.cluster.parse_read(cx, place, read)?;
+                let projection = read.parse_projection(&request.context.variables).ok().flatten();
+                request.need_only(projection.as_ref().filter(|_| !read.return_key), None);
                 self.explain_read(cx, (place, namespace), (read, request), verbosity, &mut |_| Ok(())).await
             }
             ExplainCommand::Count(command) => self.explain_count(cx, place, command, verbosity).await,

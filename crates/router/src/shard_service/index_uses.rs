@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base::{HybridClock, IndexId, ShardId};
 use catalog::IndexSpec;
 use parking_lot::RwLock;
-use query::plan::{Access, IndexAccess};
+use query::plan::Access;
 
 use crate::command::IndexUse;
 
@@ -35,12 +35,13 @@ impl IndexUses {
         IndexUses { started_ms: clock.wall_ms(), clock, counters: RwLock::default() }
     }
 
-    /// Counts a read of a shard.
-    pub(super) fn count(&self, shard: ShardId, access: &Access) {
-        let count = |access: &IndexAccess| {
-            self.counter(shard, &access.index.spec).reads.fetch_add(1, Ordering::Relaxed);
-        };
-        access.scans().iter().for_each(|scan| count(scan));
+    /// Counts a read of these shards.
+    pub(super) fn count(&self, shards: impl Iterator<Item = ShardId>, access: &Access) {
+        for shard in shards.take_while(|_| !access.scans().is_empty()) {
+            for scan in access.scans() {
+                self.counter(shard, &scan.index.spec).reads.fetch_add(1, Ordering::Relaxed);
+            }
+        }
     }
 
     /// How often reads of the shard have used these indexes.

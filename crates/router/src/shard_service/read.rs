@@ -31,6 +31,7 @@ impl ShardService {
             let rest = all.saturating_sub(request.skip);
             return Ok(request.limit.map_or(rest, |limit| rest.min(limit)));
         }
+        request.need_only(None, Some([].into()));
         let Some(mut executor) = self.start_read(cx, place, request).await? else { return Ok(0) };
         let mut total = 0;
         loop {
@@ -54,7 +55,9 @@ impl ShardService {
     ) -> Result<Vec<Bson>> {
         let mut request = self.cluster.parse_read(cx, place, &command.read)?;
         request.demand = Demand::Values(command.key.clone());
-        let mut distinct = Distinct::new(Path::parse_bounded(&command.key)?);
+        let path = Path::parse_bounded(&command.key)?;
+        request.need_only(None, Some([path.first().to_owned()].into()));
+        let mut distinct = Distinct::new(path);
         let Some(place) = place else { return Ok(Vec::new()) };
         let context = request.context.clone();
         let memory = self.cluster.memory.reservation();

@@ -3,19 +3,17 @@
 //! Always holds: the position in a batch covers everything that this batch and earlier ones have returned. If this
 //! node or its cursor is lost, the read continues elsewhere after that position.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
-use bytes::Bytes;
-use document::filter::Filter;
-use document::pipeline::{Pipeline, Row, Runner, Stage};
+use document::pipeline::{Pipeline, Runner, Stage};
 use document::projection::Projection;
-use document::{DocBuf, EvalContext};
 use query::Failure;
 use query::demand::Demand;
-use query::execute::{FindExecutor, Progress, Ranked, Slice};
+use query::execute::{FindExecutor, Progress, Slice};
 use query::plan::Access;
 use query::position::Position;
 use query::state::ShardState;
@@ -23,6 +21,8 @@ use query::tree::ShardStages;
 use replica::ReadView;
 
 use super::ShardService;
+use super::members::Members;
+use super::output::Output;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
@@ -31,47 +31,17 @@ use crate::shard_service::divide::{choose_key, divide_on_shard};
 
 /// The rest of a scan.
 pub(crate) struct ScanCursor {
-    place: Place,
-    /// The replica whose view it began with.
-    replica: Option<base::ReplicaId>,
-    executor: Box<FindExecutor>,
+    pub(super) members: Members,
+    pub(super) executor: Box<FindExecutor>,
     /// `None` if the documents are returned as they are found.
     output: Option<Box<Output>>,
+    /// The pieces that have grouped later documents on other cores. Their results follow those of this one.
+    pub(super) pieces: VecDeque<Box<Output>>,
     ranked: bool,
     view_since: MonoTime,
     source: ReadSource,
     /// The time that the view shows. `None` if it may be replaced by a newer one.
     read_time: Option<Timestamp>,
-}
-
-/// Maximum number of groups that are returned in one step.
-const DRAINED_ROWS: usize = 256;
-/// Maximum number of counted documents that stages get in one step.
-const COUNTED_ROWS: u64 = 16_384;
-/// What stages get for a document of which they need no field.
-const EMPTY_DOCUMENT: &[u8] = &[5, 0, 0, 0, 0];
-
-/// What a scan does with the documents that it finds.
-struct Output {
-    filter: Arc<Filter>,
-    /// Whether the filter gives each document metadata.
-    is_search: bool,
-    projection: Option<Projection>,
-    /// Whether the fields of the index are returned instead of the document.
-    returns_key: bool,
-    /// Whether documents get a field `$recordId`.
-    shows_record_id: bool,
-    /// The shard's part of an aggregation's stages.
-    stages: Option<Runner>,
-    /// Whether these stages group, so that there are no results before the end.
-    groups: bool,
-    /// If they only count: the documents that were counted and not passed to them yet, and whether these are the last.
-    counted: Option<(u64, Progress)>,
-    /// Whether all documents have been grouped, so that the groups can be returned.
-    is_grouped: bool,
-    /// Whether the results have this metadata too, for the router's stages.
-    is_annotated: bool,
-    context: EvalContext,
 }
 
 impl ShardService {
@@ -89,6 +59,7 @@ impl ShardService {
         let mut reply = ScanReply::default();
         reply.is_done = !self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if command.keep && !reply.is_done {
+            self.note_replicas(&mut scan.members);
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
             let namespace = command.namespace.full_name();
             let open =
@@ -110,15 +81,24 @@ impl ShardService {
             self.cluster.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
-        let shard = match place {
-            Some(place) => self.view(cx, place).await?.map(|shard| (place, shard)),
+        let mut members = place.map(|place| Members::new(place, command.others.as_deref()));
+        let view = match &mut members {
+            Some(members) => self.view_of(cx, members).await?,
             None => None,
         };
+        let for_pieces = view.as_ref().filter(|_| command.stages.is_some()).cloned();
         // What was parsed never waits for anything, so that the callers' futures stay small.
-        let Some(scan) = self.plan_scan(cx, place, command, shard, view_since)? else { return Ok(None) };
+        let Some(mut scan) = self.plan_scan(cx, place, command, members.zip(view), view_since)? else {
+            return Ok(None);
+        };
         if scan.computes() {
             // Only the executor can pause in the middle of a document. Stages and projections cannot.
             self.cluster.offload(cx).await;
+        }
+        if let Some(view) = for_pieces.filter(|_| scan.groups_documents()) {
+            let piece =
+                |members| self.plan_scan(cx, place, command, Some((members, view.clone())), view_since);
+            Box::pin(self.group_in_parallel(cx, &mut scan, &piece)).await?;
         }
         Ok(Some(scan))
     }
@@ -129,7 +109,7 @@ impl ShardService {
         cx: &OperationContext,
         place: Option<&Place>,
         command: &ScanCommand,
-        shard: Option<(&Place, ReadView<ShardState>)>,
+        shard: Option<(Members, ReadView<ShardState>)>,
         view_since: MonoTime,
     ) -> Result<Option<Box<ScanCursor>>> {
         let mut request = self.cluster.parse_read(cx, place, &command.read)?;
@@ -156,7 +136,10 @@ impl ShardService {
             (request.filter, request.sort, part.stages) = (divided.filter, divided.sort, divided.shard);
             request.limit = smaller(request.limit, divided.limit);
         }
-        let Some((place, (view, state))) = shard else { return Ok(None) };
+        if projection.is_some() && !command.read.return_key {
+            request.need_only(projection.as_ref(), None);
+        }
+        let Some((members, (view, state))) = shard else { return Ok(None) };
         let is_search = request.filter.is_search();
         let transforms = projection.is_some()
             || command.read.return_key
@@ -177,7 +160,7 @@ impl ShardService {
             is_annotated,
             context: request.context.clone(),
         });
-        let executor = self.start_on(cx, place, view, &state, request)?;
+        let executor = self.start_on(cx, &members, view, &state, request)?;
         if let Some(output) = output.as_mut().filter(|_| !part.stages.is_empty()) {
             if let (Access::Sample { population: all, .. }, [Stage::PartialSample { population, .. }]) =
                 (&executor.plan().access, &mut part.stages[..])
@@ -185,14 +168,14 @@ impl ShardService {
                 *population = Some(*all);
             }
             if counts {
-                let stored = self.cluster.step(place.shard, executor.stored_count())?;
+                let stored = self.step_of(&members, executor.stored_count())?;
                 output.counted = Some(stored.map_or((0, Progress::Paused), |all| (all, Progress::Done)));
             }
             output.stages = Some(Runner::new(&part.stages));
         }
         Ok(Some(Box::new(ScanCursor {
-            place: place.clone(),
-            replica: self.cluster.host.shard(place.shard).map(|replica| replica.replica()),
+            members,
+            pieces: VecDeque::new(),
             executor,
             output: output.map(Box::new),
             ranked: command.ranked,
@@ -232,16 +215,7 @@ impl ShardService {
 
     /// Replaces an old read view of a scan by a new one, so that the store can drop old versions.
     async fn renew_view(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
-        let (host, shard) = (&self.cluster.host, scan.place.shard);
-        let is_replaced =
-            |old| host.shard(shard).map_or_else(|| host.is_damaged(old), |now| now.replica() != old);
-        if scan.replica.is_some_and(is_replaced) {
-            // The router continues at another replica.
-            return Err(Error::new(
-                base::Code::STALE_CONFIG,
-                format!("this replica of {shard} was given up"),
-            ));
-        }
+        self.check_replicas(&scan.members)?;
         if let Some(time) = scan.read_time {
             // The view is the only one at this time. It ends when the store needs the space.
             return match self.cluster.host.renew_read_time(time) {
@@ -256,7 +230,8 @@ impl ShardService {
         scan.executor.release_view();
         if !scan.executor.is_ready() {
             let cx = &OperationContext { source: scan.source, ..cx.clone() };
-            let (view, _) = self.view(cx, &scan.place).await?.ok_or_else(|| dropped(&scan.place))?;
+            let (view, _) =
+                self.view_of(cx, &mut scan.members).await?.ok_or_else(|| dropped(&scan.members.first))?;
             scan.executor.resume(view);
             scan.view_since = now;
         }
@@ -286,7 +261,7 @@ impl ShardService {
             let given = reply.documents.len();
             let outcome = scan.advance(&slice, reply);
             self.counters.count_slice(cx, &mut scan.executor);
-            let progress = self.cluster.step(scan.place.shard, outcome)?;
+            let progress = self.step_of(&scan.members, outcome)?;
             bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
             match progress {
                 Progress::Done => break false,
@@ -294,6 +269,8 @@ impl ShardService {
                 Progress::Full | Progress::Paused => self.cluster.yield_and_check_deadline(cx).await?,
             }
         };
+        reply.others_applied =
+            Some(std::mem::take(&mut scan.members.applied)).filter(|applied| !applied.is_empty());
         if more && !scan.output.as_ref().is_some_and(|output| output.groups) {
             reply.position = scan.executor.position().encode();
         }
@@ -312,15 +289,25 @@ impl ScanCursor {
         self.output.as_ref().is_some_and(|output| output.computes())
     }
 
+    /// Whether its stages have no result before they have read the fields of all documents.
+    fn groups_documents(&self) -> bool {
+        self.output.as_ref().is_some_and(|output| output.groups && output.counted.is_none())
+    }
+
+    /// The stages of a scan that has grouped all its documents.
+    pub(super) fn into_output(self) -> Option<Box<Output>> {
+        self.output
+    }
+
     /// Whether the read view is not needed any more.
-    fn is_grouped(&self) -> bool {
+    pub(super) fn is_grouped(&self) -> bool {
         self.output.as_ref().is_some_and(|output| output.is_grouped)
     }
 
     /// Continues for another operation: the one that requests the next batch.
     fn work_for(&mut self, cx: &OperationContext, steps_max: Option<u64>) {
         let steps = StepCounter::new(cx.interrupt.clone());
-        if let Some(output) = &mut self.output {
+        for output in self.output.iter_mut().chain(&mut self.pieces) {
             output.context.steps = steps.clone();
         }
         steps.set_limit(steps_max);
@@ -329,12 +316,15 @@ impl ScanCursor {
 
     /// Processes a slice of documents and adds the results to the reply, with the sort keys of the documents if
     /// requested.
-    fn advance(&mut self, slice: &Slice, reply: &mut ScanReply) -> Result<Progress, Failure> {
+    pub(super) fn advance(&mut self, slice: &Slice, reply: &mut ScanReply) -> Result<Progress, Failure> {
         let Some(output) = &mut self.output else {
             return self.executor.next_batch(slice, &mut reply.documents);
         };
         let mut out = Vec::new();
-        let progress = output.process(&mut self.executor, slice, self.ranked, &mut out)?;
+        let mut progress = output.process(&mut self.executor, slice, self.ranked, &mut out)?;
+        if let Some(next) = self.pieces.pop_front_if(|_| progress == Progress::Done) {
+            (*output, progress) = (next, Progress::Paused);
+        }
         for (document, sort_key) in out {
             reply.documents.push(document);
             if self.ranked {
@@ -342,151 +332,6 @@ impl ScanCursor {
             }
         }
         Ok(progress)
-    }
-}
-
-impl Output {
-    /// Applies the stages and the projection to a slice of documents.
-    fn process(
-        &mut self,
-        executor: &mut FindExecutor,
-        slice: &Slice,
-        ranked: bool,
-        out: &mut Vec<(DocBuf, Bytes)>,
-    ) -> Result<Progress, Failure> {
-        if self.is_grouped {
-            return self.drain(slice.documents_max.min(DRAINED_ROWS), out);
-        }
-        if !self.groups {
-            return self.transform(executor, slice, ranked, out);
-        }
-        let progress = match self.counted {
-            Some(counted) => self.count(executor, counted, slice, out)?,
-            None => executor.visit(&Slice::examining(slice.examined_max), false, |found| {
-                self.add(found.document, &found.sort_key, out).map(|()| true)
-            })?,
-        };
-        if progress == Progress::Done {
-            self.is_grouped = true;
-            self.stages.iter_mut().try_for_each(Runner::finish)?;
-            return Ok(Progress::Paused);
-        }
-        Ok(progress)
-    }
-
-    /// Gives the stages an empty row for each of the next documents.
-    fn count(
-        &mut self,
-        executor: &mut FindExecutor,
-        counted: (u64, Progress),
-        slice: &Slice,
-        out: &mut Vec<(DocBuf, Bytes)>,
-    ) -> Result<Progress, Failure> {
-        let (left, progress) =
-            if counted.1 == Progress::Done { counted } else { executor.count_batch(slice.examined_max)? };
-        let now = if progress == Progress::Done { left.min(COUNTED_ROWS) } else { left };
-        for _ in 0..now {
-            self.add(DocBuf::from_validated(Bytes::from_static(EMPTY_DOCUMENT)), &Bytes::new(), out)?;
-        }
-        self.counted = Some((left - now, progress));
-        Ok(if left > now { Progress::Paused } else { progress })
-    }
-
-    /// Finds and processes one document after the other, because the slice limits the results: a small document may have
-    /// a large one.
-    fn transform(
-        &mut self,
-        executor: &mut FindExecutor,
-        slice: &Slice,
-        ranked: bool,
-        out: &mut Vec<(DocBuf, Bytes)>,
-    ) -> Result<Progress, Failure> {
-        if self.returns_key {
-            let mut found = Vec::new();
-            let progress = executor.next_ranked_batch(slice, &mut found)?;
-            for Ranked { document, sort_key, document_key } in found {
-                let index_key = DocBuf::encode(&executor.index_key(&document_key, &document))?;
-                out.push((self.with_record_id(index_key, &document_key)?, sort_key));
-            }
-            return Ok(progress);
-        }
-        let mut bytes = 0;
-        let unlimited = Slice { documents_max: usize::MAX, bytes_max: usize::MAX, ..*slice };
-        executor.visit(&unlimited, ranked, |Ranked { document, sort_key, document_key }| {
-            let before = out.len();
-            self.add(document, &sort_key, out)?;
-            for (document, _) in out.iter_mut().skip(before) {
-                if self.shows_record_id {
-                    *document = self.with_record_id(document.clone(), &document_key)?;
-                }
-                bytes += document.bytes().len();
-            }
-            Ok(out.len() < slice.documents_max && (out.is_empty() || bytes < slice.bytes_max))
-        })
-    }
-
-    /// The document with a field `$recordId`, if the read requests it: a number that stays the same as long as the
-    /// document exists.
-    fn with_record_id(&self, document: DocBuf, document_key: &[u8]) -> Result<DocBuf> {
-        if !self.shows_record_id {
-            return Ok(document);
-        }
-        let mut shown = document.to_document();
-        // MongoDB's record ids are positive.
-        shown.insert("$recordId", (document::key::hash(document_key) >> 1).cast_signed());
-        DocBuf::encode(&shown)
-    }
-
-    /// Whether processing a single document may take long.
-    fn computes(&self) -> bool {
-        self.stages.is_some() || self.is_search || self.projection.as_ref().is_some_and(Projection::computes)
-    }
-
-    /// Adds the results for a document.
-    fn add(&mut self, mut document: DocBuf, sort_key: &Bytes, out: &mut Vec<(DocBuf, Bytes)>) -> Result<()> {
-        let metadata = match self.is_search {
-            true => self.filter.metadata(document.as_doc(), &self.context)?,
-            false => None,
-        };
-        let mut rows = Vec::new();
-        if let Some(stages) = &mut self.stages {
-            // None of these stages ends the read early.
-            let _ =
-                stages.push(Row::Raw(document).with_metadata(metadata.as_ref()), &self.context, &mut rows)?;
-        } else if self.is_annotated {
-            rows.push(Row::Raw(document).with_metadata(metadata.as_ref()));
-        } else {
-            self.context.set_metadata(metadata.as_ref());
-            self.project(&mut document)?;
-            out.push((document, sort_key.clone()));
-        }
-        for row in rows {
-            let row = if self.is_annotated { row.into_message()? } else { row.into_docbuf()? };
-            out.push((row, sort_key.clone()));
-        }
-        Ok(())
-    }
-
-    /// Adds groups that are complete.
-    fn drain(&mut self, rows_max: usize, out: &mut Vec<(DocBuf, Bytes)>) -> Result<Progress, Failure> {
-        let Some(stages) = &mut self.stages else { return Ok(Progress::Done) };
-        let mut rows = Vec::new();
-        let more = stages.drain(rows_max, &self.context, &mut rows)?;
-        for row in rows {
-            out.push((row.into_docbuf()?, Bytes::new()));
-        }
-        Ok(if more { Progress::Paused } else { Progress::Done })
-    }
-
-    fn project(&self, document: &mut DocBuf) -> Result<()> {
-        let Some(projection) = &self.projection else { return Ok(()) };
-        let details = if projection.is_positional() {
-            self.filter.matches_positional(document.as_doc(), &self.context)?
-        } else {
-            None
-        };
-        *document = projection.apply(document.as_doc(), details.as_ref(), &self.context)?;
-        Ok(())
     }
 }
 

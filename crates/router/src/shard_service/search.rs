@@ -17,6 +17,7 @@ use replica::bugs::Bug;
 use storage::View;
 
 use super::ShardService;
+use super::members::Members;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::is_stale;
 use crate::command::ReadSource;
@@ -64,20 +65,20 @@ impl ShardService {
         request: Box<ReadRequest>,
     ) -> Result<Option<Box<FindExecutor>>> {
         let Some((view, state)) = self.view(cx, place).await? else { return Ok(None) };
-        self.start_on(cx, place, view, &state, request).map(Some)
+        self.start_on(cx, &Members::new(place, None), view, &state, request).map(Some)
     }
 
     /// Plans a client's read and starts it on a read view.
     pub(super) fn start_on(
         &self,
         cx: &OperationContext,
-        place: &Place,
+        members: &Members,
         view: Arc<dyn View>,
         state: &ShardState,
         request: Box<ReadRequest>,
     ) -> Result<Box<FindExecutor>> {
-        let executor = self.executor(place.shard, view, state, request)?;
-        self.index_uses.count(place.shard, &executor.plan().access);
+        let executor = FindExecutor::new(self.step_of(members, plan(state, &view, &request))?, request, view);
+        self.index_uses.count(members.shards(), &executor.plan().access);
         self.counters.count_plan(cx, executor.plan());
         if let Some(steps) = self.cluster.steps_allowed(cx) {
             executor.pause_after(steps);

@@ -108,6 +108,7 @@ impl ShardService {
             route_unchecked: false,
             interrupt,
             moves_documents: true,
+            allows_rich_entries: false,
         }
     }
 

@@ -26,14 +26,13 @@ async fn an_insert_ends_at_the_first_document_that_anybody_refuses() {
     let validation = Validation { validator, ..Validation::default() };
     let node = sharded(CollectionOptions { validation, ..Default::default() }, doc! { "team": 1 }).await;
     node.create_index("mail", true).await.expect("is built");
-    node.create_index("text", false).await.expect("is built");
     node.insert([doc! { "team": -1, "mail": -1, "_id": -1 }]).await;
     let refused = [
         (doc! { "bad": true }, Code::DOCUMENT_VALIDATION_FAILURE),
         (doc! { "team": [1, 2] }, Code::SHARD_KEY_NOT_FOUND),
         (doc! { "team": -1, "_id": -1 }, Code::DUPLICATE_KEY),
         (doc! { "mail": -1 }, Code::DUPLICATE_KEY),
-        (doc! { "text": "x".repeat(100_000) }, Code::KEY_TOO_LONG),
+        (doc! { "_id": "x".repeat(100_000) }, Code::KEY_TOO_LONG),
     ];
     let mut ids = 0..;
     for (round, (fields, code)) in (0..).zip(refused) {

@@ -7,7 +7,8 @@ use document::pipeline::{Pipeline, RouterStage, Row, Runner, Stage};
 use document::sort::SortDirection;
 use document::{Collation, DocBuf, DocRef, EvalContext, Random, Value, Variables};
 use router::command::{
-    AggregateCommand, CountCommand, CreateIndexesCommand, DistinctCommand, ExplainCommand, ReadSpec, UpdateStatement, Verbosity,
+    AggregateCommand, CountCommand, CreateIndexesCommand, DistinctCommand, ExplainCommand, ReadSpec,
+    UpdateStatement, Verbosity,
 };
 use router::{DefinitionBackend, ReadBackend};
 
@@ -32,7 +33,12 @@ impl Dice {
 
     fn number(&self, bound: i32) -> Bson {
         let number = self.below(bound);
-        self.pick(&[Bson::Int32(number), Bson::Int32(number), Bson::Int64(number.into()), Bson::Double(number.into())])
+        self.pick(&[
+            Bson::Int32(number),
+            Bson::Int32(number),
+            Bson::Int64(number.into()),
+            Bson::Double(number.into()),
+        ])
     }
 
     fn value(&self, path: &str) -> Bson {
@@ -41,8 +47,16 @@ impl Dice {
             ("kind" | "tags" | "inner.size", _) => self.number(5),
             ("level", _) => self.number(40),
             ("at", _) => bson::DateTime::from_millis(self.below(900).into()).into(),
-            ("name", _) | (_, 1..4) => format!("{}{}", self.pick(&["a", "A", "a b", "b\u{1}", "c("]), self.below(9)).into(),
-            (_, 4) => self.pick(&[Bson::Boolean(true), Bson::Double(f64::NAN), doc! { "b": 1 }.into(), Bson::MinKey, Bson::MaxKey]),
+            ("name", _) | (_, 1..4) => {
+                format!("{}{}", self.pick(&["a", "A", "a b", "b\u{1}", "c("]), self.below(9)).into()
+            }
+            (_, 4) => self.pick(&[
+                Bson::Boolean(true),
+                Bson::Double(f64::NAN),
+                doc! { "b": 1 }.into(),
+                Bson::MinKey,
+                Bson::MaxKey,
+            ]),
             _ => self.number(9),
         }
     }
@@ -53,9 +67,18 @@ impl Dice {
             document.insert(path, self.value(path));
         }
         let tags: Vec<Bson> = (0..self.below(3)).map(|_| self.value("tags")).collect();
-        let parts: Vec<Bson> = (0..self.below(3)).map(|_| self.pick(&[doc! { "n": self.below(4), "x": 1 }.into(), Bson::Int32(1)])).collect();
-        document.extend(self.pick(&[doc! { "tags": &tags }, doc! { "tags": &tags }, doc! { "tags": 1 }, doc! {}]));
-        document.extend(self.pick(&[doc! { "inner": { "size": self.value("inner.size"), "y": 2 } }, doc! { "inner": 1 }]));
+        let parts: Vec<Bson> = (0..self.below(3))
+            .map(|_| self.pick(&[doc! { "n": self.below(4), "x": 1 }.into(), Bson::Int32(1)]))
+            .collect();
+        document.extend(self.pick(&[
+            doc! { "tags": &tags },
+            doc! { "tags": &tags },
+            doc! { "tags": 1 },
+            doc! {},
+        ]));
+        document.extend(
+            self.pick(&[doc! { "inner": { "size": self.value("inner.size"), "y": 2 } }, doc! { "inner": 1 }]),
+        );
         document.insert("parts", parts);
         document
     }
@@ -71,7 +94,9 @@ impl Dice {
             6 => doc! { path: { "$ne": value } },
             7 => doc! { path: { "$nin": list } },
             8 => doc! { path: { "$not": { comparison: value } } },
-            9 => doc! { path: { "$type": self.pick(&["string", "number", "int", "date", "null", "object"]) } },
+            9 => {
+                doc! { path: { "$type": self.pick(&["string", "number", "int", "date", "null", "object"]) } }
+            }
             10 => doc! { path: { "$regex": self.pick(&["^a", r"^a\ b", r"^c\(", "[1-3]$", "^b\u{1}"]) } },
             11 => doc! { "$expr": { comparison: [format!("${path}"), { "$literal": value }] } },
             _ => doc! { path: { "$exists": self.below(2) == 0 } },
@@ -83,13 +108,22 @@ impl Dice {
         if self.below(5) == 0 {
             all.push(doc! { "$or": [self.condition(), self.condition()] });
         }
-        if all.is_empty() { doc! {} } else { doc! { "$and": all } }
+        if all.is_empty() {
+            doc! {}
+        } else {
+            doc! { "$and": all }
+        }
     }
 
     /// An order without ties.
     fn sort(&self) -> Document {
         let direction = self.pick(&[1, -1]);
-        let mut sort = self.pick(&[doc! { "at": direction }, doc! { "level": direction }, doc! { "kind": direction, "at": -direction }, doc! {}]);
+        let mut sort = self.pick(&[
+            doc! { "at": direction },
+            doc! { "level": direction },
+            doc! { "kind": direction, "at": -direction },
+            doc! {},
+        ]);
         sort.insert("_id", direction);
         sort
     }
@@ -100,10 +134,12 @@ impl Dice {
         };
         self.pick(&[
             doc! { "$project": { "kind": 1, "at": 1, "level": "$level", "name": "$mixed", "inner.size": 1, "parts.n": 1 } },
+            doc! { "$project": { "kind": 1, "at": 1 } },
             doc! { "$project": { "mixed": 0, "parts.x": 0, "inner.y": 0 } },
             doc! { "$set": { "level": { "$type": "$kind" }, "name": "$$REMOVE", "copy": "$inner", "kind": "$level" } },
             doc! { "$set": { "inner.size": "$level" } },
             doc! { "$unwind": { "path": "$tags", "preserveNullAndEmptyArrays": self.below(2) == 0 } },
+            doc! { "$setWindowFields": { "partitionBy": "$kind", "output": { "level": { "$max": "$at" } } } },
             lookup("kind", "kind"),
             lookup("tags", "tags"),
             doc! { "$match": self.filter() },
@@ -120,7 +156,7 @@ impl Dice {
             0 => false,
             end @ 1..5 => {
                 stages.push(match end {
-                    1 => doc! { "$count": "n" },
+                    1 => self.pick(&[doc! { "$count": "n" }, doc! { "$group": { "_id": 1, "n": { "$sum": 3 } } }]),
                     2 => doc! { "$group": { "_id": key } },
                     3 => doc! { "$group": { "_id": { "a": key, "b": "$inner.size" }, "n": { "$sum": 1 }, "sum": { "$sum": "$level" } } },
                     _ => doc! { "$group": { "_id": null, "low": { "$min": "$mixed" }, "high": { "$max": "$at" } } },
@@ -129,14 +165,22 @@ impl Dice {
             }
             5 | 6 => {
                 let accumulator = self.pick(&["$first", "$last"]);
-                stages.extend([doc! { "$sort": self.sort() }, doc! { "$group": { "_id": key, "id": { accumulator: "$_id" } } }]);
+                stages.extend([
+                    doc! { "$sort": self.sort() },
+                    doc! { "$group": { "_id": key, "id": { accumulator: "$_id" } } },
+                ]);
                 false
             }
             _ => {
                 stages.push(doc! { "$sort": self.sort() });
-                stages.extend([doc! { "$skip": self.pick(&[0, 3, 150]) }, doc! { "$limit": self.pick(&[1, 20, 300]) }]);
-                stages.push(self.row_stage());
-                true
+                stages.extend([
+                    doc! { "$skip": self.pick(&[0, 3, 150]) },
+                    doc! { "$limit": self.pick(&[1, 20, 300]) },
+                ]);
+                let last = self.row_stage();
+                let keeps_order = !last.contains_key("$setWindowFields");
+                stages.push(last);
+                keeps_order
             }
         };
         (stages, is_ordered)
@@ -144,22 +188,32 @@ impl Dice {
 }
 
 /// The results of the stages in their order, without indexes, batches or bytes.
-fn evaluate(pipeline: &[Document], documents: &[Document], others: &[Document], collation: &Collation) -> Vec<Document> {
+fn evaluate(
+    pipeline: &[Document],
+    documents: &[Document],
+    others: &[Document],
+    collation: &Collation,
+) -> Vec<Document> {
     let variables = Variables::default().with_collation(collation.clone());
-    let cx = EvalContext::new(bson::DateTime::MIN, base::Timestamp::default()).with_variables(variables.clone());
+    let cx =
+        EvalContext::new(bson::DateTime::MIN, base::Timestamp::default()).with_variables(variables.clone());
     let given: Vec<Bson> = pipeline.iter().cloned().map(Bson::Document).collect();
     let mut rows = documents.to_vec();
     for stage in Pipeline::parse_in_order(&given, &variables).expect("valid").stages {
         if let Stage::Router(RouterStage::Lookup(lookup)) = &stage {
             for row in &mut rows {
                 let filter = lookup.fields.as_ref().expect("by fields").filter(DocRef::Tree(row), collation);
-                let found = others.iter().filter(|other| filter.matches(DocRef::Tree(other), &cx).expect("evaluates"));
+                let found = others
+                    .iter()
+                    .filter(|other| filter.matches(DocRef::Tree(other), &cx).expect("evaluates"));
                 lookup.attach(row, found.cloned().collect());
             }
             continue;
         }
         let (mut runner, mut out) = (Runner::new(&[stage]), Vec::new());
-        rows.into_iter().for_each(|row| drop(runner.push(Row::Tree(row), &cx, &mut out).expect("evaluates")));
+        for row in rows {
+            let _ = runner.push(Row::Tree(row), &cx, &mut out).expect("evaluates");
+        }
         runner.finish().expect("ends");
         while runner.drain(usize::MAX, &cx, &mut out).expect("evaluates") {}
         rows = out.into_iter().map(Row::into_tree).collect();
@@ -185,23 +239,30 @@ fn ignoring_case() -> Collation {
     Collation::parse(DocRef::Tree(&doc! { "locale": "en", "strength": 2 })).expect("valid")
 }
 
-async fn create_indexes(node: &Node, keys: &[(&[(&str, i32)], IndexOptions)]) {
-    let index = |(number, (key, options)): (usize, &(&[(&str, i32)], IndexOptions))| {
-        let direction = |sign: i32| if sign > 0 { SortDirection::Ascending } else { SortDirection::Descending };
+/// The paths of an index with their directions, and its options.
+type Index<'a> = (&'a [(&'a str, i32)], IndexOptions);
+
+async fn create_indexes(node: &Node, keys: &[Index<'_>]) {
+    let index = |(number, (key, options)): (usize, &Index<'_>)| {
+        let direction =
+            |sign: i32| if sign > 0 { SortDirection::Ascending } else { SortDirection::Descending };
         let key: Vec<_> = key.iter().map(|(path, sign)| ((*path).to_owned(), direction(*sign))).collect();
         IndexSpec { name: format!("index{number}"), options: options.clone(), ..IndexSpec::new(key, false) }
     };
     let indexes = keys.iter().enumerate().map(index).collect();
-    node.router.create_indexes(&node.cx, CreateIndexesCommand { namespace: things(), indexes }).await.expect("builds");
+    node.router
+        .create_indexes(&node.cx, CreateIndexesCommand { namespace: things(), indexes })
+        .await
+        .expect("builds");
 }
 
-async fn compare_random_queries(seed: u64, shards: u32) {
+async fn compare_random_queries(seed: u64, key: &str, shards: u32) {
     let (dice, node) = (Dice(Random::new(seed)), Node::new().await);
-    let documents: Vec<Document> = (0..DOCUMENTS).map(|id| dice.document(id)).collect();
+    let mut documents: Vec<Document> = (0..DOCUMENTS).map(|id| dice.document(id)).collect();
     let others: Vec<Document> = (0..6).map(|id| dice.document(id)).collect();
-    node.shard_by(doc! { "_id": "hashed" }, shards).await;
+    node.shard_by(doc! { key: "hashed" }, shards).await;
     let plain = IndexOptions::default;
-    let indexes: [(&[(&str, i32)], IndexOptions); 8] = [
+    let indexes: [Index<'_>; 8] = [
         (&[("kind", 1), ("at", -1), ("_id", 1)], plain()),
         (&[("kind", -1), ("level", 1)], plain()),
         (&[("at", 1), ("_id", 1)], plain()),
@@ -213,34 +274,56 @@ async fn compare_random_queries(seed: u64, shards: u32) {
     ];
     create_indexes(&node, &indexes).await;
     node.insert(documents.clone()).await;
+    for id in (0..DOCUMENTS).step_by(7) {
+        let new = dice.document(id);
+        node.update(set(doc! { "_id": id }, new.clone())).await;
+        documents[id as usize] = new;
+    }
+    node.assert_valid().await;
     node.insert_into("others", others.clone()).await;
     for _ in 0..QUERIES {
         let collation = if dice.below(5) == 0 { ignoring_case() } else { Collation::default() };
         let read = ReadSpec { collation: Some(collation.clone()), ..ReadSpec::default() };
         let (pipeline, is_ordered) = dice.pipeline();
         let given = pipeline.iter().cloned().map(Bson::Document).collect();
-        let command = AggregateCommand { namespace: things(), pipeline: given, read: read.clone(), batch_size: Some(100_000) };
+        let command = AggregateCommand {
+            namespace: things(),
+            pipeline: given,
+            read: read.clone(),
+            batch_size: Some(100_000),
+        };
         let found = node.router.aggregate(&node.cx, command).await.expect("aggregates").batch;
         let found = comparable(found.iter().map(|row| row.to_document().into()), is_ordered, &collation);
         let expected = evaluate(&pipeline, &documents, &others, &collation).into_iter().map(Bson::Document);
         let expected = comparable(expected, is_ordered, &collation);
         let pipeline = Bson::from(pipeline);
-        assert!(found == expected, "seed {seed}: {} rows, not {}: {pipeline} {collation:?}", found.len(), expected.len());
+        assert!(
+            found == expected,
+            "seed {seed}: {} rows, not {}: {pipeline} {collation:?}",
+            found.len(),
+            expected.len()
+        );
 
         let (filter, key) = (dice.filter(), dice.pick(&PATHS));
         let matches = evaluate(&[doc! { "$match": &filter }], &documents, &others, &collation);
         let read = ReadSpec { filter: Some(encode(&filter)), ..read };
-        let counted = node.router.count(&node.cx, CountCommand { namespace: things(), read: read.clone() }).await;
+        let counted =
+            node.router.count(&node.cx, CountCommand { namespace: things(), read: read.clone() }).await;
         assert_eq!(counted, Ok(matches.len() as u64), "seed {seed}: {filter} {collation:?}");
         let distinct = DistinctCommand { namespace: things(), key: key.to_owned(), read };
         let found = node.router.distinct(&node.cx, distinct).await.expect("finds values").values;
         let values = matches.iter().flat_map(|document| {
-            let value = key.split('.').try_fold(Bson::Document(document.clone()), |value, name| value.as_document()?.get(name).cloned());
+            let value = key.split('.').try_fold(Bson::Document(document.clone()), |value, name| {
+                value.as_document()?.get(name).cloned()
+            });
             value.map_or_else(Vec::new, |value| value.as_array().cloned().unwrap_or_else(|| vec![value]))
         });
         let mut expected = comparable(values, false, &collation);
         expected.dedup();
-        assert!(comparable(found, false, &collation) == expected, "seed {seed}: {key} of {filter} {collation:?}");
+        assert!(
+            comparable(found, false, &collation) == expected,
+            "seed {seed}: {key} of {filter} {collation:?}"
+        );
     }
 }
 
@@ -251,14 +334,22 @@ fn seeds() -> std::ops::Range<u64> {
 #[tokio::test]
 async fn plans_on_one_shard_have_the_results_of_a_plain_scan() {
     for seed in seeds() {
-        compare_random_queries(2 * seed, 1).await;
+        compare_random_queries(3 * seed, "_id", 1).await;
     }
 }
 
 #[tokio::test]
 async fn plans_on_twelve_shards_have_the_results_of_a_plain_scan() {
     for seed in seeds() {
-        compare_random_queries(2 * seed + 1, 12).await;
+        compare_random_queries(3 * seed + 1, "_id", 12).await;
+    }
+}
+
+/// With this key, each shard plans on its own.
+#[tokio::test]
+async fn plans_with_another_shard_key_have_the_results_of_a_plain_scan() {
+    for seed in seeds() {
+        compare_random_queries(3 * seed + 2, "at", 4).await;
     }
 }
 
@@ -266,10 +357,16 @@ async fn plans_on_twelve_shards_have_the_results_of_a_plain_scan() {
 async fn plans_examine_little_more_than_they_need() {
     let node = Node::new().await;
     let plain = IndexOptions::default;
-    create_indexes(&node, &[(&[("site", 1), ("at", -1)], plain()), (&[("at", 1)], plain()), (&[("state", 1)], plain())]).await;
+    create_indexes(
+        &node,
+        &[(&[("site", 1), ("at", -1)], plain()), (&[("at", 1)], plain()), (&[("state", 1)], plain())],
+    )
+    .await;
     let state = |id: i32| if id < 150 { "old" } else { "done" };
     node.insert((0..3_000).map(|id| doc! { "_id": id, "site": id % 10, "at": id, "state": state(id) })).await;
-    let newest = |filter: Document, limit: i32| vec![doc! { "$match": filter }, doc! { "$sort": { "at": -1 } }, doc! { "$limit": limit }];
+    let newest = |filter: Document, limit: i32| {
+        vec![doc! { "$match": filter }, doc! { "$sort": { "at": -1 } }, doc! { "$limit": limit }]
+    };
     let first = doc! { "$group": { "_id": "$site", "at": { "$first": "$at" } } };
     // The most entries and documents.
     let cases = [
@@ -286,13 +383,24 @@ async fn plans_examine_little_more_than_they_need() {
     ];
     for (pipeline, keys_max, documents_max) in cases {
         let pipeline: Vec<Bson> = pipeline.into_iter().map(Bson::Document).collect();
-        let command = AggregateCommand { namespace: things(), pipeline, read: ReadSpec::default(), batch_size: None };
-        let explained = node.router.explain(&node.cx, ExplainCommand::Aggregate(command), Verbosity::ExecutionStats).await;
+        let command =
+            AggregateCommand { namespace: things(), pipeline, read: ReadSpec::default(), batch_size: None };
+        let explained = node
+            .router
+            .explain(&node.cx, ExplainCommand::Aggregate(command), Verbosity::ExecutionStats)
+            .await;
         let explained = explained.expect("explains");
         let stages = explained.get_array("stages").ok();
-        let cursor = stages.and_then(|stages| stages[0].as_document()?.get_document("$cursor").ok()).unwrap_or(&explained);
-        let examined = |what| cursor.get_document("executionStats").and_then(|stats| stats.get_i32(what)).expect("a count");
-        assert!(examined("totalKeysExamined") <= keys_max && examined("totalDocsExamined") <= documents_max, "{explained}");
+        let cursor = stages
+            .and_then(|stages| stages[0].as_document()?.get_document("$cursor").ok())
+            .unwrap_or(&explained);
+        let examined = |what| {
+            cursor.get_document("executionStats").and_then(|stats| stats.get_i32(what)).expect("a count")
+        };
+        assert!(
+            examined("totalKeysExamined") <= keys_max && examined("totalDocsExamined") <= documents_max,
+            "{explained}"
+        );
     }
 }
 
@@ -303,7 +411,8 @@ async fn a_join_whose_batch_finds_too_much_continues_with_fewer_rows() {
     for id in 0..24 {
         node.insert_into("others", [doc! { "_id": id, "text": "x".repeat(1 << 20) }]).await;
     }
-    let lookup = doc! { "$lookup": { "from": "others", "localField": "_id", "foreignField": "_id", "as": "found" } };
+    let lookup =
+        doc! { "$lookup": { "from": "others", "localField": "_id", "foreignField": "_id", "as": "found" } };
     let rows = node.aggregate(vec![lookup, doc! { "$project": { "ids": "$found._id" } }]).await;
     assert_eq!(rows, (0..24).map(|id| doc! { "_id": id, "ids": [id] }).collect::<Vec<_>>());
 }
@@ -313,7 +422,9 @@ async fn statements_of_one_command_find_what_earlier_ones_have_written() {
     let node = Node::new().await;
     node.create_index("code", false).await.expect("builds");
     node.insert([doc! { "_id": 0, "code": [7, 8] }, doc! { "_id": 1, "code": 5 }]).await;
-    let upsert = |code: i32, update: Document| updating(UpdateStatement { upsert: true, ..set(doc! { "code": code }, update) });
+    let upsert = |code: i32, update: Document| {
+        updating(UpdateStatement { upsert: true, ..set(doc! { "code": code }, update) })
+    };
     let count = || doc! { "$inc": { "n": 1 } };
     let statements = vec![
         upsert(1, count()),
@@ -328,7 +439,20 @@ async fn statements_of_one_command_find_what_earlier_ones_have_written() {
     let reply = node.write(statements).await;
     assert_eq!((reply.n, reply.n_modified, reply.write_errors.len()), (7, 4, 0));
     assert_eq!(reply.upserted.iter().map(|(index, _)| *index).collect::<Vec<_>>(), [0, 1, 6]);
-    let read = ReadSpec { sort: Some(encode(&doc! { "code": 1 })), projection: Some(encode(&doc! { "_id": 0 })), ..matching(doc! {}) };
-    let found: Vec<Document> = node.find(router::command::FindCommand::new(things(), read)).await.batch.iter().map(DocBuf::to_document).collect();
-    assert_eq!(found, [(1, 2), (2, 1), (6, 1), (7, 1), (8, 1)].map(|(code, n)| doc! { "code": code, "n": n }));
+    let read = ReadSpec {
+        sort: Some(encode(&doc! { "code": 1 })),
+        projection: Some(encode(&doc! { "_id": 0 })),
+        ..matching(doc! {})
+    };
+    let found: Vec<Document> = node
+        .find(router::command::FindCommand::new(things(), read))
+        .await
+        .batch
+        .iter()
+        .map(DocBuf::to_document)
+        .collect();
+    assert_eq!(
+        found,
+        [(1, 2), (2, 1), (6, 1), (7, 1), (8, 1)].map(|(code, n)| doc! { "code": code, "n": n })
+    );
 }

@@ -166,6 +166,7 @@ pub(super) fn scan() -> ScanCommand {
         annotated: true,
         rearranged: true,
         stages: Some(shard_part()),
+        others: Some(vec![(ShardId(COUNTER_MAX), Epoch(2))]),
     }
 }
 
@@ -193,6 +194,7 @@ fn scan_of_stages() -> ScanCommand {
         annotated: false,
         rearranged: false,
         stages: None,
+        others: None,
         ..scan()
     }
 }
@@ -562,8 +564,9 @@ fn operation_replies() -> Vec<OperationReply> {
         position: Bytes::from_static(b"\xff\x00"),
         cursor: Some(CursorId(0)),
         is_done: true,
+        others_applied: Some(vec![(ShardId(3), LogIndex(COUNTER_MAX))]),
     };
-    let unranked = ScanReply { sort_keys: Vec::new(), ..batch.clone() };
+    let unranked = ScanReply { sort_keys: Vec::new(), others_applied: None, ..batch.clone() };
     let best = Some((Bytes::from_static(b"\x00"), key()));
     let source = Source {
         shard: ShardId(COUNTER_MAX),

@@ -113,6 +113,10 @@ impl Cursor for LsmCursor {
         Ok(merge.pair())
     }
 
+    fn current(&self) -> Option<Pair<'_>> {
+        self.merge.as_ref()?.pair()
+    }
+
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
         if self.plain_lookups < PLAIN_LOOKUPS {
             self.plain_lookups += 1;

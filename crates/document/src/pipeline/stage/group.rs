@@ -155,7 +155,7 @@ pub(super) struct GroupStep {
     has_repeated_names: bool,
     part: Part,
     /// Maps the encoding of a key to its position in `groups`. Never iterated, because its order is random.
-    index: HashMap<Vec<u8>, usize>,
+    index: HashMap<SmallVec<[u8; 24]>, usize>,
     groups: Vec<GroupState>,
     memory_bytes: usize,
     /// The memory of the groups in the node's budget.
@@ -198,7 +198,7 @@ impl GroupStep {
     #[inline]
     fn find(&mut self) -> Option<usize> {
         if self.last.0 != self.encoded || self.last.1 >= self.groups.len() {
-            self.last.1 = *self.index.get(&self.encoded)?;
+            self.last.1 = *self.index.get(&self.encoded[..])?;
             std::mem::swap(&mut self.last.0, &mut self.encoded);
         }
         Some(self.last.1)
@@ -209,7 +209,7 @@ impl GroupStep {
         let (position, states) = (self.groups.len(), self.new_states(collation));
         self.memory_bytes +=
             2 * self.encoded.len() + memory_bytes(&id) + states.len() * size_of::<AccumulatorState>() + 64;
-        self.index.insert(self.encoded.clone(), position);
+        self.index.insert(SmallVec::from_slice(&self.encoded), position);
         self.groups.push(GroupState { id, states });
         position
     }
@@ -387,6 +387,24 @@ impl Step for GroupStep {
         }
         cx.reserve(&mut self.reserved, self.memory_bytes)?;
         Ok(Flow::More)
+    }
+
+    fn repeat_last(&mut self, times: u64) -> bool {
+        let addend = |field: &GroupField| match (&field.accumulator, field.argument.as_constant()) {
+            (Accumulator::Sum, Some(Bson::Int32(number))) => Some(*number),
+            _ => None,
+        };
+        let addends = self.group.fields.iter().map(addend).collect::<Option<Vec<i32>>>();
+        let is_one_group = self.part != Part::Router && self.group.id.as_constant().is_some();
+        let (Some(addends), [group], true) = (addends, &mut self.groups[..], is_one_group) else {
+            return false;
+        };
+        for (state, number) in group.states.iter_mut().zip(addends) {
+            if let AccumulatorState::Sum(sum) = state {
+                sum.add_times(number, times);
+            }
+        }
+        true
     }
 
     fn end_input(&mut self, cx: &EvalContext) -> Result<()> {

@@ -138,6 +138,11 @@ pub(crate) trait Step: Send {
     /// Processes a row and emits the rows that result at once. Returns what `emit` returned.
     fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow>;
 
+    /// Takes the last row this many times again, if it only counts it. Returns whether it has.
+    fn repeat_last(&mut self, _times: u64) -> bool {
+        false
+    }
+
     /// Tells the step that its input has ended. Called once, before `next_held`.
     fn end_input(&mut self, _cx: &EvalContext) -> Result<()> {
         Ok(())

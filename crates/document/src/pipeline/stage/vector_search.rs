@@ -21,7 +21,7 @@ use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::row::Row;
 use crate::pipeline::runner::{Emit, Flow};
 use crate::value::{DocRef, Value};
-use crate::vector::{QueryVector, Similarity, VectorIndex, refused, value_at};
+use crate::vector::{QueryVector, Similarity, VectorIndex, WantedVector, refused};
 
 /// The greatest `numCandidates`.
 const CANDIDATES_MAX: i64 = 10_000;
@@ -91,6 +91,16 @@ impl VectorSearch {
     /// The name of the search index.
     pub fn index(&self) -> &str {
         &self.index
+    }
+
+    /// The number of its results.
+    pub fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// What it compares. `None` before the router has resolved it.
+    pub fn wanted(&self) -> Option<WantedVector> {
+        Some(WantedVector::new(Path::parse(&self.path), self.query.clone(), self.similarity?))
     }
 
     /// The condition that the documents satisfy.
@@ -237,24 +247,19 @@ const SCORE_FIELD: &str = "s";
 const ROW_FIELD: &str = "d";
 
 pub(super) struct VectorSearchStep {
-    search: VectorSearch,
-    path: Path,
+    wanted: Option<WantedVector>,
     part: Part,
     best: BestFirst,
 }
 
 impl VectorSearchStep {
     pub(super) fn new(search: VectorSearch, part: Part) -> VectorSearchStep {
-        let (path, best) = (Path::parse(&search.path), BestFirst::new(Some(search.limit)));
-        VectorSearchStep { search, path, part, best }
+        VectorSearchStep { wanted: search.wanted(), part, best: BestFirst::new(Some(search.limit)) }
     }
 
     /// The score of a document. `None` if it has no vector that can be compared.
     fn score(&self, document: DocRef<'_>, cx: &EvalContext) -> Result<Option<f64>> {
-        let Some(similarity) = self.search.similarity else { return Ok(None) };
-        let Some(vector) = value_at(document, &self.path) else { return Ok(None) };
-        cx.read(&vector)?;
-        Ok(self.search.query.score(&vector, similarity))
+        self.wanted.as_ref().map_or(Ok(None), |wanted| wanted.score(document, cx))
     }
 }
 

@@ -282,5 +282,6 @@ fn pipeline_scan(namespace: Namespace, read: ReadSpec) -> ScanCommand {
         annotated: false,
         rearranged: false,
         stages: None,
+        others: None,
     }
 }

@@ -35,6 +35,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let mut settings = backend.balancer_settings().await?;
         let known = settings;
         change(call, "splitBytes", &mut settings.split_bytes)?;
+        settings.has_own_split_bytes |= call.fields.non_negative("splitBytes")?.is_some();
         change(call, "splitOperationsPerSecond", &mut settings.split_operations_per_s)?;
         change_small(call, "movesPerNodeMax", &mut settings.moves_per_node_max)?;
         change_small(call, "nodeDeadAfterSeconds", &mut settings.node_dead_after_s)?;

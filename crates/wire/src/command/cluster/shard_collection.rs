@@ -22,7 +22,11 @@ const FIELDS: &[Field] = &[
     SHARD_KEY_COLLATION,
     COLLECTION_UUID,
     ignored("enforceUniquenessCheck", Accepts::BoolOrNumber, "uniqueness is always checked"),
-    ignored("implicitlyCreateIndex", Accepts::BoolOrNumber, "sharding requires no index"),
+    ignored(
+        "implicitlyCreateIndex",
+        Accepts::BoolOrNumber,
+        "a shard key always has an index, which may be an implicit one",
+    ),
     required("key", Accepts::Object),
     field("numInitialChunks", Accepts::Integer),
     refused("presplitHashedZones", Accepts::BoolOrNumber, Unless::False, "there are no zones"),

@@ -101,7 +101,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<FindCommand> {
     Ok(FindCommand {
         namespace,
         read: Box::new(ReadSpec {
-        demand: None,
+            demand: None,
             filter: call.document("filter"),
             sort: call.document("sort"),
             projection: call.document("projection"),

@@ -52,7 +52,8 @@ async fn change(call: &Call<'_>, collection: &str, statement: &WriteStatement) -
             })?;
             let settings = backend.balancer_settings().await?;
             let split_bytes = megabytes.saturating_mul(1 << 20);
-            backend.change_balancer_settings(catalog::BalancerSettings { split_bytes, ..settings }).await
+            let settings = catalog::BalancerSettings { split_bytes, has_own_split_bytes: true, ..settings };
+            backend.change_balancer_settings(settings).await
         }
         _ => Err(refused(collection, id)),
     }

@@ -26,7 +26,7 @@ use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::memory::memory_bytes;
 use crate::path::{Part, Path, parse_field_path};
-use crate::pipeline::accumulator::Input;
+use crate::pipeline::accumulator::{Accumulator, Input};
 use crate::pipeline::row::Row;
 use crate::pipeline::runner::{Emit, Flow};
 use crate::projection::Projection;
@@ -47,6 +47,22 @@ pub struct WindowFields {
     /// The path of a `sortBy` with a single field, if a function uses its values.
     order_by: Option<Path>,
     fields: Vec<WindowField>,
+}
+
+impl WindowFields {
+    /// The expressions that it evaluates, and the paths that it reads or writes.
+    pub(crate) fn inputs(&self) -> (Vec<&Expression>, Vec<&Path>) {
+        let mut paths: Vec<&Path> =
+            self.order_by.iter().chain(self.fields.iter().map(|field| &field.path)).collect();
+        for field in &self.fields {
+            if let Function::Accumulate(Accumulator::Top { sort, .. } | Accumulator::Bottom { sort, .. }) =
+                &field.function
+            {
+                paths.extend(sort.keys.iter().map(|(path, _)| path));
+            }
+        }
+        (self.partition_by.iter().chain(self.fields.iter().map(|field| &field.input)).collect(), paths)
+    }
 }
 
 /// One computed field.

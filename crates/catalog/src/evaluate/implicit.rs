@@ -1,0 +1,69 @@
+//! Implicit indexes: those that a collection has without being asked. They serve its shard key, the time of a time series, and the
+//! vectors of its search indexes.
+//!
+//! Always holds: only `explain` shows them to clients. They conflict with no index of a client, and count towards no limit.
+
+use base::versions::RICH_ENTRIES;
+
+use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyKind};
+
+type Key = Vec<(String, KeyKind)>;
+
+impl Catalog {
+    /// Adds the implicit indexes that a collection lacks, in this state. A reshard adds them at its end.
+    pub(super) fn add_implicit_indexes(&self, record: &mut CollectionRecord, state: IndexState) {
+        if self.cluster.version < RICH_ENTRIES || record.reshard.is_some() {
+            return;
+        }
+        for key in wanted(record) {
+            if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
+                continue;
+            }
+            let is_vector = matches!(key[..], [(_, KeyKind::Vector)]);
+            let mut index = IndexSpec::new(key, false).with_id(record.next_index);
+            index.name.insert_str(0, "(implicit) ");
+            index.options.is_implicit = true;
+            index.options.collation =
+                Some(record.collation().clone()).filter(|own| !own.is_simple() && !is_vector);
+            record.next_index = index.id.next();
+            record.indexes.push((index, state));
+        }
+    }
+}
+
+/// Drops the implicit indexes that have lost their purpose. Not called when the shard key changes, because cursors may still use the
+/// index of the former one.
+pub(super) fn drop_needless(record: &mut CollectionRecord) {
+    let wanted = wanted(record);
+    for (spec, state) in &mut record.indexes {
+        if spec.options.is_implicit && !wanted.contains(&spec.key) {
+            *state = IndexState::Dropping;
+            record.built.retain(|(index, _)| *index != spec.id);
+        }
+    }
+}
+
+fn wanted(record: &CollectionRecord) -> Vec<Key> {
+    let ascending = |path: &String| (path.clone(), KeyKind::Ascending);
+    let shard_key: Key = record.key_pattern.keys().map(ascending).collect();
+    let shard_key = Some(shard_key).filter(|key| key.first().is_some_and(|(path, _)| path != "_id"));
+    // Measurements that expire get an index by time that clients see.
+    let series = record.options.time_series.as_ref().filter(|_| record.options.expire_after_s.is_none());
+    let time = series.map(|series| vec![ascending(&series.time_field)]);
+    let searches = record.search_indexes.iter().filter_map(|index| index.vectors().ok());
+    let vectors = searches
+        .flat_map(|index| index.paths().map(|path| vec![(path, KeyKind::Vector)]).collect::<Vec<_>>());
+    shard_key.into_iter().chain(time).chain(vectors).collect()
+}
+
+/// Whether an index finds the documents with given values of a key as well as an index of this key.
+fn serves(spec: &IndexSpec, key: &Key) -> bool {
+    let options = &spec.options;
+    let is_same = |((path, kind), (own, own_kind)): (&(String, KeyKind), &(String, KeyKind))| {
+        path == own && (kind == own_kind || (!kind.is_special() && !own_kind.is_special()))
+    };
+    !(options.hidden || options.sparse || options.partial_filter.is_some())
+        && key.len() <= spec.key.len()
+        && key.iter().zip(&spec.key).all(is_same)
+        && spec.key.iter().skip(key.len()).all(|(_, kind)| !kind.is_special() && !kind.is_wildcard())
+}

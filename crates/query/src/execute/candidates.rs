@@ -1,0 +1,93 @@
+//! The documents that may be among the best of a search, each with a score that it cannot exceed (`plan::search`).
+//!
+//! Always holds: an entry without a payload, as earlier releases have written, has an infinite bound.
+
+use std::collections::BinaryHeap;
+
+use base::Reservation;
+
+use crate::encoding::{self, IndexEntry};
+use crate::plan::Search;
+use crate::read::ReadRequest;
+
+/// The vectors whose documents are fetched before further entries are read. Terms cannot be divided like this.
+const VECTORS_MAX: usize = 100_000;
+/// More than the errors of rounding in a sum of scores.
+const MARGIN: f64 = 1.000_01;
+
+/// See the module's comment.
+pub(super) struct Candidates {
+    search: Search,
+    /// The keys of the documents, without their tag.
+    ids: Vec<u8>,
+    /// The bound of each entry, and where its id starts and ends.
+    entries: Vec<(f32, usize, usize)>,
+    /// The same for the documents that were not taken yet. The bits of numbers that are not negative have their order.
+    best: BinaryHeap<(u32, usize, usize)>,
+    /// Whether the scan has ended.
+    pub(super) has_all: bool,
+    memory: Reservation,
+}
+
+impl Candidates {
+    pub(super) fn new(search: Search, memory: Reservation) -> Candidates {
+        Candidates {
+            search,
+            ids: Vec::new(),
+            entries: Vec::new(),
+            best: BinaryHeap::new(),
+            has_all: false,
+            memory,
+        }
+    }
+
+    /// Adds an entry. Returns whether there is room for more. Fails with `ExceededMemoryLimit` (146).
+    pub(super) fn add(&mut self, entry: IndexEntry<'_>, request: &ReadRequest) -> base::Result<bool> {
+        let bound = match (self.search, &request.similar) {
+            (Search::Vectors, Some(wanted)) => wanted.bound(entry.payload),
+            _ => entry.payload.try_into().ok().map(f32::from_le_bytes),
+        };
+        let start = self.ids.len();
+        self.ids.extend_from_slice(entry.id);
+        self.entries.push((
+            bound.filter(|bound| *bound >= 0.0).unwrap_or(f32::INFINITY).abs(),
+            start,
+            self.ids.len(),
+        ));
+        if self.entries.len().is_multiple_of(256) {
+            self.memory
+                .set(self.ids.capacity() + 2 * self.entries.capacity() * size_of::<(f32, usize, usize)>())?;
+        }
+        Ok(self.search != Search::Vectors || self.entries.len() < VECTORS_MAX)
+    }
+
+    /// Orders the entries that were added, so that their documents can be taken.
+    pub(super) fn order(&mut self) {
+        let (ids, mut entries) = (&self.ids, std::mem::take(&mut self.entries));
+        let id = |(_, start, end): &(f32, usize, usize)| &ids[*start..*end];
+        // The entries of each term are in this order already.
+        entries.sort_by_key(id);
+        let sum = |same: &[(f32, usize, usize)]| {
+            let bound = same.iter().map(|(bound, ..)| f64::from(*bound)).sum::<f64>() * MARGIN;
+            ((bound as f32).next_up().to_bits(), same[0].1, same[0].2)
+        };
+        self.best = entries.chunk_by(|a, b| id(a) == id(b)).map(sum).collect();
+    }
+
+    /// The highest bound of a document that was not taken.
+    pub(super) fn highest(&self) -> Option<f64> {
+        self.best.peek().map(|(bits, ..)| f64::from(f32::from_bits(*bits)))
+    }
+
+    /// The key of the document with that bound.
+    pub(super) fn take(&mut self) -> Option<Vec<u8>> {
+        let (_, start, end) = self.best.pop()?;
+        Some([&[encoding::TAG_DOCUMENT], &self.ids[start..end]].concat())
+    }
+
+    /// Forgets the documents that were not taken.
+    pub(super) fn dismiss(&mut self) {
+        self.best.clear();
+        self.ids.clear();
+    }
+}

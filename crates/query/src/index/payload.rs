@@ -1,0 +1,116 @@
+//! The payload of an entry of a plain index: what its key lacks to give back the document's fields.
+//!
+//! Equal values have equal keys, so a key has neither the type of a number, nor whether null stands for a missing field. The payload
+//! has a byte for each field of the key, and a last one for `_id`: the field's rank in the document, and its type. Always holds: a
+//! document that is made of an entry has the bytes that the stored one has of these fields, in the same order.
+
+use std::collections::BTreeSet;
+
+use catalog::IndexSpec;
+use document::sort::SortDirection;
+use document::{DocBuf, DocRef, DocWriter, Kind, Value, key};
+use smallvec::{SmallVec, smallvec};
+
+use crate::encoding::IndexEntry;
+
+/// The payload of a plain index fits in here.
+pub(crate) type Payload = SmallVec<[u8; SLOTS_MAX]>;
+
+/// A rank has four bits.
+const SLOTS_MAX: usize = 16;
+/// The key does not give the value back.
+const UNKNOWN: u8 = 0;
+const MISSING: u8 = 1;
+/// The types with the codes from 2 on.
+const KINDS: [Kind; 9] = [
+    Kind::NULL,
+    Kind::INT32,
+    Kind::INT64,
+    Kind::DOUBLE,
+    Kind::STRING,
+    Kind::OBJECT_ID,
+    Kind::BOOLEAN,
+    Kind::DATE,
+    Kind::BINARY,
+];
+
+/// The payload of a document's entries. Empty if the index has too many fields, or the document is no stored one.
+pub(super) fn of_document(spec: &IndexSpec, document: DocRef<'_>) -> Payload {
+    let id_slot = spec.key.len();
+    let (DocRef::Raw(document), ..SLOTS_MAX) = (document, id_slot) else { return Payload::new() };
+    let (mut payload, mut rank): (Payload, u8) = (smallvec![MISSING; id_slot + 1], 0);
+    let has_texts = spec.options.collation().is_simple();
+    let mut fields = document.iter();
+    while let Some(field) = fields.next_element() {
+        let slot = if field.name == b"_id" { Some(id_slot) } else { slot_of(spec, field.name) };
+        let Some((slot, byte)) = slot.and_then(|slot| Some((slot, payload.get_mut(slot)?))) else { continue };
+        let kind = field.decode().filter(key::can_decode).map(|value| value.kind());
+        let kind = kind.filter(|kind| has_texts || slot == id_slot || *kind != Kind::STRING);
+        let code = (2..).zip(KINDS).find(|(_, known)| Some(*known) == kind);
+        // A name may occur twice.
+        *byte = match (*byte, code) {
+            (MISSING, Some((code, _))) => {
+                rank += 1;
+                (rank - 1) << 4 | code
+            }
+            _ => UNKNOWN,
+        };
+    }
+    payload
+}
+
+/// The field of the key that has the value of a top-level field.
+fn slot_of(spec: &IndexSpec, name: &[u8]) -> Option<usize> {
+    spec.key
+        .iter()
+        .position(|(path, kind)| path.as_bytes() == name && kind.is_by_value() && !name.contains(&b'.'))
+}
+
+/// Makes documents with some top-level fields of the entries of an index.
+#[derive(Debug)]
+pub(crate) struct Cover {
+    /// For each field of the key and for `_id`: how it is encoded, and its name if it is needed.
+    slots: Vec<(bool, Option<String>)>,
+    buffer: Vec<u8>,
+}
+
+impl Cover {
+    /// `None` if the plain index lacks one of the fields.
+    pub(crate) fn new(spec: &IndexSpec, fields: &BTreeSet<String>) -> Option<Cover> {
+        let slot =
+            |name: &str| if name == "_id" { Some(spec.key.len()) } else { slot_of(spec, name.as_bytes()) };
+        fields.iter().try_for_each(|name| slot(name).map(drop))?;
+        let directions = spec.key.iter().map(|(_, kind)| kind.direction() == SortDirection::Descending);
+        let mut slots: Vec<_> =
+            directions.chain([false]).map(|is_descending| (is_descending, None)).collect();
+        for name in fields {
+            slots.get_mut(slot(name)?)?.1 = Some(name.clone());
+        }
+        Some(Cover { slots, buffer: Vec::new() })
+    }
+
+    /// `None` if the entry does not tell one of the fields.
+    pub(crate) fn document(&mut self, entry: IndexEntry<'_>) -> Option<DocBuf> {
+        if entry.payload.len() != self.slots.len() {
+            return None;
+        }
+        let (mut found, mut rest) = (SmallVec::<[(u8, &str, &[u8], bool); 4]>::new(), entry.fields);
+        for (slot, ((is_descending, name), byte)) in self.slots.iter().zip(entry.payload).enumerate() {
+            let mut encoded = entry.id;
+            if slot + 1 < self.slots.len() {
+                (encoded, rest) = rest.split_at_checked(key::encoded_len(rest, *is_descending)?)?;
+            }
+            if let Some(name) = name.as_deref().filter(|_| *byte != MISSING) {
+                found.push((*byte, name, encoded, *is_descending));
+            }
+        }
+        found.sort_unstable_by_key(|(byte, ..)| *byte);
+        let mut writer = DocWriter::with_capacity(entry.fields.len() + 32 * (found.len() + 1));
+        for (byte, name, encoded, is_descending) in found {
+            let kind = KINDS.get(usize::from(byte & 0x0F).checked_sub(2)?)?;
+            let value: Value<'_> = key::decode(encoded, is_descending, *kind, &mut self.buffer)?;
+            writer.field(name, &value);
+        }
+        writer.finish()
+    }
+}

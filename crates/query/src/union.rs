@@ -1,0 +1,226 @@
+//! Several shards of a collection as one, so that a node plans and runs a read once for all that it leads.
+//!
+//! The cursor of a union merges those of its shards. So a read fetches only what it returns, a skip passes over the entries of all
+//! shards, and a group has one table. It requires the shard key `_id`: only then is each key in one shard, which its hash names.
+//! Always holds: a position in the union is also one in each of its shards.
+
+use std::sync::Arc;
+
+use base::LogIndex;
+use bytes::Bytes;
+use catalog::IndexState;
+use document::key;
+use storage::{Cursor, Direction, KeyRange, Pair, Result, Scan, View};
+
+use crate::encoding::{self, Count};
+use crate::state::{ShardIndex, ShardState};
+
+/// The view and the state of these shards together. They must be in the order of their hashes. `None` if there is none, or if
+/// one has another shard key than `_id`.
+pub fn of(shards: Vec<(Arc<dyn View>, Arc<ShardState>)>) -> Option<(Arc<dyn View>, Arc<ShardState>)> {
+    let mut all = Arc::clone(&shards.first()?.1);
+    for (_, state) in &shards {
+        if !state.shard_key.is_id() {
+            return None;
+        }
+        let is_same = |(ours, theirs): (&ShardIndex, &ShardIndex)| ours.is_read_like(theirs);
+        if all.indexes.len() != state.indexes.len()
+            || !all.indexes.iter().zip(state.indexes.iter()).all(is_same)
+        {
+            let indexes = all.indexes.iter().filter_map(|index| common(index, state.index(index.spec.id)?));
+            Arc::make_mut(&mut all).indexes = Arc::new(indexes.collect());
+        }
+    }
+    let member =
+        |(view, state): (Arc<dyn View>, Arc<ShardState>)| Member { view, last_hash: state.hash_range.last };
+    Some((Arc::new(UnionView(shards.into_iter().map(member).collect())), all))
+}
+
+/// What a read may assume of an index in both shards. `None` if it cannot use it.
+fn common(ours: &ShardIndex, theirs: &ShardIndex) -> Option<ShardIndex> {
+    let is_ready = |index: &ShardIndex| index.state == IndexState::Ready && index.has_known_keys();
+    let mut both = Some(ours).filter(|ours| is_ready(ours) && is_ready(theirs))?.clone();
+    for (components, more) in both.multikey.iter_mut().zip(&theirs.multikey) {
+        components.extend(more);
+        components.sort_unstable();
+        components.dedup();
+    }
+    both.has_cut_keys |= theirs.has_cut_keys;
+    Some(both)
+}
+
+struct Member {
+    view: Arc<dyn View>,
+    last_hash: u64,
+}
+
+/// It has the documents, the index entries and the counters of its shards.
+#[derive(Clone)]
+struct UnionView(Arc<[Member]>);
+
+impl UnionView {
+    /// The position of the only member that may have a document.
+    fn owner(&self, key: &[u8]) -> Option<usize> {
+        let hash = key::hash(key.strip_prefix(&[encoding::TAG_DOCUMENT])?);
+        Some(self.0.partition_point(|member| member.last_hash < hash)).filter(|at| *at < self.0.len())
+    }
+
+    fn counts(&self) -> Result<Vec<Count>> {
+        self.0.iter().map(|member| Count::decode(member.view.get(encoding::COUNT_KEY)?.as_deref())).collect()
+    }
+}
+
+impl View for UnionView {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if key == encoding::COUNT_KEY {
+            let add =
+                |a: Count, b: Count| Count { documents: a.documents + b.documents, bytes: a.bytes + b.bytes };
+            return Ok(self.counts()?.into_iter().reduce(add).map(Count::encode));
+        }
+        self.owner(key).map_or(Ok(None), |owner| self.0[owner].view.get(key))
+    }
+
+    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
+        let mut cursor = Some(Arc::new(self.clone()).cursor());
+        cursor.iter_mut().for_each(|cursor| cursor.seek(range.clone(), direction));
+        Box::new(std::iter::from_fn(move || {
+            let next =
+                cursor.as_mut()?.next().transpose()?.map(|pair| (pair.shared_key(), pair.shared(pair.value)));
+            Some(next.inspect_err(|_| cursor = None))
+        }))
+    }
+
+    fn applied_index(&self) -> Result<LogIndex> {
+        self.0[0].view.applied_index()
+    }
+
+    fn cursor(self: Arc<Self>) -> Box<dyn Cursor> {
+        let cursors: Vec<_> = self.0.iter().map(|member| Arc::clone(&member.view).cursor()).collect();
+        Box::new(UnionCursor {
+            view: UnionView::clone(&self),
+            checks_values: cursors.iter().all(|cursor| cursor.checks_values()),
+            cursors,
+            heap: Vec::new(),
+            spare: Vec::new(),
+            direction: Direction::Forward,
+            unsought: None,
+            wants_one: false,
+        })
+    }
+
+    /// The range must be that of all documents.
+    fn sample(
+        &self,
+        range: &KeyRange,
+        count: usize,
+        random: &mut dyn FnMut() -> Option<u64>,
+    ) -> Result<Option<Vec<Bytes>>> {
+        let mut left: Vec<u64> = self.counts()?.iter().map(|count| count.documents).collect();
+        let (mut total, mut drawn) = (left.iter().sum::<u64>(), vec![0; left.len()]);
+        for _ in 0..count {
+            let Some(mut number) = random().and_then(|number| number.checked_rem(total)) else {
+                return Ok(None);
+            };
+            let mut member = 0;
+            while number >= left[member] {
+                (number, member) = (number - left[member], member + 1);
+            }
+            (left[member], drawn[member], total) = (left[member] - 1, drawn[member] + 1, total - 1);
+        }
+        let mut keys = Vec::with_capacity(count);
+        for (member, count) in self.0.iter().zip(drawn).filter(|(_, count)| *count > 0) {
+            let Some(some) = member.view.sample(range, count, random)? else { return Ok(None) };
+            keys.extend(some);
+        }
+        keys.sort_unstable();
+        Ok(Some(keys))
+    }
+}
+
+struct UnionCursor {
+    view: UnionView,
+    cursors: Vec<Box<dyn Cursor>>,
+    /// A binary heap of the members that have a current key, with copies of these keys. The first is that of the union.
+    heap: Vec<(Vec<u8>, usize)>,
+    /// Buffers for keys.
+    spare: Vec<Vec<u8>>,
+    direction: Direction,
+    /// The range of the last seek, until the members are asked for it.
+    unsought: Option<KeyRange>,
+    /// Whether one key of it is all that there can be.
+    wants_one: bool,
+    checks_values: bool,
+}
+
+impl UnionCursor {
+    fn begin(&mut self, range: &KeyRange) -> Result<()> {
+        for (member, cursor) in self.cursors.iter_mut().enumerate() {
+            if self.wants_one && !self.heap.is_empty() {
+                break;
+            }
+            cursor.seek(range.clone(), self.direction);
+            if let Some(pair) = cursor.next()? {
+                let mut key = self.spare.pop().unwrap_or_default();
+                pair.key.clone_into(&mut key);
+                self.heap.push((key, member));
+            }
+        }
+        (0..self.heap.len() / 2).rev().for_each(|at| self.sift_down(at));
+        Ok(())
+    }
+
+    #[inline]
+    fn sift_down(&mut self, mut at: usize) {
+        let (heap, is_forward) = (&mut self.heap[..], self.direction == Direction::Forward);
+        let precedes = |heap: &[(Vec<u8>, usize)], a: usize, b: usize| (heap[a].0 < heap[b].0) == is_forward;
+        while 2 * at + 1 < heap.len() {
+            let left = 2 * at + 1;
+            let child = left + usize::from(left + 1 < heap.len() && precedes(heap, left + 1, left));
+            if precedes(heap, at, child) {
+                return;
+            }
+            heap.swap(at, child);
+            at = child;
+        }
+    }
+}
+
+impl Cursor for UnionCursor {
+    fn seek(&mut self, range: KeyRange, direction: Direction) {
+        self.spare.extend(self.heap.drain(..).map(|(key, _)| key));
+        (self.unsought, self.direction, self.wants_one) = (Some(range), direction, false);
+    }
+
+    fn seek_one(&mut self, range: KeyRange, direction: Direction) {
+        self.seek(range, direction);
+        self.wants_one = true;
+    }
+
+    fn next(&mut self) -> Result<Option<Pair<'_>>> {
+        if let Some(range) = self.unsought.take() {
+            self.begin(&range)?;
+        } else if let Some((key, member)) = self.heap.first_mut() {
+            match self.cursors[*member].next()? {
+                Some(pair) => pair.key.clone_into(key),
+                None => self.spare.push(self.heap.swap_remove(0).0),
+            }
+            self.sift_down(0);
+        }
+        Ok(self.current())
+    }
+
+    fn current(&self) -> Option<Pair<'_>> {
+        self.cursors[self.heap.first()?.1].current()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {
+        match self.view.owner(key) {
+            Some(owner) => self.cursors[owner].get(key),
+            None => self.view.get(key),
+        }
+    }
+
+    fn checks_values(&self) -> bool {
+        self.checks_values
+    }
+}

@@ -1,0 +1,107 @@
+//! The shards of a scan: one, or several that this node leads and reads as one (`query::union`).
+//!
+//! Always holds: if several cannot be read together, the scan fails as stale, and the router asks each of them on its own. So a
+//! fault is reported by a scan of the shard that has it.
+
+use base::{Code, Epoch, Error, LogIndex, ReplicaId, Result, ShardId};
+use query::Failure;
+use query::state::ShardState;
+use replica::ReadView;
+
+use super::ShardService;
+use crate::OperationContext;
+use crate::cluster::resolve::Place;
+
+/// See the module's comment.
+pub(super) struct Members {
+    pub(super) first: Place,
+    /// The others, in the order of their hashes.
+    pub(super) others: Vec<(ShardId, Epoch)>,
+    /// The replicas whose views the scan began with.
+    replicas: Vec<Option<ReplicaId>>,
+    /// What the other shards had applied when their views were opened.
+    pub(super) applied: Vec<(ShardId, LogIndex)>,
+}
+
+impl Members {
+    pub(super) fn new(first: &Place, others: Option<&[(ShardId, Epoch)]>) -> Members {
+        let others = others.unwrap_or_default().to_vec();
+        Members { first: first.clone(), others, replicas: Vec::new(), applied: Vec::new() }
+    }
+
+    /// All of them.
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {
+        std::iter::once(self.first.shard).chain(self.others.iter().map(|(shard, _)| *shard))
+    }
+}
+
+impl ShardService {
+    /// A new read view of the shards. `None` if the collection was dropped meanwhile.
+    pub(super) async fn view_of(
+        &self,
+        cx: &OperationContext,
+        members: &mut Members,
+    ) -> Result<Option<ReadView<ShardState>>> {
+        let Some(first) = self.view(cx, &members.first).await? else { return Ok(None) };
+        if members.others.is_empty() {
+            return Ok(Some(first));
+        }
+        Box::pin(self.view_with_others(cx, members, first)).await.map(Some)
+    }
+
+    async fn view_with_others(
+        &self,
+        cx: &OperationContext,
+        members: &mut Members,
+        first: ReadView<ShardState>,
+    ) -> Result<ReadView<ShardState>> {
+        let mut views = Vec::with_capacity(members.others.len() + 1);
+        views.push(first);
+        members.applied.clear();
+        let mut later = members.first.later();
+        for (shard, since) in &members.others {
+            let place =
+                later.find(|place| place.shard == *shard).ok_or_else(not_together)?.seen_with(Some(*since));
+            let (view, state) = self.view(cx, &place).await?.ok_or_else(not_together)?;
+            members
+                .applied
+                .push((*shard, self.cluster.step(*shard, view.applied_index().map_err(Failure::from))?));
+            views.push((view, state));
+        }
+        query::union::of(views).ok_or_else(not_together)
+    }
+
+    /// Remembers the replicas of a scan that continues later.
+    pub(super) fn note_replicas(&self, members: &mut Members) {
+        let replica = |shard| self.cluster.host.shard(shard).map(|replica| replica.replica());
+        members.replicas = members.shards().map(replica).collect();
+    }
+
+    /// Fails as stale if one of those was given up since. The router continues at another replica.
+    pub(super) fn check_replicas(&self, members: &Members) -> Result<()> {
+        let host = &self.cluster.host;
+        let is_replaced = |(shard, old): &(ShardId, &Option<ReplicaId>)| {
+            old.is_some_and(|old| {
+                host.shard(*shard).map_or_else(|| host.is_damaged(old), |now| now.replica() != old)
+            })
+        };
+        match members.shards().zip(&members.replicas).find(is_replaced) {
+            Some((shard, _)) => {
+                Err(Error::new(Code::STALE_CONFIG, format!("this replica of {shard} was given up")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The outcome of a step of a scan. Reports a fault.
+    pub(super) fn step_of<T>(&self, members: &Members, outcome: Result<T, Failure>) -> Result<T> {
+        match outcome {
+            Err(Failure::Fault(_)) if !members.others.is_empty() => Err(not_together()),
+            outcome => self.cluster.step(members.first.shard, outcome),
+        }
+    }
+}
+
+fn not_together() -> Error {
+    Error::new(Code::STALE_CONFIG, "these shards cannot be read together")
+}
