@@ -4,6 +4,8 @@ import { fileURLToPath } from "node:url";
 
 /** The options of esbuild. */
 export const OPTIONS = {
+  // The settings of the type checker must not change the bundle.
+  tsconfigRaw: {},
   absWorkingDir: fileURLToPath(new URL(".", import.meta.url)),
   entryPoints: ["src/app.jsx", "src/app.css", "src/index.html", "src/icon.svg"],
   loader: { ".html": "copy", ".svg": "copy" },
