@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use base::{BootId, Clock, Entropy, HybridClock, Interrupt, LogIndex, MonoTime, NodeId, ShardId};
+use futures::future::BoxFuture;
 use raft::eraftpb::Message;
 use replica::SnapshotReceiver;
 use replica::snapshot::{NotInstalled, SnapshotHeader};
@@ -58,20 +58,28 @@ impl Clock for Wall {
     }
 }
 
-#[async_trait]
 impl Service for Echo {
     fn receive(&self, _: NodeId, _: ShardId, _: Vec<Message>) {}
 
-    async fn handle(&self, _: NodeId, _: PeerRequest, _: Interrupt) -> Result<PeerReply, PeerFailure> {
-        Ok(PeerReply::Index(LogIndex(1)))
+    fn handle(
+        &self,
+        _: NodeId,
+        _: PeerRequest,
+        _: Interrupt,
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move { Ok(PeerReply::Index(LogIndex(1))) })
     }
 
-    async fn begin_snapshot(&self, _: NodeId, _: SnapshotHeader) -> Result<SnapshotReceiver, NotInstalled> {
-        Err(NotInstalled::Damaged)
+    fn begin_snapshot(
+        &self,
+        _: NodeId,
+        _: SnapshotHeader,
+    ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
+        Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
-    async fn install_snapshot(&self, _: SnapshotReceiver) -> Result<Message, NotInstalled> {
-        Err(NotInstalled::Damaged)
+    fn install_snapshot(&self, _: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>> {
+        Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
     fn operations(&self) -> u64 {
@@ -82,18 +90,22 @@ impl Service for Echo {
         panic!("there is no store here: {fault}");
     }
 
-    async fn join(&self, _: JoinRequest, _: Applicant) -> base::Result<JoinReply> {
-        Err(base::Error::new(base::Code::ILLEGAL_OPERATION, "there is no cluster here"))
+    fn join(&self, _: JoinRequest, _: Applicant) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(
+            async move { Err(base::Error::new(base::Code::ILLEGAL_OPERATION, "there is no cluster here")) },
+        )
     }
 
-    async fn greet(&self) -> Greeting {
-        Greeting {
-            cluster_id: None,
-            node: None,
-            name: "floor".to_owned(),
-            version: "0".to_owned(),
-            empty: true,
-        }
+    fn greet(&self) -> BoxFuture<'_, Greeting> {
+        Box::pin(async move {
+            Greeting {
+                cluster_id: None,
+                node: None,
+                name: "floor".to_owned(),
+                version: "0".to_owned(),
+                empty: true,
+            }
+        })
     }
 }
 

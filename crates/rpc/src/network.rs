@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use base::limits::SNAPSHOTS_AT_A_TIME;
 use base::{Entropy, HybridClock, NodeId, ShardId};
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use raft::eraftpb::Message;
 use replica::pace::Pace;
@@ -203,20 +203,21 @@ impl Transport for Network {
     }
 }
 
-#[async_trait]
 impl Peers for Network {
-    async fn call(
+    fn call(
         &self,
         to: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerFailure> {
-        let Some(link) = self.link(to) else {
-            return Err(PeerFailure::Unreachable(format!("this node has no address for {to}")));
-        };
-        let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
-        let answered = tokio::time::timeout(timeout, link.call(request)).await;
-        answered.unwrap_or_else(|_| Err(PeerFailure::Unreachable(late())))
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move {
+            let Some(link) = self.link(to) else {
+                return Err(PeerFailure::Unreachable(format!("this node has no address for {to}")));
+            };
+            let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
+            let answered = tokio::time::timeout(timeout, link.call(request)).await;
+            answered.unwrap_or_else(|_| Err(PeerFailure::Unreachable(late())))
+        })
     }
 
     fn outage(&self, node: NodeId) -> Option<Outage> {

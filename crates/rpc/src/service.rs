@@ -1,7 +1,7 @@
 //! What a node does with the messages of other nodes.
 
-use async_trait::async_trait;
 use base::{Interrupt, NodeId, ShardId};
+use futures::future::BoxFuture;
 use raft::eraftpb::Message;
 use replica::SnapshotReceiver;
 use replica::snapshot::{NotInstalled, SnapshotHeader};
@@ -12,7 +12,6 @@ use crate::messages::member::{Applicant, Greeting, JoinReply, JoinRequest};
 
 /// `server` implements it. [`crate::serve`] calls it for everything that arrives, and [`crate::Network`] for the
 /// replies to snapshots.
-#[async_trait]
 pub trait Service: Send + Sync + 'static {
     /// Receives messages for this node's replica of a shard, in the order in which `from` sent them. Must not block,
     /// because everything after them waits.
@@ -20,22 +19,22 @@ pub trait Service: Send + Sync + 'static {
 
     /// Executes a request of another node. Runs in a separate task until it ends. `interrupt` is raised when the
     /// request is cancelled.
-    async fn handle(
+    fn handle(
         &self,
         from: NodeId,
         request: PeerRequest,
         interrupt: Interrupt,
-    ) -> Result<PeerReply, PeerFailure>;
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>>;
 
     /// Starts to receive a snapshot.
-    async fn begin_snapshot(
+    fn begin_snapshot(
         &self,
         from: NodeId,
         header: SnapshotHeader,
-    ) -> Result<SnapshotReceiver, NotInstalled>;
+    ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>>;
 
     /// Installs a snapshot that has arrived completely. The returned message is for the replica that sent it.
-    async fn install_snapshot(&self, receiver: SnapshotReceiver) -> Result<Message, NotInstalled>;
+    fn install_snapshot(&self, receiver: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>>;
 
     /// The number of operations that clients have executed on this node's replicas since it started. Snapshots are
     /// sent faster while there are none.
@@ -45,13 +44,18 @@ pub trait Service: Send + Sync + 'static {
     fn fault(&self, fault: Fault);
 
     /// Adds a node to the cluster, if it may join.
-    async fn join(&self, request: JoinRequest, applicant: Applicant) -> base::Result<JoinReply>;
+    fn join(&self, request: JoinRequest, applicant: Applicant) -> BoxFuture<'_, base::Result<JoinReply>>;
 
     /// Adds a node in place of `former`, whose certificate the caller has shown.
-    async fn replace(&self, former: NodeId, _request: JoinRequest) -> base::Result<JoinReply> {
-        Err(base::Error::new(base::Code::COMMAND_NOT_SUPPORTED, format!("this node cannot replace {former}")))
+    fn replace(&self, former: NodeId, _request: JoinRequest) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(async move {
+            Err(base::Error::new(
+                base::Code::COMMAND_NOT_SUPPORTED,
+                format!("this node cannot replace {former}"),
+            ))
+        })
     }
 
     /// Identifies this node, also while it belongs to no cluster.
-    async fn greet(&self) -> Greeting;
+    fn greet(&self) -> BoxFuture<'_, Greeting>;
 }

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
 use base::{Code, Error, Interrupt, NodeId, ShardId};
 use catalog::{Catalog, NodeFacts};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
 use replica::SnapshotReceiver;
@@ -104,7 +104,6 @@ impl PeerService {
     }
 }
 
-#[async_trait]
 impl Service for PeerService {
     fn receive(&self, from: NodeId, shard: ShardId, messages: Vec<Message>) {
         if let Some(host) = self.host.get() {
@@ -112,28 +111,34 @@ impl Service for PeerService {
         }
     }
 
-    async fn handle(
+    fn handle(
         &self,
         from: NodeId,
         request: PeerRequest,
         interrupt: Interrupt,
-    ) -> Result<PeerReply, PeerFailure> {
-        let router = self.router().map_err(|error| PeerFailure::Refused { error, primary: None })?;
-        router.serve_peer(from, request, interrupt).await
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move {
+            let router = self.router().map_err(|error| PeerFailure::Refused { error, primary: None })?;
+            router.serve_peer(from, request, interrupt).await
+        })
     }
 
-    async fn begin_snapshot(
+    fn begin_snapshot(
         &self,
         from: NodeId,
         header: SnapshotHeader,
-    ) -> Result<SnapshotReceiver, NotInstalled> {
-        let host = self.host.get().ok_or(NotInstalled::Damaged)?;
-        host.begin_snapshot(from, header).await
+    ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
+        Box::pin(async move {
+            let host = self.host.get().ok_or(NotInstalled::Damaged)?;
+            host.begin_snapshot(from, header).await
+        })
     }
 
-    async fn install_snapshot(&self, receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
-        let host = self.host.get().ok_or(NotInstalled::Damaged)?;
-        host.install_snapshot(receiver).await
+    fn install_snapshot(&self, receiver: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>> {
+        Box::pin(async move {
+            let host = self.host.get().ok_or(NotInstalled::Damaged)?;
+            host.install_snapshot(receiver).await
+        })
     }
 
     fn operations(&self) -> u64 {
@@ -146,44 +151,50 @@ impl Service for PeerService {
         }
     }
 
-    async fn join(&self, request: JoinRequest, applicant: Applicant) -> base::Result<JoinReply> {
-        let router = self.router()?;
-        if let Some(wanted) = &request.cluster_name {
-            router.check_cluster_name(wanted)?;
-        }
-        let facts = facts(&request);
-        let (node, catalog) = match request.secret {
-            Some(secret) => {
-                let hash = Fingerprint::of(&secret.0).0.to_vec();
-                router.join_invited_node(request.token, facts, hash, now_ms()).await?
+    fn join(&self, request: JoinRequest, applicant: Applicant) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(async move {
+            let router = self.router()?;
+            if let Some(wanted) = &request.cluster_name {
+                router.check_cluster_name(wanted)?;
             }
-            None => {
-                self.check_applicant(router, applicant).await?;
-                router.join_node(request.token, facts).await?
-            }
-        };
-        self.welcome(node, &catalog, request.public_key.map(Vec::from))
+            let facts = facts(&request);
+            let (node, catalog) = match request.secret {
+                Some(secret) => {
+                    let hash = Fingerprint::of(&secret.0).0.to_vec();
+                    router.join_invited_node(request.token, facts, hash, now_ms()).await?
+                }
+                None => {
+                    self.check_applicant(router, applicant).await?;
+                    router.join_node(request.token, facts).await?
+                }
+            };
+            self.welcome(node, &catalog, request.public_key.map(Vec::from))
+        })
     }
 
-    async fn replace(&self, former: NodeId, request: JoinRequest) -> base::Result<JoinReply> {
-        let (facts, router) = (facts(&request), self.router()?);
-        if let Some(wanted) = &request.cluster_name {
-            router.check_cluster_name(wanted)?;
-        }
-        let (node, catalog) = router.replace_node(former, request.token, facts).await?;
-        tracing::warn!(%former, %node, "a node cannot use its data directory, and is rebuilt under a new id");
-        self.welcome(node, &catalog, request.public_key.map(Vec::from))
+    fn replace(&self, former: NodeId, request: JoinRequest) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(async move {
+            let (facts, router) = (facts(&request), self.router()?);
+            if let Some(wanted) = &request.cluster_name {
+                router.check_cluster_name(wanted)?;
+            }
+            let (node, catalog) = router.replace_node(former, request.token, facts).await?;
+            tracing::warn!(%former, %node, "a node cannot use its data directory, and is rebuilt under a new id");
+            self.welcome(node, &catalog, request.public_key.map(Vec::from))
+        })
     }
 
-    async fn greet(&self) -> Greeting {
-        let identity = self.identity.lock().clone();
-        Greeting {
-            node: identity.as_ref().map(|identity| identity.node_id),
-            empty: identity.is_none(),
-            cluster_id: identity.map(|identity| identity.cluster_id),
-            name: self.settings.name.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        }
+    fn greet(&self) -> BoxFuture<'_, Greeting> {
+        Box::pin(async move {
+            let identity = self.identity.lock().clone();
+            Greeting {
+                node: identity.as_ref().map(|identity| identity.node_id),
+                empty: identity.is_none(),
+                cluster_id: identity.map(|identity| identity.cluster_id),
+                name: self.settings.name.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+            }
+        })
     }
 }
 

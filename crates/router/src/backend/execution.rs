@@ -1,6 +1,5 @@
 //! What every command needs besides its data: the query threads, the clock, and the end of sessions.
 
-use async_trait::async_trait;
 use base::{SessionId, Timestamp, UserId};
 use futures::future::BoxFuture;
 
@@ -8,12 +7,11 @@ use crate::Router;
 use crate::command::OperationContext;
 
 /// The part of [`Backend`](super::Backend) for the execution of any command.
-#[async_trait]
 pub trait ExecutionBackend: Send + Sync + 'static {
     /// Runs a task on the query threads, where it may compute for any time between two awaits.
     fn spawn_query(&self, task: BoxFuture<'static, ()>);
     /// Moves an operation to the query threads, if it is not there yet.
-    async fn offload(&self, cx: &OperationContext);
+    fn offload<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, ()>;
     /// A timestamp for an operation that ends now. It increases with every call.
     fn operation_time(&self) -> Timestamp;
     /// Advances the clock to a time that a client has received from another node.
@@ -24,14 +22,15 @@ pub trait ExecutionBackend: Send + Sync + 'static {
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool);
 }
 
-#[async_trait]
 impl ExecutionBackend for Router {
     fn spawn_query(&self, task: BoxFuture<'static, ()>) {
         self.cluster.spawn_query(task);
     }
 
-    async fn offload(&self, cx: &OperationContext) {
-        self.cluster.offload(cx).await;
+    fn offload<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.cluster.offload(cx).await;
+        })
     }
 
     fn nesting(&self) -> base::versions::Nesting {

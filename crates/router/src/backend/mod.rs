@@ -3,7 +3,8 @@
 //! Each file has one trait and its implementation for [`crate::Router`], which chooses the role that does the work.
 //!
 //! The futures are boxed. Each crate that awaits the future of an `async` function compiles it again, and these
-//! futures contain the whole router.
+//! futures contain the whole router. The methods box them without `async_trait`: its bounds on lifetimes make the compiler prove
+//! again for each signature that the router is `Sync`, which was four fifths of the time to check this crate.
 
 mod access;
 mod cluster;

@@ -2,37 +2,53 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use base::{Namespace, NodeId, Result};
 use bson::Document;
+use futures::future::BoxFuture;
 
 use crate::command::{ChangeMetrics, CollectionStats, OperationContext, ReadSpec};
 use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
 use crate::{ClientRequest, CursorMetrics, ExpiryMetrics, QueryMetrics, Router, Survey};
 
 /// The part of [`Backend`](super::Backend) for monitoring.
-#[async_trait]
 #[expect(missing_docs, reason = "each method is the command of its name")]
 pub trait MonitoringBackend: Send + Sync + 'static {
-    async fn collection_stats(&self, cx: &OperationContext, namespace: Namespace) -> Result<CollectionStats>;
-    async fn statistics_by_node(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-    ) -> Result<Option<BTreeMap<String, CollectionStats>>>;
-    async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document>;
+    fn collection_stats<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+    ) -> BoxFuture<'a, Result<CollectionStats>>;
+    fn statistics_by_node<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<Option<BTreeMap<String, CollectionStats>>>>;
+    fn validate<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+    ) -> BoxFuture<'a, Result<Document>>;
     /// The cluster's nodes and shards.
-    async fn cluster_status(&self) -> Document;
+    fn cluster_status(&self) -> BoxFuture<'_, Document>;
     /// The health of the cluster in words, its nodes and tasks, and on request its shards.
-    async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document>;
+    fn health<'a>(&'a self, cx: &'a OperationContext, with_shards: bool) -> BoxFuture<'a, Result<Document>>;
     /// Lets all nodes look for damage, and waits for what they find.
-    async fn scrub(&self, cx: &OperationContext) -> Result<Document>;
+    fn scrub<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Document>>;
     /// Asks all nodes, or the one with this name, and tells which have not answered.
-    async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey>;
+    fn survey<'a>(&'a self, node: Option<&'a str>, request: ClientRequest) -> BoxFuture<'a, Result<Survey>>;
     /// `planSummary` and `suggestedIndex` of a read. Call it on the query threads.
-    async fn advise(&self, cx: &OperationContext, namespace: Namespace, read: ReadSpec) -> Option<Document>;
+    fn advise<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+        read: ReadSpec,
+    ) -> BoxFuture<'a, Option<Document>>;
     /// Lists or cancels operations of the clients of one node, or of all nodes.
-    async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>>;
+    fn client_operations(
+        &self,
+        node: Option<NodeId>,
+        request: ClientRequest,
+    ) -> BoxFuture<'_, Result<Vec<Document>>>;
     /// The number of open cursors of all connections.
     fn open_cursors(&self) -> usize;
     /// What has happened to the cursors of all connections.
@@ -49,46 +65,62 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     fn open_transactions(&self) -> Vec<OpenTransaction>;
 }
 
-#[async_trait]
 impl MonitoringBackend for Router {
-    async fn collection_stats(&self, cx: &OperationContext, namespace: Namespace) -> Result<CollectionStats> {
-        self.coordinator.collection_stats(cx, namespace).await
+    fn collection_stats<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+    ) -> BoxFuture<'a, Result<CollectionStats>> {
+        Box::pin(self.coordinator.collection_stats(cx, namespace))
     }
 
-    async fn statistics_by_node(
+    fn statistics_by_node<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<Option<BTreeMap<String, CollectionStats>>>> {
+        Box::pin(self.coordinator.statistics_by_node(cx, namespace))
+    }
+
+    fn validate<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+    ) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.coordinator.validate(cx, namespace))
+    }
+
+    fn cluster_status(&self) -> BoxFuture<'_, Document> {
+        Box::pin(self.controller.cluster_status())
+    }
+
+    fn health<'a>(&'a self, cx: &'a OperationContext, with_shards: bool) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.controller.health(cx, with_shards))
+    }
+
+    fn scrub<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Document>> {
+        Box::pin(self.controller.scrub_cluster(cx))
+    }
+
+    fn survey<'a>(&'a self, node: Option<&'a str>, request: ClientRequest) -> BoxFuture<'a, Result<Survey>> {
+        Box::pin(self.cluster.survey(node, request))
+    }
+
+    fn advise<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+        read: ReadSpec,
+    ) -> BoxFuture<'a, Option<Document>> {
+        Box::pin(self.coordinator.advise(cx, namespace, read))
+    }
+
+    fn client_operations(
         &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-    ) -> Result<Option<BTreeMap<String, CollectionStats>>> {
-        self.coordinator.statistics_by_node(cx, namespace).await
-    }
-
-    async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document> {
-        self.coordinator.validate(cx, namespace).await
-    }
-
-    async fn cluster_status(&self) -> Document {
-        self.controller.cluster_status().await
-    }
-
-    async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
-        self.controller.health(cx, with_shards).await
-    }
-
-    async fn scrub(&self, cx: &OperationContext) -> Result<Document> {
-        self.controller.scrub_cluster(cx).await
-    }
-
-    async fn survey(&self, node: Option<&str>, request: ClientRequest) -> Result<Survey> {
-        self.cluster.survey(node, request).await
-    }
-
-    async fn advise(&self, cx: &OperationContext, namespace: Namespace, read: ReadSpec) -> Option<Document> {
-        self.coordinator.advise(cx, namespace, read).await
-    }
-
-    async fn client_operations(&self, node: Option<NodeId>, request: ClientRequest) -> Result<Vec<Document>> {
-        self.cluster.client_operations(node, request).await
+        node: Option<NodeId>,
+        request: ClientRequest,
+    ) -> BoxFuture<'_, Result<Vec<Document>>> {
+        Box::pin(self.cluster.client_operations(node, request))
     }
 
     fn open_cursors(&self) -> usize {

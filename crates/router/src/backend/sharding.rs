@@ -1,94 +1,134 @@
 //! How collections are divided into shards, and where these are.
 
-use async_trait::async_trait;
 use base::{Namespace, Result};
+use futures::future::BoxFuture;
 
 use crate::command::OperationContext;
 use crate::{Router, ShardRequest, ShardSelector};
 
 /// The part of [`Backend`](super::Backend) for sharding.
-#[async_trait]
 #[expect(missing_docs, reason = "each method is the command of its name")]
 pub trait ShardingBackend: Send + Sync + 'static {
-    async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()>;
-    async fn reshard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()>;
-    async fn abort_reshard(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()>;
-    async fn pause_reshard(&self, cx: &OperationContext, namespace: &Namespace, paused: bool) -> Result<()>;
-    async fn split_shard(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        shard: &ShardSelector,
+    fn shard_collection<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        request: ShardRequest,
+    ) -> BoxFuture<'a, Result<()>>;
+    fn reshard_collection<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        request: ShardRequest,
+    ) -> BoxFuture<'a, Result<()>>;
+    fn abort_reshard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<()>>;
+    fn pause_reshard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        paused: bool,
+    ) -> BoxFuture<'a, Result<()>>;
+    fn split_shard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
         into: u32,
-    ) -> Result<()>;
-    async fn merge_shards(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        first: &ShardSelector,
-        last: &ShardSelector,
-    ) -> Result<()>;
+    ) -> BoxFuture<'a, Result<()>>;
+    fn merge_shards<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        first: &'a ShardSelector,
+        last: &'a ShardSelector,
+    ) -> BoxFuture<'a, Result<()>>;
     /// `to` is the name of a node.
-    async fn move_shard(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        shard: &ShardSelector,
-        to: &str,
-    ) -> Result<()>;
+    fn move_shard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<()>>;
     /// Returns the name of the node that keeps its replica.
-    async fn cancel_move(&self, namespace: &Namespace, shard: &ShardSelector) -> Result<String>;
+    fn cancel_move<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
+    ) -> BoxFuture<'a, Result<String>>;
 }
 
-#[async_trait]
 impl ShardingBackend for Router {
-    async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
-        self.controller.shard_collection(cx, request).await
+    fn shard_collection<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        request: ShardRequest,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.shard_collection(cx, request))
     }
 
-    async fn reshard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
-        self.controller.reshard_collection(cx, request).await
+    fn reshard_collection<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        request: ShardRequest,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.reshard_collection(cx, request))
     }
 
-    async fn abort_reshard(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
-        self.controller.abort_reshard(cx, namespace).await
+    fn abort_reshard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.abort_reshard(cx, namespace))
     }
 
-    async fn pause_reshard(&self, cx: &OperationContext, namespace: &Namespace, paused: bool) -> Result<()> {
-        self.controller.pause_reshard(cx, namespace, paused).await
+    fn pause_reshard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        paused: bool,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.pause_reshard(cx, namespace, paused))
     }
 
-    async fn split_shard(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        shard: &ShardSelector,
+    fn split_shard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
         into: u32,
-    ) -> Result<()> {
-        self.controller.split_shard(cx, namespace, shard, into).await
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.split_shard(cx, namespace, shard, into))
     }
 
-    async fn merge_shards(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        first: &ShardSelector,
-        last: &ShardSelector,
-    ) -> Result<()> {
-        self.controller.merge_shards(cx, namespace, first, last).await
+    fn merge_shards<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        first: &'a ShardSelector,
+        last: &'a ShardSelector,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.merge_shards(cx, namespace, first, last))
     }
 
-    async fn move_shard(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        shard: &ShardSelector,
-        to: &str,
-    ) -> Result<()> {
-        self.controller.move_shard(cx, namespace, shard, to).await
+    fn move_shard<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
+        to: &'a str,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.controller.move_shard(cx, namespace, shard, to))
     }
 
-    async fn cancel_move(&self, namespace: &Namespace, shard: &ShardSelector) -> Result<String> {
-        self.controller.cancel_move(namespace, shard).await
+    fn cancel_move<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+        shard: &'a ShardSelector,
+    ) -> BoxFuture<'a, Result<String>> {
+        Box::pin(self.controller.cancel_move(namespace, shard))
     }
 }

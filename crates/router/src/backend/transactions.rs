@@ -1,22 +1,29 @@
 //! The end of multi-document transactions. Their statements are reads and writes with a transaction in the context.
 
-use async_trait::async_trait;
 use base::{Namespace, Result};
 use bson::Document;
+use futures::future::BoxFuture;
 
 use crate::Router;
 use crate::command::OperationContext;
 
 /// The part of [`Backend`](super::Backend) for transactions.
-#[async_trait]
 pub trait TransactionBackend: Send + Sync + 'static {
     /// Commits the transaction of the context. On return, its writes are fsynced on a majority. `token` is the recovery token
     /// that the client has got from the node that ran the transaction. Fails with `NoSuchTransaction` (251) if the transaction
     /// is aborted, and with `WriteConflict` (112) if its documents were changed since it began. After other errors, the outcome
     /// is unknown, and the call can be repeated, also on another node.
-    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
+    fn commit_transaction<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        token: Option<&'a Document>,
+    ) -> BoxFuture<'a, Result<()>>;
     /// Aborts the transaction of the context. Fails with `NoSuchTransaction` (251) if there is none.
-    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()>;
+    fn abort_transaction<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        token: Option<&'a Document>,
+    ) -> BoxFuture<'a, Result<()>>;
     /// Aborts the transaction of the context because a statement has failed, unless its commit was sent.
     fn fail_transaction(&self, cx: &OperationContext);
     /// What the client needs to commit the transaction of the context through another node.
@@ -26,14 +33,21 @@ pub trait TransactionBackend: Send + Sync + 'static {
     fn committed_namespaces(&self, cx: &OperationContext) -> Result<Vec<Namespace>>;
 }
 
-#[async_trait]
 impl TransactionBackend for Router {
-    async fn commit_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.coordinator.transactions.commit(cx, token).await
+    fn commit_transaction<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        token: Option<&'a Document>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.coordinator.transactions.commit(cx, token))
     }
 
-    async fn abort_transaction(&self, cx: &OperationContext, token: Option<&Document>) -> Result<()> {
-        self.coordinator.transactions.abort(cx, token).await
+    fn abort_transaction<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        token: Option<&'a Document>,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.coordinator.transactions.abort(cx, token))
     }
 
     fn fail_transaction(&self, cx: &OperationContext) {

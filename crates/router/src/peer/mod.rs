@@ -11,10 +11,10 @@ mod health;
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use base::{Epoch, Error, LogIndex, NodeId, RequestId, SessionId, ShardId, Timestamp};
 use bson::{Bson, Document};
 use document::filter::has_regex;
+use futures::future::BoxFuture;
 use minicbor::{Decode, Decoder, Encode};
 use query::transaction::{Decision, TransactionStep};
 
@@ -404,17 +404,16 @@ pub enum PeerFailure {
 }
 
 /// Sends requests to other nodes.
-#[async_trait]
 pub trait Peers: Send + Sync + 'static {
     /// Sends a request and waits for its reply, at most for `timeout`. Fails earlier if the peer stops answering
     /// pings. A peer that answers them is alive, however long the request takes. Dropping the future cancels the
     /// request on the other node.
-    async fn call(
+    fn call(
         &self,
         to: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerFailure>;
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>>;
 
     /// The outage of the connection to a node, if it is known to be down.
     fn outage(&self, _node: NodeId) -> Option<Outage> {
@@ -435,9 +434,8 @@ pub struct Outage {
 #[derive(Debug, Default)]
 pub struct NoPeers;
 
-#[async_trait]
 impl Peers for NoPeers {
-    async fn call(&self, to: NodeId, _: PeerRequest, _: Duration) -> Result<PeerReply, PeerFailure> {
-        Err(PeerFailure::Unreachable(format!("this node has no connection to {to}")))
+    fn call(&self, to: NodeId, _: PeerRequest, _: Duration) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move { Err(PeerFailure::Unreachable(format!("this node has no connection to {to}"))) })
     }
 }

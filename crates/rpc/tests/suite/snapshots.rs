@@ -3,11 +3,11 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use base::id::CATALOG_SHARD;
 use base::versions::SUPPORTED;
 use base::{Code, Interrupt, NodeId, ReplicaId, ShardId};
 use catalog::{Command, NodeFacts};
+use futures::future::BoxFuture;
 use raft::eraftpb::Message;
 use replica::snapshot::{NotInstalled, SnapshotHeader};
 use replica::{CompactionPolicy, HostOptions, MemberChange, Membership, SnapshotReceiver, ThreadSpawner};
@@ -29,26 +29,30 @@ impl Replicas {
     }
 }
 
-#[async_trait]
 impl Service for Replicas {
     fn receive(&self, from: NodeId, shard: ShardId, messages: Vec<Message>) {
         messages.into_iter().for_each(|message| self.host().receive(from, shard, message));
     }
 
-    async fn handle(&self, _: NodeId, _: PeerRequest, _: Interrupt) -> Result<PeerReply, PeerFailure> {
-        Err(PeerFailure::Unreachable("this test sends no requests".to_owned()))
+    fn handle(
+        &self,
+        _: NodeId,
+        _: PeerRequest,
+        _: Interrupt,
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move { Err(PeerFailure::Unreachable("this test sends no requests".to_owned())) })
     }
 
-    async fn begin_snapshot(
+    fn begin_snapshot(
         &self,
         from: NodeId,
         header: SnapshotHeader,
-    ) -> Result<SnapshotReceiver, NotInstalled> {
-        self.host().begin_snapshot(from, header).await
+    ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
+        Box::pin(self.host().begin_snapshot(from, header))
     }
 
-    async fn install_snapshot(&self, receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
-        self.host().install_snapshot(receiver).await
+    fn install_snapshot(&self, receiver: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>> {
+        Box::pin(self.host().install_snapshot(receiver))
     }
 
     fn operations(&self) -> u64 {
@@ -59,13 +63,15 @@ impl Service for Replicas {
         panic!("no store fails here: {fault}");
     }
 
-    async fn join(&self, _: JoinRequest, _: Applicant) -> base::Result<JoinReply> {
-        Err(base::Error::bad_value("no node joins in this test"))
+    fn join(&self, _: JoinRequest, _: Applicant) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(async move { Err(base::Error::bad_value("no node joins in this test")) })
     }
 
-    async fn greet(&self) -> Greeting {
-        let name = String::new();
-        Greeting { cluster_id: None, node: None, name: name.clone(), version: name, empty: false }
+    fn greet(&self) -> BoxFuture<'_, Greeting> {
+        Box::pin(async move {
+            let name = String::new();
+            Greeting { cluster_id: None, node: None, name: name.clone(), version: name, empty: false }
+        })
     }
 }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use base::{
     BootId, Clock, Code, Entropy, Error, HybridClock, Interrupt, LogIndex, MonoTime, NodeId, ShardId,
 };
 use bson::doc;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raft::eraftpb::{Entry, Message, MessageType};
 use replica::SnapshotReceiver;
@@ -92,61 +92,70 @@ impl Recorder {
     }
 }
 
-#[async_trait]
 impl Service for Recorder {
     fn receive(&self, from: NodeId, shard: ShardId, messages: Vec<Message>) {
         self.received.lock().extend(messages.into_iter().map(|message| (from, shard, message)));
     }
 
-    async fn handle(
+    fn handle(
         &self,
         from: NodeId,
         request: PeerRequest,
         interrupt: Interrupt,
-    ) -> Result<PeerReply, PeerFailure> {
-        match request {
-            PeerRequest::Status => {
-                let filler = "x".repeat(self.status_bytes.load(Ordering::Relaxed));
-                let status = doc! { "node": self.node.get(), "from": from.get(), "filler": filler };
-                Ok(PeerReply::Status(status))
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move {
+            match request {
+                PeerRequest::Status => {
+                    let filler = "x".repeat(self.status_bytes.load(Ordering::Relaxed));
+                    let status = doc! { "node": self.node.get(), "from": from.get(), "filler": filler };
+                    Ok(PeerReply::Status(status))
+                }
+                PeerRequest::ShardIndex(_) => {
+                    self.waiting.fetch_add(1, Ordering::Relaxed);
+                    let reason = interrupt.raised().await;
+                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    Err(PeerFailure::Refused { error: reason.error(), primary: None })
+                }
+                PeerRequest::CatalogIndex => {
+                    let waiting = self.waiting.fetch_add(1, Ordering::Relaxed) + 1;
+                    self.waiting_max.fetch_max(waiting, Ordering::Relaxed);
+                    self.gate
+                        .subscribe()
+                        .wait_for(|open| *open)
+                        .await
+                        .expect("the gate lives as long as this");
+                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    Ok(PeerReply::Index(LogIndex(7)))
+                }
+                PeerRequest::CatalogWrite(_)
+                | PeerRequest::ClientOperations(_)
+                | PeerRequest::Loads
+                | PeerRequest::Health
+                | PeerRequest::Report(_)
+                | PeerRequest::ReadLogs(_)
+                | PeerRequest::Copies(_)
+                | PeerRequest::OpenReadTime(_)
+                | PeerRequest::CloseShard { .. } => {
+                    panic!("a request that this service cannot do")
+                }
+                PeerRequest::Operation(_) | PeerRequest::Operations(_) | PeerRequest::HandOver { .. } => {
+                    let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
+                    Err(PeerFailure::Refused { error, primary: Some(NodeId(9)) })
+                }
             }
-            PeerRequest::ShardIndex(_) => {
-                self.waiting.fetch_add(1, Ordering::Relaxed);
-                let reason = interrupt.raised().await;
-                self.waiting.fetch_sub(1, Ordering::Relaxed);
-                Err(PeerFailure::Refused { error: reason.error(), primary: None })
-            }
-            PeerRequest::CatalogIndex => {
-                let waiting = self.waiting.fetch_add(1, Ordering::Relaxed) + 1;
-                self.waiting_max.fetch_max(waiting, Ordering::Relaxed);
-                self.gate.subscribe().wait_for(|open| *open).await.expect("the gate lives as long as this");
-                self.waiting.fetch_sub(1, Ordering::Relaxed);
-                Ok(PeerReply::Index(LogIndex(7)))
-            }
-            PeerRequest::CatalogWrite(_)
-            | PeerRequest::ClientOperations(_)
-            | PeerRequest::Loads
-            | PeerRequest::Health
-            | PeerRequest::Report(_)
-            | PeerRequest::ReadLogs(_)
-            | PeerRequest::Copies(_)
-            | PeerRequest::OpenReadTime(_)
-            | PeerRequest::CloseShard { .. } => {
-                panic!("a request that this service cannot do")
-            }
-            PeerRequest::Operation(_) | PeerRequest::Operations(_) | PeerRequest::HandOver { .. } => {
-                let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
-                Err(PeerFailure::Refused { error, primary: Some(NodeId(9)) })
-            }
-        }
+        })
     }
 
-    async fn begin_snapshot(&self, _: NodeId, _: SnapshotHeader) -> Result<SnapshotReceiver, NotInstalled> {
-        Err(NotInstalled::Damaged)
+    fn begin_snapshot(
+        &self,
+        _: NodeId,
+        _: SnapshotHeader,
+    ) -> BoxFuture<'_, Result<SnapshotReceiver, NotInstalled>> {
+        Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
-    async fn install_snapshot(&self, _: SnapshotReceiver) -> Result<Message, NotInstalled> {
-        Err(NotInstalled::Damaged)
+    fn install_snapshot(&self, _: SnapshotReceiver) -> BoxFuture<'_, Result<Message, NotInstalled>> {
+        Box::pin(async move { Err(NotInstalled::Damaged) })
     }
 
     fn operations(&self) -> u64 {
@@ -157,22 +166,26 @@ impl Service for Recorder {
         panic!("no store fails here: {fault}");
     }
 
-    async fn join(&self, request: JoinRequest, _: Applicant) -> base::Result<JoinReply> {
-        if request.cluster_name.as_deref() == Some("other") {
-            return Err(Error::new(Code::ILLEGAL_OPERATION, "this cluster has another name"));
-        }
-        let peers = [(self.node, request.peer)].into();
-        Ok(JoinReply { cluster_id: "blue".to_owned(), node: NodeId(7), peers, certificates: Vec::new() })
+    fn join(&self, request: JoinRequest, _: Applicant) -> BoxFuture<'_, base::Result<JoinReply>> {
+        Box::pin(async move {
+            if request.cluster_name.as_deref() == Some("other") {
+                return Err(Error::new(Code::ILLEGAL_OPERATION, "this cluster has another name"));
+            }
+            let peers = [(self.node, request.peer)].into();
+            Ok(JoinReply { cluster_id: "blue".to_owned(), node: NodeId(7), peers, certificates: Vec::new() })
+        })
     }
 
-    async fn greet(&self) -> Greeting {
-        Greeting {
-            cluster_id: None,
-            node: None,
-            name: format!("node {}", self.node.get()),
-            version: "0".to_owned(),
-            empty: true,
-        }
+    fn greet(&self) -> BoxFuture<'_, Greeting> {
+        Box::pin(async move {
+            Greeting {
+                cluster_id: None,
+                node: None,
+                name: format!("node {}", self.node.get()),
+                version: "0".to_owned(),
+                empty: true,
+            }
+        })
     }
 }
 

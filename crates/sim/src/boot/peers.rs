@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use base::{Code, Error, Interrupt, InterruptReason, NodeId, Timestamp};
+use futures::future::BoxFuture;
 use router::peer::{Operation, PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::sync::oneshot;
 
@@ -25,16 +25,17 @@ pub(crate) struct PeerConnections {
     pub(crate) from: NodeId,
 }
 
-#[async_trait]
 impl Peers for PeerConnections {
-    async fn call(
+    fn call(
         &self,
         to: NodeId,
         request: PeerRequest,
         timeout: Duration,
-    ) -> Result<PeerReply, PeerFailure> {
-        let answer = tokio::time::timeout(timeout, self.ask_through_gates(to, request)).await;
-        answer.unwrap_or_else(|_| Err(PeerFailure::Unreachable(format!("{to} did not answer in time"))))
+    ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>> {
+        Box::pin(async move {
+            let answer = tokio::time::timeout(timeout, self.ask_through_gates(to, request)).await;
+            answer.unwrap_or_else(|_| Err(PeerFailure::Unreachable(format!("{to} did not answer in time"))))
+        })
     }
 }
 

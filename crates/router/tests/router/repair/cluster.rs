@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use base::versions::Versions;
 use base::{
     Clock, Entropy, HybridClock, Interrupt, LogIndex, MemoryBudget, MonoTime, NodeId, ReplicaId, ShardId,
@@ -231,21 +230,22 @@ impl Transport for Process {
     }
 }
 
-#[async_trait]
 impl Peers for Process {
-    async fn call(
+    fn call(
         &self,
         to: NodeId,
         request: PeerRequest,
         limit: Duration,
-    ) -> std::result::Result<PeerReply, PeerFailure> {
-        let down = || PeerFailure::Unreachable(format!("{to} does not answer"));
-        let receiver = self.cluster.reach(self.node, to).await.ok_or_else(down)?;
-        let served =
-            receiver.router.get().ok_or_else(down)?.serve_peer(self.node, request, Interrupt::default());
-        let reply = tokio::time::timeout(limit, served).await.map_err(|_| down())?;
-        self.cluster.reach(to, self.node).await.ok_or_else(down)?;
-        reply
+    ) -> BoxFuture<'_, std::result::Result<PeerReply, PeerFailure>> {
+        Box::pin(async move {
+            let down = || PeerFailure::Unreachable(format!("{to} does not answer"));
+            let receiver = self.cluster.reach(self.node, to).await.ok_or_else(down)?;
+            let served =
+                receiver.router.get().ok_or_else(down)?.serve_peer(self.node, request, Interrupt::default());
+            let reply = tokio::time::timeout(limit, served).await.map_err(|_| down())?;
+            self.cluster.reach(to, self.node).await.ok_or_else(down)?;
+            reply
+        })
     }
 }
 
