@@ -203,3 +203,31 @@ def test_the_driver_resumes_after_a_transient_error(client, db, code, resumes):
         else:
             assert failure(lambda: take(stream, 1)) == code
     assert client.admin.command("configureFailPoint", "failGetMoreAfterCursorCheckout", mode="off")["count"] > 0
+
+
+def test_many_selective_streams_each_get_their_own_events(coll):
+    """They share what the first one learns of an event. There are more kinds of filter than a node keeps that for."""
+    fields = [f"f{number}" for number in range(10)]
+    wanted = [(field, value) for field in fields for value in (0, 1.0, Int64(2))]
+    streams = [coll.watch([{"$match": {f"fullDocument.{field}": value}}], full_document="updateLookup") for field, value in wanted]
+    documents = [{"_id": number, fields[number % 10]: [number % 3, "other"]} for number in range(60)]
+    coll.insert_many(documents)
+    coll.update_many({}, {"$set": {"seen": True}})
+    for stream, (field, value) in zip(streams, wanted, strict=True):
+        own = [document["_id"] for document in documents if value in document.get(field, [])]
+        taken = sorted((event["operationType"], event["documentKey"]["_id"]) for event in take(stream, 2 * len(own)))
+        assert taken == [(kind, key) for kind in ("insert", "update") for key in own]
+    coll.drop()
+    for stream in streams:
+        assert list(events(stream)) == []
+
+
+def test_an_event_may_exceed_a_document_by_16_kib(db):
+    large = db.create_collection("large", **IMAGES)
+    options = {"full_document": "required", "full_document_before_change": "required"}
+    large.insert_many({"_id": excess, "a": "x" * (8 * 1024 * 1024 + excess * 512)} for excess in (15, 16))
+    with large.watch(**options) as stream:
+        large.update_one({"_id": 15}, {"$set": {"b": 1}})
+        assert take(stream, 1)[0]["documentKey"]["_id"] == 15
+        large.update_one({"_id": 16}, {"$set": {"b": 1}})
+        assert failure(lambda: take(stream, 1)) == 10334

@@ -1,5 +1,7 @@
 //! One change as all streams of a scope share it, before their options and pipelines.
 
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::{CollectionId, EventPosition, Namespace};
@@ -9,10 +11,15 @@ use query::change_log::Event;
 use query::transaction::TransactionId;
 use tokio::sync::OnceCell;
 
+use super::sieve::Signature;
+
 /// The bytes of a change besides its documents: itself, and the event and the document that streams share.
-const OVERHEAD_BYTES: usize = 640;
+const OVERHEAD_BYTES: usize = 704;
 /// The largest document that streams share after one of them has looked it up.
 pub(super) const SHARED_LOOKUP_BYTES_MAX: usize = 2 * 1024;
+
+/// The signatures that a change has room for. Streams with further shapes make all their events.
+pub(super) const SIGNATURES_MAX: usize = 8;
 
 /// See the module's comment.
 pub(super) struct Change {
@@ -23,6 +30,8 @@ pub(super) struct Change {
     pub(super) plain: OnceLock<DocBuf>,
     /// The current version of an updated document. The outer `None` if that is too large to keep.
     pub(super) looked_up: OnceCell<Option<Option<DocBuf>>>,
+    /// By the slot that its window has given to their shape. Zero until a stream has made the event.
+    signatures: [AtomicU64; SIGNATURES_MAX],
 }
 
 /// What has changed.
@@ -68,7 +77,16 @@ pub(super) enum Audience {
 
 impl Change {
     pub(super) fn new(position: EventPosition, wall_ms: i64, what: What) -> Arc<Change> {
-        Arc::new(Change { position, wall_ms, what, plain: OnceLock::new(), looked_up: OnceCell::new() })
+        let (plain, looked_up) = (OnceLock::new(), OnceCell::new());
+        Arc::new(Change { position, wall_ms, what, plain, looked_up, signatures: Default::default() })
+    }
+
+    pub(super) fn signature(&self, slot: usize) -> Option<Signature> {
+        NonZeroU64::new(self.signatures[slot].load(Ordering::Relaxed)).map(Signature)
+    }
+
+    pub(super) fn set_signature(&self, slot: usize, signature: Option<Signature>) {
+        self.signatures[slot].store(signature.map_or(0, |signature| signature.0.get()), Ordering::Relaxed);
     }
 
     /// About as many bytes as it takes once streams have used it.

@@ -3,7 +3,8 @@
 //! Every shard has a log of its events, and so has the catalog. The `feed` learns from all nodes up to which time each log is
 //! closed. A `merge` reads the logs of a scope up to there, in the order of their positions, and its `timeline` follows the
 //! collections through the catalog's log. A `window` keeps the latest changes of a merge for all streams that are as far. A
-//! `stream` makes its client's events of them (`event`, `definitions`), with a `token` each.
+//! `stream` makes its client's events of them (`event`, `definitions`), with a `token` each. Its `sieve` passes over most changes
+//! that its pipeline would refuse.
 //!
 //! Always holds: a stream has every event after its start once, or fails with `ChangeStreamHistoryLost` (286). It waits out
 //! elections and reshards. No write ever waits for it.
@@ -14,6 +15,7 @@ mod event;
 mod feed;
 mod merge;
 mod options;
+mod sieve;
 mod signal;
 mod stream;
 mod timeline;

@@ -17,8 +17,9 @@ use futures::future::try_join_all;
 
 use super::change::{Audience, Change, What};
 use super::options::{Image, Options, Shown, selection};
+use super::sieve::Sieve;
 use super::token::{Kind, Place};
-use super::window::Window;
+use super::window::{Slot, Window};
 use super::{Parts, event};
 use crate::OperationContext;
 use crate::command::{Watch, array_overhead};
@@ -42,6 +43,9 @@ pub(crate) struct Stream {
     runner: Option<Runner>,
     /// The [`selection`] of its stages, if it requires images.
     selection: Option<Runner>,
+    sieve: Option<Sieve>,
+    /// That of the sieve's shape in `window`.
+    slot: Option<Arc<Slot>>,
     context: EvalContext,
     splits: bool,
     /// The first change that it has not taken from its window.
@@ -93,6 +97,8 @@ impl Stream {
             selection: [options.shown.after, options.shown.before]
                 .contains(&Image::Required)
                 .then(|| Runner::new(selection(stages))),
+            sieve: Sieve::of(stages, options.shown, context.collation()),
+            slot: None,
             context,
             splits: options.splits,
             next,
@@ -117,7 +123,10 @@ impl Stream {
         wait: Duration,
     ) -> Result<bool> {
         self.window.advance(cx, self.next, Some(goal), tokio::time::Instant::now() + wait).await?;
-        Ok(self.window.read(self.next, 1).is_none_or(|(changes, next)| !changes.is_empty() || next >= goal))
+        Ok(self
+            .window
+            .read(self.next, 1, |_| true)
+            .is_none_or(|(changes, next)| !changes.is_empty() || next >= goal))
     }
 
     /// Adds the next events to `batch`. Returns whether there may be more.
@@ -208,9 +217,8 @@ impl Stream {
     ) -> Result<bool> {
         let count = if self.shown.after == Image::Lookup { LOOKUP_SLICE_CHANGES } else { SLICE_CHANGES };
         let (changes, next) = loop {
-            self.window =
-                self.parts.windows.choose(&self.parts, self.window.scope(), Some(&self.window), self.next);
-            if let Some(read) = self.window.read(self.next, count) {
+            self.choose_window();
+            if let Some(read) = self.window.read(self.next, count, |change| self.may_show(change)) {
                 break read;
             }
         };
@@ -245,9 +253,35 @@ impl Stream {
         Ok(!changes.is_empty())
     }
 
+    fn choose_window(&mut self) {
+        let window =
+            self.parts.windows.choose(&self.parts, self.window.scope(), Some(&self.window), self.next);
+        if self.slot.is_none() || !Arc::ptr_eq(&window, &self.window) {
+            self.slot = self.sieve.as_ref().and_then(|sieve| window.slot(&sieve.shape));
+        }
+        self.window = window;
+    }
+
+    /// False if another stream has found that the event lacks a value that the stages require.
+    fn may_show(&self, change: &Change) -> bool {
+        let Some((sieve, slot)) = self.sieve.as_ref().zip(self.slot.as_ref()) else { return true };
+        change.signature(slot.number).is_none_or(|signature| sieve.passes(signature))
+    }
+
+    /// Tells the other streams of this shape what the event has. That of a definition may end them, so they all look at it.
+    fn sign(&self, change: &Change, event: &DocBuf) {
+        if let Some((sieve, slot)) = self.sieve.as_ref().zip(self.slot.as_ref())
+            && matches!(change.what, What::Document { .. })
+            && change.signature(slot.number).is_none()
+            && Arc::strong_count(slot) > 1
+        {
+            change.set_signature(slot.number, Some(sieve.shape.sign(event)));
+        }
+    }
+
     fn add_events(&mut self, change: &Change, looked_up: Option<&DocBuf>) -> Result<()> {
         let (is_shown, ends) = match &change.what {
-            What::Document { .. } => (true, false),
+            What::Document { .. } => (self.may_show(change), false),
             What::Definition(event) => (
                 event.audience == Audience::All
                     || event.audience == Audience::Expanded && self.shown.is_expanded,
@@ -256,6 +290,7 @@ impl Stream {
         };
         if is_shown && self.selects(change)? {
             let event = event::of_change(change, self.history, self.shown, looked_up)?;
+            self.sign(change, &event);
             self.add(Place::new(change.position, Kind::Event), event)?;
         }
         if ends {

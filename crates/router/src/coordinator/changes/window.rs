@@ -1,7 +1,7 @@
 //! A window: a merge with its latest changes, which all streams of a scope share that are at positions within it.
 //!
-//! The first stream that needs more drives the merge, and the others wait for its result. A stream that is elsewhere gets a window
-//! of its own, and joins the newest one when it has caught up. Always holds: a window has all changes between its two ends. It
+//! The first stream that needs more drives the merge, and the others wait for its result. A stream that is in no window gets
+//! a new one, and joins a later one when it has caught up. Always holds: a window has all changes between its two ends. It
 //! never waits for a stream, and its memory is counted.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,15 +12,18 @@ use base::{EventPosition, MonoTime, Reservation, Result, Timestamp};
 use parking_lot::Mutex;
 
 use super::Parts;
-use super::change::Change;
+use super::change::{Change, SIGNATURES_MAX};
 use super::feed::Demand;
 use super::merge::{Merge, Step};
+use super::sieve::Shape;
 use super::signal::Signal;
 use crate::OperationContext;
 use crate::command::Scope;
 
-/// The bytes of earlier changes that a window keeps while several streams use it.
-const KEPT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The bytes of earlier changes that a window keeps while several streams use it. Many take longer to have their turn.
+const KEPT_BYTES_MIN: usize = 8 * 1024 * 1024;
+const KEPT_BYTES_PER_STREAM: usize = 48 * 1024;
+const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The time between two steps with changes, for each stream of a window. Each step wakes them all.
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -28,9 +31,15 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The pause before a read is repeated that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The newest window of each scope.
+/// The windows of each scope.
 #[derive(Default)]
-pub(super) struct Windows(Mutex<BTreeMap<Scope, Weak<Window>>>);
+pub(super) struct Windows(Mutex<BTreeMap<Scope, Vec<Weak<Window>>>>);
+
+/// Where the changes of a window have their signatures of one shape, as long as a stream holds this.
+pub(super) struct Slot {
+    pub(super) number: usize,
+    shape: Shape,
+}
 
 /// See the module's comment.
 pub(super) struct Window {
@@ -51,10 +60,11 @@ struct Kept {
     memory: Reservation,
     /// When the last step has caught up with changes.
     caught_up_at: Option<MonoTime>,
+    slots: [Weak<Slot>; SIGNATURES_MAX],
 }
 
 impl Windows {
-    /// The window for a stream at a position: the newest one if that has it, else its own, else a new one.
+    /// The window for a stream at a position: the most advanced one that has it, else its own, else a new one.
     pub(super) fn choose(
         &self,
         parts: &Arc<Parts>,
@@ -63,22 +73,18 @@ impl Windows {
         position: EventPosition,
     ) -> Arc<Window> {
         let mut all = self.0.lock();
-        let newest = all.get(scope).and_then(Weak::upgrade);
-        let newest_range = newest.as_ref().map(|newest| newest.range());
-        if let Some(newest) =
-            newest.filter(|_| newest_range.as_ref().is_some_and(|range| range.contains(&position)))
-        {
-            return newest;
-        }
-        let own = own.filter(|own| *own.range().start() <= position).cloned();
-        let own = own.unwrap_or_else(|| {
-            all.retain(|_, window| window.strong_count() > 0);
-            Arc::new(Window::new(parts, scope, position))
-        });
-        if newest_range.is_none_or(|range| range.end() < own.range().end()) {
-            all.insert(scope.clone(), Arc::downgrade(&own));
-        }
-        own
+        all.get_mut(scope).into_iter().for_each(|windows| windows.retain(|window| window.strong_count() > 0));
+        // Of windows that are equally far, the oldest. So their streams gather in one.
+        let others = all.get(scope).into_iter().flatten().rev().filter_map(Weak::upgrade);
+        let having =
+            others.map(|window| (window.range(), window)).filter(|(range, _)| range.contains(&position));
+        let best = having.max_by_key(|(range, _)| *range.end()).map(|(_, window)| window);
+        best.or_else(|| own.filter(|own| *own.range().start() <= position).cloned()).unwrap_or_else(|| {
+            all.retain(|_, windows| windows.iter().any(|window| window.strong_count() > 0));
+            let new = Arc::new(Window::new(parts, scope, position));
+            all.entry(scope.clone()).or_default().push(Arc::downgrade(&new));
+            new
+        })
     }
 }
 
@@ -88,7 +94,8 @@ impl Window {
         let from = position.min(EventPosition::first_at(parts.cluster.clock.tick()));
         let merge = Merge::new(Arc::clone(parts), scope.clone(), from);
         let (next, memory) = (merge.next, parts.cluster.memory.reservation());
-        let kept = Kept { from: next, next, changes: VecDeque::new(), bytes: 0, memory, caught_up_at: None };
+        let (changes, slots) = (VecDeque::new(), Default::default());
+        let kept = Kept { from: next, next, changes, bytes: 0, memory, caught_up_at: None, slots };
         Window {
             parts: Arc::clone(parts),
             scope: scope.clone(),
@@ -108,19 +115,34 @@ impl Window {
         &self.scope
     }
 
-    /// At most `count` changes from a position on, and the position after them. `None` if the window has moved on.
+    /// The slot of a shape. `None` if other shapes have all slots.
+    pub(super) fn slot(&self, shape: &Shape) -> Option<Arc<Slot>> {
+        let mut kept = self.kept.lock();
+        if let Some(slot) = kept.slots.iter().filter_map(Weak::upgrade).find(|slot| slot.shape == *shape) {
+            return Some(slot);
+        }
+        let number = kept.slots.iter().position(|slot| slot.strong_count() == 0)?;
+        kept.changes.iter().for_each(|change| change.set_signature(number, None));
+        let slot = Arc::new(Slot { number, shape: shape.clone() });
+        kept.slots[number] = Arc::downgrade(&slot);
+        Some(slot)
+    }
+
+    /// At most `count` wanted changes from a position on, and the position of the next one. `None` if the window has moved on.
     pub(super) fn read(
         &self,
         from: EventPosition,
         count: usize,
+        is_wanted: impl Fn(&Change) -> bool,
     ) -> Option<(Vec<Arc<Change>>, EventPosition)> {
         let kept = self.kept.lock();
+        if kept.from > from {
+            return None;
+        }
         let first = kept.changes.partition_point(|change| change.position < from);
-        let next = kept
-            .changes
-            .get(first.saturating_add(count))
-            .map_or(kept.next.max(from), |change| change.position);
-        (kept.from <= from).then(|| (kept.changes.range(first..).take(count).cloned().collect(), next))
+        let mut wanted = kept.changes.range(first..).filter(|change| is_wanted(change));
+        let changes = wanted.by_ref().take(count).cloned().collect();
+        Some((changes, wanted.next().map_or(kept.next.max(from), |change| change.position)))
     }
 
     /// Waits until the window has changes after `seen`, has reached the `goal`, or the time is over. Tries at least one step, unless
@@ -215,7 +237,10 @@ impl Window {
         let mut kept = self.kept.lock();
         kept.next = merge.next;
         // A single stream has taken all earlier changes.
-        let bytes_max = if Arc::strong_count(self) > 1 { KEPT_BYTES_MAX } else { 0 };
+        let bytes_max = match Arc::strong_count(self) {
+            1 => 0,
+            streams => (streams * KEPT_BYTES_PER_STREAM).clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX),
+        };
         while kept.bytes > bytes_max
             && let Some(oldest) = kept.changes.pop_front()
         {
