@@ -18,6 +18,7 @@ pub mod clock;
 pub mod timestamp;
 pub mod hybrid_clock;
 pub mod event_position;
+pub mod stream_place;
 pub mod histogram;
 
 // The resources of an operation.
@@ -38,4 +39,5 @@ pub use interrupt::{Interrupt, InterruptReason, StepCounter};
 pub use memory::{MemoryBudget, Reservation};
 pub use namespace::Namespace;
 pub use spill::{SpillArea, SpillFile};
+pub use stream_place::HistoryId;
 pub use timestamp::Timestamp;

@@ -6,7 +6,7 @@
 //! Always holds: a record is in the entry of its command. A shard that leaves [`CollectionRecord::logging_shards`] gets a record
 //! that says so.
 
-use base::{CollectionId, EventPosition, IndexId, Namespace, ShardId, Timestamp};
+use base::{CollectionId, EventPosition, HistoryId, IndexId, Namespace, ShardId, Timestamp};
 use bson::{Document, doc};
 use bytes::Bytes;
 use document::DocBuf;
@@ -21,11 +21,6 @@ use crate::{CollectionOptions, CollectionRecord, CollectionState, IndexSpec, Ind
 const RECORD_TAG: u8 = b'e';
 /// The key of the [`LogHead`].
 pub(crate) const HEAD_KEY: &[u8] = b"f";
-
-/// Names one history of changes. Another cluster has another, and so has a recovered one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct HistoryId(pub u32);
 
 /// The state of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use base::versions::CHANGE_LOG;
-use base::{Code, CollectionId, Error, EventPosition, Namespace, Result, ShardId, Timestamp};
+use base::{Code, CollectionId, Error, EventPosition, HistoryId, Namespace, Result, ShardId, Timestamp};
 use bytes::Bytes;
 use storage::{KvBatch, KvOp};
 
 use super::{moved_on, nodes};
-use crate::log::{Definition, DefinitionChange, HEAD_KEY, HistoryId, LogHead, LogRecord};
+use crate::log::{Definition, DefinitionChange, HEAD_KEY, LogHead, LogRecord};
 use crate::record::{archive_name, encode};
 use crate::settings::CHANGE_LOG_ENABLED;
 use crate::state::{Catalog, Counters, collection_of_key, put_collection, put_counters};

@@ -1,9 +1,9 @@
 //! A change as the document that a client gets, with MongoDB's fields in MongoDB's order.
 
+use base::HistoryId;
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Result};
 use bson::Bson;
-use catalog::log::HistoryId;
 use document::value::RawElement;
 use document::{DocBuf, DocWriter, ShardKey, Value, diff};
 use query::change_log::{self, Event};
@@ -12,7 +12,7 @@ use query::transaction::TransactionId;
 use super::change::{Change, DefinitionEvent, Watched, What};
 use super::definitions::uuid;
 use super::options::{Image, Shown};
-use super::token::{Kind, Place};
+use super::token::{self, Kind, Place};
 
 /// The `uid` of a session without a user: the SHA-256 of nothing.
 const NO_USER: [u8; 32] = [
@@ -65,7 +65,7 @@ fn put_operation(
     (kind, operation): (Kind, &str),
     shown_uuid: Option<[u8; 16]>,
 ) {
-    put(out, "_id", Some(&Place::new(change.position, kind).token(history)));
+    put(out, "_id", Some(&token::of(Place::new(change.position, kind), history)));
     out.field("operationType", &Value::String(operation));
     let time =
         bson::Timestamp { time: change.position.time.seconds, increment: change.position.time.counter };
@@ -208,7 +208,7 @@ pub(super) fn split(event: &DocBuf, place: Place, history: HistoryId) -> Result<
     let fragment = |(number, group): (i32, Vec<RawElement<'_>>)| {
         let place = Place { fragment: number.unsigned_abs(), ..place };
         let mut out = DocWriter::with_capacity(FRAGMENT_HEAD_BYTES);
-        put(&mut out, "_id", Some(&place.token(history)));
+        put(&mut out, "_id", Some(&token::of(place, history)));
         out.field("splitEvent", &Value::from(&bson::bson!({ "fragment": number, "of": count })));
         group.iter().for_each(|field| out.element(field));
         Ok((place, document::pipeline::Row::Raw(finish(out)?).into_docbuf()?))

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use base::HistoryId;
 use base::{Code, Error, Namespace, Result, Timestamp};
 use bson::{Bson, Document};
-use catalog::log::HistoryId;
 use document::Value;
 use document::pipeline::{Stage, fields_of_read};
 
-use super::token::{Kind, Place};
+use super::token::{self, Kind, Place};
 use crate::command::{Scope, watch};
 
 const STAGE: &str = "$changeStream";
@@ -155,14 +155,14 @@ fn start(
             Code(40_674),
             "Only one type of resume option is allowed, but multiple were found",
         )),
-        (Some(token), ..) => match Place::parse(token)? {
+        (Some(token), ..) => match token::parse(token)? {
             (Place { kind: Kind::Invalidate, .. }, _) => Err(Error::new(
                 Code::INVALID_RESUME_TOKEN,
                 "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification. Use 'startAfter'",
             )),
             (place, history) => Ok(Start::After(place, history)),
         },
-        (_, Some(token), _) => Place::parse(token).map(|(place, history)| Start::After(place, history)),
+        (_, Some(token), _) => token::parse(token).map(|(place, history)| Start::After(place, history)),
         (None, None, at) => Ok(at.map_or(Start::Now, Start::At)),
     }
 }
@@ -236,7 +236,7 @@ fn fills_with_values(argument: &Bson) -> bool {
 
 fn token<'v>(name: &str, value: &'v Bson) -> Result<&'v Document> {
     let token = value.as_document().ok_or_else(|| wrong_type(name, value, "object"))?;
-    super::token::data(token).map(|_| token)
+    token::data(token).map(|_| token)
 }
 
 fn flag(name: &str, value: &Bson) -> Result<bool> {

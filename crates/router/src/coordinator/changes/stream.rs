@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::HistoryId;
 use base::id::CATALOG_SHARD;
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, EventPosition, Reservation, Result, StepCounter};
-use catalog::log::HistoryId;
 use document::pipeline::{Row, Runner, Stage};
 use document::{DocBuf, EvalContext, Value};
 use futures::future::try_join_all;
@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use super::change::{Audience, Change, What};
 use super::options::{Image, Options, Shown, selection};
 use super::sieve::Sieve;
-use super::token::{Kind, Place};
+use super::token::{self, Kind, Place};
 use super::window::{Slot, Window};
 use super::{Parts, event};
 use crate::OperationContext;
@@ -112,7 +112,7 @@ impl Stream {
 
     /// The `postBatchResumeToken` of the last batch.
     pub(crate) fn token(&self) -> DocBuf {
-        self.reached.token(self.history)
+        token::of(self.reached, self.history)
     }
 
     /// Waits until all shards of the scope are closed before a position, or have changes before it. Returns whether they are.
@@ -323,7 +323,7 @@ impl Stream {
                 let mut rows = Vec::new();
                 runner.push(Row::Raw(event), &self.context, &mut rows)?;
                 let Some(row) = rows.pop() else { return Ok(()) };
-                check_token(&row, &place.token(self.history))?;
+                check_token(&row, &token::of(place, self.history))?;
                 row.with_metadata(None)
             }
         };
