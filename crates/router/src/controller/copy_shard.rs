@@ -18,7 +18,7 @@ use std::time::Duration;
 use base::histogram::DurationHistogram;
 use base::{Code, CollectionId, Error, Result};
 use bytes::Bytes;
-use catalog::{Catalog, Command, Failure, Reshard, ReshardPhase, ReshardStep};
+use catalog::{Catalog, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep};
 use document::ShardKey;
 use query::copy::{Copy, Pairs, Piece, PieceSize};
 use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
@@ -385,10 +385,13 @@ impl<'a> Copier<'a> {
             .map(drop)
     }
 
-    /// The reshard in this node's copy of the catalog. `None` if it is over.
+    /// The reshard in this node's copy of the catalog. `None` if it is over, also by a drop: the source then stays until its log is
+    /// archived, which waits for this copy to end.
     fn now(&self) -> Option<Reshard> {
         let catalog = self.controller.cluster.catalog_copy();
-        let reshard = catalog.collection(self.collection)?.reshard.as_deref()?;
+        let record =
+            catalog.collection(self.collection).filter(|record| record.state == CollectionState::Active);
+        let reshard = record?.reshard.as_deref()?;
         (reshard.id == self.reshard.id).then(|| reshard.clone())
     }
 

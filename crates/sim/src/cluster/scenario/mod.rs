@@ -5,6 +5,7 @@
 
 mod commits;
 mod directories;
+mod drops;
 mod fixture;
 mod recoveries;
 mod reshards;
@@ -88,14 +89,20 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
     streams::a_router_dies_after_a_prepare_while_the_clock_is_ahead,
 ];
 
+/// No known bug is about these.
+const DROP_SCENARIOS: &[(&str, Scenario)] = scenarios![
+    drops::a_source_is_dropped_when_it_has_caught_up,
+    drops::a_source_is_dropped_when_it_is_sealed
+];
+
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
-const COUNT: usize = SCENARIOS.len() + STREAM_SCENARIOS.len();
+const COUNT: usize = SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len();
 const _: () = assert!(!COUNT.is_multiple_of(2) && !COUNT.is_multiple_of(5));
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
     let all: Vec<_> = match world.options.bug.0 {
-        None => SCENARIOS.iter().chain(STREAM_SCENARIOS).collect(),
+        None => SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(DROP_SCENARIOS).collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
         Some(_) => SCENARIOS.iter().collect(),
     };
