@@ -110,7 +110,9 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
     let seeds: Seeds = match (arguments.seed, &arguments.seeds) {
         _ if arguments.known => Box::new(known_seeds()),
         (Some(seed), _) => Box::new(seed..seed + 1),
-        (None, Some(seeds)) => Box::new(seeds.clone()),
+        (None, Some(seeds)) => {
+            Box::new(arguments.bug.as_deref().and_then(bug_seed).into_iter().chain(seeds.clone()))
+        }
         (None, None) => Box::new(0..100),
     };
     let template = template(arguments)?;
@@ -124,7 +126,9 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
             writeln!(out, "{} seeds, {} with violations", totals.runs, totals.failed)?;
         }
         if arguments.seed.is_some() || fails {
-            print(&smallest(report, template), arguments.trace, out)?;
+            // An injected bug only has to be detected, and `--faults` repeats a run as it is.
+            let is_final = expects_failure(arguments) || arguments.faults.is_some();
+            print(&if is_final { report } else { smallest(report, template) }, arguments.trace, out)?;
         }
         Ok(!(fails && expects_failure(arguments)))
     })?;

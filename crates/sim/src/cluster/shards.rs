@@ -19,6 +19,8 @@ use crate::world::World;
 
 /// Largest number of shards in a request.
 const SHARDS_MAX: u64 = 4;
+/// Most commands with short pauses. Each shard lists all its ancestors, so hundreds of reshards would take minutes to simulate.
+const QUICK_COMMANDS_MAX: u64 = 25;
 /// Timeout of a command, in milliseconds: longer than a router retries.
 const TIMEOUT_MS: u64 = 40_000;
 
@@ -60,7 +62,7 @@ pub(super) async fn change_shards(world: &Arc<World>) {
         if done >= world.options.operations / 5 && !world.is_faulting.load(Ordering::SeqCst) {
             return;
         }
-        world.pause(pause_ms).await;
+        world.pause(if done < QUICK_COMMANDS_MAX { pause_ms } else { 4_000 }).await;
         let command = random_command(world);
         let wait_ms = world.pick(&[50, 1_000, 20_000]);
         run_command(world, world.pick(&world.members()), THINGS, command, wait_ms).await;
