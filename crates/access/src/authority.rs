@@ -86,7 +86,14 @@ impl Authority {
     /// Whether all of `actions` are allowed.
     #[inline]
     pub fn allows(&self, target: Target<'_>, actions: ActionSet) -> bool {
-        self.privileges.allow(target, actions)
+        self.privileges.allow(target, actions) || self.is_restoring(target)
+    }
+
+    /// Whoever may restore a backup may do anything with the collections that a restore fills.
+    fn is_restoring(&self, target: Target<'_>) -> bool {
+        const RESTORE: ActionSet = actions("applyOps");
+        matches!(target, Target::Collection(_, name) if name.starts_with(base::namespace::RESTORE_PREFIX))
+            && self.privileges.allow(Target::Cluster, RESTORE)
     }
 
     /// The user to whom cursors and sessions of the connection belong.

@@ -13,6 +13,8 @@ use crate::{Code, Error, Result};
 pub const EXTERNAL_DATABASE: &str = "$external";
 /// What precedes the name of a time series in the name of its buckets.
 pub const BUCKETS_PREFIX: &str = "system.buckets.";
+/// How the names of the collections begin that a restore fills before it gives them their own.
+pub const RESTORE_PREFIX: &str = "tmp.restore.";
 
 /// The full name of a collection: `database.collection`. [`Namespace::new`] checks that it is valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,6 +26,11 @@ pub struct Namespace {
 }
 
 impl Namespace {
+    /// The name of the cursors of a command in `admin`.
+    pub fn of_command(command: &str) -> Namespace {
+        Namespace { database: "admin".to_owned(), collection: format!("$cmd.{command}") }
+    }
+
     /// Checks both names. Fails with `InvalidNamespace` (73).
     pub fn new(database: &str, collection: &str) -> Result<Namespace> {
         check_database(database)?;

@@ -14,7 +14,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: CHANGE_LOG };
+pub const SUPPORTED: Versions = Versions { min: 1, max: BACKUPS };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -68,6 +68,9 @@ pub const JOINT_COMMANDS: u32 = 6;
 
 /// From this version on, shards and the catalog keep change logs.
 pub const CHANGE_LOG: u32 = 6;
+
+/// From this version on, change logs obey the holds of backups, and have time series and the collations of views.
+pub const BACKUPS: u32 = 7;
 
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

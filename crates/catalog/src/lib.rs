@@ -22,6 +22,7 @@ pub mod log;
 // The catalog in memory, and the commands that change it.
 pub mod state;
 pub mod command;
+mod hold;
 mod cbor;
 
 // Where replicas belong.
@@ -34,6 +35,7 @@ mod evaluate;
 pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
 pub use command::{Command, Reply, ReshardStep, Sharding};
 pub use evaluate::NewIds;
+pub use hold::Hold;
 pub use index::{
     IndexOptions, IndexSpec, KeyKind, PartialFilter, PlaneSquare, WildcardProjection, WildcardScope,
     key_document,

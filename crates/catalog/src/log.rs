@@ -62,7 +62,7 @@ pub enum DefinitionChange {
         namespace: Namespace,
         /// Whether it existed.
         existed: bool,
-        /// `{viewOn, pipeline}`. `None` if it was dropped.
+        /// See [`ViewRecord::options`]. `None` if it was dropped.
         #[serde(with = "serde_document")]
         options: Option<DocBuf>,
     },
@@ -100,6 +100,11 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Whether change streams show its events. Those of a time series are only for backups.
+    pub fn is_watchable(&self) -> bool {
+        self.is_logged && self.options.time_series.is_none()
+    }
+
     /// That of a collection. `None` if it was dropped, or if clients do not see it.
     pub fn of(record: &CollectionRecord) -> Option<Definition> {
         let is_shown = |(spec, state): &&(IndexSpec, IndexState)| {
@@ -118,9 +123,18 @@ impl Definition {
 }
 
 impl DefinitionChange {
-    pub(crate) fn of_view(namespace: Namespace, existed: bool, now: Option<&ViewRecord>) -> DefinitionChange {
+    pub(crate) fn of_view(
+        namespace: Namespace,
+        existed: bool,
+        now: Option<&ViewRecord>,
+        version: u32,
+    ) -> DefinitionChange {
         let options = now.map(|view| {
-            let whole = DocBuf::encode(&doc! { "viewOn": &view.view_on, "pipeline": view.pipeline.clone() });
+            let mut options = view.options();
+            if version < base::versions::BACKUPS {
+                options.remove("collation");
+            }
+            let whole = DocBuf::encode(&options);
             // A pipeline near the limits of a document must not make the record unreadable.
             let whole = whole.and_then(|whole| document::validate::into_document(whole.into_bytes()));
             whole

@@ -44,6 +44,15 @@ pub struct ResolvedView {
 }
 
 impl ViewRecord {
+    /// Its options, as `create` takes them.
+    pub fn options(&self) -> bson::Document {
+        let mut options = bson::doc! { "viewOn": &self.view_on, "pipeline": self.pipeline.clone() };
+        if !self.collation.is_simple() {
+            options.insert("collation", self.collation.to_document());
+        }
+        options
+    }
+
     /// The collection or view that it reads.
     pub fn source(&self) -> Namespace {
         Namespace { database: self.namespace.database.clone(), collection: self.view_on.clone() }

@@ -33,8 +33,8 @@ mod node;
 mod backend;
 
 pub use backend::{
-    AccessBackend, Backend, ClusterBackend, CursorBackend, DefinitionBackend, ExecutionBackend,
-    MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
+    AccessBackend, Backend, BackupBackend, ClusterBackend, CursorBackend, DefinitionBackend,
+    ExecutionBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
 };
 pub use cluster::client_operations::{ClientOperations, OperationId};
 pub use cluster::retry::{aborts_transaction, ends_command};

@@ -25,8 +25,8 @@ use crate::world::process::Process;
 const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// What the newer program supports. It does the same as the older one, and only says something else.
 pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max + 1 };
-/// What the program of the previous release supports.
-const OLDER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max - 1 };
+/// What the last release without change logs supports.
+const OLDER: Versions = Versions { min: SUPPORTED.min, max: base::versions::CHANGE_LOG - 1 };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 

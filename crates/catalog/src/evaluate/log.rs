@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::versions::CHANGE_LOG;
+use base::versions::{BACKUPS, CHANGE_LOG};
 use base::{Code, CollectionId, Error, EventPosition, HistoryId, Namespace, Result, ShardId, Timestamp};
 use bytes::Bytes;
 use storage::{KvBatch, KvOp};
@@ -34,7 +34,7 @@ impl Catalog {
         let options = &record.options;
         self.keeps_logs()
             && !options.skips_change_log
-            && options.time_series.is_none()
+            && (options.time_series.is_none() || self.cluster.version >= BACKUPS)
             && !record.is_archive()
     }
 
@@ -257,6 +257,8 @@ impl Before {
                 before.log.is_complete != after.log.is_complete
                     && !before.log.is_excluded
                     && !after.log.is_excluded
+                    // Only backups read these, and see the change.
+                    && after.options.time_series.is_none()
             })
         };
         self.kept_logs != now.keeps_logs() || self.collections.iter().any(is_switched)
@@ -290,7 +292,7 @@ impl Before {
         }
         for (namespace, existed) in self.views {
             let view = now.view(&namespace).map(Arc::as_ref);
-            changes.push(DefinitionChange::of_view(namespace, existed, view));
+            changes.push(DefinitionChange::of_view(namespace, existed, view, now.cluster.version));
         }
         if let Command::DropDatabase { database, .. } = command {
             changes.push(DefinitionChange::DatabaseDropped(database.clone()));

@@ -5,7 +5,7 @@
 
 use base::{ShardId, Timestamp};
 use document::update::{Reach, Update};
-use document::{DocBuf, diff};
+use document::{DocBuf, DocWriter, Value, diff};
 use storage::Result;
 
 use crate::change_log::{Change, Event, PendingEvent, TransactionEvents};
@@ -150,6 +150,15 @@ fn updated(state: &ShardState, old: &DocBuf, new: &DocBuf, reach: &Reach<'_>) ->
 }
 
 fn of_stored(state: &ShardState, old: &DocBuf, change: Change) -> Event {
-    let key = Some(state.shard_key.document_key(old.as_raw()));
-    Event { change, key, before: state.options.keeps_images.then(|| old.clone()) }
+    let key = state.shard_key.document_key(old.as_raw());
+    let key = if state.options.time_series.is_some() { with_checksum(&key, old) } else { key };
+    Event { change, key: Some(key), before: state.options.keeps_images.then(|| old.clone()) }
+}
+
+/// Measurements may have equal keys. The CRC-32 of the old version tells a backup which one has changed.
+fn with_checksum(key: &DocBuf, old: &DocBuf) -> DocBuf {
+    let (mut out, mut fields) = (DocWriter::with_capacity(key.bytes().len() + 16), key.as_raw().iter());
+    std::iter::from_fn(|| fields.next_element()).for_each(|field| out.element(&field));
+    out.field("$crc", &Value::Int64(crc32fast::hash(old.bytes()).into()));
+    out.finish().expect("the key has the names and the values of a document")
 }

@@ -7,6 +7,7 @@
 //! again for each signature that the router is `Sync`, which was four fifths of the time to check this crate.
 
 mod access;
+mod backup;
 mod cluster;
 mod cursors;
 mod definitions;
@@ -18,6 +19,7 @@ mod transactions;
 mod writes;
 
 pub use access::AccessBackend;
+pub use backup::BackupBackend;
 pub use cluster::ClusterBackend;
 pub use cursors::CursorBackend;
 pub use definitions::DefinitionBackend;
@@ -39,6 +41,7 @@ pub trait Backend:
     + ShardingBackend
     + ClusterBackend
     + AccessBackend
+    + BackupBackend
     + MonitoringBackend
 {
 }
@@ -53,6 +56,7 @@ impl<T> Backend for T where
         + ShardingBackend
         + ClusterBackend
         + AccessBackend
+        + BackupBackend
         + MonitoringBackend
 {
 }

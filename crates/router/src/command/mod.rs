@@ -22,7 +22,7 @@ pub use query::write::{UpdateSpec, UpdateStatement, WriteStatement};
 
 pub use self::joint::{JointCommand, JointOutcome, JointReply, JointWork, Match};
 pub use self::seek::{SeekCommand, SeekReply};
-pub use self::watch::{ChangeMetrics, Scope, StreamStatus, Watch};
+pub use self::watch::{BackupStatus, ChangeMetrics, Scope, StreamStatus, Watch};
 pub use crate::context::{Found, OperationContext, ReadMode, ReadPreference, ReadSource};
 
 /// `insert`, `update` or `delete`.

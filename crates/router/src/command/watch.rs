@@ -16,6 +16,8 @@ pub enum Scope {
     Database(String),
     /// The collections of all databases.
     Cluster,
+    /// What a backup needs: also the collections of the system and time series. Its events are raw.
+    Everything,
 }
 
 impl Scope {
@@ -23,8 +25,14 @@ impl Scope {
     pub fn includes(&self, namespace: &Namespace) -> bool {
         match self {
             Scope::Collection(own) => own == namespace,
+            Scope::Everything => true,
             _ => self.includes_database(&namespace.database) && !namespace.collection.starts_with("system."),
         }
+    }
+
+    /// Whether it has the events of a collection with a complete log.
+    pub(crate) fn shows(&self, namespace: &Namespace, options: &catalog::CollectionOptions) -> bool {
+        self.includes(namespace) && (options.time_series.is_none() || *self == Scope::Everything)
     }
 
     /// Whether it includes a database as a whole.
@@ -33,6 +41,7 @@ impl Scope {
             Scope::Collection(_) => false,
             Scope::Database(own) => own == database,
             Scope::Cluster => !is_internal(database),
+            Scope::Everything => true,
         }
     }
 }
@@ -48,6 +57,7 @@ impl fmt::Display for Scope {
             Scope::Collection(namespace) => namespace.fmt(f),
             Scope::Database(database) => write!(f, "{database}.*"),
             Scope::Cluster => f.write_str("*.*"),
+            Scope::Everything => f.write_str("backup"),
         }
     }
 }
@@ -90,6 +100,8 @@ pub struct ChangeMetrics {
     pub events_sent: u64,
     /// The streams of these clients.
     pub streams: Vec<StreamStatus>,
+    /// The backups of the cluster.
+    pub backups: Vec<BackupStatus>,
 }
 
 /// One open change stream.
@@ -101,4 +113,44 @@ pub struct StreamStatus {
     pub scope: Scope,
     /// How far it is behind the node's clock, in milliseconds.
     pub lag_ms: u64,
+}
+
+/// One backup, as it has last reported to the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// Where its files are.
+    pub location: String,
+    /// Its newest moment that can be restored, and the age of that in milliseconds.
+    pub restorable: Option<(Timestamp, u64)>,
+    /// The milliseconds since its last report.
+    pub silence_ms: u64,
+    /// Whether it is meant to run all the time.
+    pub follows: bool,
+    /// Whether it is meant to, and does not.
+    pub has_stopped: bool,
+}
+
+impl BackupStatus {
+    /// Those of all backups.
+    pub(crate) fn all(catalog: &catalog::Catalog, now: Timestamp) -> Vec<BackupStatus> {
+        let age_ms = |time: Timestamp| u64::try_from(now.millis() - time.millis()).unwrap_or(0);
+        let status = |hold: catalog::Hold| BackupStatus {
+            restorable: hold.restorable.map(|time| (time, age_ms(time))),
+            silence_ms: age_ms(hold.renewed),
+            follows: hold.follows,
+            has_stopped: hold.has_stopped(now),
+            location: hold.location,
+        };
+        catalog.holds().map(status).collect()
+    }
+
+    /// As `psdbHealth` shows it.
+    pub(crate) fn describe(&self) -> bson::Document {
+        bson::doc! {
+            "location": &self.location,
+            "state": if self.has_stopped { "stopped" } else if self.follows { "following" } else { "single" },
+            "newestRestorable": self.restorable.map(|(time, _)| bson::DateTime::from_millis(time.millis())),
+            "ageSeconds": self.restorable.map(|(_, age_ms)| (age_ms / 1000).cast_signed()),
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Switches the change logs of collections on and off, and keeps them within their limits of age and size.
 //!
 //! The primary of a shard trims its log. A node whose logs are too large together asks the primaries of the largest ones. Always
-//! holds: no reader keeps a record from being removed, and trimming by age seldom wakes a shard.
+//! holds: only a backup keeps a record beyond its age, nothing keeps one beyond the limits of size, and trimming by age seldom wakes a shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use query::change_log::{self, TrimLimits};
 use super::Controller;
 use super::expiry_clock::ExpiryClock;
 use crate::cluster::resolve::Place;
-use crate::command::ChangeMetrics;
+use crate::command::{BackupStatus, ChangeMetrics};
 use crate::context::offload;
 use crate::peer::Operation;
 use crate::{OperationContext, ShardHandle};
@@ -98,7 +98,7 @@ impl Controller {
     /// The logs of this node as of its last round, without streams.
     pub(crate) fn log_metrics(&self) -> ChangeMetrics {
         let (catalog, replicas) = (self.cluster.catalog_copy(), self.log_sizes.replicas.lock());
-        let retained = Timestamp::from_millis(self.cluster.clock.wall_ms() - retention_ms(&catalog));
+        let retained = Timestamp::from_millis(kept_after_ms(&catalog, self.cluster.clock.wall_ms()));
         let begun = catalog.log_head().filter(|_| catalog.keeps_logs());
         let trimmed = begun.map_or_else(|| self.cluster.clock.now(), |head| head.trimmed.max(retained));
         ChangeMetrics {
@@ -107,6 +107,7 @@ impl Controller {
                 + catalog.log_head().map_or(0, |head| head.bytes),
             log_bytes_max: self.node_bytes_max(&catalog),
             oldest_usable: replicas.values().map(|logs| logs.trimmed).fold(trimmed, Timestamp::max),
+            backups: BackupStatus::all(&catalog, self.cluster.clock.now()),
             ..ChangeMetrics::default()
         }
     }
@@ -124,9 +125,9 @@ impl Controller {
     }
 
     async fn trim_logs(self: &Arc<Self>, catalog: &Catalog, now_ms: i64) {
-        let retention_ms = retention_ms(catalog);
-        let until = Timestamp::from_millis(now_ms - retention_ms);
-        let overdue = Timestamp::from_millis(now_ms - retention_ms - (retention_ms / 8).min(OVERDUE_MS_MAX));
+        let until_ms = kept_after_ms(catalog, now_ms);
+        let until = Timestamp::from_millis(until_ms);
+        let overdue = Timestamp::from_millis(until_ms - (retention_ms(catalog) / 8).min(OVERDUE_MS_MAX));
         let replicas = self.measure_logs().await;
         let share =
             share_of(replicas.iter().map(|(_, logs)| logs.bytes).collect(), self.node_bytes_max(catalog));
@@ -204,6 +205,12 @@ impl Controller {
             bytes => bytes,
         }
     }
+}
+
+/// The time after which records are kept, as far as their age decides.
+fn kept_after_ms(catalog: &Catalog, now_ms: i64) -> i64 {
+    let held = catalog.held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1);
+    held.min(now_ms - retention_ms(catalog))
 }
 
 fn retention_ms(catalog: &Catalog) -> i64 {

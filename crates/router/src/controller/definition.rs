@@ -452,7 +452,7 @@ impl Controller {
 }
 
 /// Fails with `InvalidNamespace` (73) for names of system collections that clients cannot create in MongoDB.
-fn check_system_name(namespace: &Namespace) -> Result<()> {
+pub(super) fn check_system_name(namespace: &Namespace) -> Result<()> {
     const ALLOWED: [&str; 7] = ["backup_users", "js", "keys", "roles", "sessions", "users", "version"];
     match namespace.collection.strip_prefix("system.") {
         Some(name) if !ALLOWED.contains(&name) => {

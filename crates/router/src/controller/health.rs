@@ -26,6 +26,7 @@ use super::Controller;
 use super::status::number;
 use crate::OperationContext;
 use crate::cluster::survey::{self, ANSWER_TIMEOUT};
+use crate::command::BackupStatus;
 use crate::command::config_database::number_of_hash;
 use crate::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
 
@@ -139,7 +140,9 @@ impl Controller {
                 picture.add(record, reply, outage, sightings);
             }
             picture.confirm(held.as_ref());
-            let mut reply = verdict::of(&picture, sightings);
+            let backups = BackupStatus::all(&catalog, self.cluster.clock.now());
+            let mut reply = verdict::of(&picture, &backups, sightings);
+            reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
             reply.insert("tasks", tasks::of(&picture, sightings));
             reply
         };

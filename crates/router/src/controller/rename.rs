@@ -29,6 +29,7 @@ impl Controller {
         check_not_catalog_view(&command.to)?;
         check_not_buckets(&command.from)?;
         check_not_buckets(&command.to)?;
+        super::definition::check_system_name(&command.to)?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
         loop {
@@ -74,7 +75,8 @@ fn rename(catalog: &Catalog, command: &RenameCommand, token: u64) -> Result<Comm
     let missing =
         || Error::new(Code::NAMESPACE_NOT_FOUND, format!("Source collection {from} does not exist"));
     let record = catalog.find(from).ok_or_else(missing)?;
-    let permits_series = *target == RenameTarget::Replace;
+    let permits_series =
+        *target == RenameTarget::Replace || from.collection.starts_with(base::namespace::RESTORE_PREFIX);
     if record.options.time_series.is_some() && !permits_series {
         let message = format!("{from} is a time series collection, which cannot be renamed");
         return Err(Error::new(Code::COMMAND_NOT_SUPPORTED_ON_VIEW, message));

@@ -17,6 +17,7 @@
 pub(crate) mod advice;
 pub(crate) mod aggregate;
 mod at_time;
+mod backup;
 mod catalog_views;
 pub(crate) mod changes;
 mod cursors;

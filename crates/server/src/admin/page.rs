@@ -463,6 +463,18 @@ fn changes(out: &mut Exposition, changes: &ChangeMetrics) {
         "Events that change streams have sent to clients.",
         number(changes.events_sent),
     );
+    let newest = changes.backups.iter().filter_map(|backup| backup.restorable).max();
+    out.gauge(
+        "psdb_backup_newest_time_seconds",
+        "Newest moment that a backup can restore, in seconds since the Unix epoch; 0 without one.",
+        newest.map_or(0.0, |(time, _)| time.millis() as f64 / 1000.0),
+    );
+    let stopped = changes.backups.iter().filter(|backup| backup.has_stopped).count();
+    out.gauge(
+        "psdb_backups_stopped",
+        "Continuous backups that have not reported for a minute.",
+        size(stopped),
+    );
 }
 
 fn cluster(out: &mut Exposition, host: &Host, running: &Running) {

@@ -56,8 +56,12 @@ fn check(call: &Call<'_>, authority: &Authority) -> Result<Option<Vec<Namespace>
 }
 
 /// Whether the user may read everything that a view reads, if the command creates or changes one. Whoever may read the
-/// view needs no right to that.
+/// view needs no right to that. Neither does whoever may restore a backup, who can make any user anyway.
 pub(crate) fn view(call: &Call<'_>, authority: &Authority) -> bool {
+    const RESTORE: ActionSet = actions("applyOps");
+    if authority.allows(Target::Cluster, RESTORE) {
+        return true;
+    }
     let (written, read) = (ActionSet::EMPTY, RefCell::default());
     let check = PipelineCheck { authority, database: call.database, written, read };
     let input = call.fields.str("viewOn").map(|view_on| (call.database, view_on));
@@ -74,6 +78,13 @@ pub(crate) fn may_watch(authority: &Authority, scope: &Scope) -> bool {
         Scope::Database(database) => Target::Database(database),
         // Only privileges on all databases cover one without a name.
         Scope::Cluster => Target::Database(""),
+        // What the role `backup` has. A backup has all documents and all credentials.
+        Scope::Everything => {
+            const NOTE: ActionSet = actions("appendOplogNote");
+            let read = [Target::Database(""), Target::Collection("admin", "system.users")];
+            return authority.allows(Target::Cluster, NOTE)
+                && read.iter().all(|target| authority.allows(*target, FIND));
+        }
     };
     authority.allows(target, CHANGE_STREAM)
 }

@@ -11,6 +11,7 @@ mod indexes;
 mod reads;
 mod sessions;
 mod users;
+mod backups;
 pub(crate) mod writes;
 
 mod rules;

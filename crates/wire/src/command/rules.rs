@@ -56,8 +56,9 @@ pub(crate) fn rename_collection(call: &Call<'_>, authority: &Authority) -> Resul
     if drops && !authority.allows(to, DROP_COLLECTION) {
         return Ok(false);
     }
-    if let (Target::Collection(database, _), Target::Collection(other, _)) = (from, to)
+    if let (Target::Collection(database, _), Target::Collection(other, name)) = (from, to)
         && database == other
+        && !name.starts_with("system.")
         && authority.allows(Target::Database(database), RENAME_SAME_DATABASE)
         && (authority.allows(from, FIND) || !authority.allows(to, FIND))
     {
@@ -180,6 +181,11 @@ pub(crate) fn may_kill_any_cursor(authority: &Authority, namespace: &str) -> boo
     let (database, collection) = namespace.split_once('.').unwrap_or((namespace, ""));
     authority.allows(Target::Cluster, KILL_ANY_CURSOR)
         || authority.allows(Target::Collection(database, collection), KILL_ANY_CURSOR)
+}
+
+/// The commands of a backup.
+pub(crate) fn back_up(_: &Call<'_>, authority: &Authority) -> Result<bool> {
+    Ok(pipeline::may_watch(authority, &router::command::Scope::Everything))
 }
 
 /// `currentOp`: users can list their own operations.

@@ -3,7 +3,9 @@
 use base::{Code, Error, Result};
 use document::{RawDoc, Value};
 
-use super::{cluster, collections, diagnostics, indexes, reads, sessions, unsupported, users, writes};
+use super::{
+    backups, cluster, collections, diagnostics, indexes, reads, sessions, unsupported, users, writes,
+};
 use crate::call::Spec;
 use crate::fields::Field;
 use crate::metrics::CommandCounts;
@@ -97,13 +99,18 @@ pub(crate) static TABLE: &[&Spec] = &[
     &reads::plan_cache::SET_FILTER,
     &diagnostics::profile::SPEC,
     &cluster::psdb_balancer::SPEC,
+    &backups::reads::CHANGES,
+    &backups::reads::DEFINITIONS,
     &diagnostics::psdb_health::SPEC,
+    &backups::hold::SPEC,
     &diagnostics::psdb_log::SPEC,
     &diagnostics::psdb_metrics::SPEC,
     &cluster::psdb_move::SPEC,
     &cluster::psdb_node::SPEC,
     &diagnostics::psdb_operations::SPEC,
     &cluster::psdb_reshard::SPEC,
+    &backups::restore_access::SPEC,
+    &backups::reads::SCAN,
     &cluster::psdb_scrub::SPEC,
     &diagnostics::psdb_slow_queries::SPEC,
     &cluster::psdb_status::SPEC,

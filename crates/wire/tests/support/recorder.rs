@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use router::command::*;
 use router::read_time::ReadAt;
 use router::{
-    AccessBackend, ClusterBackend, CursorBackend, DefinitionBackend, ExecutionBackend, MonitoringBackend,
-    ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
+    AccessBackend, BackupBackend, ClusterBackend, CursorBackend, DefinitionBackend, ExecutionBackend,
+    MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
 };
 use router::{
     ClientRequest, CursorMetrics, ExpiryMetrics, NodeProgress, OpenTransaction, QueryMetrics,
@@ -799,6 +799,58 @@ impl AccessBackend for Recorder {
 
     fn change_trust(&self, change: catalog::TrustChange) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { self.record(&OperationContext::default(), format!("change_trust {change:?}")) })
+    }
+}
+
+impl BackupBackend for Recorder {
+    fn definitions<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        is_whole: bool,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        self.record_cursor(cx, format!("definitions {is_whole}"))
+    }
+
+    fn scan<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        collection: base::CollectionId,
+        after: Option<Bson>,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        self.record_cursor(cx, format!("scan {collection} {after:?}"))
+    }
+
+    fn changes<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        after: Option<String>,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        self.record_cursor(cx, format!("changes {after:?}"))
+    }
+
+    fn hold(&self, hold: catalog::Hold) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(
+            async move { self.record(&OperationContext::default(), format!("hold {hold:?}")).map(|()| 1) },
+        )
+    }
+
+    fn forget_backups<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(
+            async move { self.record(&OperationContext::default(), format!("forget_backups {location}")) },
+        )
+    }
+}
+
+impl Recorder {
+    fn record_cursor<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        call: String,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Box::pin(async move {
+            self.record(cx, call)?;
+            self.cursor_over(cx, Namespace::of_command("backup"), Vec::new(), None).await
+        })
     }
 }
 

@@ -11,9 +11,12 @@ use base::id::CATALOG_SHARD;
 use bson::{Bson, Document, doc};
 
 use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
+use crate::command::BackupStatus;
 
 /// A group without a leader is critical after this time. Elections are much shorter.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// A continuous backup whose newest moment is older is behind.
+const BACKUP_AGE_MS_MAX: u64 = 5 * 60 * 1000;
 /// Most names in a sentence.
 const NAMES_MAX: usize = 4;
 
@@ -37,7 +40,7 @@ struct Affected {
 }
 
 /// `level`, `summary` and `problems` of `psdbHealth`.
-pub(super) fn of(picture: &Picture<'_>, sightings: &mut Sightings) -> Document {
+pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mut Sightings) -> Document {
     let found = [
         without_quorum(picture, sightings),
         silent_nodes(picture),
@@ -47,6 +50,7 @@ pub(super) fn of(picture: &Picture<'_>, sightings: &mut Sightings) -> Document {
         damaged(picture),
         differing(picture, sightings),
         degraded(picture, sightings),
+        late_backup(backups),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
         found.into_iter().flatten().partition(|problem| problem.is_critical);
@@ -260,6 +264,30 @@ fn full_disks(picture: &Picture<'_>) -> Option<Problem> {
         what: format!("The disk is nearly full on {}{consequence}", names(&full)),
         duration,
         advice: "Free some space, drop collections or indexes, or add a node.".to_owned(),
+        command: None,
+    })
+}
+
+/// A continuous backup that has stopped, or that runs and gets no further.
+fn late_backup(backups: &[BackupStatus]) -> Option<Problem> {
+    let age_ms = |backup: &BackupStatus| backup.restorable.map_or(0, |(_, age_ms)| age_ms);
+    let behind = || backups.iter().find(|backup| backup.follows && age_ms(backup) > BACKUP_AGE_MS_MAX);
+    let backup = backups.iter().find(|backup| backup.has_stopped).or_else(behind)?;
+    let (what, since_ms, advice) = match backup.has_stopped {
+        true => (
+            "has stopped",
+            backup.silence_ms,
+            "Start `psdb backup create --follow` again. If the backup is no longer wanted, run `psdb backup forget` with its location.",
+        ),
+        false => {
+            ("is behind", age_ms(backup), "Its messages and `psdb backup list` say what it is waiting for.")
+        }
+    };
+    Some(Problem {
+        is_critical: false,
+        what: format!("The backup to {} {what}", backup.location),
+        duration: Duration::from_millis(since_ms),
+        advice: advice.to_owned(),
         command: None,
     })
 }

@@ -36,8 +36,14 @@ pub(super) struct Change {
 
 /// What has changed.
 pub(super) enum What {
-    Document { collection: Arc<Watched>, event: Event, transaction: Option<TransactionId> },
+    Document {
+        collection: Arc<Watched>,
+        event: Event,
+        transaction: Option<TransactionId>,
+    },
     Definition(Box<DefinitionEvent>),
+    /// A change of the catalog, as a backup gets it.
+    Raw(DocBuf),
 }
 
 /// A collection, with the name that it had at the time of an event.
@@ -97,6 +103,7 @@ impl Change {
                 OVERHEAD_BYTES + 2 * event.size_bytes() + if is_update { SHARED_LOOKUP_BYTES_MAX } else { 0 }
             }
             What::Definition(_) => 4 * OVERHEAD_BYTES,
+            What::Raw(record) => OVERHEAD_BYTES + record.bytes().len(),
         }
     }
 }

@@ -26,9 +26,9 @@ pub(super) fn events_in(scope: &Scope, changes: &[DefinitionChange]) -> Vec<(u64
         match change {
             DefinitionChange::Collection { before, after, is_rewritten } => {
                 match (before.as_deref(), after.as_deref()) {
-                    (None, Some(new)) if new.is_logged => add_creation(new, &mut all),
+                    (None, Some(new)) if new.is_watchable() => add_creation(new, &mut all),
                     // The rename that has replaced it says so.
-                    (Some(old), None) if old.is_logged && !renamed.contains(&&old.namespace) => {
+                    (Some(old), None) if old.is_watchable() && !renamed.contains(&&old.namespace) => {
                         all.push(made("drop", old))
                     }
                     (Some(old), Some(new)) => add_changes(old, new, *is_rewritten, changes, &mut all),
@@ -148,14 +148,14 @@ fn add_changes(
 ) {
     if old.namespace != new.namespace {
         all.extend(renamed(old, new, record));
-    } else if is_rewritten || old.is_logged != new.is_logged {
+    } else if is_rewritten || old.is_watchable() != new.is_watchable() {
         let first = all.len();
-        all.extend(old.is_logged.then(|| made("drop", old)));
-        if new.is_logged {
+        all.extend(old.is_watchable().then(|| made("drop", old)));
+        if new.is_watchable() {
             add_creation(new, all);
         }
         all.iter_mut().skip(first).take(1).for_each(|made| made.is_break = true);
-    } else if new.is_logged {
+    } else if new.is_watchable() {
         add_index_changes(old, new, all);
         if old.options != new.options {
             all.push(modified(old, new, changed_options(&old.options, &new.options), None));
@@ -181,8 +181,8 @@ fn renamed(old: &Definition, new: &Definition, record: &[DefinitionChange]) -> O
         }
         _ => None,
     });
-    if !new.is_logged {
-        return replaced.filter(|target| target.is_logged).map(|target| made("drop", target));
+    if !new.is_watchable() {
+        return replaced.filter(|target| target.is_watchable()).map(|target| made("drop", target));
     }
     let mut description = doc! { "to": { "db": &new.namespace.database, "coll": &new.namespace.collection } };
     description.extend(replaced.map(|target| ("dropTarget".to_owned(), uuid(target.uuid))));

@@ -37,6 +37,7 @@ pub(super) fn of_change(
             of_document(change, history, shown, (collection, event, *transaction), looked_up)
         }
         What::Definition(event) => of_definition(change, history, shown, event),
+        What::Raw(record) => Ok(record.clone()),
     };
     let is_plain = match &change.what {
         What::Document { event: Event { change: change_log::Change::Insert(_), .. }, .. } => {

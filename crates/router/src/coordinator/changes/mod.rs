@@ -15,6 +15,7 @@ mod event;
 mod feed;
 mod merge;
 mod options;
+pub(super) mod raw;
 mod sieve;
 mod signal;
 mod stream;
@@ -86,12 +87,43 @@ impl Coordinator {
         cx: &'a OperationContext,
         command: AggregateCommand,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        // A stream finds documents, and a find on a view aggregates. The compiler needs minutes for such a cycle of future types.
-        self.open_stream(cx, command).boxed()
+        // Boxed, because a stream finds documents, and a find on a view aggregates.
+        Box::pin(async move { self.open_stream(cx, self.parse_stream(cx, &command)?, &command).await })
     }
 
-    async fn open_stream(&self, cx: &OperationContext, command: AggregateCommand) -> Result<CursorReply> {
-        let (options, stages, context) = self.parse_stream(cx, &command)?;
+    /// See [`crate::BackupBackend::changes`].
+    pub(crate) async fn watch_everything(
+        &self,
+        cx: &OperationContext,
+        after: Option<String>,
+    ) -> Result<CursorReply> {
+        self.cluster.catalog_copy().check_backups()?;
+        let start = after.as_deref().map(Place::parse).transpose()?;
+        let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
+        let options = Options {
+            scope: Scope::Everything,
+            start,
+            shown: Default::default(),
+            stages: Vec::new(),
+            splits: false,
+        };
+        let namespace = base::Namespace::of_command("psdbChanges");
+        let command = AggregateCommand {
+            namespace,
+            pipeline: Vec::new(),
+            read: ReadSpec::default(),
+            batch_size: Some(0),
+        };
+        let context = self.cluster.read_context(cx, None, &command.read);
+        self.open_stream(cx, (options, Vec::new(), context), &command).boxed().await
+    }
+
+    async fn open_stream(
+        &self,
+        cx: &OperationContext,
+        (options, stages, context): (Options, Vec<document::pipeline::Stage>, document::EvalContext),
+        command: &AggregateCommand,
+    ) -> Result<CursorReply> {
         let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, &options.scope)).await;
         let (head, now) = prepared.map_err(|_| self.not_available(cx, &options.scope))??;

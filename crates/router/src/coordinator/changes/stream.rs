@@ -20,9 +20,9 @@ use super::options::{Image, Options, Shown, selection};
 use super::sieve::Sieve;
 use super::token::{self, Kind, Place};
 use super::window::{Slot, Window};
-use super::{Parts, event};
+use super::{Parts, event, raw};
 use crate::OperationContext;
-use crate::command::{Watch, array_overhead};
+use crate::command::{Scope, Watch, array_overhead};
 use crate::coordinator::Coordinator;
 use crate::coordinator::gather::BatchSize;
 
@@ -174,7 +174,7 @@ impl Stream {
             has_advanced = true;
         }
         if self.ready.is_empty() {
-            self.pass_examined(batch.is_empty());
+            self.pass_examined(batch.is_empty() || self.watch.scope == Scope::Everything);
         }
         self.watch.reach(self.reached.position.time);
         self.parts.events_sent.fetch_add(batch.len() as u64, Ordering::Relaxed);
@@ -182,13 +182,11 @@ impl Stream {
         Ok(self.end.is_none() || !self.ready.is_empty())
     }
 
-    /// Moves the token over what the client does not get. After events, it stays at the last one.
-    fn pass_examined(&mut self, is_batch_empty: bool) {
+    /// Moves the token over what the client does not get. After events, it stays at the last one, except for a backup.
+    fn pass_examined(&mut self, may_move: bool) {
         match self.end {
             Some(end) => self.reached = end,
-            None if is_batch_empty => {
-                self.reached = self.reached.max(Place::new(self.next, Kind::HighWaterMark))
-            }
+            None if may_move => self.reached = self.reached.max(Place::new(self.next, Kind::HighWaterMark)),
             None => {}
         }
     }
@@ -281,6 +279,14 @@ impl Stream {
 
     fn add_events(&mut self, change: &Change, looked_up: Option<&DocBuf>) -> Result<()> {
         let (is_shown, ends) = match &change.what {
+            What::Document { collection, event, .. } if self.watch.scope == Scope::Everything => {
+                self.add_raw(change, raw::of_event(change.position, collection, event));
+                return Ok(());
+            }
+            What::Raw(record) => {
+                self.add_raw(change, record.clone());
+                return Ok(());
+            }
             What::Document { .. } => (self.may_show(change), false),
             What::Definition(event) => (
                 event.audience == Audience::All
@@ -299,6 +305,11 @@ impl Stream {
             self.end = Some(place);
         }
         Ok(())
+    }
+
+    fn add_raw(&mut self, change: &Change, record: DocBuf) {
+        let place = Place::new(change.position, Kind::Event);
+        self.ready.extend((place > self.reached).then_some((place, record)));
     }
 
     /// Whether the event may pass the stages. One that cannot must not fail the stream for a missing image.

@@ -11,14 +11,15 @@ use base::id::CATALOG_SHARD;
 use base::{CollectionId, EventPosition, LogIndex, Result, ShardId, Timestamp};
 use catalog::Catalog;
 use catalog::log::{Definition, DefinitionChange, LogRecord};
+use document::DocBuf;
 use query::Failure;
 use query::change_log::history_lost;
 use replica::CatalogHandle;
 use storage::{Direction, View};
 
 use super::change::{Change, Watched, What};
-use super::definitions;
 use super::feed::Subscription;
+use super::{definitions, raw};
 use crate::command::Scope;
 
 /// See the module's comment.
@@ -87,7 +88,8 @@ impl Timeline {
         };
         let watched = |record: &&Arc<catalog::CollectionRecord>| {
             let (id, uuid, namespace) = (record.id, record.uuid, record.namespace.clone());
-            record.log.is_complete.then(|| (id, Arc::new(Watched { id, uuid, namespace })))
+            (record.log.is_complete && scope.shows(&namespace, &record.options))
+                .then(|| (id, Arc::new(Watched { id, uuid, namespace })))
         };
         let collections = records.iter().filter_map(watched).collect();
         let (ahead, ended) = (VecDeque::new(), BTreeMap::new());
@@ -162,8 +164,9 @@ impl Timeline {
 
     /// Returns whether the collection is watched.
     fn set(&mut self, id: CollectionId, definition: Option<&Definition>) -> bool {
-        let watched = definition
-            .filter(|definition| definition.is_logged && self.scope.includes(&definition.namespace));
+        let watched = definition.filter(|definition| {
+            definition.is_logged && self.scope.shows(&definition.namespace, &definition.options)
+        });
         match watched {
             Some(Definition { uuid, namespace, .. }) => self
                 .collections
@@ -200,10 +203,17 @@ impl Timeline {
             }
         }
         self.ahead.pop_front();
-        let change = |(number, event)| {
-            Change::new(EventPosition { number, ..at }, record.wall_ms, What::Definition(Box::new(event)))
+        let change = |number, what| Change::new(EventPosition { number, ..at }, record.wall_ms, what);
+        let changes = if self.scope == Scope::Everything {
+            let raw = |(number, made)| {
+                let record = raw::of_change(EventPosition { number, ..at }, made)?;
+                Some(DocBuf::encode(&record).map(|record| change(number, What::Raw(record))))
+            };
+            (0..).zip(&record.changes).filter_map(raw).collect::<Result<_>>()?
+        } else {
+            let events = definitions::events_in(&self.scope, &record.changes).into_iter();
+            events.map(|(number, event)| change(number, What::Definition(Box::new(event)))).collect()
         };
-        let changes = definitions::events_in(&self.scope, &record.changes).into_iter().map(change).collect();
         Ok((changes, EventPosition { shard: CATALOG_SHARD, command: at.command.saturating_add(1), ..at }))
     }
 }

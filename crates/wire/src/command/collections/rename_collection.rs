@@ -1,7 +1,7 @@
 //! `renameCollection`: gives a collection another name, in the same database or in another one.
 
 use base::limits::NAMESPACE_BYTES_MAX;
-use base::namespace::check_database;
+use base::namespace::{RESTORE_PREFIX, check_database};
 use base::{Code, Error, Namespace, Result};
 use bson::doc;
 use document::Value;
@@ -55,7 +55,11 @@ fn parse(call: &Call<'_>) -> Result<RenameCommand> {
             return Err(crate::fields::wrong_type(SPEC.name, SPEC.name, other.kind(), Accepts::String));
         }
     };
-    let to = renamable(call.fields.str("to").unwrap_or_default())?;
+    let to = call.fields.str("to").unwrap_or_default();
+    // Clients can create some collections of the system, so a backup has them.
+    let is_restored = from.collection.starts_with(RESTORE_PREFIX)
+        && to.split_once('.').is_some_and(|(_, name)| name.starts_with("system."));
+    let to = if is_restored { Namespace::parse(to)? } else { renamable(to)? };
     if from == to {
         return Err(Error::new(Code::ILLEGAL_OPERATION, "Can't rename a collection to itself"));
     }

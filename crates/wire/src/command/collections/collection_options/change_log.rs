@@ -30,8 +30,8 @@ impl LogFields {
 
     /// The options after the command. Fails with `InvalidOptions` (72) if the collection cannot have them.
     pub(crate) fn apply(&self, mut options: CollectionOptions) -> Result<CollectionOptions> {
-        if options.time_series.is_some() && (self.keeps_images.is_some() || self.keeps_log == Some(true)) {
-            return Err(Error::new(Code::INVALID_OPTIONS, "a time series collection has no change log"));
+        if options.time_series.is_some() && self.keeps_images.is_some() {
+            return Err(Error::new(Code::INVALID_OPTIONS, "a time series collection has no change streams"));
         }
         options.keeps_images = self.keeps_images.unwrap_or(options.keeps_images);
         options.skips_change_log = self.keeps_log.map_or(options.skips_change_log, |keeps| !keeps);

@@ -1,0 +1,71 @@
+//! What `psdb backup` needs of a cluster. `docs/FORMATS.md` describes the records.
+
+use base::{CollectionId, Result};
+use bson::Bson;
+use catalog::Hold;
+use futures::future::BoxFuture;
+
+use crate::Router;
+use crate::command::{CursorReply, OperationContext};
+
+/// The part of [`Backend`](super::Backend) for backups.
+pub trait BackupBackend: Send + Sync + 'static {
+    /// A cursor over users, roles and search indexes. With `is_whole`, also over all collections with their sizes, and all views.
+    fn definitions<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        is_whole: bool,
+    ) -> BoxFuture<'a, Result<CursorReply>>;
+    /// A snapshot read of a collection's documents after an `_id`. Fails with `NamespaceNotFound` (26) if it was dropped.
+    fn scan<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        collection: CollectionId,
+        after: Option<Bson>,
+    ) -> BoxFuture<'a, Result<CursorReply>>;
+    /// A change stream with the raw events and definitions of all collections, from now on or after the `_data` of a token.
+    fn changes<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        after: Option<String>,
+    ) -> BoxFuture<'a, Result<CursorReply>>;
+    /// Stores a hold, as renewed now. Returns the version of the users, roles and search indexes.
+    fn hold(&self, hold: Hold) -> BoxFuture<'_, Result<i64>>;
+    /// Removes the holds of the backups in a location. Fails with `BadValue` (2) if there are none.
+    fn forget_backups<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<()>>;
+}
+
+impl BackupBackend for Router {
+    fn definitions<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        is_whole: bool,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Box::pin(self.coordinator.definitions(cx, is_whole))
+    }
+
+    fn scan<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        collection: CollectionId,
+        after: Option<Bson>,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Box::pin(self.coordinator.scan(cx, collection, after))
+    }
+
+    fn changes<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        after: Option<String>,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Box::pin(self.coordinator.watch_everything(cx, after))
+    }
+
+    fn hold(&self, hold: Hold) -> BoxFuture<'_, Result<i64>> {
+        Box::pin(self.coordinator.hold(hold))
+    }
+
+    fn forget_backups<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(self.coordinator.forget_backups(location))
+    }
+}

@@ -1,0 +1,68 @@
+//! `psdbHold`: a backup says how far it is, so that the change logs keep what it needs. With `forget`, the cluster forgets it.
+
+use base::{Error, Result, Timestamp};
+use bson::{Bson, doc};
+use catalog::Hold;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::audit;
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+use crate::fields::{Accepts, Field, field, missing_field, required};
+use crate::metrics::LatencyKind;
+
+/// Most bytes of an id or a location.
+const TEXT_BYTES_MAX: usize = 4_096;
+
+const FIELDS: &[Field] = &[
+    field("follows", Accepts::Bool),
+    field("forget", Accepts::Bool),
+    field("held", Accepts::Any),
+    field("id", Accepts::String),
+    required("location", Accepts::String),
+    field("restorable", Accepts::Any),
+];
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    writes: true,
+    latency: LatencyKind::None,
+    needs: Needs::Rule(rules::back_up),
+    ..Spec::asynchronous("psdbHold", "Tells the cluster how far a backup is. Specific to PSDB.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let location = text(call, "location")?;
+        if call.fields.bool("forget") == Some(true) {
+            call.state.backend.forget_backups(&location).await?;
+            audit::record(call.state, call.client, SPEC.name, doc! { "forget": location });
+            return Ok(Reply::new().ok());
+        }
+        let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;
+        let (restorable, follows) = (time(call, "restorable")?, call.fields.bool("follows") == Some(true));
+        let hold = Hold { id: text(call, "id")?, location, held, restorable, renewed: held, follows };
+        let mut reply = Reply::new();
+        reply.i64("version", call.state.backend.hold(hold).await?);
+        Ok(reply.ok())
+    }
+    .boxed()
+}
+
+fn text(call: &Call<'_>, name: &str) -> Result<String> {
+    match call.fields.str(name).ok_or_else(|| missing_field(SPEC.name, name))? {
+        text if text.len() <= TEXT_BYTES_MAX => Ok(text.to_owned()),
+        _ => Err(Error::bad_value(format!("'{name}' has more than {TEXT_BYTES_MAX} bytes"))),
+    }
+}
+
+fn time(call: &Call<'_>, name: &str) -> Result<Option<Timestamp>> {
+    match call.fields.value(name).map(|value| value.to_bson()) {
+        None | Some(Bson::Null) => Ok(None),
+        Some(Bson::Timestamp(time)) => Ok(Some(Timestamp { seconds: time.time, counter: time.increment })),
+        Some(_) => Err(Error::type_mismatch(format!("'{name}' must be a timestamp"))),
+    }
+}

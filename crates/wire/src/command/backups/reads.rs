@@ -1,0 +1,77 @@
+//! `psdbDefinitions`, `psdbScan` and `psdbChanges`: cursors over everything that a backup stores.
+
+use base::{CollectionId, Error, Result};
+use document::Value;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::reads::find::first_batch;
+use crate::command::rules;
+use crate::fields::{Accepts, field};
+use crate::metrics::LatencyKind;
+
+pub(crate) const DEFINITIONS: Spec = Spec {
+    fields: &[field("whole", Accepts::Bool)],
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Rule(rules::back_up),
+    ..Spec::asynchronous(
+        "psdbDefinitions",
+        "Collections, views, users and roles, for a backup. Specific to PSDB.",
+        definitions,
+    )
+};
+
+pub(crate) const SCAN: Spec = Spec {
+    fields: &[field("after", Accepts::Object)],
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Rule(rules::back_up),
+    ..Spec::asynchronous(
+        "psdbScan",
+        "A snapshot of a collection's documents, for a backup. Specific to PSDB.",
+        scan,
+    )
+};
+
+pub(crate) const CHANGES: Spec = Spec {
+    fields: &[field("after", Accepts::String)],
+    admin_only: true,
+    latency: LatencyKind::None,
+    needs: Needs::Rule(rules::back_up),
+    ..Spec::asynchronous(
+        "psdbChanges",
+        "The raw changes of the whole cluster, for a backup. Specific to PSDB.",
+        changes,
+    )
+};
+
+fn definitions<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    let is_whole = call.fields.bool("whole").unwrap_or(true);
+    async move { call.state.backend.definitions(&call.context, is_whole).await.map(first_batch) }.boxed()
+}
+
+fn scan<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let Some(Value::Int64(id)) = call.target.decode() else {
+            return Err(Error::type_mismatch("psdbScan needs the id of a collection, as a long"));
+        };
+        let id_of = |after: document::DocBuf| {
+            after
+                .as_raw()
+                .get("_id")
+                .map(|id| id.to_bson())
+                .ok_or_else(|| Error::bad_value("'after' needs an _id"))
+        };
+        let after = call.document("after").map(id_of).transpose()?;
+        call.state.backend.scan(&call.context, CollectionId(id.cast_unsigned()), after).await.map(first_batch)
+    }
+    .boxed()
+}
+
+fn changes<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    let after = call.fields.str("after").map(str::to_owned);
+    async move { call.state.backend.changes(&call.context, after).await.map(first_batch) }.boxed()
+}
