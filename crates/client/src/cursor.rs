@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use bson::{Document, doc};
+use base::Timestamp;
+use bson::{Bson, Document, doc};
 use document::number::Numeric;
 use document::{ArrayRef, DocBuf, RawDoc, Value};
 use futures::FutureExt;
@@ -25,6 +26,10 @@ pub struct DocumentCursor {
     batch: std::vec::IntoIter<DocBuf>,
     /// The `postBatchResumeToken` of a change stream.
     resume_token: Option<Document>,
+    /// The `atClusterTime` of a snapshot read.
+    read_time: Option<Timestamp>,
+    /// Whether [`DocumentCursor::next_batch`] has returned the first batch.
+    has_begun: bool,
 }
 
 impl DocumentCursor {
@@ -44,6 +49,8 @@ impl DocumentCursor {
             batch_size: batch_size(command),
             batch: Vec::new().into_iter(),
             resume_token: None,
+            read_time: None,
+            has_begun: false,
         };
         cursor.take_batch(reply, "firstBatch")?;
         Ok(cursor)
@@ -65,6 +72,29 @@ impl DocumentCursor {
             }
             self.fetch().await?;
         }
+    }
+
+    /// The next batch as the server has sent it, which may be empty. `None` at the end. The cursor ends after an error.
+    pub async fn next_batch(&mut self) -> Result<Option<Vec<DocBuf>>, ClientError> {
+        if std::mem::replace(&mut self.has_begun, true) && self.batch.as_slice().is_empty() {
+            if self.id == 0 {
+                return Ok(None);
+            }
+            // A stream whose request is cancelled must still be closed.
+            let id = self.id;
+            self.get_more(id).await.inspect_err(|_| self.id = 0)?;
+        }
+        Ok(Some(self.batch.by_ref().collect()))
+    }
+
+    /// Of a change stream: the token after the batch that was fetched last.
+    pub fn resume_token(&self) -> Option<&Document> {
+        self.resume_token.as_ref()
+    }
+
+    /// Of a snapshot read: the time of its snapshot.
+    pub fn read_time(&self) -> Option<Timestamp> {
+        self.read_time
     }
 
     /// All remaining documents.
@@ -135,6 +165,9 @@ impl DocumentCursor {
         }
         self.resume_token =
             cursor.get("postBatchResumeToken").and_then(|token| Some(token.as_document()?.to_document()));
+        if let Some(Bson::Timestamp(time)) = cursor.get("atClusterTime").map(|time| time.to_bson()) {
+            self.read_time = Some(Timestamp { seconds: time.time, counter: time.increment });
+        }
         (self.id, self.batch) = (id, documents.into_iter());
         (self.database, self.collection) = (database.to_owned(), collection.to_owned());
         Ok(())

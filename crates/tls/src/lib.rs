@@ -38,4 +38,5 @@ pub use credential::{Credential, certificates_from_pem, certificates_to_pem};
 pub use error::{Error, Result};
 pub use invitation::{Fingerprint, Invitation, random_bytes};
 pub use nodes::{Admission, Expected, NodeTls, Peer, is_valid_for, node_name};
+pub use provider::install_provider;
 pub use stream::{Stream, starts_tls};

@@ -11,3 +11,9 @@ pub(crate) fn provider() -> &'static Arc<rustls::crypto::CryptoProvider> {
     )]
     PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider()))
 }
+
+/// Makes it the default of the process, for libraries that cannot be given one.
+pub fn install_provider() {
+    // It fails if that was done before.
+    let _ = rustls::crypto::CryptoProvider::clone(provider()).install_default();
+}

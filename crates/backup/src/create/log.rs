@@ -1,0 +1,246 @@
+//! Writes the cluster's changes to segments, and decides when a manifest, a count or a generation is due.
+//!
+//! Always holds: a segment follows the one before it without a gap, unless a manifest between them begins a generation.
+
+use std::time::Duration;
+
+use base::{Code, EventPosition};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::Writer;
+use super::start::{Definitions, parse_token, too_new};
+use crate::manifest::{Base, Cause, Count, Counted, Generation, LogEnd};
+use crate::patience::Patience;
+use crate::record::Record;
+use crate::source::{Cursor, Read};
+use crate::{Error, Result};
+
+/// How long events wait for their segment.
+const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a small batch, so that many writes share a request.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+const SMALL_BATCH_BYTES: usize = 128 * 1024;
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two manifests while bases are read. It grows by a second for this many ranges.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+const RANGES_PER_SECOND: usize = 100;
+/// Most segments after the last manifest. Whoever opens the backup reads them.
+const UNSAVED_SEGMENTS_MAX: u64 = 300;
+const COUNT_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// A generation is renewed when its log is larger than its bases and than this. Reading a segment costs as much as so many bytes.
+const RENEWAL_BYTES_MIN: u64 = 1 << 30;
+const SEGMENT_COST_BYTES: u64 = 16 * 1024;
+
+struct Follower<'w> {
+    writer: &'w Writer<'w>,
+    cursor: Option<Box<dyn Cursor>>,
+    /// The records since the last segment, those of them that are no events, and their number.
+    records: Vec<u8>,
+    definitions: Vec<Record>,
+    changes: u64,
+    /// Where the log is after them.
+    end: LogEnd,
+    wants_generation: bool,
+    /// The moment after the last count, which the log must reach before a single backup ends.
+    goal: Option<EventPosition>,
+    flushed: Instant,
+    counted: Instant,
+    reported: Option<Instant>,
+    /// When the last manifest was written, and the next segment then.
+    saved: (Instant, u64),
+}
+
+/// Returns whether the backup is complete, and false if it was stopped.
+pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, ()>) -> Result<bool> {
+    let (end, now) = (writer.manifest.lock().log.clone(), Instant::now());
+    let mut follower = Follower {
+        writer,
+        cursor: None,
+        records: Vec::new(),
+        definitions: Vec::new(),
+        changes: 0,
+        saved: (now, end.next),
+        end,
+        wants_generation: writer.options.is_full,
+        goal: None,
+        flushed: now,
+        counted: now,
+        reported: None,
+    };
+    let mut patience = Patience::new(writer.progress, writer.options.follows);
+    loop {
+        let polled = tokio::select! {
+            biased;
+            () = &mut stop => return follower.flush().await.map(|()| false),
+            polled = follower.poll() => polled,
+        };
+        let outcome = match polled {
+            Ok(()) => follower.step().boxed().await,
+            Err(error) => follower.recover(error).boxed().await.map(|()| false),
+        };
+        match outcome {
+            Ok(true) => return Ok(true),
+            Ok(false) => patience.reset(),
+            Err(error) => patience.bear(error).await?,
+        }
+    }
+}
+
+impl Follower<'_> {
+    /// Takes a batch. May be cancelled.
+    async fn poll(&mut self) -> Result<()> {
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => cursor,
+            None => self.writer.source.open(Read::Changes { after: Some(self.end.token.clone()) }).await?,
+        };
+        let ended = || Error::Unreachable("the cluster has ended the stream of its changes".to_owned());
+        let batch = cursor.next().await?.ok_or_else(ended)?;
+        let (token, before) = (batch.token.ok_or_else(too_new)?, self.records.len());
+        (self.end.until, self.end.token) = (parse_token(&token)?.0, token);
+        for record in batch.documents {
+            if !Record::is_event(&record) {
+                self.definitions.push(Record::parse("log", &record).map_err(|_| too_new())?);
+            }
+            self.records.extend_from_slice(record.bytes());
+            self.changes += 1;
+        }
+        self.cursor = Some(cursor);
+        if self.records.len() - before < SMALL_BATCH_BYTES {
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Keeps what was read before an error, and begins again if the log has a gap.
+    async fn recover(&mut self, error: Error) -> Result<()> {
+        if error.has_code(Code::CHANGE_STREAM_HISTORY_LOST) {
+            self.flush().await?;
+            self.writer
+                .begin_again(
+                    "the cluster's change log no longer had what the backup needed next".to_owned(),
+                    None,
+                )
+                .await?;
+            (self.end, self.goal, self.wants_generation) =
+                (self.writer.manifest.lock().log.clone(), None, false);
+            return Ok(());
+        }
+        // After an error of another kind, the records may be a part of a batch.
+        if error.may_pass() {
+            self.flush().await?;
+        }
+        Err(error)
+    }
+
+    /// Does what is due after a batch. Returns whether the backup is complete.
+    async fn step(&mut self) -> Result<bool> {
+        let (writer, reaches_goal) = (self.writer, self.goal.is_some_and(|goal| self.end.until >= goal));
+        let is_due =
+            self.flushed.elapsed() >= SEGMENT_INTERVAL || self.records.len() >= writer.options.file_bytes;
+        if is_due || self.records.is_empty() || reaches_goal && !writer.options.follows {
+            self.flush().await?;
+        }
+        let (complete_from, is_durable, is_outgrown, ranges) = {
+            let mut manifest = writer.manifest.lock();
+            let (newest, log) = (manifest.newest(), &manifest.log);
+            let (complete_from, is_outgrown) = (newest.complete_from(), is_outgrown(newest, log));
+            let is_durable = complete_from.is_some_and(|from| log.until >= from);
+            let ranges: usize = newest.bases.iter().map(|base| base.ranges.len()).sum();
+            if is_durable {
+                manifest.end_generations(1);
+            }
+            (complete_from, is_durable, is_outgrown, ranges)
+        };
+        let has_ranges = writer.saved.lock().1;
+        let interval = SAVE_INTERVAL + Duration::from_secs((ranges / RANGES_PER_SECOND) as u64);
+        if has_ranges && (complete_from.is_some() || self.saved.0.elapsed() >= interval)
+            || self.end.next - self.saved.1 >= UNSAVED_SEGMENTS_MAX
+        {
+            writer.save().await?;
+            (self.saved, self.reported) = ((Instant::now(), self.end.next), None);
+        }
+        if self.reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
+            self.reported = Some(Instant::now());
+            if writer.report().await? != self.end.version {
+                self.add_unlogged(&Definitions::read(writer.source, false).await?);
+            }
+        }
+        if complete_from.is_none() {
+            self.goal = None;
+        } else if is_durable && (self.wants_generation || is_outgrown) {
+            self.flush().await?;
+            writer.renew().await?;
+            (self.goal, self.wants_generation) = (None, false);
+        } else if self.goal.is_none() || self.counted.elapsed() >= COUNT_INTERVAL {
+            self.count().await?;
+        } else {
+            return Ok(reaches_goal && is_durable && !writer.options.follows && !self.wants_generation);
+        }
+        Ok(false)
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        let writer = self.writer;
+        if self.records.is_empty() {
+            writer.manifest.lock().log = self.end.clone();
+            return Ok(());
+        }
+        self.end = writer
+            .files
+            .write_segment(LogEnd { next: self.end.next + 1, ..self.end.clone() }, &self.records)
+            .await?;
+        let (bytes, definitions) =
+            (std::mem::take(&mut self.records).len() as u64, std::mem::take(&mut self.definitions));
+        let mut manifest = writer.manifest.lock();
+        let known = manifest.newest().bases.len();
+        manifest.add_segment(self.end.clone(), bytes, &definitions);
+        let is_unlogged =
+            |base: &&Base| base.cause == Cause::Unlogged && base.until.is_none() && !manifest.skips_unlogged;
+        for base in manifest.newest().bases.iter().skip(known).filter(is_unlogged) {
+            writer.progress.say(format!(
+                "{} has no change log now, so later moments cannot be restored with it",
+                base.name()
+            ));
+        }
+        let mut summary = writer.summary.lock();
+        (summary.changes, summary.bytes) =
+            (summary.changes + std::mem::take(&mut self.changes), summary.bytes + bytes);
+        self.flushed = Instant::now();
+        Ok(())
+    }
+
+    /// Adds the users, roles and search indexes to the log, if they have changed.
+    fn add_unlogged(&mut self, definitions: &Definitions) {
+        if std::mem::replace(&mut self.end.version, definitions.facts.version) != self.end.version {
+            let at = EventPosition::first_after(definitions.facts.time);
+            self.records.extend(Record::encode_unlogged(at).bytes().iter().chain(&definitions.unlogged));
+            self.definitions.push(Record::Unlogged(at));
+        }
+    }
+
+    async fn count(&mut self) -> Result<()> {
+        let definitions = Definitions::read(self.writer.source, true).await?;
+        if !self.writer.options.follows {
+            super::start::check_logged(&definitions, self.writer.options)?;
+        }
+        self.add_unlogged(&definitions);
+        let counted = definitions.collections.iter().filter_map(|(collection, now)| {
+            Some(Counted { collection: *collection, documents: now.documents? })
+        });
+        let count = |time| Count { moment: EventPosition::first_after(time), collections: counted.collect() };
+        self.writer.manifest.lock().newest_mut().count = definitions.facts.counted.map(count);
+        self.writer.saved.lock().1 |= self.writer.options.follows;
+        (self.goal, self.counted) =
+            (Some(EventPosition::first_after(definitions.facts.time)), Instant::now());
+        Ok(())
+    }
+}
+
+/// Whether a restore would spend more time on the log than on the bases.
+fn is_outgrown(generation: &Generation, log: &LogEnd) -> bool {
+    let bases: u64 = generation.bases.iter().flat_map(|base| &base.ranges).map(|range| range.bytes).sum();
+    generation.log_bytes + log.next.saturating_sub(generation.first_segment) * SEGMENT_COST_BYTES
+        > bases.max(RENEWAL_BYTES_MIN)
+}

@@ -1,0 +1,245 @@
+//! How a writer takes a backup over, and how a generation begins.
+
+use std::time::Duration;
+
+use base::stream_place::Place;
+use base::{Code, CollectionId, EventPosition, HistoryId};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{HEAD_INTERVAL, Options, Writer};
+use crate::manifest::{Base, Cause, Generation, LogEnd, Manifest, moment_of};
+use crate::record::{ClusterFacts, Collection, Record};
+use crate::repository::{Files, Head};
+use crate::source::{Read, Source};
+use crate::surroundings::hex;
+use crate::{Error, Location, Progress, Repository, Result};
+
+/// A writer whose head has not changed for this long has ended.
+const SILENCE_MAX: Duration = Duration::from_secs(8);
+/// A head that is older by this machine's clock is not watched.
+const CLOCKS_APART_MS: i64 = 60_000;
+
+/// The definitions of the cluster.
+pub(super) struct Definitions {
+    pub(super) facts: ClusterFacts,
+    pub(super) collections: Vec<(CollectionId, Collection)>,
+    /// The records of users, roles and search indexes, and all others.
+    pub(super) unlogged: Vec<u8>,
+    logged: Vec<u8>,
+}
+
+impl Definitions {
+    pub(super) async fn read(source: &dyn Source, is_whole: bool) -> Result<Definitions> {
+        let mut cursor = source.open(Read::Definitions { is_whole }).await?;
+        let (mut facts, mut collections, mut unlogged, mut logged) =
+            (None, Vec::new(), Vec::new(), Vec::new());
+        while let Some(batch) = cursor.next().await? {
+            for document in batch.documents {
+                let record = Record::parse("definitions", &document).map_err(|_| too_new())?;
+                let is_unlogged =
+                    matches!(record, Record::User(_) | Record::Role(_) | Record::SearchIndex(..));
+                if is_unlogged { &mut unlogged } else { &mut logged }.extend_from_slice(document.bytes());
+                match record {
+                    Record::Cluster(read) => facts = Some(read),
+                    Record::Collection { id, now: Some(now), .. } => collections.push((id, *now)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(Definitions { facts: facts.ok_or_else(too_new)?, collections, unlogged, logged })
+    }
+
+    /// Stores them as the beginning of a generation. The log must be at a position from before they were read.
+    pub(super) async fn into_generation(
+        self,
+        files: &Files,
+        number: u64,
+        log: &LogEnd,
+        interruption: Option<String>,
+    ) -> Result<Generation> {
+        let base = |(id, now): &(CollectionId, Collection)| {
+            Base::new(*id, now, if now.is_logged { Cause::Generation } else { Cause::Unlogged }, log.until)
+        };
+        Ok(Generation {
+            number,
+            history: parse_token(&log.token)?.1,
+            interruption,
+            from: EventPosition::first_after(self.facts.time.max(log.until.time)),
+            first_segment: log.next,
+            end: None,
+            definition_segments: Vec::new(),
+            log_bytes: 0,
+            bases: self.collections.iter().map(base).collect(),
+            count: None,
+            definitions: files
+                .write_stored(number, Bytes::from([self.logged, self.unlogged].concat()))
+                .await?,
+        })
+    }
+}
+
+pub(super) fn too_new() -> Error {
+    Error::Refused(
+        "the cluster sends records that this release of psdb cannot read: use that of the cluster".to_owned(),
+    )
+}
+
+/// The moment that a stream has reached with a token.
+pub(super) fn parse_token(token: &str) -> Result<(EventPosition, HistoryId)> {
+    Place::parse(token).map(|(place, history)| (moment_of(place.position), history)).map_err(|_| too_new())
+}
+
+/// The end of a log that begins now, after these segments.
+pub(super) async fn log_from_now(source: &dyn Source, before: Option<&LogEnd>) -> Result<LogEnd> {
+    let first = source.open(Read::Changes { after: None }).await?.next().await?;
+    let token = first.and_then(|batch| batch.token).ok_or_else(too_new)?;
+    let (next, digest) = before.map_or((1, None), |before| (before.next, before.digest.clone()));
+    Ok(LogEnd { next, digest, until: parse_token(&token)?.0, token, version: 0 })
+}
+
+/// Checks that the backup can be written, and writes a manifest.
+pub(super) async fn take_over<'w>(
+    location: &Location,
+    source: &'w dyn Source,
+    options: Options,
+    progress: &'w Progress,
+) -> Result<Writer<'w>> {
+    let mut found = Repository::find(location).await?;
+    let mut log = log_from_now(source, None).await?;
+    let definitions = Definitions::read(source, true).await?;
+    check_logged(&definitions, options)?;
+    if let Some(repository) = &found {
+        // A recovered cluster has another history, but still has the hold.
+        if repository.manifest.newest().history != parse_token(&log.token)?.1
+            && !definitions.facts.backups.contains(&repository.files.id())
+        {
+            return Err(Error::Refused(format!(
+                "{} has the backup of another cluster: choose another location for this one",
+                location.name
+            )));
+        }
+        if await_silence(repository, progress).await? {
+            found = Repository::find(location).await?;
+        }
+    }
+    let (own, is_new) = (hex(&location.surroundings.random::<8>()), found.is_none());
+    let (files, mut manifest, broken_end) = match found {
+        Some(Repository { files, manifest, flaws, broken_end, .. }) => {
+            flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; it is written again")));
+            (files, manifest, broken_end)
+        }
+        None => {
+            let files = Files::new(location.clone());
+            log.version = definitions.facts.version;
+            let generations = vec![definitions.into_generation(&files, 1, &log, None).await?];
+            (
+                files,
+                Manifest {
+                    number: 0,
+                    writer: own.clone(),
+                    log,
+                    skips_unlogged: false,
+                    generations,
+                    drops: Vec::new(),
+                },
+                None,
+            )
+        }
+    };
+    manifest.skips_unlogged = options.skips_unlogged;
+    let (writers, saved) =
+        ([own.clone(), std::mem::replace(&mut manifest.writer, own)], Mutex::new((manifest.number, false)));
+    let options = Options { is_full: options.is_full && !is_new, ..options };
+    let writer = Writer {
+        files,
+        source,
+        options,
+        progress,
+        writers,
+        manifest: Mutex::new(manifest),
+        saved,
+        summary: Mutex::default(),
+    };
+    match broken_end {
+        Some((error, next)) => writer.begin_again(error.to_string(), Some(next)).await?,
+        None => {
+            if !is_new {
+                writer.write_head(true).await?;
+            }
+            writer.save().await?;
+        }
+    }
+    writer.write_head(true).await.map(|()| writer)
+}
+
+pub(super) fn check_logged(definitions: &Definitions, options: Options) -> Result<()> {
+    let unlogged =
+        definitions.collections.iter().filter(|(_, now)| now.options.contains_key("psdbChangeLog"));
+    let names = Vec::from_iter(unlogged.map(|(_, now)| now.name.as_str()));
+    match names.first().filter(|_| !options.skips_unlogged) {
+        None => Ok(()),
+        Some(first) => Err(Error::Refused(format!(
+            "{first}{} no change log, which a backup needs. Switch it on with collMod and psdbChangeLog: true, or use --skip-unlogged",
+            if names.len() == 1 { " has".to_owned() } else { format!(" and {} more have", names.len() - 1) }
+        ))),
+    }
+}
+
+/// Fails if another writer runs. Returns whether it had to wait to find that out.
+async fn await_silence(repository: &Repository, progress: &Progress) -> Result<bool> {
+    let now_ms = repository.files.location.surroundings.wall_ms();
+    let is_recent = |head: &&Head| head.is_running && now_ms - head.wall_ms < CLOCKS_APART_MS;
+    let Some(head) = repository.head.as_ref().filter(is_recent) else { return Ok(false) };
+    progress.say("the last backup here has not ended in order; looking whether it still runs");
+    for _ in 0..SILENCE_MAX.div_duration_f32(HEAD_INTERVAL / 4) as u32 {
+        tokio::time::sleep(HEAD_INTERVAL / 4).await;
+        match repository.files.read_head().await? {
+            now if !now.is_running => break,
+            now if now != *head => return Err(repository.files.second_writer()),
+            _ => {}
+        }
+    }
+    Ok(true)
+}
+
+impl Writer<'_> {
+    /// Begins a generation whose log does not continue the earlier one. `next` skips the numbers of damaged segments.
+    pub(super) async fn begin_again(&self, reason: String, next: Option<u64>) -> Result<()> {
+        let before = self.manifest.lock().log.clone();
+        let mut log = log_from_now(self.source, Some(&before)).await?;
+        let definitions = Definitions::read(self.source, true).await?;
+        let is_recovered = parse_token(&log.token)?.1 != parse_token(&before.token)?.1;
+        if is_recovered && !definitions.facts.backups.contains(&self.files.id()) {
+            return Err(Error::Cluster {
+                code: Code::ILLEGAL_OPERATION,
+                message: "another cluster answers at this address now".to_owned(),
+            });
+        }
+        let reason =
+            if is_recovered { "the cluster was recovered from a lost majority".to_owned() } else { reason };
+        self.progress.say(format!("all collections are copied again: {reason}"));
+        (log.version, log.next) = (definitions.facts.version, next.unwrap_or(log.next));
+        let number = self.manifest.lock().newest().number + 1;
+        let generation = definitions.into_generation(&self.files, number, &log, Some(reason)).await?;
+        {
+            let mut manifest = self.manifest.lock();
+            manifest.end_generations(0);
+            manifest.generations.push(generation);
+            manifest.log = log;
+        }
+        self.save().await
+    }
+
+    /// Begins a generation where the log is. The earlier one goes on until this one is complete.
+    pub(super) async fn renew(&self) -> Result<()> {
+        let definitions = Definitions::read(self.source, true).await?;
+        let (number, log) = {
+            let manifest = self.manifest.lock();
+            (manifest.newest().number + 1, manifest.log.clone())
+        };
+        let generation = definitions.into_generation(&self.files, number, &log, None).await?;
+        self.manifest.lock().generations.push(generation);
+        self.save().await
+    }
+}

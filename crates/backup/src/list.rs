@@ -1,0 +1,112 @@
+//! `psdb backup list`: the periods that can be restored, the gaps between them, and the drops.
+
+use base::stream_place::{Kind, Place};
+
+use crate::manifest::Cause;
+use crate::repository::{BASES, LOG};
+use crate::{Repository, Result, Selection};
+
+/// What a backup has. Times are milliseconds since 1970.
+#[derive(Debug)]
+pub struct Listing {
+    /// The oldest first.
+    pub spans: Vec<Span>,
+    /// The oldest first.
+    pub drops: Vec<ListedDrop>,
+    /// The collections that it skips, because they have no log.
+    pub skipped: Vec<String>,
+    /// The size of its files.
+    pub bytes: u64,
+    /// What is wrong with the few files that this has read.
+    pub problems: Vec<String>,
+}
+
+/// A period or a gap, with both ends.
+#[derive(Debug)]
+pub struct Span {
+    /// Its first millisecond.
+    pub from_ms: i64,
+    /// Its last one.
+    pub until_ms: i64,
+    /// Why it cannot be restored. `None` if it can.
+    pub gap: Option<String>,
+}
+
+/// A collection or a view that was dropped, or replaced by another.
+#[derive(Debug)]
+pub struct ListedDrop {
+    /// Its full name.
+    pub name: String,
+    /// When that was.
+    pub at_ms: i64,
+    /// What `--before` takes.
+    pub token: String,
+}
+
+/// Lists a backup, as far as the selected collections are concerned.
+pub async fn list(repository: &Repository, selection: &Selection) -> Result<Listing> {
+    let (manifest, mut spans) = (&repository.manifest, Vec::<Span>::new());
+    let gap = |from_ms, until_ms, after: base::EventPosition| Span {
+        from_ms,
+        until_ms,
+        gap: Some(manifest.reason(after.next(), selection)),
+    };
+    let mut reached = None;
+    for period in manifest.periods(selection) {
+        let (from_ms, until_ms) = period.millis();
+        match (spans.last_mut(), reached) {
+            (Some(last), Some(reached)) if period.from <= reached => {
+                last.until_ms = last.until_ms.max(until_ms)
+            }
+            (last, _) => {
+                let before =
+                    last.zip(reached).map(|(last, reached)| gap(last.until_ms + 1, from_ms - 1, reached));
+                spans.extend(before.into_iter().chain([Span { from_ms, until_ms, gap: None }]));
+            }
+        }
+        reached = reached.max(Some(period.until));
+    }
+    let reached = reached.unwrap_or(manifest.newest().from);
+    if spans.is_empty() || reached < manifest.log.until {
+        let from_ms = spans.last().map_or(reached.time.millis(), |last| last.until_ms + 1);
+        let last = gap(from_ms, manifest.log.until.time.millis().max(from_ms), reached);
+        let unfinished = || "the collections were not all copied yet".to_owned();
+        spans.push(if reached < manifest.log.until {
+            last
+        } else {
+            Span { gap: Some(unfinished()), ..last }
+        });
+    }
+    let drops =
+        manifest.drops.iter().filter(|dropped| selection.has(&dropped.name)).map(|dropped| ListedDrop {
+            name: dropped.name.clone(),
+            at_ms: dropped.at.time.millis(),
+            token: Place::new(dropped.at, Kind::Event).text(dropped.history),
+        });
+    let skipped = manifest
+        .newest()
+        .bases
+        .iter()
+        .filter(|base| manifest.skips_unlogged && base.cause == Cause::Unlogged && base.until.is_none());
+    let problems = repository.flaws.iter().chain(repository.broken_end.iter().map(|(error, _)| error));
+    let mut bytes = 0;
+    for folder in [BASES, LOG] {
+        bytes += repository
+            .files
+            .location
+            .storage
+            .list(folder, "")
+            .await?
+            .iter()
+            .map(|(_, bytes)| bytes)
+            .sum::<u64>();
+    }
+    let skipped = skipped.map(|base| base.name().to_owned()).collect();
+    Ok(Listing {
+        spans,
+        drops: drops.collect(),
+        skipped,
+        bytes,
+        problems: problems.map(ToString::to_string).collect(),
+    })
+}

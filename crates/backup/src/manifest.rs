@@ -1,0 +1,255 @@
+//! The manifest: which files a backup has, and what they cover.
+//!
+//! It is written seldom. Whoever opens a backup brings it up to date with the later segments, by the code that the writer has used.
+//! A *moment* is a position: the state at it has the events before it. Always holds: the bases of a collection in a generation
+//! follow each other, and only the last one can be open.
+
+use base::{CollectionId, EventPosition, HistoryId};
+use serde::{Deserialize, Serialize};
+
+use crate::file::Digest;
+use crate::record::{Before, Collection, Record};
+
+/// Most drops that a manifest lists. It forgets the oldest.
+const DROPS_MAX: usize = 10_000;
+
+/// See the module's comment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) number: u64,
+    /// The process that has last taken the backup over.
+    pub(crate) writer: String,
+    pub(crate) log: LogEnd,
+    /// Whether the operator does without the collections that have no log.
+    pub(crate) skips_unlogged: bool,
+    /// The oldest first. Never empty.
+    pub(crate) generations: Vec<Generation>,
+    pub(crate) drops: Vec<Dropped>,
+}
+
+/// How far the segments reach.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    /// The number of the next segment.
+    pub(crate) next: u64,
+    /// That of the last one.
+    pub(crate) digest: Option<Digest>,
+    /// Where the cluster's stream continues.
+    pub(crate) token: String,
+    /// They have all events before this moment.
+    pub(crate) until: EventPosition,
+    /// The version of the latest users, roles and search indexes.
+    pub(crate) version: i64,
+}
+
+/// The definitions at one time, a base of each collection, and the segments from then on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Generation {
+    pub(crate) number: u64,
+    pub(crate) history: HistoryId,
+    /// Why the log does not reach from the previous generation to this one, if it does not.
+    pub(crate) interruption: Option<String>,
+    pub(crate) definitions: StoredFile,
+    /// The first moment after the definitions were read.
+    pub(crate) from: EventPosition,
+    pub(crate) first_segment: u64,
+    /// `None` while it goes on.
+    pub(crate) end: Option<LogEnd>,
+    /// The segments that have other records than events of documents.
+    pub(crate) definition_segments: Vec<u64>,
+    /// The bytes of its segments before compression.
+    pub(crate) log_bytes: u64,
+    pub(crate) bases: Vec<Base>,
+    pub(crate) count: Option<Count>,
+}
+
+/// The documents of a collection. No moment between `from` and `until` can be restored without another base.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Base {
+    pub(crate) collection: CollectionId,
+    /// The names that it has had between these moments.
+    pub(crate) names: Vec<String>,
+    pub(crate) cause: Cause,
+    pub(crate) is_capped: bool,
+    /// About how many documents it will have.
+    pub(crate) expected: u64,
+    /// The log has its events from here on.
+    pub(crate) from: EventPosition,
+    /// The moment after its last snapshot, or that at which it was given up. `None` while it is open.
+    pub(crate) until: Option<EventPosition>,
+    pub(crate) is_complete: bool,
+    pub(crate) ranges: Vec<Range>,
+}
+
+/// Why a collection needs a base.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// A generation begins.
+    Generation,
+    /// Its documents have changed without events.
+    Break,
+    /// It has no log, so it cannot get one.
+    Unlogged,
+}
+
+/// Consecutive documents of one snapshot.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Range {
+    pub(crate) file: StoredFile,
+    /// The moment of the snapshot.
+    pub(crate) moment: EventPosition,
+    pub(crate) documents: u64,
+    pub(crate) bytes: u64,
+    /// Whether another snapshot can continue after it: no later document has its last `_id`.
+    pub(crate) is_boundary: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredFile {
+    pub(crate) name: String,
+    pub(crate) digest: Digest,
+}
+
+/// The shards' own counts of their documents at a moment, which depend on neither a scan nor the log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Count {
+    pub(crate) moment: EventPosition,
+    pub(crate) collections: Vec<Counted>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Counted {
+    pub(crate) collection: CollectionId,
+    pub(crate) documents: u64,
+}
+
+/// A collection or a view that was dropped, or replaced by another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Dropped {
+    pub(crate) name: String,
+    pub(crate) history: HistoryId,
+    pub(crate) at: EventPosition,
+}
+
+/// The moment before the command that has this position. A transaction is one command.
+pub(crate) fn moment_of(position: EventPosition) -> EventPosition {
+    EventPosition { number: 0, ..position }
+}
+
+impl Manifest {
+    pub(crate) fn newest(&self) -> &Generation {
+        self.generations.last().expect("a manifest has a generation")
+    }
+
+    pub(crate) fn newest_mut(&mut self) -> &mut Generation {
+        self.generations.last_mut().expect("a manifest has a generation")
+    }
+
+    /// How far a generation reaches.
+    pub(crate) fn end_of<'m>(&'m self, generation: &'m Generation) -> &'m LogEnd {
+        generation.end.as_ref().unwrap_or(&self.log)
+    }
+
+    /// Adds the next segment, of which `records` are those that are no events.
+    pub(crate) fn add_segment(&mut self, end: LogEnd, bytes: u64, records: &[Record]) {
+        let history = self.newest().history;
+        for generation in self.generations.iter_mut().filter(|generation| generation.end.is_none()) {
+            generation.log_bytes += bytes;
+            generation.definition_segments.extend((!records.is_empty()).then_some(self.log.next));
+            for record in records {
+                if let Record::Collection { at: Some(at), id, now, before } = record {
+                    generation.note(moment_of(*at), *id, now.as_deref(), before.as_ref());
+                }
+            }
+        }
+        self.drops.extend(records.iter().filter_map(|record| match record {
+            Record::Collection { at: Some(at), now: None, before: Some(Before { name, .. }), .. }
+            | Record::View { at: Some(at), name, options: None } => {
+                Some(Dropped { name: name.clone(), history, at: *at })
+            }
+            _ => None,
+        }));
+        self.drops.drain(..self.drops.len().saturating_sub(DROPS_MAX));
+        self.log = end;
+    }
+
+    /// Ends all generations but the last `kept` ones where the log is.
+    pub(crate) fn end_generations(&mut self, kept: usize) {
+        for generation in self.generations.iter_mut().rev().skip(kept) {
+            generation.end.get_or_insert_with(|| self.log.clone());
+        }
+    }
+
+    /// Forgets the generations before this one.
+    pub(crate) fn keep_from(&mut self, number: u64) {
+        let number = number.min(self.newest().number);
+        self.generations.retain(|generation| generation.number >= number);
+        let from = self.generations.iter().map(|generation| generation.from).min();
+        self.drops.retain(|dropped| Some(dropped.at) >= from);
+    }
+}
+
+impl Generation {
+    /// Follows the change of a definition.
+    fn note(
+        &mut self,
+        at: EventPosition,
+        id: CollectionId,
+        now: Option<&Collection>,
+        before: Option<&Before>,
+    ) {
+        let open =
+            self.bases.iter_mut().rfind(|base| base.collection == id).filter(|base| base.until.is_none());
+        let cause = now.and_then(|now| match now.is_logged {
+            true => before.is_some_and(|before| !before.is_continuous).then_some(Cause::Break),
+            false => Some(Cause::Unlogged),
+        });
+        match (open, now) {
+            (Some(open), Some(now)) if cause.is_none() || cause == Some(open.cause) && !now.is_logged => {
+                open.names.extend((!open.names.contains(&now.name)).then(|| now.name.clone()));
+                return;
+            }
+            (Some(open), _) => (open.until, open.ranges) = (Some(at), Vec::new()),
+            (None, _) => {}
+        }
+        self.bases.extend(now.zip(cause).map(|(now, cause)| Base::new(id, now, cause, at)));
+    }
+
+    /// The moment from which all its bases are there. `None` while one has to be read.
+    pub(crate) fn complete_from(&self) -> Option<EventPosition> {
+        let mut needed = self.bases.iter().filter(|base| base.cause != Cause::Unlogged);
+        needed.try_fold(self.from, |from, base| Some(from.max(base.until?)))
+    }
+
+    /// The base that a collection has at a moment. `None` if the log has its creation.
+    pub(crate) fn base_at(&self, collection: CollectionId, moment: EventPosition) -> Option<&Base> {
+        self.bases.iter().rfind(|base| base.collection == collection && base.from < moment)
+    }
+}
+
+impl Base {
+    pub(crate) fn new(collection: CollectionId, now: &Collection, cause: Cause, from: EventPosition) -> Base {
+        let (names, expected) = (vec![now.name.clone()], now.documents.unwrap_or(0));
+        let (until, ranges) = (None, Vec::new());
+        Base {
+            collection,
+            names,
+            cause,
+            is_capped: now.is_capped(),
+            expected,
+            from,
+            until,
+            is_complete: false,
+            ranges,
+        }
+    }
+
+    /// Whether it still has to be read.
+    pub(crate) fn is_due(&self) -> bool {
+        self.until.is_none() && self.cause != Cause::Unlogged
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.names.last().map_or("", String::as_str)
+    }
+}

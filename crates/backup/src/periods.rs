@@ -1,0 +1,178 @@
+//! The moments that a backup can restore, and why it cannot restore the others.
+
+use base::stream_place::Place;
+use base::{EventPosition, HistoryId, Timestamp};
+
+use crate::manifest::{Base, Cause, Generation, Manifest, moment_of};
+use crate::{Error, Result, Selection};
+
+/// The moment that an operator asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The newest one that can be restored.
+    Newest,
+    /// The end of this millisecond since 1970.
+    At(i64),
+    /// Just before the command or the transaction of an event.
+    Before(EventPosition, HistoryId),
+}
+
+/// A moment that can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Moment {
+    /// The state has the events before this position.
+    pub position: EventPosition,
+    pub(crate) generation: u64,
+}
+
+/// Moments of one generation, with both ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Period {
+    pub(crate) generation: u64,
+    pub(crate) history: HistoryId,
+    pub(crate) from: EventPosition,
+    pub(crate) until: EventPosition,
+}
+
+impl Wanted {
+    /// Just before the event with this resume token.
+    pub fn before(token: &str) -> Result<Wanted> {
+        let invalid = |_| {
+            Error::Refused("this is no token of 'psdb backup list', or of a change stream of PSDB".to_owned())
+        };
+        Place::parse(token)
+            .map(|(place, history)| Wanted::Before(moment_of(place.position), history))
+            .map_err(invalid)
+    }
+}
+
+impl Moment {
+    /// The millisecond since 1970 that it is in.
+    pub fn millis(self) -> i64 {
+        millis(self.position)
+    }
+}
+
+/// The millisecond of the last event that a moment may have.
+pub(crate) fn millis(moment: EventPosition) -> i64 {
+    let is_first = moment == EventPosition::first_at(moment.time);
+    Timestamp::from_u64(moment.time.to_u64().saturating_sub(is_first.into())).millis()
+}
+
+/// A millisecond as users write it.
+pub(crate) fn date(ms: i64) -> String {
+    bson::DateTime::from_millis(ms).try_to_rfc3339_string().unwrap_or_else(|_| ms.to_string())
+}
+
+impl Period {
+    /// The first and the last millisecond whose end it has.
+    pub(crate) fn millis(&self) -> (i64, i64) {
+        (millis(self.from), self.until.time.millis() - 1)
+    }
+}
+
+impl Manifest {
+    /// The periods in which all selected collections can be restored, by their beginnings.
+    pub(crate) fn periods(&self, selection: &Selection) -> Vec<Period> {
+        let mut periods = Vec::new();
+        for generation in &self.generations {
+            let (end, mut from) = (self.end_of(generation).until, Some(generation.from));
+            let mut add = |from: Option<EventPosition>, until: EventPosition| {
+                let (history, until) = (generation.history, until.min(end));
+                let from = from.filter(|from| *from <= until);
+                periods.extend(from.map(|from| Period {
+                    generation: generation.number,
+                    history,
+                    from,
+                    until,
+                }));
+            };
+            let mut gaps = Vec::from_iter(self.gaps(generation, selection));
+            gaps.sort_by_key(|base| base.from);
+            for base in gaps {
+                add(from, base.from);
+                from = from.zip(base.until).map(|(from, until)| from.max(until));
+            }
+            add(from, end);
+        }
+        periods.sort_by_key(|period| period.from);
+        periods
+    }
+
+    /// The bases that selected collections have had to wait for.
+    fn gaps<'m>(&self, generation: &'m Generation, selection: &Selection) -> impl Iterator<Item = &'m Base> {
+        let is_skipped = |base: &Base| self.skips_unlogged && base.cause == Cause::Unlogged;
+        generation
+            .bases
+            .iter()
+            .filter(move |base| !is_skipped(base) && base.names.iter().any(|name| selection.has(name)))
+    }
+
+    /// Why a moment is in no period.
+    pub(crate) fn reason(&self, moment: EventPosition, selection: &Selection) -> String {
+        let covers =
+            |generation: &&Generation| generation.from <= moment && moment <= self.end_of(generation).until;
+        let Some(generation) = self.generations.iter().find(covers) else {
+            return match self.generations.iter().find(|generation| generation.from > moment) {
+                None => "the backup ends earlier".to_owned(),
+                Some(next) if self.generations.first().is_some_and(|first| first.number == next.number) => {
+                    "the backup begins later".to_owned()
+                }
+                Some(next) => {
+                    next.interruption.clone().unwrap_or_else(|| "the log was interrupted".to_owned())
+                }
+            };
+        };
+        let waits = |base: &&Base| base.from < moment && base.until.is_none_or(|until| moment < until);
+        let base = self
+            .gaps(generation, selection)
+            .filter(waits)
+            .max_by_key(|base| (base.until.is_none(), base.until));
+        match base.map(|base| (base.cause, base.name())) {
+            Some((Cause::Unlogged, name)) => {
+                format!("{name} had no change log; other collections can be restored")
+            }
+            Some((Cause::Break, name)) => {
+                format!(
+                    "{name} had changed without events, and was not copied again yet; other collections can be restored"
+                )
+            }
+            _ => "the collections were not all copied yet".to_owned(),
+        }
+    }
+
+    /// The moment that an operator wants.
+    pub(crate) fn choose(&self, wanted: Wanted, selection: &Selection) -> Result<Moment> {
+        let mut periods = self.periods(selection);
+        let position = match wanted {
+            // After a recovery, the clock may be behind that of the lost nodes.
+            Wanted::Newest => periods
+                .iter()
+                .max_by_key(|period| (period.generation, period.until))
+                .map_or(self.log.until, |period| period.until),
+            Wanted::At(ms) => EventPosition::first_at(Timestamp::from_millis(ms.saturating_add(1))),
+            Wanted::Before(position, history) => {
+                if self.generations.iter().all(|generation| generation.history != history) {
+                    return Err(Error::Refused(
+                        "the token is from another cluster than this backup".to_owned(),
+                    ));
+                }
+                periods.retain(|period| period.history == history);
+                position
+            }
+        };
+        let having = periods.iter().filter(|period| (period.from..=period.until).contains(&position));
+        if let Some(generation) = having.map(|period| period.generation).max() {
+            return Ok(Moment { position, generation });
+        }
+        let what = if wanted == Wanted::Newest {
+            "nothing can".to_owned()
+        } else {
+            format!("{} cannot", date(millis(position)))
+        };
+        Err(Error::Refused(format!(
+            "{what} be restored: {}. See 'psdb backup list'",
+            self.reason(position, selection)
+        )))
+    }
+}

@@ -1,0 +1,53 @@
+//! How far a command is, and what it has to say meanwhile. Whoever shows that looks at it from time to time.
+
+use parking_lot::Mutex;
+
+/// See the module's comment.
+#[derive(Default)]
+pub struct Progress {
+    step: Mutex<Step>,
+    messages: Mutex<Vec<String>>,
+}
+
+/// What a command is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Step {
+    /// Its name.
+    pub name: &'static str,
+    /// What it counts.
+    pub unit: &'static str,
+    /// How many of these it has done.
+    pub done: u64,
+    /// About how many there are. Zero if that is not known.
+    pub total: u64,
+    /// The bytes of those that are done.
+    pub bytes: u64,
+}
+
+impl Progress {
+    /// The current step.
+    pub fn step(&self) -> Step {
+        *self.step.lock()
+    }
+
+    /// The messages since the last call.
+    pub fn take_messages(&self) -> Vec<String> {
+        std::mem::take(&mut self.messages.lock())
+    }
+
+    pub(crate) fn begin(&self, name: &'static str, total: u64, unit: &'static str) {
+        *self.step.lock() = Step { name, unit, done: 0, total, bytes: 0 };
+    }
+
+    /// Counts work of the step with this name, if that is the current one.
+    pub(crate) fn add(&self, name: &str, done: u64, bytes: u64) {
+        let mut step = self.step.lock();
+        if step.name == name {
+            (step.done, step.bytes) = (step.done + done, step.bytes + bytes);
+        }
+    }
+
+    pub(crate) fn say(&self, message: impl ToString) {
+        self.messages.lock().push(message.to_string());
+    }
+}

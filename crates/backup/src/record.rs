@@ -1,0 +1,245 @@
+//! The records that a cluster sends to a backup, and that its files have unchanged (`docs/FORMATS.md`).
+//!
+//! Always holds: a record of an unknown kind is an error, because a restore without it could lack data.
+
+use base::namespace::RESTORE_PREFIX;
+use base::{CollectionId, EventPosition, Timestamp};
+use bson::{Bson, Document};
+use bytes::Bytes;
+use document::validate::into_document;
+use document::{DocBuf, DocWriter, RawDoc, Value};
+
+use crate::{Error, Result};
+
+/// See the module's comment.
+pub(crate) enum Record {
+    /// The first of the definitions.
+    Cluster(ClusterFacts),
+    Event(Event),
+    /// With a position in the log, and without one among the definitions. Without a definition if it was dropped.
+    Collection {
+        at: Option<EventPosition>,
+        id: CollectionId,
+        now: Option<Box<Collection>>,
+        before: Option<Before>,
+    },
+    View {
+        at: Option<EventPosition>,
+        name: String,
+        options: Option<DocBuf>,
+    },
+    /// The users, roles and search indexes that follow replace all earlier ones, from this position on.
+    Unlogged(EventPosition),
+    User(Bytes),
+    Role(Bytes),
+    SearchIndex(CollectionId, DocBuf),
+}
+
+pub(crate) struct ClusterFacts {
+    /// The definitions are as of a time up to this one.
+    pub(crate) time: Timestamp,
+    /// The snapshot in which the documents were counted.
+    pub(crate) counted: Option<Timestamp>,
+    /// Changes with the users, roles and search indexes.
+    pub(crate) version: i64,
+    /// The ids of the backups that it knows.
+    pub(crate) backups: Vec<String>,
+}
+
+/// The change of a document. A `key` has the `_id` and the shard key of the old version.
+pub(crate) enum Event {
+    Insert { document: DocBuf },
+    Replace { key: DocBuf, document: DocBuf },
+    Update { key: DocBuf, diff: DocBuf, checksum: u32 },
+    Delete { key: DocBuf },
+}
+
+/// The definition of a collection.
+#[derive(Clone, Debug)]
+pub(crate) struct Collection {
+    pub(crate) name: String,
+    /// As `create` takes them.
+    pub(crate) options: Document,
+    /// As `createIndexes` takes them, without the one on `_id`.
+    pub(crate) indexes: Vec<Document>,
+    /// Empty unless a client has sharded it.
+    pub(crate) shard_key: Document,
+    pub(crate) is_logged: bool,
+    /// These two are only known among the definitions.
+    pub(crate) shards: Option<i64>,
+    pub(crate) documents: Option<u64>,
+}
+
+/// A collection before its definition has changed.
+pub(crate) struct Before {
+    pub(crate) name: String,
+    /// Whether the log has all changes of its documents up to here, and through this change.
+    pub(crate) is_continuous: bool,
+}
+
+impl Collection {
+    pub(crate) fn is_capped(&self) -> bool {
+        self.options.contains_key("capped")
+    }
+}
+
+impl Event {
+    /// A document that has the `_id`.
+    pub(crate) fn identity(&self) -> &DocBuf {
+        let (Event::Insert { document: key }
+        | Event::Replace { key, .. }
+        | Event::Update { key, .. }
+        | Event::Delete { key }) = self;
+        key
+    }
+}
+
+impl Record {
+    /// Reads a record of a file.
+    pub(crate) fn parse(file: &str, record: &DocBuf) -> Result<Record> {
+        Fields(record)
+            .record()
+            .ok_or_else(|| Error::damaged(file, "it has a record that this release of psdb cannot read"))
+    }
+
+    /// Whether a record is the change of a document. That is much cheaper to find out than the rest.
+    pub(crate) fn is_event(record: &DocBuf) -> bool {
+        matches!(Fields(record).text("kind"), Some("insert" | "replace" | "update" | "delete"))
+    }
+
+    /// The position and the collection of an event.
+    pub(crate) fn place_of_event(record: &DocBuf) -> Option<(EventPosition, CollectionId)> {
+        Fields(record).at().zip(Fields(record).id())
+    }
+
+    /// See [`Record::Unlogged`].
+    pub(crate) fn encode_unlogged(at: EventPosition) -> DocBuf {
+        let at = at.to_bytes();
+        DocWriter::of([("kind", Value::String("unlogged")), ("at", Value::Binary { subtype: 0, bytes: &at })])
+            .expect("the names are constants")
+    }
+}
+
+/// The documents of a file's content, which follow each other.
+pub(crate) fn documents(file: &str, mut content: Bytes) -> impl Iterator<Item = Result<DocBuf>> {
+    std::iter::from_fn(move || {
+        let length = content.first_chunk().map_or(usize::MAX, |length| u32::from_le_bytes(*length) as usize);
+        let next = (!content.is_empty()).then(|| content.split_to(length.clamp(1, content.len())))?;
+        Some(into_document(next).map_err(|error| Error::damaged(file, error.message)))
+    })
+}
+
+/// The key of a document's `_id`, which equal values share.
+pub(crate) fn id_key(document: RawDoc<'_>, key: &mut Vec<u8>) {
+    document::key::encode(&document.get("_id").unwrap_or(Value::Null), key);
+}
+
+/// Whether a restore is filling the collection. Backups do not see it until it has its own name.
+fn is_being_restored(name: &str) -> bool {
+    name.split_once('.').is_some_and(|(_, collection)| collection.starts_with(RESTORE_PREFIX))
+}
+
+#[derive(Clone, Copy)]
+struct Fields<'r>(&'r DocBuf);
+
+impl<'r> Fields<'r> {
+    fn record(self) -> Option<Record> {
+        let event = |event| self.at().and(self.id()).map(|_| Record::Event(event));
+        match self.text("kind")? {
+            "insert" => event(Event::Insert { document: self.document("bytes")? }),
+            "replace" => {
+                event(Event::Replace { key: self.document("key")?, document: self.document("bytes")? })
+            }
+            "update" => {
+                // A diff nests more deeply than its document, and is checked by its result.
+                let (diff, checksum) =
+                    (DocBuf::from_validated(self.binary("bytes")?), self.long("crc")?.try_into().ok()?);
+                event(Event::Update { key: self.document("key")?, diff, checksum })
+            }
+            "delete" => event(Event::Delete { key: self.document("key")? }),
+            "collection" => self.collection(),
+            "view" => {
+                let options = self.binary("options").map(into_document).transpose().ok()?;
+                Some(Record::View { at: self.at(), name: self.text("name")?.to_owned(), options })
+            }
+            "cluster" => self.cluster().map(Record::Cluster),
+            "unlogged" => self.at().map(Record::Unlogged),
+            "user" => self.binary("bytes").map(Record::User),
+            "role" => self.binary("bytes").map(Record::Role),
+            "searchIndex" => Some(Record::SearchIndex(self.id()?, self.document("bytes")?)),
+            _ => None,
+        }
+    }
+
+    fn cluster(self) -> Option<ClusterFacts> {
+        let all = self.0.to_document();
+        let time = |name| {
+            all.get_timestamp(name).ok().map(|time| Timestamp { seconds: time.time, counter: time.increment })
+        };
+        let backups =
+            all.get_array("backups").ok()?.iter().filter_map(Bson::as_str).map(str::to_owned).collect();
+        Some(ClusterFacts {
+            time: time("time")?,
+            counted: time("counted"),
+            version: self.long("version")?,
+            backups,
+        })
+    }
+
+    fn collection(self) -> Option<Record> {
+        let all = self.0.to_document();
+        let before = all.get_document("before").ok().and_then(|before| {
+            let name = before.get_str("name").ok()?.to_owned();
+            let is_continuous = before.get_bool("logged").ok()? && !before.get_bool("rewritten").ok()?;
+            Some(Before { name, is_continuous })
+        });
+        let decoded = |value: &Bson| match value {
+            Bson::Binary(binary) => Some(into_document(binary.bytes.clone().into()).ok()?.to_document()),
+            _ => None,
+        };
+        let now = match self.text("name").filter(|name| !is_being_restored(name)) {
+            None => None,
+            Some(name) => Some(Box::new(Collection {
+                name: name.to_owned(),
+                options: decoded(all.get("options")?)?,
+                indexes: all.get_array("indexes").ok()?.iter().map(decoded).collect::<Option<_>>()?,
+                shard_key: all.get_document("shardKey").ok()?.clone(),
+                is_logged: all.get_bool("logged").ok()?,
+                shards: self.long("shards"),
+                documents: self.long("documents").and_then(|count| count.try_into().ok()),
+            })),
+        };
+        // It has had documents that no backup has seen.
+        let hidden = |before: Before| match is_being_restored(&before.name) {
+            true => now.as_ref().map(|now| Before { name: now.name.clone(), is_continuous: false }),
+            false => Some(before),
+        };
+        Some(Record::Collection { at: self.at(), id: self.id()?, before: before.and_then(hidden), now })
+    }
+
+    fn text(self, name: &str) -> Option<&'r str> {
+        self.0.as_raw().get(name)?.as_str()
+    }
+
+    fn long(self, name: &str) -> Option<i64> {
+        let Value::Int64(number) = self.0.as_raw().get(name)? else { return None };
+        Some(number)
+    }
+
+    fn binary(self, name: &str) -> Option<Bytes> {
+        let Value::Binary { bytes, .. } = self.0.as_raw().get(name)? else { return None };
+        Some(self.0.bytes().slice_ref(bytes))
+    }
+
+    fn document(self, name: &str) -> Option<DocBuf> {
+        into_document(self.binary(name)?).ok()
+    }
+
+    fn at(self) -> Option<EventPosition> {
+        EventPosition::from_bytes(&self.binary("at")?)
+    }
+
+    fn id(self) -> Option<CollectionId> {
+        self.long("id").map(|id| CollectionId(id.cast_unsigned()))
+    }
+}

@@ -1,0 +1,160 @@
+//! The definitions at a moment: those that a generation began with, and the changes in its segments.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::{CollectionId, EventPosition};
+use bytes::Bytes;
+use document::DocBuf;
+use futures::{StreamExt, TryStreamExt};
+
+use crate::manifest::{Base, Cause, Generation};
+use crate::record::{self, Collection, Record};
+use crate::{Error, Moment, Repository, Result, Selection};
+
+/// How many segments are read at a time.
+const AT_A_TIME: usize = 8;
+
+/// What the selected part of a cluster had at a moment, besides its documents.
+pub struct Contents<'r> {
+    pub(crate) generation: &'r Generation,
+    pub(crate) moment: EventPosition,
+    /// By their ids.
+    pub collections: Vec<Stored<'r>>,
+    /// The names of the collections without a log, which the backup has skipped.
+    pub(crate) skipped: Vec<String>,
+    pub(crate) views: BTreeMap<String, DocBuf>,
+    pub(crate) users: Vec<Bytes>,
+    pub(crate) roles: Vec<Bytes>,
+}
+
+/// A collection at that moment.
+pub struct Stored<'r> {
+    /// Its id in the cluster that it is from.
+    pub id: CollectionId,
+    pub(crate) definition: Collection,
+    pub(crate) search_indexes: Vec<DocBuf>,
+    /// The fields that its shard keys have had.
+    pub(crate) key_fields: BTreeSet<String>,
+    /// `None` if the log has all its documents.
+    pub(crate) base: Option<&'r Base>,
+}
+
+#[derive(Default)]
+struct Definitions {
+    collections: BTreeMap<CollectionId, (Collection, BTreeSet<String>)>,
+    views: BTreeMap<String, DocBuf>,
+    users: Vec<Bytes>,
+    roles: Vec<Bytes>,
+    search_indexes: Vec<(CollectionId, DocBuf)>,
+    /// Whether the users, roles and search indexes that follow are from after the moment.
+    is_later: bool,
+}
+
+impl Stored<'_> {
+    /// Its full name.
+    pub fn name(&self) -> &str {
+        &self.definition.name
+    }
+}
+
+impl Contents<'_> {
+    /// Reads the contents at a moment that the repository has chosen for this selection.
+    pub async fn read<'r>(
+        repository: &'r Repository,
+        moment: Moment,
+        selection: &Selection,
+    ) -> Result<Contents<'r>> {
+        let generation =
+            repository.manifest.generations.iter().find(|generation| generation.number == moment.generation);
+        let generation = generation.ok_or_else(|| Error::Refused("the moment was pruned".to_owned()))?;
+        let (files, moment, mut all) = (&repository.files, moment.position, Definitions::default());
+        let name = &generation.definitions.name;
+        for record in record::documents(name, files.read_stored(&generation.definitions).await?) {
+            all.apply(Record::parse(name, &record?)?, moment);
+        }
+        let numbers = futures::stream::iter(generation.definition_segments.clone());
+        let mut segments = numbers.map(|number| files.read_segment(number)).buffered(AT_A_TIME);
+        loop {
+            let segment = match segments.try_next().await {
+                Ok(Some(segment)) => segment,
+                // It may be after the moment. If it is not, the replay of the events fails on it.
+                Err(error) if !error.is_damage() => return Err(error),
+                _ => break,
+            };
+            segment.definitions()?.into_iter().for_each(|record| all.apply(record, moment));
+            if segment.end.until >= moment {
+                break;
+            }
+        }
+        let Definitions { collections, mut views, users, roles, search_indexes, .. } = all;
+        views.retain(|name, _| selection.has(name));
+        let mut contents = Contents {
+            generation,
+            moment,
+            collections: Vec::new(),
+            skipped: Vec::new(),
+            views,
+            users,
+            roles,
+        };
+        for (id, (definition, key_fields)) in
+            collections.into_iter().filter(|(_, (now, _))| selection.has(&now.name))
+        {
+            let base = generation.base_at(id, moment);
+            if base.is_some_and(|base| base.cause == Cause::Unlogged) && repository.manifest.skips_unlogged {
+                contents.skipped.push(definition.name);
+                continue;
+            }
+            if base.is_some_and(|base| !base.is_complete || base.until > Some(moment))
+                || !definition.is_logged
+            {
+                return Err(Error::Refused(format!(
+                    "{} was not copied yet at that moment; --exclude leaves it out",
+                    definition.name
+                )));
+            }
+            let own = search_indexes.iter().filter(|(of, _)| *of == id).map(|(_, index)| index.clone());
+            contents.collections.push(Stored {
+                id,
+                definition,
+                search_indexes: own.collect(),
+                key_fields,
+                base,
+            });
+        }
+        Ok(contents)
+    }
+}
+
+impl Definitions {
+    fn apply(&mut self, record: Record, moment: EventPosition) {
+        match record {
+            Record::Collection { at, .. } | Record::View { at, .. } if at >= Some(moment) => {}
+            Record::Collection { id, now: None, .. } => drop(self.collections.remove(&id)),
+            Record::Collection { id, now: Some(mut now), .. } => {
+                let (before, mut fields) = self
+                    .collections
+                    .remove(&id)
+                    .map(|(before, fields)| (Some(before), fields))
+                    .unwrap_or_default();
+                now.shards = now.shards.or(before
+                    .filter(|before| before.shard_key == now.shard_key)
+                    .and_then(|before| before.shards));
+                fields.extend(now.shard_key.keys().cloned());
+                self.collections.insert(id, (*now, fields));
+            }
+            Record::View { name, options: None, .. } => drop(self.views.remove(&name)),
+            Record::View { name, options: Some(options), .. } => drop(self.views.insert(name, options)),
+            Record::Unlogged(at) => {
+                self.is_later = at > moment;
+                if !self.is_later {
+                    (self.users, self.roles, self.search_indexes) = Default::default();
+                }
+            }
+            Record::User(user) if !self.is_later => self.users.push(user),
+            Record::Role(role) if !self.is_later => self.roles.push(role),
+            Record::SearchIndex(id, index) if !self.is_later => self.search_indexes.push((id, index)),
+            _ => {}
+        }
+    }
+}

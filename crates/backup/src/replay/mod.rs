@@ -1,0 +1,243 @@
+//! The documents at a moment, from the ranges of the bases and the events of the log.
+//!
+//! 1. The events are sorted by their documents, and noted in a Bloom filter.
+//! 2. The ranges are read. A document without events is done. The others join the sort, as an event at the moment of their snapshot.
+//! 3. Each document is made of its events ([`versions`]).
+//! 4. The documents of capped collections are sorted once more, into the order of their insertion.
+//!
+//! Always holds: the memory does not grow with the data, and the same contents give the same documents in the same order.
+
+mod contents;
+mod sort;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use base::EventPosition;
+use bytes::Bytes;
+use document::{DocBuf, key};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+
+pub use self::contents::{Contents, Stored};
+use self::sort::{Sorted, Sorter};
+use self::versions::Versions;
+use crate::manifest::Range;
+use crate::record::{self, Record, id_key};
+use crate::{Error, Progress, Repository, Result};
+
+/// The memory of a sort.
+const SORT_BYTES: usize = 48 << 20;
+/// The size of the Bloom filter. Pages that no event touches take no memory.
+const FILTER_WORDS: usize = 2 << 20;
+const RANGES_AT_A_TIME: usize = 2;
+/// About the size of a batch of changed documents.
+const BATCH_BYTES: usize = 4 << 20;
+/// The first byte of a sorted value.
+const STORED: u8 = 0;
+const EVENT: u8 = 1;
+const READING_LOG: &str = "reading the log";
+
+/// Documents of the collection at this position in the contents.
+pub type Documents = (usize, Vec<DocBuf>);
+
+/// See the module's comment.
+pub struct Replay<'c> {
+    contents: &'c Contents<'c>,
+    filter: Vec<u64>,
+    ranges: BoxStream<'c, Result<(usize, &'c Range, Bytes)>>,
+    /// Counts the documents of ranges.
+    sequence: u64,
+    /// Keys are the position of a collection, an `_id` and the position of an event.
+    changed: Sorting,
+    /// Keys are the position of a collection and that of an insert.
+    capped: Sorting,
+    /// The documents of the ranges, and those that the log adds.
+    pub(crate) expected: u64,
+}
+
+/// A sort that takes pairs until the first one is read.
+struct Sorting(Option<Sorter>, Option<Sorted>);
+
+impl Sorting {
+    fn add(&mut self, key: &[u8], value: &[&[u8]]) -> Result<()> {
+        self.0.as_mut().expect("nothing is added once the sort is read").add(key, value)
+    }
+
+    fn sorted(&mut self) -> Result<&mut Sorted> {
+        if let Some(sorter) = self.0.take() {
+            self.1 = Some(sorter.finish()?);
+        }
+        Ok(self.1.as_mut().expect("the sort was finished"))
+    }
+}
+
+impl<'c> Replay<'c> {
+    /// Reads the log. Temporary files go to `folder`.
+    pub async fn begin(
+        repository: &'c Repository,
+        contents: &'c Contents<'c>,
+        folder: &Path,
+        progress: &Progress,
+    ) -> Result<Replay<'c>> {
+        let bases =
+            contents.collections.iter().enumerate().filter_map(|(at, stored)| Some((at, stored.base?)));
+        let ranges =
+            Vec::from_iter(bases.flat_map(|(at, base)| base.ranges.iter().map(move |range| (at, range))));
+        let expected = ranges.iter().map(|(_, range)| range.documents).sum();
+        let reads = Vec::from_iter(ranges.into_iter().map(|(at, range)| async move {
+            Ok((at, range, repository.files.read_stored(&range.file).await?))
+        }));
+        let ranges = futures::stream::iter(reads).buffered(RANGES_AT_A_TIME).boxed();
+        let sorting = || Sorting(Some(Sorter::new(folder, SORT_BYTES)), None);
+        let mut replay = Replay {
+            contents,
+            filter: vec![0; FILTER_WORDS],
+            ranges,
+            sequence: 0,
+            changed: sorting(),
+            capped: sorting(),
+            expected,
+        };
+        replay.read_log(repository, progress).await.map(|()| replay)
+    }
+
+    async fn read_log(&mut self, repository: &Repository, progress: &Progress) -> Result<()> {
+        let Contents { generation, moment, collections, .. } = self.contents;
+        let places = BTreeMap::from_iter(
+            collections.iter().enumerate().map(|(at, stored)| (stored.id, (at, stored.base))),
+        );
+        let end = repository.manifest.end_of(generation);
+        progress.begin(READING_LOG, end.next.saturating_sub(generation.first_segment), "files");
+        let (mut segments, mut key) =
+            (repository.files.read_segments(generation.first_segment..end.next).boxed(), Vec::new());
+        while let Some(segment) = segments.try_next().await? {
+            if segment.end.next == end.next && segment.end.digest != end.digest {
+                return Err(Error::damaged(&segment.name, "it is not the one that the manifest names"));
+            }
+            for record in segment.records() {
+                let record = record?;
+                let place = Record::place_of_event(&record)
+                    .filter(|(at, _)| at < moment && Record::is_event(&record));
+                let Some((at, &(collection, base))) = place.and_then(|(at, id)| Some((at, places.get(&id)?)))
+                else {
+                    continue;
+                };
+                if base.is_none_or(|base| at >= base.from)
+                    && let Record::Event(event) = Record::parse(&segment.name, &record)?
+                {
+                    self.expected += u64::from(
+                        matches!(event, record::Event::Insert { .. })
+                            && base.is_none_or(|base| Some(at) >= base.until),
+                    );
+                    let (word, bits) = begin_key(collection, event.identity(), &mut key);
+                    self.filter[word] |= bits;
+                    key.extend(at.to_bytes());
+                    self.changed.add(&key, &[&[EVENT], record.bytes()])?;
+                }
+            }
+            progress.add(READING_LOG, 1, segment.records.len() as u64);
+            if segment.end.until >= *moment {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The next documents, or `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Documents>> {
+        if let Some((collection, range, content)) = self.ranges.try_next().await? {
+            return self.unchanged(collection, range, content).map(|documents| Some((collection, documents)));
+        }
+        match self.next_changed()? {
+            Some(documents) => Ok(Some(documents)),
+            None => self.next_capped(),
+        }
+    }
+
+    fn unchanged(&mut self, collection: usize, range: &Range, content: Bytes) -> Result<Vec<DocBuf>> {
+        let (mut documents, mut key) = (Vec::new(), Vec::new());
+        let is_capped = self.contents.collections[collection].definition.is_capped();
+        for document in record::documents(&range.file.name, content) {
+            let document = document?;
+            let (word, bits) = begin_key(collection, &document, &mut key);
+            self.sequence += 1;
+            if is_capped || self.filter[word] & bits == bits {
+                // No event has the shard of a moment, so these come before the later ones.
+                key.extend(EventPosition { number: self.sequence, ..range.moment }.to_bytes());
+                self.changed.add(&key, &[&[STORED], document.bytes()])?;
+            } else {
+                documents.push(document);
+            }
+        }
+        Ok(documents)
+    }
+
+    fn next_changed(&mut self) -> Result<Option<Documents>> {
+        let sorted = self.changed.sorted()?;
+        let Some(collection) = sorted.peek().map(|(key, _)| collection_in(key)) else { return Ok(None) };
+        let (stored, mut documents, mut bytes) = (&self.contents.collections[collection], Vec::new(), 0);
+        while let Some((key, _)) =
+            sorted.peek().filter(|(key, _)| collection_in(key) == collection && bytes < BATCH_BYTES)
+        {
+            let identity = key[..key.len() - EventPosition::BYTES].to_vec();
+            let (mut versions, mut id) = (Versions::new(&stored.key_fields, stored.base.is_some()), None);
+            while sorted.peek().is_some_and(|(key, _)| key.starts_with(&identity))
+                && let Some((key, value)) = sorted.next()?
+            {
+                let at =
+                    EventPosition::from_bytes(&key[identity.len()..]).expect("a key ends with a position");
+                let (kind, body) = (value[0], DocBuf::from_validated(Bytes::from(value).slice(1..)));
+                if kind == STORED {
+                    versions.add_stored(at, body);
+                } else if let Record::Event(event) = Record::parse("log", &body)? {
+                    id = Some(event.identity().clone());
+                    versions.apply(at, event);
+                }
+            }
+            for (at, document) in versions.finish().ok_or_else(|| misfit(stored, id.as_ref()))? {
+                bytes += document.bytes().len();
+                match stored.definition.is_capped() {
+                    true => {
+                        self.capped.add(&[&identity[..8], &at.to_bytes()].concat(), &[document.bytes()])?
+                    }
+                    false => documents.push(document),
+                }
+            }
+        }
+        Ok(Some((collection, documents)))
+    }
+
+    fn next_capped(&mut self) -> Result<Option<Documents>> {
+        let sorted = self.capped.sorted()?;
+        let Some(collection) = sorted.peek().map(|(key, _)| collection_in(key)) else { return Ok(None) };
+        let (mut documents, mut bytes) = (Vec::new(), 0);
+        while sorted.peek().is_some_and(|(key, _)| collection_in(key) == collection && bytes < BATCH_BYTES)
+            && let Some((_, document)) = sorted.next()?
+        {
+            bytes += document.len();
+            documents.push(DocBuf::from_validated(document.into()));
+        }
+        Ok(Some((collection, documents)))
+    }
+}
+
+/// Replaces `key` with a collection and an `_id`. Returns their place in the Bloom filter.
+fn begin_key(collection: usize, document: &DocBuf, key: &mut Vec<u8>) -> (usize, u64) {
+    key.clear();
+    key.extend((collection as u64).to_be_bytes());
+    id_key(document.as_raw(), key);
+    let hash = key::hash(key);
+    ((hash >> 24) as usize % FILTER_WORDS, (0..4).fold(0, |bits, at| bits | 1 << (hash >> (6 * at) & 63)))
+}
+
+fn collection_in(key: &[u8]) -> usize {
+    key.first_chunk().map_or(0, |number| u64::from_be_bytes(*number) as usize)
+}
+
+fn misfit(stored: &Stored<'_>, key: Option<&DocBuf>) -> Error {
+    let id =
+        key.and_then(|key| key.as_raw().get("_id")).map(|id| id.to_bson().to_string()).unwrap_or_default();
+    Error::Mismatch(format!("the log of {} does not fit its document with the _id {id:.100}", stored.name()))
+}

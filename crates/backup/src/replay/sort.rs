@@ -1,0 +1,176 @@
+//! Sorts more pairs of bytes than fit into memory, by their keys.
+//!
+//! All sorted runs are in one temporary file without a name, so their number is not limited by that of open files.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::{Error, Result};
+
+const READ_BUFFER_BYTES: usize = 32 * 1024;
+
+pub(super) type Pair = (Vec<u8>, Vec<u8>);
+
+/// Takes pairs.
+pub(super) struct Sorter {
+    folder: PathBuf,
+    bytes_max: usize,
+    bytes: Vec<u8>,
+    /// Where each pair begins in `bytes`, where its value does, and where it ends.
+    places: Vec<[usize; 3]>,
+    file: Option<Arc<File>>,
+    /// Where each run ends in the file.
+    ends: Vec<u64>,
+}
+
+/// Returns them in order.
+pub(super) struct Sorted {
+    sorter: Sorter,
+    runs: Vec<BufReader<Run>>,
+    /// The next pair of each run. The one in memory has the last number.
+    heads: BinaryHeap<Reverse<(Pair, usize)>>,
+}
+
+struct Run {
+    file: Arc<File>,
+    left: std::ops::Range<u64>,
+}
+
+impl Sorter {
+    pub(super) fn new(folder: &Path, bytes_max: usize) -> Sorter {
+        Sorter {
+            folder: folder.to_owned(),
+            bytes_max,
+            bytes: Vec::new(),
+            places: Vec::new(),
+            file: None,
+            ends: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, key: &[u8], value: &[&[u8]]) -> Result<()> {
+        let size = key.len() + value.iter().map(|part| part.len()).sum::<usize>();
+        if self.bytes.len() + size + size_of_val(self.places.as_slice()) > self.bytes_max
+            && !self.places.is_empty()
+        {
+            self.spill().map_err(|error| self.failed(&error))?;
+        }
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        value.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        self.places.push([start, start + key.len(), self.bytes.len()]);
+        Ok(())
+    }
+
+    /// The smallest key comes last.
+    fn sort(&mut self) {
+        self.places.sort_unstable_by_key(|[start, middle, _]| Reverse(&self.bytes[*start..*middle]));
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        self.sort();
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(Arc::new(tempfile::tempfile_in(&self.folder)?)),
+        };
+        let (mut out, mut end) =
+            (BufWriter::with_capacity(1 << 20, &**file), self.ends.last().copied().unwrap_or(0));
+        for [start, middle, stop] in self.places.drain(..).rev() {
+            for part in [&self.bytes[start..middle], &self.bytes[middle..stop]] {
+                out.write_all(&u32::try_from(part.len()).map_err(io::Error::other)?.to_le_bytes())?;
+                out.write_all(part)?;
+                end += 4 + part.len() as u64;
+            }
+        }
+        self.bytes.clear();
+        self.ends.push(end);
+        out.flush()
+    }
+
+    fn failed(&self, error: &io::Error) -> Error {
+        Error::Storage(format!(
+            "a temporary file in {} has failed: {error}. --temp-dir chooses another place",
+            self.folder.display()
+        ))
+    }
+
+    pub(super) fn finish(mut self) -> Result<Sorted> {
+        self.sort();
+        let ranges = [0].iter().chain(&self.ends).zip(&self.ends).map(|(start, end)| *start..*end);
+        let run =
+            |left| Some(BufReader::with_capacity(READ_BUFFER_BYTES, Run { file: self.file.clone()?, left }));
+        let runs: Vec<_> = ranges.filter_map(run).collect();
+        let mut sorted = Sorted { sorter: self, runs, heads: BinaryHeap::new() };
+        (0..=sorted.runs.len()).try_for_each(|run| sorted.refill(run))?;
+        Ok(sorted)
+    }
+}
+
+impl Sorted {
+    pub(super) fn peek(&self) -> Option<&Pair> {
+        self.heads.peek().map(|Reverse((pair, _))| pair)
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Pair>> {
+        let Some(Reverse((pair, run))) = self.heads.pop() else { return Ok(None) };
+        self.refill(run).map(|()| Some(pair))
+    }
+
+    fn refill(&mut self, number: usize) -> Result<()> {
+        let Sorter { bytes, places, .. } = &mut self.sorter;
+        let pair = match self.runs.get_mut(number) {
+            None => places
+                .pop()
+                .map(|[start, middle, end]| (bytes[start..middle].to_vec(), bytes[middle..end].to_vec())),
+            Some(run) if run.buffer().is_empty() && run.get_ref().left.is_empty() => None,
+            Some(run) => Some(
+                read_part(run)
+                    .and_then(|key| Ok((key, read_part(run)?)))
+                    .map_err(|error| self.sorter.failed(&error))?,
+            ),
+        };
+        self.heads.extend(pair.map(|pair| Reverse((pair, number))));
+        Ok(())
+    }
+}
+
+fn read_part(run: &mut BufReader<Run>) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    run.read_exact(&mut length)?;
+    let mut part = vec![0; u32::from_le_bytes(length) as usize];
+    run.read_exact(&mut part).map(|()| part)
+}
+
+impl Read for Run {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = buffer.len().min(usize::try_from(self.left.end - self.left.start).unwrap_or(usize::MAX));
+        let read = self.file.read_at(&mut buffer[..wanted], self.left.start)?;
+        self.left.start += read as u64;
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pairs_come_back_in_order_however_many_runs_they_take() {
+        let pair = |number: usize| {
+            ((number * 7_919 % 3_001).to_be_bytes().to_vec(), vec![number as u8; number % 50 * number % 900])
+        };
+        for bytes_max in [1, 100_000, usize::MAX] {
+            let (mut sorter, mut pairs) =
+                (Sorter::new(&std::env::temp_dir(), bytes_max), Vec::from_iter((0..3_000).map(pair)));
+            pairs.iter().try_for_each(|(key, value)| sorter.add(key, &[value])).expect("there is space");
+            let mut sorted = sorter.finish().expect("readable runs");
+            pairs.sort();
+            assert!(std::iter::from_fn(|| sorted.next().expect("readable runs")).eq(pairs), "{bytes_max}");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! `psdb backup restore`: writes the state at a moment into a cluster of any size.
+//!
+//! 1. Each collection is created under a temporary name, without a log and without expiry (`target`).
+//! 2. Its documents are inserted (`load`), its indexes are built, and it is read back.
+//! 3. When all are equal to the backup, they get their names. Then come views, expiry and users.
+//!
+//! A `journal` in the cluster lets the same command continue after an interruption. Always holds: nothing of the cluster is changed
+//! or replaced before step 3, and nothing at all is replaced unless the operator has said so.
+
+mod journal;
+mod load;
+mod names;
+mod tally;
+mod target;
+
+use std::path::PathBuf;
+
+use bson::{Bson, doc};
+use client::Client;
+use futures::{StreamExt, TryStreamExt};
+
+use self::journal::Journal;
+use self::names::Renaming;
+pub use self::tally::Tally;
+use self::target::{Existing, Target};
+use crate::periods::date;
+use crate::replay::{Contents, Replay};
+use crate::{Error, Moment, Progress, Repository, Result, Selection, Wanted};
+
+const COLLECTIONS_AT_A_TIME: usize = 4;
+
+/// What the operator wants.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The moment.
+    pub wanted: Wanted,
+    /// The collections and views. Users and roles are restored only if it includes everything.
+    pub selection: Selection,
+    /// The new name of the only selected collection or database.
+    pub new_name: Option<String>,
+    /// Whether collections, views, users and roles of the cluster give way to those of the backup.
+    pub replaces: bool,
+    /// Whether documents expire as they did.
+    pub expires: bool,
+    /// Whether an interrupted restore is thrown away.
+    pub restarts: bool,
+    /// Where temporary files go.
+    pub folder: PathBuf,
+}
+
+/// What was restored.
+#[derive(Debug)]
+pub struct Summary {
+    /// The millisecond since 1970 of the moment.
+    pub at_ms: i64,
+    /// By their names.
+    pub collections: Vec<Restored>,
+    /// The number of views.
+    pub views: usize,
+    /// The number of users and roles.
+    pub users_and_roles: usize,
+}
+
+/// A collection, as the backup has it and as it was read back from the cluster. A restore fails unless both are equal.
+#[derive(Clone, Debug)]
+pub struct Restored {
+    /// Its full name in the cluster.
+    pub name: String,
+    /// The number of its indexes, with that on `_id`.
+    pub indexes: usize,
+    /// The documents in the backup.
+    pub stored: Tally,
+    /// Those in the cluster.
+    pub read_back: Tally,
+}
+
+/// Restores a backup, or continues to.
+pub async fn restore(
+    repository: &Repository,
+    client: &Client,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Summary> {
+    repository.flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; the restore does not need it")));
+    let renaming = Renaming::new(&options.selection, options.new_name.as_deref())?;
+    let mut journal = Journal::open(client, repository, options).await?;
+    let moment = match journal.moment {
+        Some(moment) => {
+            progress.say(format!(
+                "continuing the restore of {}; --restart would begin again",
+                date(moment.millis())
+            ));
+            moment
+        }
+        None => repository.choose(options.wanted, &options.selection)?,
+    };
+    let contents = read_contents(repository, moment, options, progress).await?;
+    let targets =
+        contents.collections.iter().map(|stored| Target::new(client, stored, &renaming, &journal.key));
+    let targets = targets.collect::<Result<Vec<_>>>()?;
+    let views = contents
+        .views
+        .iter()
+        .map(|(name, view)| Ok((renaming.apply(name)?, view)))
+        .collect::<Result<Vec<_>>>()?;
+    let names = || targets.iter().map(|target| &target.name).chain(views.iter().map(|(name, _)| name));
+    let existing = Existing::read(client, names()).await?;
+    if journal.verified.is_none() {
+        existing.check_free(names().filter(|_| !options.replaces))?;
+        // This reads the whole log, before the cluster is touched.
+        let replay = Replay::begin(repository, &contents, &options.folder, progress).await?;
+        journal.begin(moment).await?;
+        let verified = fill(replay, &targets, &existing, &journal, progress).await?;
+        journal.note_verified(&targets, verified).await?;
+    }
+    let existing = Existing::read(client, names()).await?;
+    each("naming", &targets, progress, |target| target.publish(&existing, options)).await?;
+    for (name, view) in &views {
+        target::create_view(client, name, view, &existing, options.replaces).await?;
+    }
+    let has_access = options.selection.included.is_empty();
+    let tallies = journal.verified.take().unwrap_or_default();
+    let restored = |target: &Target<'_>| {
+        let (stored, read_back) = tallies.get(&target.id()).copied().unwrap_or_default();
+        Restored { name: target.name.full_name(), indexes: target.index_count(), stored, read_back }
+    };
+    let mut collections = Vec::from_iter(targets.iter().map(restored));
+    collections.sort_by(|a, b| a.name.cmp(&b.name));
+    let users_and_roles = if has_access { contents.users.len() + contents.roles.len() } else { 0 };
+    // After `--replace`, the user who restores may be another one, so nothing can follow. The whole command can be repeated then.
+    if users_and_roles > 0 && !options.replaces {
+        restore_access(client, &contents, false, progress).await?;
+    }
+    journal.close().await?;
+    if users_and_roles > 0 && options.replaces {
+        restore_access(client, &contents, true, progress).await?;
+    }
+    Ok(Summary { at_ms: moment.millis(), collections, views: views.len(), users_and_roles })
+}
+
+async fn read_contents<'r>(
+    repository: &'r Repository,
+    moment: Moment,
+    options: &Options,
+    progress: &Progress,
+) -> Result<Contents<'r>> {
+    let contents = Contents::read(repository, moment, &options.selection).await?;
+    contents
+        .skipped
+        .iter()
+        .for_each(|name| progress.say(format!("{name} had no change log, and the backup has skipped it")));
+    let names = || {
+        contents
+            .collections
+            .iter()
+            .map(|stored| stored.name())
+            .chain(contents.views.keys().map(String::as_str))
+    };
+    match options
+        .selection
+        .included
+        .iter()
+        .find(|pattern| !names().any(|name| crate::selection::matches(pattern, name)))
+    {
+        None => Ok(contents),
+        Some(pattern) => Err(Error::Refused(format!(
+            "the backup has nothing that matches {pattern} at {}. If it was dropped, 'psdb backup list' has a token for --before",
+            date(moment.millis())
+        ))),
+    }
+}
+
+/// Steps 1 and 2. Returns what the backup and the cluster have.
+async fn fill(
+    replay: Replay<'_>,
+    targets: &[Target<'_>],
+    existing: &Existing,
+    journal: &Journal<'_>,
+    progress: &Progress,
+) -> Result<Vec<(Tally, Tally)>> {
+    let loaded = each("creating", targets, progress, |target| async {
+        // So that `--restart` finds the collection.
+        let loaded = target.resumable(existing, journal.loaded(target.id()));
+        journal.note_loaded(target, loaded).await?;
+        if loaded == 0 { target.create(existing).await.map(|()| 0) } else { Ok(loaded) }
+    })
+    .await?;
+    let stored = load::load(replay, targets, loaded, journal, progress).await?;
+    each("building indexes", targets, progress, Target::build_indexes).await?;
+    progress.begin(target::READING_BACK, stored.iter().map(|tally| tally.documents).sum(), "documents");
+    let reads = Vec::from_iter(targets.iter().map(|target| target.read_back(progress)));
+    let read_back: Vec<Tally> =
+        futures::stream::iter(reads).buffered(COLLECTIONS_AT_A_TIME).try_collect().await?;
+    match targets.iter().zip(stored.iter().zip(&read_back)).find(|(_, (stored, read))| stored != read) {
+        None => Ok(stored.into_iter().zip(read_back).collect()),
+        Some((target, (stored, read))) => Err(Error::Mismatch(format!(
+            "{} has {read} in the cluster, but {stored} in the backup. Nothing has got its name or was replaced; --restart begins again",
+            target.name
+        ))),
+    }
+}
+
+/// One step for all collections.
+async fn each<'t, T, Done: Future<Output = Result<T>>>(
+    name: &'static str,
+    targets: &'t [Target<'t>],
+    progress: &Progress,
+    step: impl Fn(&'t Target<'t>) -> Done,
+) -> Result<Vec<T>> {
+    progress.begin(name, targets.len() as u64, "collections");
+    let steps = futures::stream::iter(targets).map(step).buffered(COLLECTIONS_AT_A_TIME);
+    steps.inspect_ok(|_| progress.add(name, 1, 0)).try_collect().await
+}
+
+/// Adds the users and roles. Those that the cluster has in another form are replaced, or named to the operator.
+async fn restore_access(
+    client: &Client,
+    contents: &Contents<'_>,
+    replaces: bool,
+    progress: &Progress,
+) -> Result<()> {
+    let binary = |bytes: &bytes::Bytes| {
+        Bson::Binary(bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: bytes.to_vec() })
+    };
+    let (roles, users) = (
+        Vec::from_iter(contents.roles.iter().map(binary)),
+        Vec::from_iter(contents.users.iter().map(binary)),
+    );
+    // One command, because it may replace the user who sends it.
+    let command = doc! { "psdbRestoreAccess": 1, "roles": roles, "users": users, "replace": replaces };
+    let reply = client.run_command("admin", command).await?;
+    for name in reply.get_array("kept").into_iter().flatten().filter_map(Bson::as_str) {
+        progress.say(format!("the cluster keeps its own {name}; --replace would take that of the backup"));
+    }
+    Ok(())
+}

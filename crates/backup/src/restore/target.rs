@@ -1,0 +1,261 @@
+//! A collection of the backup in the cluster: the commands that create it, build its indexes, read it back and give it its name.
+//!
+//! Always holds: each step can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::namespace::RESTORE_PREFIX;
+use base::{Code, CollectionId, Namespace};
+use bson::{Bson, Document, doc};
+use client::{Client, ClientError};
+use document::DocBuf;
+
+use super::names::Renaming;
+use super::{Options, Tally};
+use crate::patience::Patience;
+use crate::replay::Stored;
+use crate::{Error, Progress, Result};
+
+pub(super) const READING_BACK: &str = "reading back";
+const EXPIRY: &str = "expireAfterSeconds";
+/// The size of a capped collection while it is filled. One whose limits were lowered may have more documents than these allow.
+const UNLIMITED_BYTES: i64 = 1 << 50;
+
+/// See the module's comment.
+pub(super) struct Target<'t> {
+    pub(super) client: &'t Client,
+    stored: &'t Stored<'t>,
+    pub(super) name: Namespace,
+    /// Its name in the same database until it is complete.
+    pub(super) temporary: String,
+}
+
+/// The collections and views that the cluster has in the databases of a restore. True for a view.
+pub(super) struct Existing(BTreeMap<(String, String), bool>);
+
+impl Existing {
+    pub(super) async fn read(client: &Client, names: impl Iterator<Item = &Namespace>) -> Result<Existing> {
+        let mut all = BTreeMap::new();
+        for database in BTreeSet::from_iter(names.map(|name| &name.database)) {
+            let cursor = client
+                .open_cursor(database, doc! { "listCollections": 1, "nameOnly": true })
+                .await
+                .map_err(explained)?;
+            for found in cursor.collect().await? {
+                let is_view = found.get_str("type").is_ok_and(|kind| kind == "view");
+                all.insert((database.clone(), found.get_str("name").unwrap_or_default().to_owned()), is_view);
+            }
+        }
+        Ok(Existing(all))
+    }
+
+    fn get(&self, database: &str, name: &str) -> Option<bool> {
+        self.0.get(&(database.to_owned(), name.to_owned())).copied()
+    }
+
+    /// Fails if one of the names is taken.
+    pub(super) fn check_free<'n>(&self, names: impl Iterator<Item = &'n Namespace>) -> Result<()> {
+        let mut taken = names.filter(|name| self.get(&name.database, &name.collection).is_some());
+        let Some(first) = taken.next() else { return Ok(()) };
+        let others = Some(taken.count()).filter(|count| *count > 0).map(|count| format!(" and {count} more"));
+        Err(Error::Refused(format!(
+            "the cluster has {first}{} already, and nothing was changed. Use --as for another name, --exclude, or --replace",
+            others.unwrap_or_default()
+        )))
+    }
+}
+
+impl<'t> Target<'t> {
+    pub(super) fn new(
+        client: &'t Client,
+        stored: &'t Stored<'t>,
+        renaming: &Renaming,
+        key: &str,
+    ) -> Result<Target<'t>> {
+        let temporary = format!("{RESTORE_PREFIX}{key}.{}", stored.id.get());
+        Ok(Target { client, stored, name: renaming.apply(stored.name())?, temporary })
+    }
+
+    pub(super) fn id(&self) -> CollectionId {
+        self.stored.id
+    }
+
+    pub(super) fn index_count(&self) -> usize {
+        self.stored.definition.indexes.len() + 1
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.stored.definition.is_capped()
+    }
+
+    /// Whether inserting a batch twice does no harm.
+    pub(super) fn has_unique_ids(&self) -> bool {
+        !self.is_ordered() && !self.stored.definition.options.contains_key("timeseries")
+    }
+
+    /// How many of the documents that an earlier command has `loaded` can stay.
+    pub(super) fn resumable(&self, existing: &Existing, loaded: u64) -> u64 {
+        if self.has_unique_ids() && existing.get(&self.name.database, &self.temporary).is_some() {
+            loaded
+        } else {
+            0
+        }
+    }
+
+    /// Creates it without documents.
+    pub(super) async fn create(&self, existing: &Existing) -> Result<()> {
+        if existing.get(&self.name.database, &self.temporary).is_some() {
+            drop_collection(self.client, &self.name.database, &self.temporary).await?;
+        }
+        let (definition, mut create) = (&self.stored.definition, doc! { "create": &self.temporary });
+        create.extend(
+            definition.options.clone().into_iter().filter(|(name, _)| name != EXPIRY && name != "max"),
+        );
+        create.insert("psdbChangeLog", false);
+        if definition.is_capped() {
+            create.insert("size", UNLIMITED_BYTES);
+        }
+        self.run(&self.name.database, create).await?;
+        if !definition.shard_key.is_empty() {
+            let command = doc! {
+                "shardCollection": self.temporary_name(), "key": definition.shard_key.clone(), "numInitialChunks": definition.shards,
+                "collation": { "locale": "simple" },
+            };
+            self.run("admin", command).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn build_indexes(&self) -> Result<()> {
+        let (definition, database) = (&self.stored.definition, &self.name.database);
+        let without_expiry = |index: &Document| {
+            let mut index: Document = index.clone().into_iter().filter(|(name, _)| name != EXPIRY).collect();
+            // It would get that of the collection.
+            if definition.options.contains_key("collation") && !index.contains_key("collation") {
+                index.insert("collation", doc! { "locale": "simple" });
+            }
+            index
+        };
+        if !definition.indexes.is_empty() {
+            let indexes = Vec::from_iter(definition.indexes.iter().map(without_expiry));
+            self.run(database, doc! { "createIndexes": &self.temporary, "indexes": indexes }).await?;
+        }
+        for index in self.stored.search_indexes.iter().map(DocBuf::to_document) {
+            match self
+                .run(database, doc! { "createSearchIndexes": &self.temporary, "indexes": [index] })
+                .await
+            {
+                Err(error) if error.has_code(Code::INDEX_ALREADY_EXISTS) => {}
+                created => created?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read_back(&self, progress: &Progress) -> Result<Tally> {
+        let mut patience = Patience::new(progress, false);
+        loop {
+            let read = async {
+                let find = doc! { "find": &self.temporary, "$readPreference": { "mode": "primary" } };
+                let (mut cursor, mut tally) =
+                    (self.client.open_cursor(&self.name.database, find).await?, Tally::default());
+                while let Some(documents) = cursor.next_batch().await? {
+                    let before = tally.bytes;
+                    tally.add(&documents, self.is_ordered());
+                    progress.add(READING_BACK, documents.len() as u64, tally.bytes - before);
+                }
+                Ok::<_, ClientError>(tally)
+            };
+            match read.await {
+                Err(error) if error.is_resumable() => patience.bear(error.into()).await?,
+                read => return Ok(read?),
+            }
+        }
+    }
+
+    /// Gives it its limits, its log, its name and its expiry.
+    pub(super) async fn publish(&self, existing: &Existing, options: &Options) -> Result<()> {
+        let (Namespace { database, collection }, definition) = (&self.name, &self.stored.definition);
+        if existing.get(database, &self.temporary).is_some() {
+            let mut change = doc! { "collMod": &self.temporary, "psdbChangeLog": true };
+            let limits = [("cappedSize", "size"), ("cappedMax", "max")];
+            change.extend(limits.into_iter().filter_map(|(name, option)| {
+                Some((name.to_owned(), definition.options.get(option)?.clone()))
+            }));
+            self.run(database, change).await?;
+            if options.replaces && existing.get(database, collection) == Some(true) {
+                drop_collection(self.client, database, collection).await?;
+            }
+            let rename = doc! { "renameCollection": self.temporary_name(), "to": self.name.full_name(), "dropTarget": options.replaces };
+            self.run("admin", rename).await?;
+        } else if existing.get(database, collection).is_none() {
+            return Err(Error::Mismatch(format!(
+                "{} was dropped during the restore; --restart begins again",
+                self.name
+            )));
+        }
+        let of_index = |index: &Document| {
+            Some(doc! { "index": { "name": index.get("name")?.clone(), EXPIRY: index.get(EXPIRY)?.clone() } })
+        };
+        let own = definition.options.get(EXPIRY).map(|seconds| doc! { EXPIRY: seconds.clone() });
+        for expiry in definition.indexes.iter().filter_map(of_index).chain(own).filter(|_| options.expires) {
+            self.run(
+                database,
+                [("collMod".to_owned(), Bson::from(collection))].into_iter().chain(expiry).collect(),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    fn temporary_name(&self) -> String {
+        format!("{}.{}", self.name.database, self.temporary)
+    }
+
+    async fn run(&self, database: &str, command: Document) -> Result<()> {
+        let step = command.keys().next().cloned().unwrap_or_default();
+        self.client.run_command(database, command).await.map(drop).map_err(|error| match explained(error) {
+            Error::Cluster { code, message } => {
+                Error::Cluster { code, message: format!("{step} has failed for {}: {message}", self.name) }
+            }
+            other => other,
+        })
+    }
+}
+
+pub(super) async fn create_view(
+    client: &Client,
+    name: &Namespace,
+    options: &DocBuf,
+    existing: &Existing,
+    replaces: bool,
+) -> Result<()> {
+    if options.as_raw().get("pipeline").is_none() {
+        return Err(Error::Mismatch(format!(
+            "the pipeline of the view {name} was too large for the log; --exclude leaves it out"
+        )));
+    }
+    if replaces && existing.get(&name.database, &name.collection).is_some() {
+        drop_collection(client, &name.database, &name.collection).await?;
+    }
+    let mut create = doc! { "create": &name.collection };
+    create.extend(options.to_document());
+    client.run_command(&name.database, create).await.map(drop).map_err(explained)
+}
+
+pub(super) async fn drop_collection(client: &Client, database: &str, name: &str) -> Result<()> {
+    match client.run_command(database, doc! { "drop": name }).await {
+        Err(error) if error.code() != Some(Code::NAMESPACE_NOT_FOUND) => Err(explained(error)),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn explained(error: ClientError) -> Error {
+    match error.code() {
+        Some(code @ Code::UNAUTHORIZED) => Error::Cluster {
+            code,
+            message: format!("{error}. A restore needs a user with the role 'restore'"),
+        },
+        _ => error.into(),
+    }
+}
