@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod administer;
 mod architecture;
+mod backups;
 mod earlier_directories;
 mod end_to_end;
 mod fencing;

@@ -10,6 +10,7 @@ use super::input;
 use super::kv;
 use super::load::Format;
 use super::output_file::OutputFile;
+use super::snapshot_cursor::SnapshotCursor;
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
@@ -59,7 +60,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         command.insert("sort", input::document(sort, "--sort")?);
     }
     let total = Collection::new(&client, database, collection).count(Document::new()).await?;
-    let mut cursor = client.open_cursor(database, command).await?;
+    let mut cursor = SnapshotCursor::open(&client, database, command).await?;
 
     if total == 0 && !exists(&client, database, collection).await? {
         return Err(Failure::refused(format!("there is no collection {}", arguments.namespace)));

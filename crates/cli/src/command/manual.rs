@@ -8,7 +8,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Run a database", "start"),
     ("Documents", "shell"),
     ("Keys and values", "put"),
-    ("Load, save and measure", "import"),
+    ("Load, save and measure", "backup"),
     ("Administer a cluster", "status"),
     ("Users and roles", "user"),
     ("Help", "completions"),

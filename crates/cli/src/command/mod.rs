@@ -4,6 +4,7 @@
 //! to standard error and returns its exit code.
 
 mod aggregate;
+mod backup;
 mod balancer;
 mod bench;
 mod chaos;
@@ -39,6 +40,7 @@ mod role;
 mod scrub;
 mod shard;
 mod shell;
+mod snapshot_cursor;
 mod start;
 mod status;
 mod stream_status;
@@ -80,6 +82,7 @@ enum Command {
     Get(get::Arguments),
     Del(del::Arguments),
     Keys(keys::Arguments),
+    Backup(backup::Arguments),
     Import(import::Arguments),
     Export(export::Arguments),
     Bench(bench::Arguments),
@@ -137,6 +140,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Get(arguments) => get::run(arguments).await,
             Command::Del(arguments) => del::run(arguments).await,
             Command::Keys(arguments) => keys::run(arguments).await,
+            Command::Backup(arguments) => backup::run(arguments).await,
             Command::Import(arguments) => import::run(arguments).await,
             Command::Export(arguments) => export::run(arguments).await,
             Command::Bench(arguments) => bench::run(arguments).await,

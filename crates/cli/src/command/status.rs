@@ -96,6 +96,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     parts.extend(rates.describe_all(tasks(&cluster), Instant::now()));
     parts.extend(upgrade(&cluster));
     parts.extend(notices(&cluster));
+    parts.extend(backups(&part("health")));
     parts.extend(verdict(&part("health")));
     let rows: Vec<Vec<String>> = documents(seen, "databases").map(database_row).collect();
     parts.push(match rows.is_empty() {
@@ -119,6 +120,21 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     let shards = || documents(&cluster, "shards");
     let led = shards().filter_map(|shard| primary_of(&cluster, execute::number(shard, "shard"))).count();
     with_shards(format!("{led} of {} shards have a primary; 'psdb status' lists them", shards().count()))
+}
+
+/// A line for each backup. `None` for a release without backups.
+fn backups(health: &Document) -> Option<String> {
+    let line = |backup: &Document| {
+        let newest = match backup.get_i64("ageSeconds") {
+            Ok(seconds) => format!("can restore up to {} ago", duration(seconds)),
+            Err(_) => "cannot restore anything yet".to_owned(),
+        };
+        format!("The backup in {} ({}) {newest}", text(backup, "location"), text(backup, "state"))
+    };
+    match health.get_array("backups").ok()?.is_empty() {
+        true => Some("No backup is known; 'psdb backup create' makes one".to_owned()),
+        false => Some(Vec::from_iter(documents(health, "backups").map(line)).join("\n")),
+    }
 }
 
 /// The nodes of `psdbStatus`.
@@ -400,7 +416,7 @@ pub(super) fn documents<'d>(
     document.get_array(name).into_iter().flatten().filter_map(Bson::as_document)
 }
 
-fn duration(seconds: i64) -> String {
+pub(super) fn duration(seconds: i64) -> String {
     format!("{} h {} min {} s", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 

@@ -5,6 +5,7 @@
 
 mod start;
 
+pub(super) use self::start::token;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};

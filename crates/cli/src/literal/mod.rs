@@ -4,5 +4,6 @@
 //! to the same value.
 
 pub mod print;
+pub mod time;
 
 pub use protocol::literal::{CONSTRUCTORS, DEPTH_MAX, ParseError, Parser, json, parse, parse_document};

@@ -12,11 +12,8 @@ use crate::command::output_file::OutputFile;
 use crate::failure::Failure;
 use crate::literal;
 
-/// The units of an age, in seconds.
-const UNITS: [(char, i64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-
 /// Parses the `_id` of an event, or only its `_data`.
-pub(super) fn token(text: &str) -> Result<Document, String> {
+pub(in crate::command) fn token(text: &str) -> Result<Document, String> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(doc! { "_data": text });
@@ -33,20 +30,10 @@ pub(super) fn time(text: &str) -> Result<bson::Timestamp, String> {
 }
 
 fn time_before(text: &str, now_ms: i64) -> Result<bson::Timestamp, String> {
-    let age_ms = |(unit, seconds): (char, i64)| {
-        Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds * 1000)
-    };
-    let parse = |text: &str| literal::parse(text).ok();
-    let ms = match (UNITS.into_iter().find_map(age_ms), parse(text), parse(&format!("ISODate({text:?})"))) {
-        (Some(age_ms), ..) => now_ms - age_ms,
-        (_, Some(Bson::Timestamp(time)), _) => return Ok(time),
-        (.., Some(Bson::DateTime(date))) => date.timestamp_millis(),
-        _ => {
-            return Err(
-                "write an age such as 90s, 10m, 2h or 1d, or a time such as 2026-05-01T12:30:00Z".to_owned()
-            );
-        }
-    };
+    if let Ok(Bson::Timestamp(time)) = literal::parse(text) {
+        return Ok(time);
+    }
+    let ms = literal::time::moment_before(text, now_ms)?;
     let time = base::Timestamp::from_millis(ms);
     Ok(bson::Timestamp { time: time.seconds, increment: time.counter })
 }

@@ -1,0 +1,30 @@
+//! Times and ages in arguments.
+
+use bson::{Bson, DateTime};
+
+/// The units of an age, in seconds.
+const UNITS: [(char, i64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
+
+/// Parses an age such as `10m` to milliseconds.
+pub fn age_ms(text: &str) -> Result<i64, String> {
+    let in_unit = |(unit, seconds): (char, i64)| {
+        Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * seconds * 1000)
+    };
+    UNITS.into_iter().find_map(in_unit).ok_or_else(|| "write an age such as 90s, 10m, 2h or 30d".to_owned())
+}
+
+/// Parses an age or a date to milliseconds since 1970.
+pub fn moment_ms(text: &str) -> Result<i64, String> {
+    moment_before(text, DateTime::now().timestamp_millis())
+}
+
+/// The same at another time than now.
+pub fn moment_before(text: &str, now_ms: i64) -> Result<i64, String> {
+    match (age_ms(text), super::parse(&format!("ISODate({text:?})"))) {
+        (Ok(age_ms), _) => Ok(now_ms - age_ms),
+        (_, Ok(Bson::DateTime(date))) => Ok(date.timestamp_millis()),
+        _ => {
+            Err("write an age such as 90s, 10m, 2h or 1d, or a time such as 2026-05-01T12:30:00Z".to_owned())
+        }
+    }
+}
