@@ -65,6 +65,22 @@ const NODE_COLUMNS = [
   { title: "Scrubbed", kind: "number", cell: (node) => scrubbed(node.scrub) },
 ];
 
+/**
+ * How old the newest moment is that each backup can restore. Shows nothing for a release without backups.
+ * @param {{backups?: {location: string, state: string, ageSeconds: ?number}[]}} props
+ */
+function Backups({ backups }) {
+  if (backups?.length === 0) return <p class="muted">No backup is known. psdb backup create makes one.</p>;
+  return backups?.map(({ location, state, ageSeconds }) => (
+    <p class="muted">
+      The backup in {location} ({state}){" "}
+      {ageSeconds === null
+        ? "cannot restore anything yet"
+        : `can restore up to ${duration(1000 * Math.max(1, ageSeconds))} ago`}
+    </p>
+  ));
+}
+
 function Verdict({ health }) {
   return (
     <section class={`verdict ${health.level}`} aria-label="Is my data safe?">
@@ -81,6 +97,7 @@ function Verdict({ health }) {
             Cluster {health.cluster} with {count(health.shardCount, "shard")}, as {health.answeredBy} saw it at{" "}
             {time(health.now)}
           </p>
+          <Backups backups={health.backups} />
         </div>
         {health.problems.map(({ what, since, advice, command }) => (
           <div class="problem">
