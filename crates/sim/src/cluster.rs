@@ -1,9 +1,10 @@
 //! A whole cluster: one node creates it, and others join. The catalog places replicas. Clients use any router to access
-//! documents, collections and indexes, while others reshard collections, and follow their changes.
+//! documents, collections and indexes, while others reshard collections, follow their changes, and back them up.
 //!
 //! Only the code of `router` and `catalog` creates, moves and removes replicas here; the simulator only starts, stops
 //! and destroys nodes. A fixed share of the seeds runs it.
 
+mod backups;
 mod batches;
 mod check;
 mod client;
@@ -22,6 +23,9 @@ mod transactions;
 
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
+
+use self::backups::Backups;
 use crate::phases::{clients, end_in_time, run_faults};
 use crate::world::World;
 
@@ -36,6 +40,7 @@ pub(crate) async fn run(world: &Arc<World>) {
     let layout = shards::Layout::draw(world);
     let mut invariants = invariants::InvariantChecker::default();
     let mut watchers = streams::Watchers::draw(world).await;
+    let mut backups = Backups::draw(world);
     let working = async {
         client::Client::new(world.clone(), layout, 0).set_up().await;
         let run = |number: u8| {
@@ -47,8 +52,15 @@ pub(crate) async fn run(world: &Arc<World>) {
     };
     let faulting = run_faults(world, |world| Box::pin(faults::inject(world)));
     let all = async {
-        watchers.follow_during(futures::future::join(end_in_time(world, working), faulting)).await;
+        tokio::select! {
+            biased;
+            () = watchers.follow_during(futures::future::join(end_in_time(world, working), faulting)) => {}
+            Some(()) = OptionFuture::from(backups.as_mut().map(Backups::run)) => {}
+        }
         end_in_time(world, watchers.check()).await;
+        if let Some(backups) = &mut backups {
+            end_in_time(world, backups.check()).await;
+        }
         journals::check(&mut world.history.lock());
         quiet::check(world).await;
         check::check(world).await;
