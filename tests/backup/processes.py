@@ -1,0 +1,182 @@
+"""Nodes, commands of `psdb backup` and an S3 server, as processes on loopback."""
+
+import datetime
+import json
+import os
+import signal
+import socket
+import subprocess
+import time
+
+import bson
+import pymongo
+from bson.raw_bson import RawBSONDocument
+
+PROGRAM = os.environ["PSDB_PROGRAM"]
+# Far longer than anything takes.
+TIMEOUT_S = 180
+RAW = bson.CodecOptions(document_class=RawBSONDocument)
+# Nothing of the machine's own credentials or proxies reaches a command.
+ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": "/nonexistent"}
+
+
+def until(condition, what):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"{what} has not happened"
+        time.sleep(0.1)
+    return result
+
+
+def free_ports(count):
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    ports = [each.getsockname()[1] for each in sockets]
+    for each in sockets:
+        each.close()
+    return ports
+
+
+def seconds(text):
+    """A time that a command has printed."""
+    return datetime.datetime.fromisoformat(text).timestamp()
+
+
+class Processes:
+    """Starts processes, and kills those that are left."""
+
+    def __init__(self, directory):
+        self.directory, self.all = directory, []
+
+    def start(self, name, words, environment=None):
+        with open(self.directory / f"{name}.log", "a") as log:
+            self.all.append(subprocess.Popen([str(word) for word in words], stdout=log, stderr=log, env=ENVIRONMENT | (environment or {})))
+        return self.all[-1]
+
+    def log(self, name):
+        return (self.directory / f"{name}.log").read_text()
+
+    def close(self):
+        for process in self.all:
+            process.kill()
+            process.wait()
+
+
+class Cluster:
+    def __init__(self, processes, name, count=1, options=()):
+        self.processes, self.name, self.options = processes, name, options
+        self.nodes, self.ports, self.peers = [None] * count, [0] * count, [None] * count
+        for number in range(count):
+            self.start(number)
+        self.address = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        self.uri = f"mongodb://{self.address}/"
+        self.client = pymongo.MongoClient(self.uri)
+
+    def data(self, number):
+        return self.processes.directory / f"{self.name}{number}"
+
+    def start(self, number):
+        name, port_file = f"{self.name}{number}", self.data(number).with_suffix(".port")
+        port_file.unlink(missing_ok=True)
+        words = [PROGRAM, "start", "--data", self.data(number), "--name", name, "--port-file", port_file, *self.options]
+        words += ["--listen", f"127.0.0.1:{self.ports[number]}", "--peer-listen", self.peers[number] or "127.0.0.1:0"]
+        self.nodes[number] = self.processes.start(name, words + (["--join", self.peers[0]] if number else []))
+        until(lambda: port_file.exists() and port_file.read_text().endswith("\n"), f"the start of {name}")
+        self.ports[number] = int(port_file.read_text())
+        self.peers[number] = until(lambda: self.processes.log(name).partition("other nodes on ")[2].split()[:1], "the log")[0].rstrip(",;")
+
+    def kill(self, number):
+        self.nodes[number].kill()
+        self.nodes[number].wait()
+
+    def documents(self, name):
+        """The bytes of a collection's documents: sorted, unless it is capped."""
+        database, _, collection = name.partition(".")
+        source = self.client[database].get_collection(collection, codec_options=RAW)
+        found = [bytes(document.raw) for document in source.find()]
+        return found if self.client[database][collection].options().get("capped") else sorted(found)
+
+    def state(self, *databases):
+        """Everything that clients can see of some databases."""
+        state = {}
+        for database in databases:
+            for entry in self.client[database].list_collections():
+                name, collection = f"{database}.{entry['name']}", self.client[database][entry["name"]]
+                if entry["name"].startswith(("system.views", "system.buckets.")):
+                    continue
+                state[name] = {"type": entry["type"], "options": entry["options"], "documents": self.documents(name)}
+                if entry["type"] != "view":
+                    sharded = self.client.config.collections.find_one({"_id": name}) or {}
+                    searches = [(index["name"], index["latestDefinition"]) for index in collection.list_search_indexes()]
+                    state[name] |= {"indexes": collection.index_information(), "key": sharded.get("key"), "searches": searches}
+        return state
+
+
+class Backup:
+    """The commands for one location."""
+
+    def __init__(self, processes, location, options=(), environment=None):
+        self.processes, self.location, self.options, self.environment = processes, location, options, environment or {}
+
+    def words(self, action, arguments):
+        words = [["--uri", word.uri] if isinstance(word, Cluster) else [word] for word in [*self.options, *arguments]]
+        return [PROGRAM, "backup", action, self.location, *(word for pair in words for word in pair)]
+
+    def run(self, action, *arguments):
+        words = [str(word) for word in self.words(action, arguments)]
+        return subprocess.run(words, capture_output=True, text=True, env=ENVIRONMENT | self.environment, timeout=TIMEOUT_S, check=False)
+
+    def ok(self, action, *arguments):
+        done = self.run(action, *arguments, "--json")
+        assert done.returncode == 0, done.stderr
+        return json.loads(done.stdout)
+
+    def fails(self, code, part, action, *arguments):
+        done = self.run(action, *arguments)
+        assert done.returncode == code and part in done.stderr + done.stdout, (done.returncode, done.stdout, done.stderr)
+
+    def start(self, action, *arguments):
+        return self.processes.start(action, self.words(action, arguments), self.environment)
+
+    def follow(self, cluster, *arguments):
+        """Returns when the present can be restored."""
+        process = self.start("create", cluster, "--follow", *arguments)
+        self.await_now()
+        return process
+
+    def await_now(self):
+        now = time.time()
+
+        def has_now():
+            listed = self.run("list", "--json")
+            periods = json.loads(listed.stdout)["periods"] if listed.stdout else []
+            return periods and seconds(periods[-1]["until"]) > now
+
+        until(has_now, "a backup of the present")
+
+
+def stop(process):
+    process.send_signal(signal.SIGTERM)
+    return process.wait(TIMEOUT_S)
+
+
+def start_s3(processes):
+    """Starts SeaweedFS. Returns the options and the environment of a command that uses it."""
+    directory, key = processes.directory / "s3", {"accessKey": "backup", "secretKey": "a-secret-of-the-test"}
+    directory.mkdir()
+    identities = {"identities": [{"name": "backup", "credentials": [key], "actions": ["Admin", "Read", "Write", "List"]}]}
+    (directory / "s3.json").write_text(json.dumps(identities))
+    names = [f"-{server}.port{kind}" for server in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
+    ports = dict(zip(names, free_ports(len(names)), strict=True))
+    words = ["weed", "server", f"-dir={directory}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-s3"]
+    words += [f"-s3.config={directory}/s3.json", "-s3.port.iceberg=0", "-master.volumeSizeLimitMB=64", "-volume.max=100"]
+    processes.start("s3", words + [f"{name}={port}" for name, port in ports.items()])
+
+    def listens():
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", ports["-s3.port"])) == 0
+
+    until(listens, "the start of SeaweedFS")
+    shell = ["weed", "shell", f"-master=127.0.0.1:{ports['-master.port']}.{ports['-master.port.grpc']}"]
+    subprocess.run(shell, input="s3.bucket.create -name backups\n", text=True, check=True, capture_output=True, timeout=TIMEOUT_S)
+    environment = {"AWS_ACCESS_KEY_ID": key["accessKey"], "AWS_SECRET_ACCESS_KEY": key["secretKey"]}
+    return ["--s3-endpoint", f"http://127.0.0.1:{ports['-s3.port']}"], environment
