@@ -60,6 +60,11 @@ impl Follower {
         Follower { start: self.token.clone(), token: self.token.clone(), ..self.fresh() }
     }
 
+    /// Makes it use another router.
+    pub(super) fn on(self, node: NodeId) -> Follower {
+        Follower { node: Some(node), ..self }
+    }
+
     fn fresh(&self) -> Follower {
         Follower { target: self.target.clone(), ..Follower::new(&self.world, None, self.node) }
     }

@@ -218,7 +218,9 @@ pub(super) async fn the_log_is_trimmed(fixture: &Fixture) -> Outcome {
     fixture.command(|router, _| async move { router.change_settings(vec![change]).await }).await?;
     sleep_ms(6_000).await;
     follower.successor().catch_up().await?;
-    let lost = follower.replay().catch_up().await;
+    // The router of an open stream still has the event in memory.
+    follower.check_against_replay().await?;
+    let lost = follower.replay().on(ROUTER).catch_up().await;
     expect(
         "whether the history is lost",
         lost.is_err_and(|what| what.contains("ChangeStreamHistoryLost")),
