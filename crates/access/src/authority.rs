@@ -91,9 +91,16 @@ impl Authority {
 
     /// Whoever may restore a backup may do anything with the collections that a restore fills.
     fn is_restoring(&self, target: Target<'_>) -> bool {
-        const RESTORE: ActionSet = actions("applyOps");
         matches!(target, Target::Collection(_, name) if name.starts_with(base::namespace::RESTORE_PREFIX))
-            && self.privileges.allow(Target::Cluster, RESTORE)
+            && self.may_restore()
+    }
+
+    /// Whether it may restore a backup, which can have any user. `applyOps` alone does not do: `dbAdminAnyDatabase` has that too.
+    pub fn may_restore(&self) -> bool {
+        const APPLY: ActionSet = actions("applyOps");
+        const MAKE_USERS: ActionSet = actions("createUser dropUser grantRole");
+        self.privileges.allow(Target::Cluster, APPLY)
+            && self.privileges.allow(Target::Database(""), MAKE_USERS)
     }
 
     /// The user to whom cursors and sessions of the connection belong.

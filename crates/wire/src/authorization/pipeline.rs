@@ -58,8 +58,7 @@ fn check(call: &Call<'_>, authority: &Authority) -> Result<Option<Vec<Namespace>
 /// Whether the user may read everything that a view reads, if the command creates or changes one. Whoever may read the
 /// view needs no right to that. Neither does whoever may restore a backup, who can make any user anyway.
 pub(crate) fn view(call: &Call<'_>, authority: &Authority) -> bool {
-    const RESTORE: ActionSet = actions("applyOps");
-    if authority.allows(Target::Cluster, RESTORE) {
+    if authority.may_restore() {
         return true;
     }
     let (written, read) = (ActionSet::EMPTY, RefCell::default());

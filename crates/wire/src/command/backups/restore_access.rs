@@ -2,7 +2,7 @@
 //!
 //! Whoever may restore can make any user, so the roles of a record need not exist yet.
 
-use access::{action, is_builtin};
+use access::is_builtin;
 use base::{Error, Result};
 use bson::{Bson, doc};
 use catalog::{AccessChange, AccessName, RoleRecord, UserRecord};
@@ -22,7 +22,7 @@ pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
     admin_only: true,
     writes: true,
-    needs: Needs::Cluster(action("applyOps")),
+    needs: Needs::Rule(|_, authority| Ok(authority.may_restore())),
     ..Spec::asynchronous("psdbRestoreAccess", "Adds the users and roles of a backup. Specific to PSDB.", run)
 };
 
