@@ -21,6 +21,8 @@ pub struct ChangeStream {
     collection: Option<String>,
     options: Document,
     stages: Vec<Bson>,
+    /// The most events in a batch, and how many milliseconds the server waits for the first.
+    limits: Option<(i64, i64)>,
     token: Option<Document>,
     cursor: Option<DocumentCursor>,
 }
@@ -34,7 +36,22 @@ impl ChangeStream {
         stages: Vec<Bson>,
     ) -> ChangeStream {
         let (database, collection) = (database.to_owned(), collection.map(str::to_owned));
-        ChangeStream { client, database, collection, options, stages, token: None, cursor: None }
+        ChangeStream {
+            client,
+            database,
+            collection,
+            options,
+            stages,
+            limits: None,
+            token: None,
+            cursor: None,
+        }
+    }
+
+    /// Limits the events in a batch, and how long the server waits for the first.
+    #[must_use]
+    pub fn with_limits(self, events_max: i64, await_ms: i64) -> ChangeStream {
+        ChangeStream { limits: Some((events_max, await_ms)), ..self }
     }
 
     /// The next events, or none if the server has waited for them in vain. `None` when the stream was invalidated. After an error that
@@ -51,7 +68,8 @@ impl ChangeStream {
                     cursor
                 }
                 None => {
-                    let cursor = self.client.open_cursor(&self.database, self.command()).await?;
+                    let mut cursor = self.client.open_cursor(&self.database, self.command()).await?;
+                    cursor.await_ms = self.limits.map(|(_, await_ms)| await_ms);
                     self.cursor.insert(cursor)
                 }
             };
@@ -87,6 +105,7 @@ impl ChangeStream {
         let mut pipeline = vec![Bson::Document(doc! { "$changeStream": options })];
         pipeline.extend(self.stages.iter().cloned());
         let target = self.collection.clone().map_or(Bson::Int32(1), Bson::String);
-        doc! { "aggregate": target, "pipeline": pipeline, "cursor": {} }
+        let cursor = self.limits.map(|(events_max, _)| doc! { "batchSize": events_max }).unwrap_or_default();
+        doc! { "aggregate": target, "pipeline": pipeline, "cursor": cursor }
     }
 }

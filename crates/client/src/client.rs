@@ -40,6 +40,11 @@ impl Client {
         self.servers.options()
     }
 
+    /// The highest cluster time of all replies. `None` without [`ConnectionString::gossips_time`], and from a standalone server.
+    pub fn cluster_time(&self) -> Option<bson::Timestamp> {
+        self.servers.cluster_time.get()
+    }
+
     /// Runs a command and returns the reply. Fails with [`ClientError::Refused`] if the reply has an error, including
     /// that of a single statement or of the write concern.
     pub fn run_command<'c>(

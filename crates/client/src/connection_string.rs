@@ -43,6 +43,10 @@ pub struct ConnectionString {
     pub database: Option<String>,
     /// `directConnection`: whether to use the single host even if it is not a primary.
     pub direct: bool,
+    /// `replicaSet`: the name of the replica set that the servers must belong to.
+    pub replica_set: Option<String>,
+    /// Whether commands carry the highest `$clusterTime` of all replies. Causally consistent reads need that.
+    pub gossips_time: bool,
     /// `serverSelectionTimeoutMS`: how long to wait for an available server.
     pub server_selection_timeout: Duration,
     /// Whether the client also waits that long if it has never reached a server.
@@ -104,6 +108,8 @@ impl ConnectionString {
             hosts,
             database: None,
             direct: false,
+            replica_set: None,
+            gossips_time: false,
             server_selection_timeout: SERVER_SELECTION_TIMEOUT,
             waits_for_start: true,
             connect_timeout: CONNECT_TIMEOUT,
@@ -134,6 +140,7 @@ impl ConnectionString {
             "directconnection" => self.direct = flag(name, &value)?,
             "maxpoolsize" => self.pool_size = pool_size(name, &value)?,
             "readpreference" => self.read_preference = Some(read_preference(&value)?),
+            "replicaset" => self.replica_set = Some(value),
             "retryreads" => self.retry_reads = flag(name, &value)?,
             "retrywrites" => self.retry_writes = flag(name, &value)?,
             "serverselectiontimeoutms" => {
@@ -210,7 +217,7 @@ fn split_user(text: &str) -> Result<(Option<User>, &str), String> {
     }
 }
 
-fn host(text: &str) -> Result<HostPort, String> {
+pub(crate) fn host(text: &str) -> Result<HostPort, String> {
     let text = decode(text)?;
     if text.contains('/') {
         return Err(format!("{text} is a path: Unix domain sockets are not supported"));

@@ -23,6 +23,8 @@ pub struct DocumentCursor {
     database: String,
     collection: String,
     batch_size: Option<i64>,
+    /// How long the server waits for the events of a change stream. `None` is its default.
+    pub(crate) await_ms: Option<i64>,
     batch: std::vec::IntoIter<DocBuf>,
     /// The `postBatchResumeToken` of a change stream.
     resume_token: Option<Document>,
@@ -47,6 +49,7 @@ impl DocumentCursor {
             database: String::new(),
             collection: String::new(),
             batch_size: batch_size(command),
+            await_ms: None,
             batch: Vec::new().into_iter(),
             resume_token: None,
             read_time: None,
@@ -137,6 +140,9 @@ impl DocumentCursor {
             let mut command = doc! { "getMore": id, "collection": &self.collection };
             if let Some(size) = self.batch_size {
                 command.insert("batchSize", size);
+            }
+            if let Some(ms) = self.await_ms {
+                command.insert("maxTimeMS", ms);
             }
             let reply = run(&self.servers, self.server, &self.database, &command).await?;
             self.take_batch(&reply, "nextBatch")

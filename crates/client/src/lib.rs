@@ -36,6 +36,7 @@ mod sign_in;
 mod message;
 
 // The servers, and the commands that run on them.
+mod cluster_time;
 mod servers;
 mod cursor;
 mod client;

@@ -64,6 +64,7 @@ impl<'c> Command<'c> {
         options: &ConnectionString,
         server: &ServerDescription,
         session: Option<&WriteSession>,
+        cluster_time: Option<&DocBuf>,
     ) -> Result<Vec<u8>, ClientError> {
         let documents_bytes: usize = self.documents.iter().map(|document| document.as_bytes().len()).sum();
         let bytes = self.body.bytes().len() + documents_bytes + ADDED_BYTES;
@@ -79,6 +80,7 @@ impl<'c> Command<'c> {
             message.fields_of(session.id.bytes());
             message.i64("txnNumber", session.transaction_number);
         }
+        cluster_time.iter().for_each(|field| message.fields_of(field.bytes()));
         self.add_options(&mut message, options, server);
         let mut message = message.into_message();
         if !self.documents.is_empty() {

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::cluster_time::ClusterTime;
 use crate::connection_string::{ConnectionString, HostPort};
 use crate::error::{ClientError, ServerError};
 use crate::message::{Command, WriteSession};
@@ -44,6 +45,7 @@ pub(crate) struct Servers {
     recovered: Notify,
     /// Whether a command has ever got a connection.
     has_connected: AtomicBool,
+    pub(crate) cluster_time: ClusterTime,
 }
 
 struct Server {
@@ -97,6 +99,7 @@ impl Servers {
             next_start: AtomicUsize::new(0),
             recovered: Notify::new(),
             has_connected: AtomicBool::new(false),
+            cluster_time: ClusterTime::default(),
         }
     }
 
@@ -193,7 +196,9 @@ impl Servers {
         command: &Command<'_>,
         session: Option<&WriteSession>,
     ) -> Result<DocBuf, ClientError> {
-        let message = command.write(&self.options, &connection.socket.server, session)?;
+        let cluster_time = self.options.gossips_time.then(|| self.cluster_time.field()).flatten();
+        let message =
+            command.write(&self.options, &connection.socket.server, session, cluster_time.as_ref())?;
         let reply = match self.options.socket_timeout {
             None => self.exchange(&mut connection, message).await,
             Some(limit) => timeout(limit, self.exchange(&mut connection, message))
@@ -203,6 +208,9 @@ impl Servers {
         let host = &self.server(connection.server).host;
         let reply = reply.map_err(|reason| ClientError::Lost(format!("{host}: {reason}")))?;
         connection.release();
+        if self.options.gossips_time {
+            self.cluster_time.observe(&reply);
+        }
         match ServerError::in_reply(&reply) {
             None => Ok(reply),
             Some(error) => Err(ClientError::Refused(Box::new(error))),

@@ -21,7 +21,7 @@ use protocol::scram::Mechanism;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::connection_string::{ConnectionString, HostPort};
+use crate::connection_string::{ConnectionString, HostPort, host};
 use crate::error::ServerError;
 use crate::sign_in_options::SignInOptions;
 
@@ -51,37 +51,53 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Connects and sends `hello`, within `limit`. Fails if the server is not a primary, unless the connection string
-    /// has `directConnection`.
+    /// Connects and sends `hello`, within `limit`. Unless the connection string has `directConnection`, the connection is to a primary:
+    /// this server, or the one that it names.
     pub(crate) async fn open(
         host: &HostPort,
         options: &ConnectionString,
         limit: Duration,
     ) -> Result<Socket, String> {
         let opened = tokio::time::timeout(limit, async {
-            let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
-            // Each command is written at once, so Nagle's algorithm would only delay it.
-            stream.set_nodelay(true).map_err(error_text)?;
-            let stream = match &options.tls {
-                Some(connector) => connector.connect(&host.host, stream).await.map_err(error_text)?,
-                None => tls::Stream::Plain(stream),
-            };
-            let server = ServerDescription { is_primary: true, has_retryable_writes: false };
-            let mut socket = Socket {
-                stream,
-                buffer: BytesMut::new(),
-                last_request_id: 0,
-                compressor: None,
-                mechanism: Mechanism::Sha256,
-                server,
-            };
-            socket.handshake(options).await?;
-            Ok(socket)
+            let (mut socket, primary) = Socket::greet(host, options).await?;
+            if let Some(primary) = primary.filter(|_| !socket.server.is_primary && !options.direct) {
+                let greeted = Socket::greet(&primary, options).await;
+                socket = greeted.map_err(|reason| format!("its primary {primary}: {reason}"))?.0;
+            }
+            if socket.server.is_primary || options.direct {
+                return Ok(socket);
+            }
+            Err("the server is not a primary: to read from it, set directConnection=true".to_owned())
         });
         opened.await.unwrap_or_else(|_| Err("the server does not answer".to_owned()))
     }
 
-    async fn handshake(&mut self, options: &ConnectionString) -> Result<(), String> {
+    /// Also returns the primary that the server knows.
+    async fn greet(
+        host: &HostPort,
+        options: &ConnectionString,
+    ) -> Result<(Socket, Option<HostPort>), String> {
+        let stream = TcpStream::connect((host.host.as_str(), host.port)).await.map_err(error_text)?;
+        // Each command is written at once, so Nagle's algorithm would only delay it.
+        stream.set_nodelay(true).map_err(error_text)?;
+        let stream = match &options.tls {
+            Some(connector) => connector.connect(&host.host, stream).await.map_err(error_text)?,
+            None => tls::Stream::Plain(stream),
+        };
+        let server = ServerDescription { is_primary: true, has_retryable_writes: false };
+        let mut socket = Socket {
+            stream,
+            buffer: BytesMut::new(),
+            last_request_id: 0,
+            compressor: None,
+            mechanism: Mechanism::Sha256,
+            server,
+        };
+        let primary = socket.handshake(options).await?;
+        Ok((socket, primary))
+    }
+
+    async fn handshake(&mut self, options: &ConnectionString) -> Result<Option<HostPort>, String> {
         let mut hello = doc! {
             "hello": 1,
             "client": {
@@ -107,10 +123,13 @@ impl Socket {
         self.server = describe(fields);
         self.mechanism = SignInOptions::choose_mechanism(fields);
         self.compressor = agreed_compressor(fields, options);
-        if self.server.is_primary || options.direct {
-            return Ok(());
+        let text = |name| fields.get(name).and_then(|text| text.as_str());
+        match &options.replica_set {
+            Some(name) if text("setName") != Some(name) => {
+                Err(format!("the server is no member of the replica set {name}"))
+            }
+            _ => Ok(text("primary").and_then(|primary| host(primary).ok())),
         }
-        Err("the server is not a primary: to read from it, set directConnection=true".to_owned())
     }
 
     /// Sends a message, which has space for its header, and reads the reply.
