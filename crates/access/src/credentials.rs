@@ -1,12 +1,17 @@
 //! What the server stores to check passwords.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 use base::{Entropy, Error, Result};
-use bson::Binary;
 use bson::spec::BinarySubtype;
+use bson::{Binary, Document};
 use catalog::access::{Credentials, ScramCredential};
 use protocol::scram::{Keys, Mechanism, prepare};
+
+/// Drivers refuse fewer.
+const ITERATIONS_MIN: u32 = 4_096;
+const SALT_BYTES_MAX: usize = 256;
 
 /// The iterations for new passwords, as in MongoDB.
 pub(crate) fn iterations(mechanism: Mechanism) -> NonZeroU32 {
@@ -68,6 +73,46 @@ pub fn for_password(
     Ok(credentials)
 }
 
+/// Reads the `credentials` of a user in `admin.system.users`. Fails with `BadValue` (2).
+pub fn from_document(document: &Document) -> Result<Credentials> {
+    let mut credentials = Credentials::default();
+    for (name, value) in document {
+        let (credential, key_bytes) = match Mechanism::named(name) {
+            Some(Mechanism::Sha1) => (&mut credentials.scram_sha_1, 20),
+            Some(Mechanism::Sha256) => (&mut credentials.scram_sha_256, 32),
+            None => return Err(Error::bad_value(format!("Unknown auth mechanism '{name}'"))),
+        };
+        let invalid = || {
+            Error::bad_value(format!(
+                "the credential for {name} needs an iterationCount of at least {ITERATIONS_MIN}, and its salt, storedKey and serverKey in base64"
+            ))
+        };
+        *credential = Some(
+            value.as_document().and_then(|fields| read_credential(fields, key_bytes)).ok_or_else(invalid)?,
+        );
+    }
+    if document.is_empty() {
+        Err(Error::bad_value("the credentials have no mechanism"))
+    } else {
+        Ok(credentials)
+    }
+}
+
+fn read_credential(fields: &Document, key_bytes: usize) -> Option<ScramCredential> {
+    let binary = |name, lengths: RangeInclusive<usize>| {
+        let binary = Binary::from_base64(fields.get_str(name).ok()?, None).ok()?;
+        lengths.contains(&binary.bytes.len()).then_some(binary)
+    };
+    Some(ScramCredential {
+        iterations: u32::try_from(fields.get_i32("iterationCount").ok()?)
+            .ok()
+            .filter(|count| *count >= ITERATIONS_MIN)?,
+        salt: binary("salt", 1..=SALT_BYTES_MAX)?,
+        stored_key: binary("storedKey", key_bytes..=key_bytes)?,
+        server_key: binary("serverKey", key_bytes..=key_bytes)?,
+    })
+}
+
 /// Random bytes.
 pub(crate) fn random_bytes(length: usize, entropy: &dyn Entropy) -> Vec<u8> {
     std::iter::repeat_with(|| entropy.next_u64().to_be_bytes()).flatten().take(length).collect()
@@ -110,6 +155,27 @@ mod tests {
         let digested = prepare(Mechanism::Sha1, "ada", "secret").expect("valid");
         let again = for_password("ada", &digested, &["SCRAM-SHA-1"], false, &Zeros).expect("valid");
         assert_eq!((again.scram_sha_1, again.scram_sha_256), (both.scram_sha_1, None));
+    }
+
+    #[test]
+    fn imported_credentials_must_be_whole() {
+        let key = "A".repeat(27) + "=";
+        let valid =
+            bson::doc! { "iterationCount": 10_000, "salt": "c2FsdA==", "storedKey": &key, "serverKey": &key };
+        let read = from_document(&bson::doc! { "SCRAM-SHA-1": &valid }).expect("valid");
+        assert_eq!(read.scram_sha_1.expect("given").salt.bytes, b"salt");
+        let mut invalid =
+            vec![Document::new(), bson::doc! { "SCRAM-SHA-256": &valid }, bson::doc! { "PLAIN": &valid }];
+        for (name, value) in
+            (bson::doc! { "iterationCount": 1, "salt": "?", "storedKey": "", "serverKey": 1 })
+        {
+            let mut changed = valid.clone();
+            changed.insert(name, value);
+            invalid.push(bson::doc! { "SCRAM-SHA-1": changed });
+        }
+        for document in invalid {
+            assert!(from_document(&document).is_err(), "{document}");
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 
 use super::arguments::{UserArguments, binary};
-use super::password::given_credentials;
+use super::password::{given_credentials, imported_credentials};
 use super::{change, given_roles, may_grant, may_restrict, named, roles_detail};
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, required};
@@ -20,6 +20,7 @@ const FIELDS: &[Field] = &[
     field("customData", Accepts::Object),
     field("digestPassword", Accepts::BoolOrNumber),
     field("mechanisms", Accepts::Array),
+    field("psdbCredentials", Accepts::Object),
     field("pwd", Accepts::String),
     required("roles", Accepts::Array),
 ];
@@ -81,7 +82,7 @@ fn check_name(name: &AccessName) -> Result<()> {
 }
 
 async fn credentials(call: &Call<'_>, name: &AccessName) -> Result<Credentials> {
-    match given_credentials(call, name).await? {
+    match imported_credentials(call, name)?.or(given_credentials(call, name).await?) {
         Some(credentials) => Ok(credentials),
         None if name.database == EXTERNAL_DATABASE => Ok(Credentials::default()),
         None => Err(Error::bad_value(

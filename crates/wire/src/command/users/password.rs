@@ -26,6 +26,20 @@ pub(super) async fn given_credentials(call: &Call<'_>, name: &AccessName) -> Res
         .map(Some)
 }
 
+/// The argument `psdbCredentials`, with which a user of another server keeps a password that nobody knows.
+pub(super) fn imported_credentials(call: &Call<'_>, name: &AccessName) -> Result<Option<Credentials>> {
+    let Some(given) = call.fields.value("psdbCredentials").and_then(|given| given.as_document()) else {
+        return Ok(None);
+    };
+    let has_password =
+        ["pwd", "mechanisms", "digestPassword"].iter().any(|name| call.fields.value(name).is_some());
+    if has_password || name.database == EXTERNAL_DATABASE {
+        let message = "'psdbCredentials' stands for a password and its mechanisms, and is not for the '$external' database";
+        return Err(Error::bad_value(message));
+    }
+    credentials::from_document(&given.to_document()).map(Some)
+}
+
 /// The argument `mechanisms`. Fails with `BadValue` (2) if it is empty or has an unknown one.
 pub(super) fn given_mechanisms(call: &Call<'_>) -> Result<Option<Vec<&'static str>>> {
     let Some(given) = call.fields.value("mechanisms").and_then(|given| given.as_array()) else {
