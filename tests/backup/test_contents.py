@@ -60,6 +60,8 @@ def change(client, name):
     db.orders.update_one({"number": 9}, {"$unset": {"items": 1}})
     db.orders.aggregate([{"$match": {"customer": 2}}, {"$out": "report"}])
     db.empty.rename("renamed")
+    db.series.drop_index("m_1_t_1")
+    client.admin.command("shardCollection", f"{name}.converted", key={"_id": "hashed"}, numInitialChunks=3)
     db.converted.insert_many({"_id": n} for n in range(5))
     db.command("convertToCapped", "converted", size=4_096)
 
@@ -116,7 +118,8 @@ def test_a_dropped_collection_comes_back_beside_the_live_data(source, backup):
     backup.fails(1, "nothing that matches shop.none", "restore", source, "--namespace", "shop.none")
     backup.fails(1, "the backup begins later", "restore", source, "--at", "1d")
     backup.fails(1, "the backup ends earlier", "restore", source, "--at", "2100-01-01T00:00:00Z")
-    backup.fails(1, "--as needs one --namespace", "restore", source, "--namespace", "shop.o*", "--as", "x")
+    for pattern in ("shop.o*", "shop.fs.*"):
+        backup.fails(1, "--as needs one --namespace", "restore", source, "--namespace", pattern, "--as", "x")
 
 
 def test_no_expiry_keeps_documents_that_have_expired(source, target, backup):
@@ -135,12 +138,14 @@ def test_a_collection_without_a_log_is_an_error_unless_it_is_skipped(source, tar
     source.client.shop.create_collection("cache", psdbChangeLog=False).insert_one({})
     source.client.shop.orders.insert_one({})
     backup.fails(1, "shop.cache has no change log", "create", source)
-    backup.ok("create", source, "--skip-unlogged")
+    skipping = backup.ok("create", source, "--skip-unlogged")
     assert backup.ok("list")["skipped"] == ["shop.cache"]
     backup.fails(0, "shop.cache had no change log", "restore", target)
     assert target.client.shop.list_collection_names() == ["orders"]
     source.client.shop.command("collMod", "cache", psdbChangeLog=True)
     assert backup.ok("create", source)["documents"] == 1
+    # What was skipped stays so for its moments, although the last run did without the option.
+    assert backup.ok("restore", target, "--at", skipping["newest"], "--replace")["skipped"] == ["shop.cache"]
     backup.ok("restore", target, "--exclude", "*.orders")
     assert target.state("shop") == source.state("shop")
 
@@ -155,6 +160,7 @@ def test_the_roles_backup_and_restore_suffice_and_users_come_back(processes):
         cluster.client = pymongo.MongoClient(signed_in(cluster, "root"))
         cluster.client.admin.command("createUser", role, pwd="password", roles=[role])
         cluster.client.admin.command("createUser", "reader", pwd="password", roles=["readAnyDatabase", "clusterManager"])
+        cluster.client.admin.command("createUser", "designer", pwd="password", roles=["dbAdminAnyDatabase"])
     fill(source.client, "shop")
     backup = Backup(processes, processes.directory / "backup")
     backup.fails(1, "role 'backup'", "create", "--uri", signed_in(source, "reader"))
@@ -164,6 +170,14 @@ def test_the_roles_backup_and_restore_suffice_and_users_come_back(processes):
     source.client.admin.command("createUser", "ann", pwd="password", roles=["clerk"])
     backup.ok("create", "--uri", signed_in(source, "backup"))
     backup.fails(1, "role 'restore'", "restore", "--uri", signed_in(target, "reader"))
+    designer = pymongo.MongoClient(signed_in(target, "designer"))
+    for database, command in [
+        ("admin", {"psdbRestoreAccess": 1, "users": [], "roles": []}),
+        ("shop", {"create": "tmp.restore.peek", "viewOn": "orders", "pipeline": []}),
+        ("shop", {"find": "tmp.restore.peek"}),
+    ]:
+        with pytest.raises(pymongo.errors.OperationFailure, match="not authorized"):
+            designer[database].command(command)
     backup.fails(0, "keeps its own root@admin", "restore", "--uri", signed_in(target, "restore"))
     assert target.state("shop") == source.state("shop")
     ann = pymongo.MongoClient(signed_in(target, "ann")).shop

@@ -106,6 +106,17 @@ def test_a_backup_and_a_restore_continue_where_they_were_stopped(processes, sour
     assert target.state("shop") == source.state("shop")
 
 
+def test_a_copy_whose_last_range_is_lost_begins_again(source, backup):
+    load(source, 60_000)
+    first = backup.start("create", source, "--max-rate", "8")
+    until(lambda: len(list(backup.location.glob("bases/0*"))) >= 3, "two ranges")
+    assert stop(first) == 1
+    for path in backup.location.glob("bases/0*"):
+        if path.stat().st_size > 1_000_000:
+            path.unlink()
+    assert backup.ok("create", source)["documents"] == 60_000 and backup.ok("verify")["intact"]
+
+
 def test_a_full_disk_harms_no_earlier_backup(processes, source, target):
     disk = processes.directory / "disk"
     disk.mkdir()

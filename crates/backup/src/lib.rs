@@ -11,10 +11,8 @@
 
 // What all parts use.
 mod error;
-mod progress;
 mod patience;
 mod surroundings;
-mod selection;
 pub mod storage;
 
 // The files, and what they say.
@@ -42,8 +40,6 @@ pub mod restore;
 pub use error::{Error, Result};
 pub use key::Secret;
 pub use periods::{Moment, Wanted};
-pub use progress::{Progress, Step};
 pub use remote::forget;
 pub use repository::{Location, Repository};
-pub use selection::Selection;
 pub use surroundings::{Machine, Surroundings};

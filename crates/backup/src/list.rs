@@ -1,10 +1,10 @@
 //! `psdb backup list`: the periods that can be restored, the gaps between them, and the drops.
 
 use base::stream_place::{Kind, Place};
+use job::Selection;
 
-use crate::manifest::Cause;
 use crate::repository::{BASES, LOG};
-use crate::{Repository, Result, Selection};
+use crate::{Repository, Result};
 
 /// What a backup has. Times are milliseconds since 1970.
 #[derive(Debug)]
@@ -83,11 +83,7 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
             at_ms: dropped.at.time.millis(),
             token: Place::new(dropped.at, Kind::Event).text(dropped.history),
         });
-    let skipped = manifest
-        .newest()
-        .bases
-        .iter()
-        .filter(|base| manifest.skips_unlogged && base.cause == Cause::Unlogged && base.until.is_none());
+    let skipped = manifest.newest().bases.iter().filter(|base| base.is_skipped && base.until.is_none());
     let problems = repository.flaws.iter().chain(repository.broken_end.iter().map(|(error, _)| error));
     let mut bytes = 0;
     for folder in [BASES, LOG] {

@@ -20,7 +20,7 @@ pub(crate) struct Manifest {
     /// The process that has last taken the backup over.
     pub(crate) writer: String,
     pub(crate) log: LogEnd,
-    /// Whether the operator does without the collections that have no log.
+    /// Whether that process does without the collections that have no log.
     pub(crate) skips_unlogged: bool,
     /// The oldest first. Never empty.
     pub(crate) generations: Vec<Generation>,
@@ -34,6 +34,8 @@ pub(crate) struct LogEnd {
     pub(crate) next: u64,
     /// That of the last one.
     pub(crate) digest: Option<Digest>,
+    /// The number of the generation since which the log has no gap.
+    pub(crate) unbroken_since: u64,
     /// Where the cluster's stream continues.
     pub(crate) token: String,
     /// They have all events before this moment.
@@ -70,6 +72,8 @@ pub(crate) struct Base {
     /// The names that it has had between these moments.
     pub(crate) names: Vec<String>,
     pub(crate) cause: Cause,
+    /// Whether it has no log, and a writer was told to do without it.
+    pub(crate) is_skipped: bool,
     pub(crate) is_capped: bool,
     /// About how many documents it will have.
     pub(crate) expected: u64,
@@ -136,6 +140,13 @@ pub(crate) fn moment_of(position: EventPosition) -> EventPosition {
     EventPosition { number: 0, ..position }
 }
 
+impl LogEnd {
+    /// Ends with equal links differ only by a time without events.
+    pub(crate) fn link(&self) -> (u64, Option<&Digest>, u64) {
+        (self.next, self.digest.as_ref(), self.unbroken_since)
+    }
+}
+
 impl Manifest {
     pub(crate) fn newest(&self) -> &Generation {
         self.generations.last().expect("a manifest has a generation")
@@ -159,6 +170,7 @@ impl Manifest {
             for record in records {
                 if let Record::Collection { at: Some(at), id, now, before } = record {
                     generation.note(moment_of(*at), *id, now.as_deref(), before.as_ref());
+                    generation.skip_unlogged(self.skips_unlogged);
                 }
             }
         }
@@ -215,6 +227,14 @@ impl Generation {
         self.bases.extend(now.zip(cause).map(|(now, cause)| Base::new(id, now, cause, at)));
     }
 
+    /// Notes that the collections which have no log now are left out, if the writer `skips` them.
+    pub(crate) fn skip_unlogged(&mut self, skips: bool) {
+        for base in self.bases.iter_mut().filter(|base| base.cause == Cause::Unlogged && base.until.is_none())
+        {
+            base.is_skipped |= skips;
+        }
+    }
+
     /// The moment from which all its bases are there. `None` while one has to be read.
     pub(crate) fn complete_from(&self) -> Option<EventPosition> {
         let mut needed = self.bases.iter().filter(|base| base.cause != Cause::Unlogged);
@@ -235,6 +255,7 @@ impl Base {
             collection,
             names,
             cause,
+            is_skipped: false,
             is_capped: now.is_capped(),
             expected,
             from,

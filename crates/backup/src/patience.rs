@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use job::Progress;
 use tokio::time::Instant;
 
-use crate::{Error, Progress, Result};
+use crate::{Error, Result};
 
 /// For how long a command that is meant to end tries again.
 const FAILING_MAX: Duration = Duration::from_secs(120);

@@ -2,9 +2,10 @@
 
 use base::stream_place::Place;
 use base::{EventPosition, HistoryId, Timestamp};
+use job::Selection;
 
 use crate::manifest::{Base, Cause, Generation, Manifest, moment_of};
-use crate::{Error, Result, Selection};
+use crate::{Error, Result};
 
 /// The moment that an operator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,11 +102,10 @@ impl Manifest {
 
     /// The bases that selected collections have had to wait for.
     fn gaps<'m>(&self, generation: &'m Generation, selection: &Selection) -> impl Iterator<Item = &'m Base> {
-        let is_skipped = |base: &Base| self.skips_unlogged && base.cause == Cause::Unlogged;
         generation
             .bases
             .iter()
-            .filter(move |base| !is_skipped(base) && base.names.iter().any(|name| selection.has(name)))
+            .filter(move |base| !base.is_skipped && base.names.iter().any(|name| selection.has(name)))
     }
 
     /// Why a moment is in no period.

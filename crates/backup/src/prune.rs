@@ -4,10 +4,11 @@
 //! newest one that can be restored.
 
 use futures::{StreamExt, TryStreamExt};
+use job::{Progress, Selection};
 
 use crate::manifest::Manifest;
 use crate::repository::{BASES, LOG, number_in, read_manifest};
-use crate::{Location, Progress, Repository, Result, Selection};
+use crate::{Location, Repository, Result};
 
 const REMOVING: &str = "removing";
 const FILES_AT_A_TIME: usize = 16;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use document::DocBuf;
 use futures::{Stream, StreamExt};
+use job::Selection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +20,7 @@ use crate::manifest::{LogEnd, Manifest, StoredFile};
 use crate::record::{self, Record};
 use crate::storage::Storage;
 use crate::surroundings::hex;
-use crate::{Error, Moment, Result, Secret, Selection, Surroundings, Wanted};
+use crate::{Error, Moment, Result, Secret, Surroundings, Wanted};
 
 pub(crate) const HEAD: &str = "head";
 pub(crate) const MANIFESTS: &str = "manifests";
@@ -213,7 +214,7 @@ impl Files {
             .map(move |segment| {
                 let expected = std::mem::replace(
                     &mut previous,
-                    segment.as_ref().ok().map(|segment| segment.end.digest.clone()),
+                    segment.as_ref().ok().map(|segment| segment.end.clone()),
                 );
                 segment.and_then(|segment| follows(segment, expected.as_ref()))
             })
@@ -248,8 +249,11 @@ impl Files {
     }
 }
 
-fn follows(segment: Segment, expected: Option<&Option<Digest>>) -> Result<Segment> {
-    match expected.is_none_or(|expected| *expected == segment.previous) {
+fn follows(segment: Segment, before: Option<&LogEnd>) -> Result<Segment> {
+    let is_linked = |before: &LogEnd| {
+        before.digest == segment.previous && before.unbroken_since == segment.end.unbroken_since
+    };
+    match before.is_none_or(is_linked) {
         true => Ok(segment),
         false => Err(Error::damaged(&segment.name, "it does not follow the segment before it")),
     }
@@ -346,7 +350,7 @@ impl Repository {
         let end = ends.chain(self.head.as_ref().map(|head| head.log.next)).fold(manifest.log.next, u64::max);
         let mut segments = std::pin::pin!(files.read_segments(manifest.log.next..end));
         while let Some(segment) = segments.next().await {
-            let segment = segment.and_then(|segment| follows(segment, Some(&manifest.log.digest)));
+            let segment = segment.and_then(|segment| follows(segment, Some(&manifest.log)));
             match segment.and_then(|segment| Ok((segment.definitions()?, segment))) {
                 Ok((records, segment)) => {
                     manifest.add_segment(segment.end, segment.records.len() as u64, &records)
@@ -358,9 +362,9 @@ impl Repository {
                 Err(error) => return Err(error),
             }
         }
-        // An earlier head may be from before the log was interrupted.
+        // A head may be from before or after an interruption of the log.
         if let Some(Head { log, .. }) = self.head.as_ref().filter(|head| head.manifest == manifest.number)
-            && (log.next, &log.digest) == (manifest.log.next, &manifest.log.digest)
+            && log.link() == manifest.log.link()
             && log.until > manifest.log.until
         {
             manifest.log = log.clone();

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use futures::StreamExt;
+use job::{Progress, Selection};
 
 use crate::manifest::{Generation, StoredFile};
 use crate::replay::{Contents, Replay};
-use crate::{Error, Moment, Progress, Repository, Result, Selection};
+use crate::{Error, Moment, Repository, Result};
 
 const COMPUTING: &str = "computing documents";
 const READING: &str = "reading files";

@@ -106,11 +106,15 @@ impl Job<'_> {
         let Some(base) = self.with_base(|base| base.clone()) else { return Ok(()) };
         let (files, mut after) = (&self.writer.files, None);
         if let Some(Range { file, .. }) = base.ranges.iter().rfind(|range| range.is_boundary) {
-            after = record::documents(&file.name, files.read_stored(file).await?)
-                .last()
-                .transpose()?
-                .as_ref()
-                .map(id_of);
+            match files.read_stored(file).await {
+                Err(error) if error.is_damage() => {
+                    self.writer.progress.say(format!("{error}; {} is copied from its start", base.name()));
+                    self.with_base(|base| base.ranges.clear());
+                }
+                content => {
+                    after = record::documents(&file.name, content?).last().transpose()?.as_ref().map(id_of)
+                }
+            }
         }
         let scanner = Scanner { job: self, base, after, snapshot: None, is_done: false };
         let pieces = futures::stream::try_unfold(scanner, |mut scanner| async move {

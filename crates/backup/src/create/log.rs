@@ -22,6 +22,7 @@ const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a small batch, so that many writes share a request.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 const SMALL_BATCH_BYTES: usize = 128 * 1024;
+const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two manifests while bases are read. It grows by a second for this many ranges.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,6 +44,8 @@ struct Follower<'w> {
     /// Where the log is after them.
     end: LogEnd,
     wants_generation: bool,
+    /// A single backup renews only once, because the log may outgrow each copy while that is made.
+    may_renew: bool,
     /// The moment after the last count, which the log must reach before a single backup ends.
     goal: Option<EventPosition>,
     flushed: Instant,
@@ -64,12 +67,14 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
         saved: (now, end.next),
         end,
         wants_generation: writer.options.is_full,
+        may_renew: true,
         goal: None,
         flushed: now,
         counted: now,
         reported: None,
     };
     let mut patience = Patience::new(writer.progress, writer.options.follows);
+    let mut advanced = (now, follower.end.until);
     loop {
         let polled = tokio::select! {
             biased;
@@ -80,8 +85,19 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
             Ok(()) => follower.step().boxed().await,
             Err(error) => follower.recover(error).boxed().await.map(|()| false),
         };
+        if follower.end.until != advanced.1 {
+            advanced = (Instant::now(), follower.end.until);
+        }
         match outcome {
             Ok(true) => return Ok(true),
+            // The stream waits without an error.
+            Ok(false) if advanced.0.elapsed() > STANDSTILL_MAX => {
+                patience
+                    .bear(Error::Unreachable(
+                        "the change log does not advance: a shard has no primary".to_owned(),
+                    ))
+                    .await?
+            }
             Ok(false) => patience.reset(),
             Err(error) => patience.bear(error).await?,
         }
@@ -169,10 +185,10 @@ impl Follower<'_> {
         }
         if complete_from.is_none() {
             self.goal = None;
-        } else if is_durable && (self.wants_generation || is_outgrown) {
+        } else if is_durable && (self.wants_generation || is_outgrown && self.may_renew) {
             self.flush().await?;
             writer.renew().await?;
-            (self.goal, self.wants_generation) = (None, false);
+            (self.goal, self.wants_generation, self.may_renew) = (None, false, writer.options.follows);
         } else if self.goal.is_none() || self.counted.elapsed() >= COUNT_INTERVAL {
             self.count().await?;
         } else {
@@ -197,7 +213,7 @@ impl Follower<'_> {
         let known = manifest.newest().bases.len();
         manifest.add_segment(self.end.clone(), bytes, &definitions);
         let is_unlogged =
-            |base: &&Base| base.cause == Cause::Unlogged && base.until.is_none() && !manifest.skips_unlogged;
+            |base: &&Base| base.cause == Cause::Unlogged && base.until.is_none() && !base.is_skipped;
         for base in manifest.newest().bases.iter().skip(known).filter(is_unlogged) {
             writer.progress.say(format!(
                 "{} has no change log now, so later moments cannot be restored with it",

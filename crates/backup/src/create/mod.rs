@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
+use job::{Progress, Selection};
 use parking_lot::Mutex;
 
 use crate::manifest::Manifest;
 use crate::repository::{Files, Head, read_manifest};
 use crate::source::{Report, Source};
-use crate::{Location, Progress, Result, Selection, Wanted};
+use crate::{Location, Result, Wanted};
 
 /// How often a running writer replaces the head.
 const HEAD_INTERVAL: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use base::stream_place::Place;
 use base::{Code, CollectionId, EventPosition, HistoryId};
 use bytes::Bytes;
+use job::Progress;
 use parking_lot::Mutex;
 
 use super::{HEAD_INTERVAL, Options, Writer};
@@ -13,7 +14,7 @@ use crate::record::{ClusterFacts, Collection, Record};
 use crate::repository::{Files, Head};
 use crate::source::{Read, Source};
 use crate::surroundings::hex;
-use crate::{Error, Location, Progress, Repository, Result};
+use crate::{Error, Location, Repository, Result};
 
 /// A writer whose head has not changed for this long has ended.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
@@ -95,7 +96,7 @@ pub(super) async fn log_from_now(source: &dyn Source, before: Option<&LogEnd>) -
     let first = source.open(Read::Changes { after: None }).await?.next().await?;
     let token = first.and_then(|batch| batch.token).ok_or_else(too_new)?;
     let (next, digest) = before.map_or((1, None), |before| (before.next, before.digest.clone()));
-    Ok(LogEnd { next, digest, until: parse_token(&token)?.0, token, version: 0 })
+    Ok(LogEnd { next, digest, unbroken_since: 1, until: parse_token(&token)?.0, token, version: 0 })
 }
 
 /// Checks that the backup can be written, and writes a manifest.
@@ -148,6 +149,9 @@ pub(super) async fn take_over<'w>(
         }
     };
     manifest.skips_unlogged = options.skips_unlogged;
+    for generation in manifest.generations.iter_mut().filter(|generation| generation.end.is_none()) {
+        generation.skip_unlogged(options.skips_unlogged);
+    }
     let (writers, saved) =
         ([own.clone(), std::mem::replace(&mut manifest.writer, own)], Mutex::new((manifest.number, false)));
     let options = Options { is_full: options.is_full && !is_new, ..options };
@@ -221,7 +225,9 @@ impl Writer<'_> {
         self.progress.say(format!("all collections are copied again: {reason}"));
         (log.version, log.next) = (definitions.facts.version, next.unwrap_or(log.next));
         let number = self.manifest.lock().newest().number + 1;
-        let generation = definitions.into_generation(&self.files, number, &log, Some(reason)).await?;
+        log.unbroken_since = number;
+        let mut generation = definitions.into_generation(&self.files, number, &log, Some(reason)).await?;
+        generation.skip_unlogged(self.options.skips_unlogged);
         {
             let mut manifest = self.manifest.lock();
             manifest.end_generations(0);
@@ -238,7 +244,8 @@ impl Writer<'_> {
             let manifest = self.manifest.lock();
             (manifest.newest().number + 1, manifest.log.clone())
         };
-        let generation = definitions.into_generation(&self.files, number, &log, None).await?;
+        let mut generation = definitions.into_generation(&self.files, number, &log, None).await?;
+        generation.skip_unlogged(self.options.skips_unlogged);
         self.manifest.lock().generations.push(generation);
         self.save().await
     }

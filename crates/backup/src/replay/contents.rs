@@ -6,10 +6,11 @@ use base::{CollectionId, EventPosition};
 use bytes::Bytes;
 use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
+use job::Selection;
 
-use crate::manifest::{Base, Cause, Generation};
+use crate::manifest::{Base, Generation};
 use crate::record::{self, Collection, Record};
-use crate::{Error, Moment, Repository, Result, Selection};
+use crate::{Error, Moment, Repository, Result};
 
 /// How many segments are read at a time.
 const AT_A_TIME: usize = 8;
@@ -101,7 +102,7 @@ impl Contents<'_> {
             collections.into_iter().filter(|(_, (now, _))| selection.has(&now.name))
         {
             let base = generation.base_at(id, moment);
-            if base.is_some_and(|base| base.cause == Cause::Unlogged) && repository.manifest.skips_unlogged {
+            if base.is_some_and(|base| base.is_skipped) {
                 contents.skipped.push(definition.name);
                 continue;
             }

@@ -19,13 +19,14 @@ use bytes::Bytes;
 use document::{DocBuf, key};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use job::Progress;
 
 pub use self::contents::{Contents, Stored};
 use self::sort::{Sorted, Sorter};
 use self::versions::Versions;
 use crate::manifest::Range;
 use crate::record::{self, Record, id_key};
-use crate::{Error, Progress, Repository, Result};
+use crate::{Error, Repository, Result};
 
 /// The memory of a sort.
 const SORT_BYTES: usize = 48 << 20;
@@ -176,14 +177,14 @@ impl<'c> Replay<'c> {
 
     fn next_changed(&mut self) -> Result<Option<Documents>> {
         let sorted = self.changed.sorted()?;
-        let Some(collection) = sorted.peek().map(|(key, _)| collection_in(key)) else { return Ok(None) };
+        let Some(collection) = sorted.peek().map(collection_in) else { return Ok(None) };
         let (stored, mut documents, mut bytes) = (&self.contents.collections[collection], Vec::new(), 0);
-        while let Some((key, _)) =
-            sorted.peek().filter(|(key, _)| collection_in(key) == collection && bytes < BATCH_BYTES)
+        while let Some(key) =
+            sorted.peek().filter(|key| collection_in(key) == collection && bytes < BATCH_BYTES)
         {
             let identity = key[..key.len() - EventPosition::BYTES].to_vec();
             let (mut versions, mut id) = (Versions::new(&stored.key_fields, stored.base.is_some()), None);
-            while sorted.peek().is_some_and(|(key, _)| key.starts_with(&identity))
+            while sorted.peek().is_some_and(|key| key.starts_with(&identity))
                 && let Some((key, value)) = sorted.next()?
             {
                 let at =
@@ -211,9 +212,9 @@ impl<'c> Replay<'c> {
 
     fn next_capped(&mut self) -> Result<Option<Documents>> {
         let sorted = self.capped.sorted()?;
-        let Some(collection) = sorted.peek().map(|(key, _)| collection_in(key)) else { return Ok(None) };
+        let Some(collection) = sorted.peek().map(collection_in) else { return Ok(None) };
         let (mut documents, mut bytes) = (Vec::new(), 0);
-        while sorted.peek().is_some_and(|(key, _)| collection_in(key) == collection && bytes < BATCH_BYTES)
+        while sorted.peek().is_some_and(|key| collection_in(key) == collection && bytes < BATCH_BYTES)
             && let Some((_, document)) = sorted.next()?
         {
             bytes += document.len();

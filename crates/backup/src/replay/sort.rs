@@ -32,8 +32,8 @@ pub(super) struct Sorter {
 pub(super) struct Sorted {
     sorter: Sorter,
     runs: Vec<BufReader<Run>>,
-    /// The next pair of each run. The one in memory has the last number.
-    heads: BinaryHeap<Reverse<(Pair, usize)>>,
+    /// The next key of each run. The one in memory has the last number. Values may be large, and are read when they are due.
+    heads: BinaryHeap<Reverse<(Vec<u8>, usize)>>,
 }
 
 struct Run {
@@ -112,29 +112,36 @@ impl Sorter {
 }
 
 impl Sorted {
-    pub(super) fn peek(&self) -> Option<&Pair> {
-        self.heads.peek().map(|Reverse((pair, _))| pair)
+    /// The next key.
+    pub(super) fn peek(&self) -> Option<&[u8]> {
+        self.heads.peek().map(|Reverse((key, _))| key.as_slice())
     }
 
     pub(super) fn next(&mut self) -> Result<Option<Pair>> {
-        let Some(Reverse((pair, run))) = self.heads.pop() else { return Ok(None) };
-        self.refill(run).map(|()| Some(pair))
+        let Some(Reverse((key, number))) = self.heads.pop() else { return Ok(None) };
+        let value = match self.runs.get_mut(number) {
+            None => self
+                .sorter
+                .places
+                .pop()
+                .map(|[_, middle, end]| self.sorter.bytes[middle..end].to_vec())
+                .unwrap_or_default(),
+            Some(run) => read_part(run).map_err(|error| self.sorter.failed(&error))?,
+        };
+        self.refill(number).map(|()| Some((key, value)))
     }
 
     fn refill(&mut self, number: usize) -> Result<()> {
-        let Sorter { bytes, places, .. } = &mut self.sorter;
-        let pair = match self.runs.get_mut(number) {
-            None => places
-                .pop()
-                .map(|[start, middle, end]| (bytes[start..middle].to_vec(), bytes[middle..end].to_vec())),
+        let key = match self.runs.get_mut(number) {
+            None => self
+                .sorter
+                .places
+                .last()
+                .map(|[start, middle, _]| self.sorter.bytes[*start..*middle].to_vec()),
             Some(run) if run.buffer().is_empty() && run.get_ref().left.is_empty() => None,
-            Some(run) => Some(
-                read_part(run)
-                    .and_then(|key| Ok((key, read_part(run)?)))
-                    .map_err(|error| self.sorter.failed(&error))?,
-            ),
+            Some(run) => Some(read_part(run).map_err(|error| self.sorter.failed(&error))?),
         };
-        self.heads.extend(pair.map(|pair| Reverse((pair, number))));
+        self.heads.extend(key.map(|key| Reverse((key, number))));
         Ok(())
     }
 }

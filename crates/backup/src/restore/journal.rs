@@ -23,6 +23,8 @@ pub(super) struct Journal<'c> {
     /// `None` unless it continues an earlier command.
     pub(super) moment: Option<Moment>,
     loaded: BTreeMap<CollectionId, u64>,
+    /// Those of the collections that were read back.
+    pub(super) uuids: BTreeMap<CollectionId, Bson>,
     /// What the backup and the cluster have, once they were found equal.
     pub(super) verified: Option<BTreeMap<CollectionId, (Tally, Tally)>>,
 }
@@ -40,12 +42,19 @@ impl<'c> Journal<'c> {
         let identity = format!(
             "{} {:?} {:?} {:?}",
             repository.files.id(),
-            options.wanted,
+            options.wanted_as,
             options.selection,
             options.new_name
         );
         let key = hex(&document::key::hash(identity.as_bytes()).to_be_bytes());
-        let mut journal = Journal { client, key, moment: None, loaded: BTreeMap::new(), verified: None };
+        let mut journal = Journal {
+            client,
+            key,
+            moment: None,
+            loaded: BTreeMap::new(),
+            uuids: BTreeMap::new(),
+            verified: None,
+        };
         let find = doc! { "find": collection(), "filter": { "restore": &journal.key } };
         let entries =
             client.open_cursor("admin", find).await.map_err(super::target::explained)?.collect().await?;
@@ -63,6 +72,7 @@ impl<'c> Journal<'c> {
             let number = |name| entry.get_i64(name).ok().map(i64::cast_unsigned);
             if let Some(id) = number("collection").map(CollectionId) {
                 journal.loaded.insert(id, number("loaded").unwrap_or(0));
+                journal.uuids.extend(entry.get("uuid").map(|uuid| (id, uuid.clone())));
                 tallies.extend(tally(entry, "stored").zip(tally(entry, "readBack")).map(|both| (id, both)));
             } else if let Some(generation) = number("generation") {
                 let position = entry
@@ -102,7 +112,13 @@ impl<'c> Journal<'c> {
         let numbers =
             |tally: &Tally| [tally.documents, tally.bytes, tally.checksum].map(u64::cast_signed).to_vec();
         for (target, (stored, read_back)) in targets.iter().zip(&tallies) {
-            self.set_of(target, doc! { "stored": numbers(stored), "readBack": numbers(read_back) }).await?;
+            let (mut fields, uuid) = (
+                doc! { "stored": numbers(stored), "readBack": numbers(read_back) },
+                target.uuid_of(&target.temporary).await?,
+            );
+            fields.extend(uuid.clone().map(|uuid| ("uuid".to_owned(), uuid)));
+            self.uuids.extend(uuid.map(|uuid| (target.id(), uuid)));
+            self.set_of(target, fields).await?;
         }
         self.verified = Some(targets.iter().map(Target::id).zip(tallies).collect());
         self.set(self.key.clone(), doc! { "verified": true }).await

@@ -9,6 +9,7 @@ use base::Code;
 use bson::RawDocumentBuf;
 use client::{Client, ClientError};
 use document::{DocBuf, Value};
+use job::Progress;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -17,7 +18,7 @@ use super::journal::Journal;
 use super::target::Target;
 use crate::patience::Patience;
 use crate::replay::Replay;
-use crate::{Error, Progress, Result};
+use crate::{Error, Result};
 
 const LOADING: &str = "loading";
 const BATCH_BYTES: usize = 1 << 20;

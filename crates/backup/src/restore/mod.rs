@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use bson::{Bson, doc};
 use client::Client;
 use futures::{StreamExt, TryStreamExt};
+use job::{Progress, Selection};
 
 use self::journal::Journal;
 use self::names::Renaming;
@@ -25,7 +26,7 @@ pub use self::tally::Tally;
 use self::target::{Existing, Target};
 use crate::periods::date;
 use crate::replay::{Contents, Replay};
-use crate::{Error, Moment, Progress, Repository, Result, Selection, Wanted};
+use crate::{Error, Moment, Repository, Result, Wanted};
 
 const COLLECTIONS_AT_A_TIME: usize = 4;
 
@@ -34,6 +35,8 @@ const COLLECTIONS_AT_A_TIME: usize = 4;
 pub struct Options {
     /// The moment.
     pub wanted: Wanted,
+    /// As the operator has written it. An age means another moment each time, but continues the same restore.
+    pub wanted_as: Option<String>,
     /// The collections and views. Users and roles are restored only if it includes everything.
     pub selection: Selection,
     /// The new name of the only selected collection or database.
@@ -59,6 +62,8 @@ pub struct Summary {
     pub views: usize,
     /// The number of users and roles.
     pub users_and_roles: usize,
+    /// The selected collections that the backup has done without, because they had no log.
+    pub skipped: Vec<String>,
 }
 
 /// A collection, as the backup has it and as it was read back from the cluster. A restore fails unless both are equal.
@@ -114,7 +119,10 @@ pub async fn restore(
         journal.note_verified(&targets, verified).await?;
     }
     let existing = Existing::read(client, names()).await?;
-    each("naming", &targets, progress, |target| target.publish(&existing, options)).await?;
+    each("naming", &targets, progress, |target| {
+        target.publish(&existing, options, journal.uuids.get(&target.id()))
+    })
+    .await?;
     for (name, view) in &views {
         target::create_view(client, name, view, &existing, options.replaces).await?;
     }
@@ -135,7 +143,13 @@ pub async fn restore(
     if users_and_roles > 0 && options.replaces {
         restore_access(client, &contents, true, progress).await?;
     }
-    Ok(Summary { at_ms: moment.millis(), collections, views: views.len(), users_and_roles })
+    Ok(Summary {
+        at_ms: moment.millis(),
+        collections,
+        views: views.len(),
+        users_and_roles,
+        skipped: contents.skipped.clone(),
+    })
 }
 
 async fn read_contents<'r>(
@@ -149,19 +163,9 @@ async fn read_contents<'r>(
         .skipped
         .iter()
         .for_each(|name| progress.say(format!("{name} had no change log, and the backup has skipped it")));
-    let names = || {
-        contents
-            .collections
-            .iter()
-            .map(|stored| stored.name())
-            .chain(contents.views.keys().map(String::as_str))
-    };
-    match options
-        .selection
-        .included
-        .iter()
-        .find(|pattern| !names().any(|name| crate::selection::matches(pattern, name)))
-    {
+    let names = contents.collections.iter().map(|stored| stored.name());
+    let names = Vec::from_iter(names.chain(contents.views.keys().map(String::as_str)));
+    match options.selection.unmatched(&names) {
         None => Ok(contents),
         Some(pattern) => Err(Error::Refused(format!(
             "the backup has nothing that matches {pattern} at {}. If it was dropped, 'psdb backup list' has a token for --before",

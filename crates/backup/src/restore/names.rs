@@ -1,8 +1,9 @@
 //! The names that collections and views get in the cluster.
 
 use base::Namespace;
+use job::Selection;
 
-use crate::{Error, Result, Selection};
+use crate::{Error, Result};
 
 /// What `--as` means.
 pub(super) enum Renaming {
@@ -17,7 +18,7 @@ impl Renaming {
         let invalid =
             |error: base::Error| Error::Refused(format!("--as {new_name} is not valid: {}", error.message));
         let pattern = match selection.included.as_slice() {
-            [only] => only.strip_suffix(".*").unwrap_or(only),
+            [only] => only.strip_suffix(".*").filter(|database| !database.contains('.')).unwrap_or(only),
             _ => "*",
         };
         match pattern.split_once('.') {

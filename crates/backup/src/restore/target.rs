@@ -9,12 +9,13 @@ use base::{Code, CollectionId, Namespace};
 use bson::{Bson, Document, doc};
 use client::{Client, ClientError};
 use document::DocBuf;
+use job::Progress;
 
 use super::names::Renaming;
 use super::{Options, Tally};
 use crate::patience::Patience;
 use crate::replay::Stored;
-use crate::{Error, Progress, Result};
+use crate::{Error, Result};
 
 pub(super) const READING_BACK: &str = "reading back";
 const EXPIRY: &str = "expireAfterSeconds";
@@ -116,9 +117,14 @@ impl<'t> Target<'t> {
             create.insert("size", UNLIMITED_BYTES);
         }
         self.run(&self.name.database, create).await?;
+        if definition.options.contains_key("timeseries") {
+            // It has got an index, which the original may no longer have had in that form.
+            self.run(&self.name.database, doc! { "dropIndexes": &self.temporary, "index": "*" }).await?;
+        }
         if !definition.shard_key.is_empty() {
+            let shards = if definition.is_capped() { Some(1) } else { definition.shards };
             let command = doc! {
-                "shardCollection": self.temporary_name(), "key": definition.shard_key.clone(), "numInitialChunks": definition.shards,
+                "shardCollection": self.temporary_name(), "key": definition.shard_key.clone(), "numInitialChunks": shards,
                 "collation": { "locale": "simple" },
             };
             self.run("admin", command).await?;
@@ -173,8 +179,21 @@ impl<'t> Target<'t> {
         }
     }
 
-    /// Gives it its limits, its log, its name and its expiry.
-    pub(super) async fn publish(&self, existing: &Existing, options: &Options) -> Result<()> {
+    /// The UUID of the collection with this name in its database, which a rename keeps.
+    pub(super) async fn uuid_of(&self, name: &str) -> Result<Option<Bson>> {
+        let list = doc! { "listCollections": 1, "filter": { "name": { "$in": [name, format!("system.buckets.{name}")] } } };
+        let found =
+            self.client.open_cursor(&self.name.database, list).await.map_err(explained)?.collect().await?;
+        Ok(found.iter().find_map(|entry| entry.get_document("info").ok()?.get("uuid").cloned()))
+    }
+
+    /// Gives it its limits, its log, its name and its expiry. `uuid` is that of the collection which was read back.
+    pub(super) async fn publish(
+        &self,
+        existing: &Existing,
+        options: &Options,
+        uuid: Option<&Bson>,
+    ) -> Result<()> {
         let (Namespace { database, collection }, definition) = (&self.name, &self.stored.definition);
         if existing.get(database, &self.temporary).is_some() {
             let mut change = doc! { "collMod": &self.temporary, "psdbChangeLog": true };
@@ -188,7 +207,9 @@ impl<'t> Target<'t> {
             }
             let rename = doc! { "renameCollection": self.temporary_name(), "to": self.name.full_name(), "dropTarget": options.replaces };
             self.run("admin", rename).await?;
-        } else if existing.get(database, collection).is_none() {
+        } else if existing.get(database, collection).is_none()
+            || self.uuid_of(collection).await?.as_ref() != uuid
+        {
             return Err(Error::Mismatch(format!(
                 "{} was dropped during the restore; --restart begins again",
                 self.name

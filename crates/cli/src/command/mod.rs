@@ -37,6 +37,7 @@ mod recover;
 mod reshard;
 mod reshard_progress;
 mod role;
+mod running;
 mod scrub;
 mod shard;
 mod shell;

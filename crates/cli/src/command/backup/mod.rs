@@ -2,17 +2,16 @@
 
 mod location;
 mod report;
-mod running;
 
 use std::path::PathBuf;
 
-use backup::{Error, Progress, Repository, Selection, Wanted, create, restore};
+use backup::{Error, Repository, Wanted, create, restore};
 use bson::doc;
 use futures::FutureExt;
-use tokio::signal::unix::{SignalKind, signal};
+use job::{Progress, Selection};
 
 use self::location::Place;
-use self::running::shown;
+use super::running::{shown, stop_signal};
 use crate::connection::Target;
 use crate::failure::Failure;
 use crate::literal::time;
@@ -111,11 +110,11 @@ struct Restore {
     #[command(flatten)]
     common: Common,
     /// The moment: a time such as 2026-12-26T14:03:00Z, or an age such as 10m [default: the newest one].
-    #[arg(long, value_name = "TIME", value_parser = time::moment_ms)]
-    at: Option<i64>,
+    #[arg(long, value_name = "TIME", value_parser = at)]
+    at: Option<(Wanted, String)>,
     /// The moment just before a drop in 'psdb backup list', or before the event of a change stream.
     #[arg(long, value_name = "TOKEN", conflicts_with = "at", value_parser = before)]
-    before: Option<Wanted>,
+    before: Option<(Wanted, String)>,
     #[command(flatten)]
     names: Names,
     /// The new name of the one collection or database that --namespace selects.
@@ -173,9 +172,15 @@ impl From<Error> for Failure {
     }
 }
 
-fn before(text: &str) -> Result<Wanted, String> {
+fn at(text: &str) -> Result<(Wanted, String), String> {
+    Ok((Wanted::At(time::moment_ms(text)?), text.to_owned()))
+}
+
+fn before(text: &str) -> Result<(Wanted, String), String> {
     let token = super::watch::token(text)?;
-    Wanted::before(token.get_str("_data").unwrap_or_default()).map_err(|error| error.to_string())
+    Wanted::before(token.get_str("_data").unwrap_or_default())
+        .map(|wanted| (wanted, text.to_owned()))
+        .map_err(|error| error.to_string())
 }
 
 pub(super) async fn run(Arguments { action }: Arguments) -> Result<(), Failure> {
@@ -232,12 +237,8 @@ async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failur
         bytes_per_second_max: arguments.max_rate.map(|mebibytes| u64::from(mebibytes) << 20),
         ..create::Options::default()
     };
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let stop = async move {
-        drop(futures::future::select(interrupt.recv().boxed(), terminate.recv().boxed()).await)
-    };
     let summary =
-        shown(progress, create::create(&location, &client, options, progress, stop.boxed()).boxed_local())
+        shown(progress, create::create(&location, &client, options, progress, stop_signal()?).boxed_local())
             .await?;
     let printed = report::created(&summary, &location.name, arguments.common.json);
     match summary.is_unfinished {
@@ -250,8 +251,10 @@ async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failur
 
 async fn run_restore(arguments: Restore, progress: &Progress) -> Result<(), Failure> {
     let (location, client) = (arguments.common.place.location()?, arguments.common.target.connect()?);
+    let (wanted, wanted_as) = arguments.at.or(arguments.before).unzip();
     let options = restore::Options {
-        wanted: arguments.at.map(Wanted::At).or(arguments.before).unwrap_or(Wanted::Newest),
+        wanted: wanted.unwrap_or(Wanted::Newest),
+        wanted_as,
         selection: arguments.names.selection(),
         new_name: arguments.new_name,
         replaces: arguments.replace,

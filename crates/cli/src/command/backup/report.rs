@@ -7,6 +7,7 @@ use backup::verify::Verdict;
 use backup::{create, restore};
 use bson::{DateTime, Document, doc};
 
+use crate::command::running::size;
 use crate::failure::Failure;
 use crate::output::{self, grouped};
 use crate::table;
@@ -17,12 +18,6 @@ const DROP_LINES_MAX: usize = 20;
 /// A millisecond as `--at` takes it.
 fn date(ms: i64) -> String {
     DateTime::from_millis(ms).try_to_rfc3339_string().unwrap_or_default()
-}
-
-pub(super) fn size(bytes: u64) -> String {
-    let (unit, shift) =
-        [("GiB", 30), ("MiB", 20)].into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
-    format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift))
 }
 
 fn print(is_json: bool, document: &Document, lines: impl IntoIterator<Item = String>) -> Result<(), Failure> {
@@ -138,10 +133,10 @@ pub(super) fn restored(summary: &restore::Summary, is_json: bool) -> Result<(), 
     let checksum = |tally: Tally| format!("{:016x}", tally.checksum);
     let tally = |tally: Tally| doc! { "documents": tally.documents.cast_signed(), "bytes": tally.bytes.cast_signed(), "checksum": checksum(tally) };
     let collection = |one: &Restored| doc! { "namespace": &one.name, "indexes": one.indexes as i64, "backup": tally(one.stored), "readBack": tally(one.read_back) };
-    let restore::Summary { at_ms, collections, views, users_and_roles } = summary;
+    let restore::Summary { at_ms, collections, views, users_and_roles, skipped } = summary;
     let document = doc! {
         "at": date(*at_ms), "collections": Vec::from_iter(collections.iter().map(collection)), "views": *views as i64,
-        "usersAndRoles": *users_and_roles as i64,
+        "usersAndRoles": *users_and_roles as i64, "skipped": skipped,
     };
     let row = |Restored { name, indexes, stored, read_back }: &Restored| {
         vec![

@@ -1,13 +1,16 @@
-//! Shows on standard error how far a command is: in a line that changes on a terminal, and otherwise in a line now and then.
+//! A command that takes long. Standard error shows how far it is: in a line that changes on a terminal, and otherwise in a line now
+//! and then.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use backup::{Progress, Step};
-use futures::future::LocalBoxFuture;
+use futures::FutureExt;
+use futures::future::{BoxFuture, LocalBoxFuture};
+use job::{Progress, Step};
+use tokio::signal::unix::{SignalKind, signal};
 
-use super::report::size;
-use crate::command::status::duration;
+use super::status::duration;
+use crate::failure::Failure;
 use crate::output;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,9 +41,24 @@ pub(super) async fn shown<T>(progress: &Progress, mut work: LocalBoxFuture<'_, T
     }
 }
 
+/// Ends at Ctrl-C or SIGTERM.
+pub(super) fn stop_signal() -> Result<BoxFuture<'static, ()>, Failure> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move { drop(futures::future::select(interrupt.recv().boxed(), terminate.recv().boxed()).await) }
+        .boxed())
+}
+
+pub(super) fn size(bytes: u64) -> String {
+    let (unit, shift) =
+        [("GiB", 30), ("MiB", 20)].into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
+    format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift))
+}
+
 fn describe(Step { name, unit, done, total, bytes }: Step, taken: Duration) -> Option<String> {
-    let (total, seconds) = (total.max(done), taken.as_secs_f64().max(1.0));
-    let mut line = format!("{name}: {} of {} {unit}", output::grouped(done), output::grouped(total));
+    let seconds = taken.as_secs_f64().max(1.0);
+    let of_total =
+        if total == 0 { String::new() } else { format!(" of {}", output::grouped(total.max(done))) };
+    let mut line = format!("{name}: {}{of_total} {unit}", output::grouped(done));
     if bytes > 0 {
         line += &format!(", {}/s", size((bytes as f64 / seconds) as u64));
     }

@@ -1,7 +1,7 @@
-//! Which collections and views a restore is about.
+//! Which collections and views a command is about.
 
 /// Patterns of full names, in which `*` stands for any text. One without a dot names whole databases. The default is everything.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     /// A name must match one of them, unless there are none.
     pub included: Vec<String>,
@@ -15,9 +15,17 @@ impl Selection {
         let matches = |pattern: &String| matches(pattern, name);
         (self.included.is_empty() || self.included.iter().any(matches)) && !self.excluded.iter().any(matches)
     }
+
+    /// An included pattern that matches none of these full names. It is probably mistyped.
+    pub fn unmatched(&self, names: &[&str]) -> Option<&str> {
+        self.included
+            .iter()
+            .map(String::as_str)
+            .find(|pattern| !names.iter().any(|name| matches(pattern, name)))
+    }
 }
 
-pub(crate) fn matches(pattern: &str, name: &str) -> bool {
+fn matches(pattern: &str, name: &str) -> bool {
     let (database, collection) = name.split_once('.').unwrap_or((name, ""));
     let (of_database, of_collection) = pattern.split_once('.').unwrap_or((pattern, "*"));
     matches_part(of_database, database) && matches_part(of_collection, collection)

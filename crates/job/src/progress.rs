@@ -35,19 +35,21 @@ impl Progress {
         std::mem::take(&mut self.messages.lock())
     }
 
-    pub(crate) fn begin(&self, name: &'static str, total: u64, unit: &'static str) {
+    /// Begins a step.
+    pub fn begin(&self, name: &'static str, total: u64, unit: &'static str) {
         *self.step.lock() = Step { name, unit, done: 0, total, bytes: 0 };
     }
 
     /// Counts work of the step with this name, if that is the current one.
-    pub(crate) fn add(&self, name: &str, done: u64, bytes: u64) {
+    pub fn add(&self, name: &str, done: u64, bytes: u64) {
         let mut step = self.step.lock();
         if step.name == name {
             (step.done, step.bytes) = (step.done + done, step.bytes + bytes);
         }
     }
 
-    pub(crate) fn say(&self, message: impl ToString) {
+    /// Adds a message for the operator.
+    pub fn say(&self, message: impl ToString) {
         self.messages.lock().push(message.to_string());
     }
 }
