@@ -137,6 +137,18 @@ pub fn connect(uri: &str) -> Result<Client, Failure> {
     Ok(Client::new(parse_uri(uri)?))
 }
 
+/// A connection string of a command that has two, for which one variable cannot hold the password. It is asked for if it is missing.
+pub fn prompted_options(uri: &str) -> Result<ConnectionString, Failure> {
+    let mut options = parse_uri(uri)?;
+    if options.lacks_password() {
+        let user = options.user().unwrap_or_default();
+        let password =
+            ask_password(user).map_err(|_| Failure::usage(format!("the password of {user} is missing")))?;
+        options.set_password(password);
+    }
+    Ok(options)
+}
+
 /// Parses a connection string, or just HOST:PORT.
 fn parse_uri(uri: &str) -> Result<ConnectionString, Failure> {
     let uri = if uri.contains("://") { uri.to_owned() } else { format!("mongodb://{uri}") };

@@ -28,6 +28,7 @@ mod keys;
 mod kv;
 mod load;
 mod manual;
+mod migrate;
 mod node;
 mod output_file;
 mod password;
@@ -84,6 +85,7 @@ enum Command {
     Del(del::Arguments),
     Keys(keys::Arguments),
     Backup(backup::Arguments),
+    Migrate(migrate::Arguments),
     Import(import::Arguments),
     Export(export::Arguments),
     Bench(bench::Arguments),
@@ -142,6 +144,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Del(arguments) => del::run(arguments).await,
             Command::Keys(arguments) => keys::run(arguments).await,
             Command::Backup(arguments) => backup::run(arguments).await,
+            Command::Migrate(arguments) => migrate::run(arguments).await,
             Command::Import(arguments) => import::run(arguments).await,
             Command::Export(arguments) => export::run(arguments).await,
             Command::Bench(arguments) => bench::run(arguments).await,

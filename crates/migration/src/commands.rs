@@ -1,0 +1,199 @@
+//! What users run. Each command takes the lease, and begins a new run from the stored state after each failure that may pass.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::time::Duration;
+
+use client::ConnectionString;
+use futures::future::{Either, LocalBoxFuture, select};
+use job::{Progress, Selection};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::check::{Findings, check, check_same_source, check_servers};
+use crate::lease::{Claim, Lease};
+use crate::run::Run;
+use crate::server::Server;
+use crate::source::Source;
+use crate::state::{State, Status};
+use crate::target::{Target, WRITE_TIME_MAX};
+use crate::{Error, Result};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// For how long a cutover tries again. The application is stopped meanwhile.
+const CUTOVER_FAILING_MAX: Duration = Duration::from_secs(60);
+/// How long a command that is stopped may take to store its state.
+const STOPPING_MAX: Duration = Duration::from_secs(10);
+
+/// What is migrated.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The collections and views.
+    pub selection: Selection,
+    /// Whether the users and roles are.
+    pub has_users: bool,
+    /// Whether what an earlier migration has left is thrown away. After its cutover, its collections stay.
+    pub restarts: bool,
+}
+
+/// A source and a target.
+pub struct Migration<'p> {
+    source: Source,
+    target: Target,
+    progress: &'p Progress,
+    lease: Lease,
+    is_stopped: Cell<bool>,
+}
+
+/// How far the migration into a target is.
+pub async fn status(target: ConnectionString) -> Result<Status> {
+    Ok(begun(&Target::new(target).server).await?.status())
+}
+
+async fn begun(target: &Server) -> Result<State> {
+    State::load(target)
+        .await?
+        .ok_or_else(|| Error::Refused("no migration into this target has begun".to_owned()))
+}
+
+impl<'p> Migration<'p> {
+    /// Connects to nothing yet.
+    pub fn new(source: ConnectionString, target: ConnectionString, progress: &'p Progress) -> Migration<'p> {
+        let (source, target) = (Source::new(source), Target::new(target));
+        Migration { source, target, progress, lease: Lease::new(), is_stopped: Cell::new(false) }
+    }
+
+    /// Finds what would keep a migration from beginning or continuing. It leaves nothing in the target.
+    pub async fn check(&self, options: &Options) -> Result<Findings> {
+        check_servers(&self.source, &self.target).await?;
+        let mut state = State::load(&self.target.server).await?.unwrap_or_default();
+        match (state.cutover, options.restarts) {
+            (Some(_), true) => state.entries.clear(),
+            (Some(_), false) => {
+                let message = "a migration into this target is complete. --restart begins another one, and keeps its collections";
+                return Err(Error::Refused(message.to_owned()));
+            }
+            (None, true) => {}
+            (None, false) => check_same_source(&state, &self.source.definitions(&state.selection).await?)?,
+        }
+        let state = State { selection: options.selection.clone(), has_users: options.has_users, ..state };
+        check(&self.source, &self.target, &state, self.progress).await
+    }
+
+    /// After a [check](Migration::check) without problems: copies and follows, until another command has cut over, or until `stop`.
+    pub async fn follow(&self, options: &Options, stop: LocalBoxFuture<'_, ()>) -> Result<Status> {
+        let work = pin!(async {
+            self.lease.acquire(&self.target.server, Claim::Fail, self.progress).await?;
+            self.leased(Box::pin(self.begin(options))).await?;
+            loop {
+                match self.follow_until_paused().await {
+                    Ok(state) if state.cutover.is_some() || self.is_stopped.get() => {
+                        return Ok(state.status());
+                    }
+                    Ok(_) => self.progress.say("pausing for a cutover"),
+                    Err(error) => self.bear(error).await?,
+                }
+            }
+        });
+        match select(work, stop).await {
+            Either::Left((done, _)) => done,
+            Either::Right(((), work)) => {
+                self.is_stopped.set(true);
+                let stopped =
+                    || Error::Refused("the migration was stopped; the same command continues it".to_owned());
+                timeout(STOPPING_MAX, work).await.unwrap_or_else(|_| Err(stopped()))
+            }
+        }
+    }
+
+    /// Cuts over. If that has happened already, it checks that the source was not written since.
+    pub async fn cut_over(&self) -> Result<Status> {
+        check_servers(&self.source, &self.target).await?;
+        let state = begun(&self.target.server).await?;
+        if !state.is_ready {
+            let message =
+                "the copy is not complete. 'psdb migrate' says when it is, and so does 'psdb migrate status'";
+            return Err(Error::Refused(message.to_owned()));
+        }
+        check_same_source(&state, &self.source.definitions(&state.selection).await?)?;
+        let mut failing = None;
+        loop {
+            let work = async |run: &mut Run<'_>| match run.state.cutover {
+                Some(last) => run.check_abandoned(last).await,
+                None => run.cut_over().await,
+            };
+            match self.run(Claim::Ask, &|| false, work).await {
+                Ok(state) => return Ok(state.status()),
+                Err(error) if failing.get_or_insert_with(Instant::now).elapsed() > CUTOVER_FAILING_MAX => {
+                    return Err(error);
+                }
+                Err(error) => self.bear(error).await?,
+            }
+        }
+    }
+
+    async fn begin(&self, options: &Options) -> Result<()> {
+        let server = &self.target.server;
+        let mut state = State::load(server).await?.unwrap_or_default();
+        if options.restarts {
+            state.is_ready = false;
+            state.save(server).await?;
+            for entry in std::mem::take(&mut state.entries).values() {
+                if state.cutover.is_none() {
+                    self.target.drop(&entry.definition.name).await?;
+                }
+                entry.remove(server).await?;
+            }
+            state = State::default();
+        }
+        state.is_ready &= state.selection == options.selection;
+        State { selection: options.selection.clone(), has_users: options.has_users, ..state }
+            .save(server)
+            .await
+    }
+
+    async fn follow_until_paused(&self) -> Result<State> {
+        let pauses = || self.is_stopped.get() || self.lease.is_wanted.get();
+        let work =
+            async |run: &mut Run<'_>| if run.state.cutover.is_some() { Ok(()) } else { run.follow().await };
+        self.run(Claim::Wait, &pauses, work).await
+    }
+
+    /// One run, with the lease. Returns its last state.
+    async fn run(
+        &self,
+        claim: Claim,
+        pauses: &dyn Fn() -> bool,
+        work: impl AsyncFnOnce(&mut Run<'_>) -> Result<()>,
+    ) -> Result<State> {
+        let server = &self.target.server;
+        self.lease.acquire(server, claim, self.progress).await?;
+        let ran = self.leased(Box::pin(async {
+            let mut run = Run::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
+            work(&mut run).await.map(|()| run.state)
+        }));
+        let ran = ran.await;
+        if self.target.unanswered.get() == 0 && !ran.as_ref().is_err_and(Error::may_pass) {
+            // If this fails, the lease runs out.
+            drop(self.lease.release(server).await);
+        }
+        ran
+    }
+
+    /// Gives the work up if the lease is lost.
+    async fn leased<T>(&self, work: LocalBoxFuture<'_, Result<T>>) -> Result<T> {
+        match select(work, pin!(self.lease.keep(&self.target.server))).await {
+            Either::Left((done, _)) => done,
+            Either::Right((lost, _)) => Err(lost),
+        }
+    }
+
+    /// Pauses before the next run, or returns the error if there should be none.
+    async fn bear(&self, error: Error) -> Result<()> {
+        if !error.may_pass() {
+            return Err(error);
+        }
+        self.progress.say(format!("{error}; trying again"));
+        sleep(if self.target.unanswered.take() > 0 { WRITE_TIME_MAX } else { RETRY_PAUSE }).await;
+        Ok(())
+    }
+}

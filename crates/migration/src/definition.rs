@@ -1,0 +1,138 @@
+//! A collection or view without its documents, as the source describes it, and the commands that make it in the target.
+//!
+//! Always holds: until the cutover, the target removes nothing by itself. Nothing expires, and capped collections have no limits.
+
+use base::Namespace;
+use bson::{Bson, Document, doc};
+
+const EXPIRY: &str = "expireAfterSeconds";
+/// The options that are set at the cutover, and their names in `collMod`.
+const LATE_OPTIONS: [(&str, &str); 3] = [("size", "cappedSize"), ("max", "cappedMax"), (EXPIRY, EXPIRY)];
+const UNLIMITED_BYTES: i64 = 1 << 50;
+
+/// See the module's comment.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Definition {
+    pub(crate) name: Namespace,
+    /// Null for a view or a time series.
+    pub(crate) uuid: Bson,
+    pub(crate) options: Document,
+    /// Without the one on `_id`.
+    pub(crate) indexes: Vec<Document>,
+}
+
+/// How the documents are moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Plain,
+    /// In their order.
+    Capped,
+    /// At the cutover, because they have no events.
+    TimeSeries,
+    View,
+}
+
+/// The options that `collMod` can change, each with its default.
+fn changeable() -> Document {
+    doc! {
+        "validator": {}, "validationLevel": "strict", "validationAction": "error", "changeStreamPreAndPostImages": { "enabled": false },
+    }
+}
+
+pub(crate) fn index_name(index: &Document) -> &str {
+    index.get_str("name").unwrap_or_default()
+}
+
+/// Whether every collection has it.
+pub(crate) fn is_id_index(index: &Document) -> bool {
+    index_name(index) == "_id_" || index.contains_key("clustered")
+}
+
+/// Old servers have stored any value that is not false or zero.
+pub(crate) fn is_unique(index: &Document) -> bool {
+    index.get("unique").is_some_and(|flag| ![false.into(), 0.into(), 0_i64.into(), 0.0.into()].contains(flag))
+}
+
+/// Whether both have the same fields in the same order, which matters in the key of an index.
+pub(crate) fn is_same(a: &Document, b: &Document) -> bool {
+    a.to_vec().ok() == b.to_vec().ok()
+}
+
+impl Definition {
+    pub(crate) fn kind(&self) -> Kind {
+        let kinds = [("timeseries", Kind::TimeSeries), ("viewOn", Kind::View), ("capped", Kind::Capped)];
+        let is_set =
+            |option: &str| self.options.get(option).is_some_and(|value| *value != Bson::Boolean(false));
+        kinds.into_iter().find(|(option, _)| is_set(option)).map_or(Kind::Plain, |(_, kind)| kind)
+    }
+
+    pub(crate) fn expires(&self) -> bool {
+        self.indexes.iter().chain([&self.options]).any(|fields| fields.contains_key(EXPIRY))
+    }
+
+    pub(crate) fn create(&self) -> Document {
+        let mut create = doc! { "create": &self.name.collection };
+        create.extend(self.options.clone().into_iter().filter(|(name, _)| !is_late(name)));
+        if self.kind() == Kind::Capped {
+            create.insert("size", UNLIMITED_BYTES);
+        }
+        create
+    }
+
+    /// Whether the copy of an `earlier` definition can be kept.
+    pub(crate) fn continues(&self, earlier: &Definition) -> bool {
+        let fixed = |definition: &Definition| -> Document {
+            let options = definition.options.clone().into_iter();
+            options.filter(|(name, _)| !is_late(name) && !changeable().contains_key(name)).collect()
+        };
+        self.uuid == earlier.uuid && is_same(&fixed(self), &fixed(earlier))
+    }
+
+    /// The command that changes the options of an `earlier` definition, if they differ.
+    pub(crate) fn change_from(&self, earlier: &Definition) -> Option<Document> {
+        let differing =
+            changeable().into_iter().filter(|(name, _)| self.options.get(name) != earlier.options.get(name));
+        let changes = differing
+            .map(|(name, default)| (name.clone(), self.options.get(name).cloned().unwrap_or(default)));
+        self.modify(changes.collect())
+    }
+
+    pub(crate) fn create_indexes(&self, indexes: &[&Document]) -> Document {
+        let for_target = |index: &&Document| {
+            let is_kept = |name: &str| ![EXPIRY, "v", "ns"].contains(&name);
+            let mut index: Document =
+                (*index).clone().into_iter().filter(|(name, _)| is_kept(name)).collect();
+            // It would get that of the collection.
+            if self.options.contains_key("collation") && !index.contains_key("collation") {
+                index.insert("collation", doc! { "locale": "simple" });
+            }
+            index
+        };
+        doc! { "createIndexes": &self.name.collection, "indexes": Vec::from_iter(indexes.iter().map(for_target)) }
+    }
+
+    /// The commands that switch on expiry and the limits of a capped collection.
+    pub(crate) fn finish(&self) -> Vec<Document> {
+        let option =
+            |(option, name): (&str, &str)| Some((name.to_owned(), self.options.get(option)?.clone()));
+        let of_index = |index: &Document| {
+            Some(doc! { "index": { "name": index_name(index), EXPIRY: index.get(EXPIRY)? } })
+        };
+        let changes = self
+            .indexes
+            .iter()
+            .filter_map(of_index)
+            .chain([LATE_OPTIONS.into_iter().filter_map(option).collect()]);
+        changes.filter_map(|change| self.modify(change)).collect()
+    }
+
+    fn modify(&self, changes: Document) -> Option<Document> {
+        let mut command = doc! { "collMod": &self.name.collection };
+        command.extend(changes);
+        (command.len() > 1).then_some(command)
+    }
+}
+
+fn is_late(option: &str) -> bool {
+    LATE_OPTIONS.iter().any(|(name, _)| *name == option)
+}

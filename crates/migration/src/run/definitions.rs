@@ -1,0 +1,95 @@
+//! Gives the target the collections, views, options and indexes that the source has now. Events only say when to look.
+
+use base::Code;
+use bson::{Document, Timestamp};
+
+use super::Run;
+use crate::check::taken;
+use crate::definition::{Definition, Kind, is_same, is_unique};
+use crate::state::{Entry, Phase, Place};
+use crate::target::Target;
+use crate::{Error, Result};
+
+/// After so many builds have met duplicates, the collection is copied again into one that has the index already.
+const BUILDS_MAX: u32 = 3;
+
+impl Run<'_> {
+    /// With `is_final`, the source has no writers, and the indexes of all collections are compared with those of the target.
+    pub(super) async fn update_definitions(&mut self, is_final: bool) -> Result<()> {
+        let (target, since) = (self.target, self.source.time()?);
+        let definitions = self.source.definitions(&self.state.selection).await?;
+        if let Some(problem) = taken(target, &self.state, &definitions).await?.pop() {
+            return Err(Error::Refused(problem));
+        }
+        for (_, entry) in
+            Vec::from_iter(self.state.entries.extract_if(.., |name, _| !definitions.contains_key(name)))
+        {
+            target.drop(&entry.definition.name).await?;
+            entry.remove(&target.server).await?;
+        }
+        for (name, definition) in definitions {
+            let kept = self.state.entries.remove(&name);
+            let mut entry = match kept.filter(|entry| {
+                entry.place.phase != Phase::Creating && definition.continues(&entry.definition)
+            }) {
+                Some(entry) => change(target, entry, definition).await?,
+                None => create(target, definition, since).await?,
+            };
+            self.is_outdated |= !update_indexes(target, &mut entry, is_final).await?;
+            self.state.entries.insert(name, entry);
+        }
+        Ok(())
+    }
+}
+
+/// `since` is a time before the definition was read.
+pub(super) async fn create(target: &Target, definition: Definition, since: Timestamp) -> Result<Entry> {
+    let mut entry = Entry::new(definition, since);
+    entry.save(&target.server).await?;
+    target.create(&entry.definition).await?;
+    let has_events = matches!(entry.definition.kind(), Kind::Plain | Kind::Capped);
+    entry.place = Place::at(if has_events { Phase::Waiting } else { Phase::Following });
+    Ok(entry)
+}
+
+async fn change(target: &Target, mut entry: Entry, definition: Definition) -> Result<Entry> {
+    let change = definition.change_from(&entry.definition);
+    entry.definition = definition;
+    if let Some(change) = change {
+        target.server.run(&entry.definition.name.database, change).await?;
+        entry.save(&target.server).await?;
+    }
+    Ok(entry)
+}
+
+/// Gives a collection the indexes that its phase needs. Returns false if that must be tried again after further events.
+///
+/// Unique indexes are there before the copy: outdated documents may have the same key, which would keep them from being built later.
+/// Those of a capped collection wait for the cutover, because a document that is deferred would lose its place.
+pub(super) async fn update_indexes(target: &Target, entry: &mut Entry, is_final: bool) -> Result<bool> {
+    let (kind, is_copied) = (entry.definition.kind(), entry.place.phase > Phase::Indexing);
+    let is_due = |index: &&Document| {
+        if is_unique(index) { kind != Kind::Capped || is_final && is_copied } else { is_copied }
+    };
+    let wanted = Vec::from_iter(entry.definition.indexes.iter().filter(is_due).cloned());
+    let is_built =
+        wanted.len() == entry.built.len() && wanted.iter().zip(&entry.built).all(|(a, b)| is_same(a, b));
+    if kind == Kind::View || is_built && !is_final {
+        return Ok(true);
+    }
+    match target.set_indexes(&entry.definition, &entry.built, &wanted).await {
+        Err(error) if error.code() == Some(Code::DUPLICATE_KEY) && !is_final => {
+            entry.failed_builds += 1;
+            if entry.failed_builds >= BUILDS_MAX {
+                entry.place = Place::at(Phase::Creating);
+            }
+            return Ok(false);
+        }
+        other => other?,
+    }
+    (entry.built, entry.failed_builds) = (wanted, 0);
+    if !is_built {
+        entry.save(&target.server).await?;
+    }
+    Ok(true)
+}

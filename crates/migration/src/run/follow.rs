@@ -1,0 +1,155 @@
+//! Applies events: each document that they name is deleted in the target, read from the source, and inserted if it is there.
+//!
+//! A document may be newer than the stream's position, and have a unique key that an outdated one still has. It is then *deferred*:
+//! left out, and tried again after further events. One of these replaces the outdated document.
+
+use std::collections::{BTreeMap, HashMap};
+
+use document::DocBuf;
+use futures::{StreamExt, TryStreamExt};
+
+use super::Run;
+use crate::Result;
+use crate::definition::{Definition, Kind};
+use crate::id::{Id, groups};
+use crate::source::Event;
+use crate::state::{Phase, Place};
+
+const COLLECTIONS_AT_A_TIME: usize = 8;
+const IDS_IN_GROUP: usize = 2_000;
+/// The documents of a group of a capped collection are all in memory, to be sorted.
+const IDS_IN_CAPPED_GROUP: usize = 100;
+
+/// The documents of a collection that have changed. One that was inserted has the number of the last event that did so.
+pub(super) type Changes = HashMap<Id, Option<usize>>;
+
+impl Run<'_> {
+    /// Returns the number of events.
+    pub(super) async fn apply_batch(&mut self) -> Result<usize> {
+        let (events, token) = self.events.next().await?;
+        let (count, mut changes) = (events.len(), BTreeMap::<String, Changes>::new());
+        for (number, event) in events.into_iter().enumerate() {
+            let is_insert = event.operation == "insert";
+            if let Some((name, id)) = self.note(event) {
+                let inserted = changes.entry(name).or_default().entry(id).or_default();
+                *inserted = is_insert.then_some(number).or(*inserted);
+            }
+        }
+        self.replace(changes).await?;
+        self.state.token = Some(token);
+        self.progress.add(Phase::Following.name(), count as u64, 0);
+        Ok(count)
+    }
+
+    /// Notes what an event means for its collections. Returns the document that must be read again, if any.
+    fn note(&mut self, event: Event) -> Option<(String, Id)> {
+        self.note_write(&event);
+        let Event { time, operation, mut names, id } = event;
+        let Some(id) = id else {
+            self.is_outdated = true;
+            // Reads by the name may have seen another collection, or none.
+            for name in names.iter().filter(|_| ["drop", "rename"].contains(&operation.as_str())) {
+                if let Some(entry) = self.state.entries.get_mut(name).filter(|entry| entry.since < time) {
+                    entry.place = Place::at(Phase::Creating);
+                }
+            }
+            return None;
+        };
+        let name = names.pop()?;
+        let entry = self.state.entries.get_mut(&name)?;
+        entry.suspects.remove(&id);
+        (entry.since < time).then_some((name, id))
+    }
+
+    pub(super) fn note_write(&mut self, event: &Event) {
+        let Some(name) = event.names.iter().find(|name| self.state.selection.has(name)) else { return };
+        // Documents go on expiring when the writers have stopped.
+        let may_be_expiry = event.operation == "delete"
+            && self.state.entries.get(name).is_some_and(|entry| entry.definition.expires());
+        if !may_be_expiry {
+            self.last_write = Some((event.time, name.clone()));
+        }
+    }
+
+    pub(super) async fn retry_deferred(&mut self) -> Result<()> {
+        let waiting = self.state.entries.iter().filter(|(_, entry)| !entry.deferred.is_empty());
+        let changes = waiting.map(|(name, entry)| {
+            (name.clone(), entry.deferred.iter().map(|id| (id.clone(), None)).collect())
+        });
+        self.replace(changes.collect()).await
+    }
+
+    /// Replaces documents, in the collections whose copy has begun.
+    pub(super) async fn replace(&mut self, changes: BTreeMap<String, Changes>) -> Result<()> {
+        let run = &*self;
+        let begun = changes.iter().filter_map(|(name, changes)| {
+            Some((
+                name,
+                changes,
+                run.state.entries.get(name).filter(|entry| entry.place.phase >= Phase::Copying)?,
+            ))
+        });
+        let replaced = futures::stream::iter(begun).map(async |(name, changes, entry)| {
+            let refused = match entry.definition.kind() {
+                Kind::Capped => run.replace_in_order(&entry.definition, changes).await.map(|()| Vec::new()),
+                _ => run.replace_in_any_order(&entry.definition, changes).await,
+            };
+            refused.map(|refused| (name, changes, refused))
+        });
+        for (name, changes, refused) in
+            replaced.buffered(COLLECTIONS_AT_A_TIME).try_collect::<Vec<_>>().await?
+        {
+            if let Some(entry) = self.state.entries.get_mut(name) {
+                entry.deferred.retain(|id| !changes.contains_key(id));
+                entry.deferred.extend(refused);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the documents that are deferred.
+    async fn replace_in_any_order(&self, definition: &Definition, changes: &Changes) -> Result<Vec<Id>> {
+        let (ids, mut refused) = (Vec::from_iter(changes.keys().cloned()), Vec::new());
+        for group in groups(&ids, IDS_IN_GROUP) {
+            let (deleted, cursor) = futures::join!(
+                self.target.delete(&definition.name, group),
+                self.source.these(&definition.name, group)
+            );
+            let mut cursor = deleted.and(cursor)?;
+            while let Some(documents) = cursor.next().await? {
+                refused.extend(self.target.insert(definition, &documents).await?);
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Documents that were inserted go to the end, in the order of their events. The others keep their place.
+    async fn replace_in_order(&self, definition: &Definition, changes: &Changes) -> Result<()> {
+        let (name, mut ids) = (&definition.name, Vec::from_iter(changes.keys().cloned()));
+        ids.sort_by_key(|id| changes.get(id));
+        for group in groups(&ids, IDS_IN_CAPPED_GROUP) {
+            let (mut cursor, mut found) =
+                (self.source.these(name, group).await?, HashMap::<Id, DocBuf>::new());
+            while let Some(documents) = cursor.next().await? {
+                for document in documents {
+                    found.insert(Id::of(&document)?, document);
+                }
+            }
+            let (mut removed, mut appended) = (Vec::new(), Vec::new());
+            for id in group {
+                match found.remove(id) {
+                    Some(document) if changes.get(id) == Some(&None) => {
+                        self.target.replace(name, &document).await?
+                    }
+                    document => {
+                        removed.push(id.clone());
+                        appended.extend(document);
+                    }
+                }
+            }
+            self.target.delete(name, &removed).await?;
+            self.target.insert(definition, &appended).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,212 @@
+//! A migration while its command has the lease. It works in cycles: apply the events, bring the definitions up to date, store the
+//! state, and then copy, index or verify for one turn.
+//!
+//! Always holds: whatever a turn has read is written before the next event is applied. So an outdated document is always followed by
+//! the event that replaces it. After an error, the run is given up, and a new one begins from the stored state.
+
+mod copy;
+mod cutover;
+mod definitions;
+mod follow;
+mod verify;
+
+use std::time::Duration;
+
+use bson::Timestamp;
+use job::Progress;
+use tokio::time::{Instant, sleep};
+
+use crate::Result;
+use crate::source::{Events, Source};
+use crate::state::{Entry, Phase, Place, State};
+use crate::target::Target;
+
+/// How long events are applied before other work gets a turn, and the reverse.
+const TURN: Duration = Duration::from_secs(3);
+/// The pause between cycles that have only events to apply.
+const IDLE_PAUSE: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// From which lag on the operator is told.
+const LAG_MAX_S: u32 = 60;
+
+/// See the module's comment.
+pub(crate) struct Run<'r> {
+    source: &'r Source,
+    target: &'r Target,
+    progress: &'r Progress,
+    /// Whether the run should end soon.
+    pauses: &'r dyn Fn() -> bool,
+    pub(crate) state: State,
+    events: Events,
+    /// Whether the source's definitions may differ from those of the entries.
+    is_outdated: bool,
+    /// When the stream has passed this time, no event can explain a suspect any more.
+    verified_at: Option<Timestamp>,
+    /// The latest event that a client of the source has caused, and its collection.
+    last_write: Option<(Timestamp, String)>,
+    is_behind: bool,
+}
+
+impl<'r> Run<'r> {
+    pub(crate) fn new(
+        source: &'r Source,
+        target: &'r Target,
+        progress: &'r Progress,
+        pauses: &'r dyn Fn() -> bool,
+        state: State,
+    ) -> Run<'r> {
+        let events = source.events(state.token.as_ref());
+        Run {
+            source,
+            target,
+            progress,
+            pauses,
+            state,
+            events,
+            is_outdated: true,
+            verified_at: None,
+            last_write: None,
+            is_behind: false,
+        }
+    }
+
+    /// Copies and follows, until it should pause.
+    pub(crate) async fn follow(&mut self) -> Result<()> {
+        let mut has_said = false;
+        loop {
+            let now = self.source.now().await?;
+            let is_current = self.catch_up(now).await?;
+            if (self.pauses)() {
+                return Ok(());
+            }
+            if self.take_turn().await? {
+                continue;
+            }
+            if is_current && self.is_complete() && !std::mem::replace(&mut has_said, true) {
+                self.state.is_ready = true;
+                self.state.save(&self.target.server).await?;
+                self.progress.begin(Phase::Following.name(), 0, "changes");
+                self.progress
+                    .say("all is copied and verified. Stop the writers, and run 'psdb migrate cutover'");
+            }
+            let until = Instant::now() + IDLE_PAUSE;
+            while is_current && Instant::now() < until && !(self.pauses)() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// The first part of a cycle. Returns whether all events up to a time are applied.
+    async fn catch_up(&mut self, time: Timestamp) -> Result<bool> {
+        // If this is refused, the stream only takes longer.
+        drop(self.source.advance().await);
+        let (deadline, mut batches) = (Instant::now() + TURN, 0);
+        // At least one batch, so that the stream has begun before the first copy. Only the first may be empty although there are events.
+        while (self.apply_batch().await? > 0 || batches == 0)
+            && !self.has_passed(time)
+            && Instant::now() < deadline
+        {
+            batches += 1;
+        }
+        if std::mem::take(&mut self.is_outdated) {
+            self.update_definitions(false).await?;
+        }
+        self.retry_deferred().await?;
+        self.settle_suspects().await?;
+        self.checkpoint().await?;
+        let lag = self.state.position().map_or(0, |position| time.time.saturating_sub(position.time));
+        if std::mem::replace(&mut self.is_behind, lag > LAG_MAX_S) != self.is_behind {
+            self.progress.say(format!("the target is {lag} seconds behind the source"));
+        }
+        Ok(self.has_passed(time))
+    }
+
+    fn has_passed(&self, time: Timestamp) -> bool {
+        self.state.position().is_some_and(|position| position > time)
+    }
+
+    /// Whether the target is the source, apart from the events that are still to come.
+    fn is_complete(&self) -> bool {
+        !self.is_outdated
+            && self.is_storable()
+            && self.state.entries.values().all(|entry| entry.place.phase == Phase::Following)
+    }
+
+    fn is_storable(&self) -> bool {
+        self.state.entries.values().all(|entry| entry.deferred.is_empty() && entry.suspects.is_empty())
+    }
+
+    async fn checkpoint(&mut self) -> Result<()> {
+        if !self.is_storable() {
+            return Ok(());
+        }
+        for entry in self.state.entries.values_mut().filter(|entry| entry.stored != entry.place) {
+            entry.save_place(&self.target.server).await?;
+        }
+        self.state.save(&self.target.server).await
+    }
+
+    /// Works on the collections of the earliest phase. Returns whether there was anything to do.
+    async fn take_turn(&mut self) -> Result<bool> {
+        let next = |entry: &Entry| match entry.place.phase {
+            Phase::Creating | Phase::Following => None,
+            phase => Some(phase.max(Phase::Copying)),
+        };
+        let Some(phase) = self.state.entries.values().filter_map(next).min() else { return Ok(false) };
+        if phase == Phase::Verifying && self.verified_at.is_some() {
+            return Ok(false);
+        }
+        let names = self.state.entries.iter().filter(|(_, entry)| next(entry) == Some(phase));
+        let names = Vec::from_iter(names.map(|(name, _)| name.clone()));
+        self.show(phase, &names).await?;
+        let (deadline, pauses) = (Instant::now() + TURN, self.pauses);
+        let turn = Turn {
+            source: self.source,
+            target: self.target,
+            progress: self.progress,
+            is_over: &|| Instant::now() > deadline || pauses(),
+        };
+        for name in names.iter().take_while(|_| !(turn.is_over)()) {
+            let Some(entry) = self.state.entries.get_mut(name) else { continue };
+            match phase {
+                Phase::Copying => turn.copy(entry).await?,
+                Phase::Indexing => {
+                    entry.place = Place::at(Phase::Verifying);
+                    self.is_outdated |= !definitions::update_indexes(self.target, entry, false).await?;
+                    self.progress.add(phase.name(), 1, 0);
+                }
+                _ => {
+                    turn.verify(entry).await?;
+                    self.verified_at = Some(self.source.time()?);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Begins a step of the progress, unless it is the current one.
+    async fn show(&self, phase: Phase, names: &[String]) -> Result<()> {
+        if self.progress.step().name == phase.name() {
+            return Ok(());
+        }
+        if phase == Phase::Indexing {
+            self.progress.begin(phase.name(), names.len() as u64, "collections");
+            return Ok(());
+        }
+        let mut total = 0;
+        for entry in names.iter().filter_map(|name| self.state.entries.get(name)) {
+            total +=
+                self.source.estimate(&entry.definition.name).await?.saturating_sub(entry.place.documents);
+        }
+        self.progress.begin(phase.name(), total, "documents");
+        Ok(())
+    }
+}
+
+/// The time that copying or verifying has until events are applied again.
+struct Turn<'t> {
+    source: &'t Source,
+    target: &'t Target,
+    progress: &'t Progress,
+    is_over: &'t dyn Fn() -> bool,
+}

@@ -1,0 +1,274 @@
+//! How far a migration is. That is kept in the target (`docs/FORMATS.md`), so the command can be repeated on any machine.
+//!
+//! Always holds: the stored state is behind the collections, never ahead of them. A collection has its entry before it is created.
+
+use std::collections::{BTreeMap, HashSet};
+
+use base::Namespace;
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, Document, Timestamp, doc};
+use job::Selection;
+
+use crate::definition::Definition;
+use crate::id::Id;
+use crate::server::Server;
+use crate::source::time_of;
+use crate::{Error, Result};
+
+/// The collection in `admin`. The ids of entries have a dot, and the others have none.
+pub(crate) const COLLECTION: &str = "psdb.migration";
+const STATE: &str = "state";
+const FORMAT: i32 = 1;
+
+/// What is done next with a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// It must be created, or created again.
+    Creating,
+    /// It is empty, and its events are ignored.
+    Waiting,
+    /// Its documents are copied.
+    Copying,
+    /// Its remaining indexes are built.
+    Indexing,
+    /// Its documents are compared.
+    Verifying,
+    /// Only its events are applied.
+    Following,
+}
+
+impl Phase {
+    const ALL: [Phase; 6] = [
+        Phase::Creating,
+        Phase::Waiting,
+        Phase::Copying,
+        Phase::Indexing,
+        Phase::Verifying,
+        Phase::Following,
+    ];
+
+    /// Its name for the operator, and in the stored state.
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Creating => "creating",
+            Phase::Waiting => "waiting",
+            Phase::Copying => "copying",
+            Phase::Indexing => "building indexes",
+            Phase::Verifying => "verifying",
+            Phase::Following => "following",
+        }
+    }
+}
+
+/// How far a collection is.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Place {
+    pub(crate) phase: Phase,
+    /// The last document that the phase has handled, and how many those are.
+    pub(crate) after: Option<Id>,
+    pub(crate) documents: u64,
+}
+
+impl Place {
+    pub(crate) fn at(phase: Phase) -> Place {
+        Place { phase, after: None, documents: 0 }
+    }
+}
+
+/// A collection or view that the migration has made.
+pub(crate) struct Entry {
+    pub(crate) definition: Definition,
+    /// The source's indexes from which those of the target were made.
+    pub(crate) built: Vec<Document>,
+    /// The copy has all changes up to this time.
+    pub(crate) since: Timestamp,
+    pub(crate) place: Place,
+    /// The place that is stored. It stays behind while the next two fields have ids, which are not.
+    pub(crate) stored: Place,
+    /// Documents that are left out for now, because an outdated one has their key.
+    pub(crate) deferred: HashSet<Id>,
+    /// Documents that have differed, for which an event may still come.
+    pub(crate) suspects: HashSet<Id>,
+    /// Whether this verification has repaired documents, and whether an earlier one has.
+    pub(crate) has_differed: bool,
+    pub(crate) was_repaired: bool,
+    /// How often in a row duplicates have kept a unique index from being built.
+    pub(crate) failed_builds: u32,
+}
+
+/// See the module's comment.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) selection: Selection,
+    pub(crate) has_users: bool,
+    /// The events up to it are applied.
+    pub(crate) token: Option<Document>,
+    /// Whether all collections have been copied and verified.
+    pub(crate) is_ready: bool,
+    /// Once the cutover is complete: the time of the source's last state.
+    pub(crate) cutover: Option<Timestamp>,
+    pub(crate) entries: BTreeMap<String, Entry>,
+}
+
+/// What the operator is told about a migration.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// Whether a cutover may begin.
+    pub is_ready: bool,
+    /// Whether the cutover is complete.
+    pub is_done: bool,
+    /// The second since 1970, on the source's clock, before which all changes are applied.
+    pub applied_until: Option<u32>,
+    /// The full name and the phase of each collection and view, and the documents that the phase has handled.
+    pub collections: Vec<(String, Phase, u64)>,
+}
+
+impl Entry {
+    pub(crate) fn new(definition: Definition, since: Timestamp) -> Entry {
+        let place = Place::at(Phase::Creating);
+        Entry {
+            definition,
+            built: Vec::new(),
+            since,
+            stored: place.clone(),
+            place,
+            deferred: HashSet::new(),
+            suspects: HashSet::new(),
+            has_differed: false,
+            was_repaired: false,
+            failed_builds: 0,
+        }
+    }
+
+    pub(crate) async fn save(&self, target: &Server) -> Result<()> {
+        let (Definition { name, uuid, options, indexes }, place) = (&self.definition, &self.stored);
+        let mut fields = doc! {
+            "uuid": uuid, "options": options, "indexes": indexes, "built": &self.built, "since": self.since,
+            "phase": place.phase.name(), "documents": place.documents.cast_signed(),
+        };
+        fields.extend(place.after.as_ref().map(|id| ("after".to_owned(), id.value())));
+        // As bytes: validators have names, and a depth, that a document may not have.
+        let bytes = fields.to_vec().map_err(|error| Error::Refused(error.to_string()))?;
+        put(target, &name.full_name(), doc! { "entry": Binary { subtype: BinarySubtype::Generic, bytes } })
+            .await
+    }
+
+    /// Stores its place too.
+    pub(crate) async fn save_place(&mut self, target: &Server) -> Result<()> {
+        self.stored = self.place.clone();
+        self.save(target).await
+    }
+
+    pub(crate) async fn remove(&self, target: &Server) -> Result<()> {
+        remove(target, &self.definition.name.full_name()).await
+    }
+
+    fn read(name: &str, stored: &Document) -> Option<Entry> {
+        let fields = Document::from_reader(stored.get_binary_generic("entry").ok()?.as_slice()).ok()?;
+        let documents = |name| {
+            fields
+                .get_array(name)
+                .ok()?
+                .iter()
+                .map(|index| index.as_document().cloned())
+                .collect::<Option<_>>()
+        };
+        let (database, collection) = name.split_once('.')?;
+        let definition = Definition {
+            name: Namespace { database: database.to_owned(), collection: collection.to_owned() },
+            uuid: fields.get("uuid")?.clone(),
+            options: fields.get_document("options").ok()?.clone(),
+            indexes: documents("indexes")?,
+        };
+        let place = Place {
+            phase: Phase::ALL
+                .into_iter()
+                .find(|phase| fields.get_str("phase").is_ok_and(|name| name == phase.name()))?,
+            after: fields.get("after").map(Id::new).transpose().ok()?,
+            documents: fields.get_i64("documents").ok()?.cast_unsigned(),
+        };
+        let entry = Entry::new(definition, fields.get_timestamp("since").ok()?);
+        Some(Entry { built: documents("built")?, stored: place.clone(), place, ..entry })
+    }
+}
+
+impl State {
+    /// `None` if no migration has begun.
+    pub(crate) async fn load(target: &Server) -> Result<Option<State>> {
+        let all = target
+            .collect("admin", doc! { "find": COLLECTION, "$readPreference": { "mode": "primary" } })
+            .await?;
+        let Some(own) = all.iter().find(|stored| stored.get_str("_id").is_ok_and(|id| id == STATE)) else {
+            return Ok(None);
+        };
+        let unknown = || {
+            Error::Refused(format!(
+                "admin.{COLLECTION} in the target was changed, or written by a later release"
+            ))
+        };
+        State::read(own, &all).map(Some).ok_or_else(unknown)
+    }
+
+    fn read(own: &Document, all: &[Document]) -> Option<State> {
+        own.get_i32("format").ok().filter(|format| *format == FORMAT)?;
+        let texts = |name| {
+            own.get_array(name)
+                .ok()?
+                .iter()
+                .map(|text| Some(text.as_str()?.to_owned()))
+                .collect::<Option<_>>()
+        };
+        let named = all.iter().filter_map(|stored| Some((stored.get_str("_id").ok()?, stored)));
+        let entries = named.filter(|(name, _)| name.contains('.'));
+        Some(State {
+            selection: Selection { included: texts("included")?, excluded: texts("excluded")? },
+            has_users: own.get_bool("users").ok()?,
+            token: own.get_document("token").ok().cloned(),
+            is_ready: own.get_bool("ready").ok()?,
+            cutover: own.get_timestamp("cutover").ok(),
+            entries: entries
+                .map(|(name, stored)| Some((name.to_owned(), Entry::read(name, stored)?)))
+                .collect::<Option<_>>()?,
+        })
+    }
+
+    /// Stores all but the entries.
+    pub(crate) async fn save(&self, target: &Server) -> Result<()> {
+        let fields = doc! {
+            "format": FORMAT, "included": &self.selection.included, "excluded": &self.selection.excluded, "users": self.has_users,
+            "token": self.token.clone(), "ready": self.is_ready, "cutover": self.cutover,
+        };
+        put(target, STATE, fields).await
+    }
+
+    /// The time before which all events are applied.
+    pub(crate) fn position(&self) -> Option<Timestamp> {
+        self.token.as_ref().and_then(time_of)
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let collections =
+            self.entries.iter().map(|(name, entry)| (name.clone(), entry.place.phase, entry.place.documents));
+        Status {
+            is_ready: self.is_ready,
+            is_done: self.cutover.is_some(),
+            applied_until: self.position().map(|position| position.time),
+            collections: collections.collect(),
+        }
+    }
+}
+
+async fn put(target: &Server, id: &str, fields: Document) -> Result<()> {
+    let statement = doc! { "q": { "_id": id }, "u": fields, "upsert": true };
+    target.run("admin", doc! { "update": COLLECTION, "updates": [statement] }).await.map(drop)
+}
+
+async fn remove(target: &Server, id: &str) -> Result<()> {
+    target
+        .run(
+            "admin",
+            doc! { "delete": COLLECTION, "deletes": [{ "q": { "_id": Bson::from(id) }, "limit": 1 }] },
+        )
+        .await
+        .map(drop)
+}
