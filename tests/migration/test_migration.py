@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import signal
 import subprocess
 import time
 
@@ -110,6 +111,7 @@ def fill(client):
     shop.seats.insert_many({"_id": n, "guest": n} for n in range(50))
     shop.seats.create_index("guest", unique=True)
     shop.create_collection("log", capped=True, size=102_400, max=30).insert_many({"_id": 37 * n % 101} for n in range(60))
+    shop.log.create_index("line", unique=True, sparse=True)
     keys = [MinKey(), None, 1, 2.5, Int64(3), Decimal128("4.0"), "a", "$text", {"b": 1}, b"x", ObjectId(), True, NOW, Timestamp(1, 1), MaxKey()]
     # So large that batches end between ids of different types.
     shop.mixed.insert_many({"_id": key, "$field": "$value", "a.b": 1, "text": "y" * 3_000_000} for key in keys)
@@ -169,7 +171,11 @@ def test_a_replica_set_moves_under_load_and_through_a_failover(processes):
         until(lambda: len(done) > before + 20, "writes to the new primary")
         migration.run(1, "is still being written", "cutover")
         migration.await_current()
-    migration.cut_over()
+    # The cutover takes over from a command that is suspended, which must not undo it.
+    migration.process.send_signal(signal.SIGSTOP)
+    migration.run(0, "did not end properly", "cutover")
+    migration.process.send_signal(signal.SIGCONT)
+    assert migration.process.wait(TIMEOUT_S) == 0
     assert "differs" not in processes.log("migrate")
     assert_equal(source, target.client, "shop", "other")
     migration.run(0, "", "cutover")
@@ -189,12 +195,20 @@ def test_a_sharded_cluster_moves_while_it_moves_chunks(processes):
     source.admin.command("moveChunk", "shop.orders", find={"customer": 99}, to=other)
     fill(source)
     migration = Migration(processes, address, target.uri)
-    migration.run(0, "shop.orders has the shard key", "--check")
+    source.admin.command("shardCollection", "twins.both", key={"key": 1})
+    source.admin.command("split", "twins.both", middle={"key": 1})
+    (away,) = {"config", "shard"} - {source.config.databases.find_one("twins")["primary"]}
+    source.admin.command("moveChunk", "twins.both", find={"key": 1}, to=away)
+    source.twins.both.insert_many({"_id": "twin", "key": key} for key in range(2))
+    migration.run(DIFFERS, '"twin" of twins.both has the _id', "--namespace", "twins")
+    source.drop_database("twins")
+    migration.run(1, "use --restart")
+    migration.run(0, "shop.orders has the shard key", "--check", "--restart")
     with mongodb.writing(source):
-        migration.start()
+        migration.start("--restart")
         source.admin.command("split", "shop.orders", middle={"customer": 5})
         source.admin.command("moveChunk", "shop.orders", find={"customer": 0}, to=other)
-        migration.await_status(lambda status: any(each["documents"] for each in status["collections"]))
+        migration.await_status(lambda status: any(each["documents"] > 10 for each in status["collections"]))
         migration.process.kill()
         change_definitions(source)
         migration.start()
@@ -202,7 +216,7 @@ def test_a_sharded_cluster_moves_while_it_moves_chunks(processes):
         target.kill(0)
         migration.await_current()
     migration.cut_over()
-    assert_equal(source, target.client, "shop", "other")
+    assert_equal(source, target.client, "shop", "other", "twins")
 
 
 def test_refusals_users_and_repairs(processes):

@@ -83,7 +83,7 @@ impl<'p> Migration<'p> {
     pub async fn follow(&self, options: &Options, stop: LocalBoxFuture<'_, ()>) -> Result<Status> {
         let work = pin!(async {
             self.lease.acquire(&self.target.server, Claim::Fail, self.progress).await?;
-            self.leased(Box::pin(self.begin(options))).await?;
+            self.lease.during(&self.target.server, Box::pin(self.begin(options))).await?;
             loop {
                 match self.follow_until_paused().await {
                     Ok(state) if state.cutover.is_some() || self.is_stopped.get() => {
@@ -98,8 +98,12 @@ impl<'p> Migration<'p> {
             Either::Left((done, _)) => done,
             Either::Right(((), work)) => {
                 self.is_stopped.set(true);
-                let stopped =
-                    || Error::Refused("the migration was stopped; the same command continues it".to_owned());
+                let stopped = || {
+                    Error::Refused(
+                        "the migration was stopped; the same command, without --restart, continues it"
+                            .to_owned(),
+                    )
+                };
                 timeout(STOPPING_MAX, work).await.unwrap_or_else(|_| Err(stopped()))
             }
         }
@@ -135,15 +139,7 @@ impl<'p> Migration<'p> {
         let server = &self.target.server;
         let mut state = State::load(server).await?.unwrap_or_default();
         if options.restarts {
-            state.is_ready = false;
-            state.save(server).await?;
-            for entry in std::mem::take(&mut state.entries).values() {
-                if state.cutover.is_none() {
-                    self.target.drop(&entry.definition.name).await?;
-                }
-                entry.remove(server).await?;
-            }
-            state = State::default();
+            std::mem::take(&mut state).discard(&self.target).await?;
         }
         state.is_ready &= state.selection == options.selection;
         State { selection: options.selection.clone(), has_users: options.has_users, ..state }
@@ -167,24 +163,20 @@ impl<'p> Migration<'p> {
     ) -> Result<State> {
         let server = &self.target.server;
         self.lease.acquire(server, claim, self.progress).await?;
-        let ran = self.leased(Box::pin(async {
-            let mut run = Run::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
-            work(&mut run).await.map(|()| run.state)
-        }));
+        let ran = self.lease.during(
+            server,
+            Box::pin(async {
+                let mut run =
+                    Run::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
+                work(&mut run).await.map(|()| run.state)
+            }),
+        );
         let ran = ran.await;
         if self.target.unanswered.get() == 0 && !ran.as_ref().is_err_and(Error::may_pass) {
             // If this fails, the lease runs out.
             drop(self.lease.release(server).await);
         }
         ran
-    }
-
-    /// Gives the work up if the lease is lost.
-    async fn leased<T>(&self, work: LocalBoxFuture<'_, Result<T>>) -> Result<T> {
-        match select(work, pin!(self.lease.keep(&self.target.server))).await {
-            Either::Left((done, _)) => done,
-            Either::Right((lost, _)) => Err(lost),
-        }
     }
 
     /// Pauses before the next run, or returns the error if there should be none.
@@ -194,6 +186,8 @@ impl<'p> Migration<'p> {
         }
         self.progress.say(format!("{error}; trying again"));
         sleep(if self.target.unanswered.take() > 0 { WRITE_TIME_MAX } else { RETRY_PAUSE }).await;
+        // A cutover may be waiting.
+        drop(self.lease.release(&self.target.server).await);
         Ok(())
     }
 }

@@ -4,10 +4,14 @@
 //! lease only when the holder's writes must have ended too. No clocks are compared.
 
 use std::cell::Cell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use bson::oid::ObjectId;
 use bson::{Bson, Document, doc};
+use futures::future::{Either, LocalBoxFuture, select};
 use job::Progress;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -18,6 +22,7 @@ use crate::{Error, Result};
 
 const BEAT_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const ASKING_MAX: Duration = Duration::from_secs(30);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// What a command does if another one has the lease.
@@ -31,17 +36,20 @@ pub(crate) enum Claim {
 /// See the module's comment.
 pub(crate) struct Lease {
     id: ObjectId,
+    /// When the last request was sent that has shown it to be held.
+    confirmed: Cell<Instant>,
     /// Whether another command has asked for it.
     pub(crate) is_wanted: Cell<bool>,
 }
 
 impl Lease {
     pub(crate) fn new() -> Lease {
-        Lease { id: ObjectId::new(), is_wanted: Cell::new(false) }
+        Lease { id: ObjectId::new(), confirmed: Cell::new(Instant::now()), is_wanted: Cell::new(false) }
     }
 
     pub(crate) async fn acquire(&self, target: &Server, claim: Claim, progress: &Progress) -> Result<()> {
         self.is_wanted.set(false);
+        let began = Instant::now();
         let (mut seen, mut has_said) = (None::<(Document, Instant)>, claim == Claim::Wait);
         loop {
             let mut update = doc! { "$setOnInsert": { "holder": null, "beat": 0_i64 } };
@@ -55,11 +63,15 @@ impl Lease {
             let is_free = lease.get_object_id("holder").ok().is_none_or(|holder| holder == self.id);
             if is_free || silence > SILENCE_MAX + WRITE_TIME_MAX {
                 let take = doc! { "$set": { "holder": self.id, "next": null }, "$inc": { "beat": 1 } };
+                self.confirmed.set(Instant::now());
                 if change(target, held, take.into(), false).await?.is_some() {
                     return Ok(());
                 }
             } else if is_alive && claim == Claim::Fail {
                 return Err(Error::Refused("another 'psdb migrate' is writing to this target".to_owned()));
+            } else if claim == Claim::Ask && began.elapsed() > ASKING_MAX {
+                let message = "'psdb migrate' is busy, and has not paused for the cutover. See what it prints, or stop it";
+                return Err(Error::Refused(message.to_owned()));
             } else if silence > 5 * BEAT_INTERVAL && !std::mem::replace(&mut has_said, true) {
                 progress
                     .say("the last command did not end properly; waiting until its writes must have ended");
@@ -68,22 +80,37 @@ impl Lease {
         }
     }
 
-    /// Keeps the lease, and returns when it is lost.
-    pub(crate) async fn keep(&self, target: &Server) -> Error {
-        let mut confirmed = Instant::now();
+    /// Keeps the lease during some work, and gives that up if it is lost.
+    pub(crate) async fn during<T>(
+        &self,
+        target: &Server,
+        mut work: LocalBoxFuture<'_, Result<T>>,
+    ) -> Result<T> {
+        // After a suspension of the process, the work must not get another step.
+        let guarded = poll_fn(|context| match self.confirmed.get().elapsed() < SILENCE_MAX {
+            true => work.as_mut().poll(context),
+            false => Poll::Pending,
+        });
+        match select(guarded, pin!(self.keep(target))).await {
+            Either::Left((done, _)) => done,
+            Either::Right((lost, _)) => Err(lost),
+        }
+    }
+
+    async fn keep(&self, target: &Server) -> Error {
         loop {
             sleep(BEAT_INTERVAL).await;
             let (sent, beat) = (
                 Instant::now(),
                 change(target, doc! { "holder": self.id }, doc! { "$inc": { "beat": 1 } }.into(), false),
             );
-            match timeout_at(confirmed + SILENCE_MAX, beat).await {
+            match timeout_at(self.confirmed.get() + SILENCE_MAX, beat).await {
                 Ok(Ok(Some(lease))) => self.is_wanted.set(lease.get_object_id("next").is_ok()),
                 Ok(Ok(None)) => return Error::Interrupted("another command has taken over".to_owned()),
                 Ok(Err(error)) => return error,
                 Err(_) => return Error::Interrupted("the target does not answer".to_owned()),
             }
-            confirmed = sent;
+            self.confirmed.set(sent);
         }
     }
 

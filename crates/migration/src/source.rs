@@ -154,7 +154,12 @@ impl Events {
     /// The next events, if any have come, and the token after them.
     pub(crate) async fn next(&mut self) -> Result<(Vec<Event>, Document)> {
         let failed = |error| Error::Server { context: "the change stream of the source".to_owned(), error };
-        let batch = self.0.next_batch().await.map_err(failed)?;
+        let batch = match self.0.next_batch().await {
+            // The cursor expires during a long index build.
+            Err(error) if error.is_resumable() => self.0.next_batch().await,
+            batch => batch,
+        };
+        let batch = batch.map_err(failed)?;
         let (Some(batch), Some(token)) = (batch, self.0.token()) else {
             return Err(Error::Interrupted("the change stream of the source has ended".to_owned()));
         };

@@ -13,6 +13,7 @@ use crate::definition::Definition;
 use crate::id::Id;
 use crate::server::Server;
 use crate::source::time_of;
+use crate::target::Target;
 use crate::{Error, Result};
 
 /// The collection in `admin`. The ids of entries have a dot, and the others have none.
@@ -87,6 +88,8 @@ pub(crate) struct Entry {
     pub(crate) stored: Place,
     /// Documents that are left out for now, because an outdated one has their key.
     pub(crate) deferred: HashSet<Id>,
+    /// One of them, and how often it was tried again without an event of its own.
+    pub(crate) stuck: Option<(Id, u32)>,
     /// Documents that have differed, for which an event may still come.
     pub(crate) suspects: HashSet<Id>,
     /// Whether this verification has repaired documents, and whether an earlier one has.
@@ -113,7 +116,7 @@ pub(crate) struct State {
 /// What the operator is told about a migration.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Whether a cutover may begin.
+    /// Whether a cutover has nothing to copy but time series.
     pub is_ready: bool,
     /// Whether the cutover is complete.
     pub is_done: bool,
@@ -133,6 +136,7 @@ impl Entry {
             stored: place.clone(),
             place,
             deferred: HashSet::new(),
+            stuck: None,
             suspects: HashSet::new(),
             has_differed: false,
             was_repaired: false,
@@ -149,14 +153,26 @@ impl Entry {
         fields.extend(place.after.as_ref().map(|id| ("after".to_owned(), id.value())));
         // As bytes: validators have names, and a depth, that a document may not have.
         let bytes = fields.to_vec().map_err(|error| Error::Refused(error.to_string()))?;
-        put(target, &name.full_name(), doc! { "entry": Binary { subtype: BinarySubtype::Generic, bytes } })
-            .await
+        put(
+            target,
+            doc! { "_id": name.full_name() },
+            doc! { "entry": Binary { subtype: BinarySubtype::Generic, bytes } },
+        )
+        .await
     }
 
     /// Stores its place too.
     pub(crate) async fn save_place(&mut self, target: &Server) -> Result<()> {
         self.stored = self.place.clone();
         self.save(target).await
+    }
+
+    /// Drops its collection too.
+    pub(crate) async fn discard(&mut self, target: &Target) -> Result<()> {
+        self.place = Place::at(Phase::Creating);
+        self.save_place(&target.server).await?;
+        target.drop(&self.definition.name).await?;
+        self.remove(&target.server).await
     }
 
     pub(crate) async fn remove(&self, target: &Server) -> Result<()> {
@@ -238,7 +254,21 @@ impl State {
             "format": FORMAT, "included": &self.selection.included, "excluded": &self.selection.excluded, "users": self.has_users,
             "token": self.token.clone(), "ready": self.is_ready, "cutover": self.cutover,
         };
-        put(target, STATE, fields).await
+        // A command that was suspended must not undo a cutover.
+        put(target, doc! { "_id": STATE, "cutover": { "$in": [null, self.cutover] } }, fields).await
+    }
+
+    /// Forgets the migration. Its collections are dropped, unless its cutover has made them the application's.
+    pub(crate) async fn discard(mut self, target: &Target) -> Result<()> {
+        self.is_ready = false;
+        self.save(&target.server).await?;
+        for entry in self.entries.values_mut() {
+            match self.cutover {
+                None => entry.discard(target).await?,
+                Some(_) => entry.remove(&target.server).await?,
+            }
+        }
+        remove(&target.server, STATE).await
     }
 
     /// The time before which all events are applied.
@@ -250,7 +280,8 @@ impl State {
         let collections =
             self.entries.iter().map(|(name, entry)| (name.clone(), entry.place.phase, entry.place.documents));
         Status {
-            is_ready: self.is_ready,
+            is_ready: self.is_ready
+                && self.entries.values().all(|entry| entry.place.phase == Phase::Following),
             is_done: self.cutover.is_some(),
             applied_until: self.position().map(|position| position.time),
             collections: collections.collect(),
@@ -258,8 +289,8 @@ impl State {
     }
 }
 
-async fn put(target: &Server, id: &str, fields: Document) -> Result<()> {
-    let statement = doc! { "q": { "_id": id }, "u": fields, "upsert": true };
+async fn put(target: &Server, query: Document, fields: Document) -> Result<()> {
+    let statement = doc! { "q": query, "u": fields, "upsert": true };
     target.run("admin", doc! { "update": COLLECTION, "updates": [statement] }).await.map(drop)
 }
 

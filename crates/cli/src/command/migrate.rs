@@ -19,12 +19,14 @@ const DIFFERS: u8 = 4;
 /// Move in from a live MongoDB: copy it, follow it, and cut over in seconds.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-#[command(after_help = "Runs until the cutover, or until Ctrl-C or SIGTERM. The same command continues.\n\n\
+#[command(
+    after_help = "Runs until the cutover, or until Ctrl-C or SIGTERM. The same command, without --restart, continues.\n\n\
     Exit codes: 0 success; 1 refused, failed, stopped early or not ready; 2 wrong usage; 3 no server answered; \
     4 the target differs from the source.\n\n\
     Examples:\n  \
     psdb migrate --from mongodb://old --to mongodb://new\n  \
-    psdb migrate cutover --from mongodb://old --to mongodb://new")]
+    psdb migrate cutover --from mongodb://old --to mongodb://new"
+)]
 pub(super) struct Arguments {
     #[command(subcommand)]
     action: Option<Action>,
@@ -159,7 +161,7 @@ async fn migrate(arguments: Arguments, progress: &Progress) -> Result<(), Failur
     if status.is_done {
         printed
     } else {
-        Err(Failure::refused("the migration was stopped; the same command continues it"))
+        Err(Failure::refused("the migration was stopped; the same command, without --restart, continues it"))
     }
 }
 

@@ -20,11 +20,16 @@ impl Run<'_> {
     pub(crate) async fn cut_over(&mut self) -> Result<()> {
         let (began, last) = (Instant::now(), self.source.now().await?);
         self.complete(last, last).await?;
-        self.update_definitions(true).await?;
         self.copy_time_series().await?;
         let access = if self.state.has_users { Some(Access::read(&self.source.0).await?) } else { None };
         sleep_until(began + QUIET).await;
-        self.complete(self.source.now().await?, last).await?;
+        loop {
+            self.complete(self.source.now().await?, last).await?;
+            self.update_definitions(true).await?;
+            if self.is_complete() {
+                break;
+            }
+        }
         if let Some(access) = access {
             let created = access.copy(&self.target.server, self.progress).await?;
             self.progress.say(format!("created {created} users and roles"));
@@ -45,16 +50,6 @@ impl Run<'_> {
                     "{name} is still being written in the source. Stop all writers, and repeat the cutover"
                 );
                 return Err(Error::Refused(message));
-            }
-            let deferred = self
-                .state
-                .entries
-                .iter()
-                .find_map(|(name, entry)| Some((name, entry.deferred.iter().next()?)));
-            if let Some((name, id)) = deferred.filter(|_| is_current && !self.is_outdated) {
-                return Err(Error::Mismatch(format!(
-                    "the document {id} of {name} has the _id or a unique key of another one"
-                )));
             }
             if !self.take_turn().await? && is_current && self.is_complete() {
                 return Ok(());

@@ -21,19 +21,19 @@ impl Run<'_> {
         if let Some(problem) = taken(target, &self.state, &definitions).await?.pop() {
             return Err(Error::Refused(problem));
         }
-        for (_, entry) in
+        for (_, mut entry) in
             Vec::from_iter(self.state.entries.extract_if(.., |name, _| !definitions.contains_key(name)))
         {
-            target.drop(&entry.definition.name).await?;
-            entry.remove(&target.server).await?;
+            entry.discard(target).await?;
         }
         for (name, definition) in definitions {
             let kept = self.state.entries.remove(&name);
+            let was_repaired = kept.as_ref().is_some_and(|entry| entry.has_differed);
             let mut entry = match kept.filter(|entry| {
                 entry.place.phase != Phase::Creating && definition.continues(&entry.definition)
             }) {
                 Some(entry) => change(target, entry, definition).await?,
-                None => create(target, definition, since).await?,
+                None => Entry { was_repaired, ..create(target, definition, since).await? },
             };
             self.is_outdated |= !update_indexes(target, &mut entry, is_final).await?;
             self.state.entries.insert(name, entry);
@@ -68,8 +68,9 @@ async fn change(target: &Target, mut entry: Entry, definition: Definition) -> Re
 /// Those of a capped collection wait for the cutover, because a document that is deferred would lose its place.
 pub(super) async fn update_indexes(target: &Target, entry: &mut Entry, is_final: bool) -> Result<bool> {
     let (kind, is_copied) = (entry.definition.kind(), entry.place.phase > Phase::Indexing);
-    let is_due = |index: &&Document| {
-        if is_unique(index) { kind != Kind::Capped || is_final && is_copied } else { is_copied }
+    let is_due = |index: &&Document| match is_unique(index) {
+        true => kind != Kind::Capped || is_final && is_copied,
+        false => is_copied || entry.built.contains(index),
     };
     let wanted = Vec::from_iter(entry.definition.indexes.iter().filter(is_due).cloned());
     let is_built =

@@ -9,13 +9,14 @@ use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
-use crate::Result;
 use crate::definition::{Definition, Kind};
 use crate::id::{Id, groups};
 use crate::source::Event;
 use crate::state::{Phase, Place};
+use crate::{Error, Result};
 
 const COLLECTIONS_AT_A_TIME: usize = 8;
+const TRIES_MAX: u32 = 10;
 const IDS_IN_GROUP: usize = 2_000;
 /// The documents of a group of a capped collection are all in memory, to be sorted.
 const IDS_IN_CAPPED_GROUP: usize = 100;
@@ -58,6 +59,7 @@ impl Run<'_> {
         let name = names.pop()?;
         let entry = self.state.entries.get_mut(&name)?;
         entry.suspects.remove(&id);
+        entry.stuck.take_if(|(stuck, _)| *stuck == id);
         (entry.since < time).then_some((name, id))
     }
 
@@ -71,12 +73,25 @@ impl Run<'_> {
         }
     }
 
-    pub(super) async fn retry_deferred(&mut self) -> Result<()> {
+    /// Fails if a document stays deferred although the stream `is_current`, so that no other one can be outdated.
+    pub(super) async fn retry_deferred(&mut self, is_current: bool) -> Result<()> {
         let waiting = self.state.entries.iter().filter(|(_, entry)| !entry.deferred.is_empty());
         let changes = waiting.map(|(name, entry)| {
             (name.clone(), entry.deferred.iter().map(|id| (id.clone(), None)).collect())
         });
-        self.replace(changes.collect()).await
+        self.replace(changes.collect()).await?;
+        for (name, entry) in self.state.entries.iter_mut().filter(|_| is_current) {
+            let stuck = entry.stuck.take().filter(|(id, _)| entry.deferred.contains(id));
+            entry.stuck = stuck
+                .map(|(id, tries)| (id, tries + 1))
+                .or_else(|| Some((entry.deferred.iter().next()?.clone(), 0)));
+            if let Some((id, TRIES_MAX)) = &entry.stuck {
+                return Err(Error::Mismatch(format!(
+                    "the document {id} of {name} has the _id or a unique key of another one. Do two shards of the source have it?"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Replaces documents, in the collections whose copy has begun.

@@ -17,6 +17,7 @@ use job::Progress;
 use tokio::time::{Instant, sleep};
 
 use crate::Result;
+use crate::definition::Kind;
 use crate::source::{Events, Source};
 use crate::state::{Entry, Phase, Place, State};
 use crate::target::Target;
@@ -98,6 +99,13 @@ impl<'r> Run<'r> {
 
     /// The first part of a cycle. Returns whether all events up to a time are applied.
     async fn catch_up(&mut self, time: Timestamp) -> Result<bool> {
+        // A cutover that has failed may have left unique indexes.
+        let is_capped = |entry: &&mut Entry| {
+            entry.definition.kind() == Kind::Capped && entry.place.phase != Phase::Creating
+        };
+        for entry in self.state.entries.values_mut().filter(is_capped) {
+            definitions::update_indexes(self.target, entry, false).await?;
+        }
         // If this is refused, the stream only takes longer.
         drop(self.source.advance().await);
         let (deadline, mut batches) = (Instant::now() + TURN, 0);
@@ -111,7 +119,7 @@ impl<'r> Run<'r> {
         if std::mem::take(&mut self.is_outdated) {
             self.update_definitions(false).await?;
         }
-        self.retry_deferred().await?;
+        self.retry_deferred(self.has_passed(time)).await?;
         self.settle_suspects().await?;
         self.checkpoint().await?;
         let lag = self.state.position().map_or(0, |position| time.time.saturating_sub(position.time));
@@ -181,7 +189,7 @@ impl<'r> Run<'r> {
                 }
             }
         }
-        Ok(true)
+        self.checkpoint().await.map(|()| true)
     }
 
     /// Begins a step of the progress, unless it is the current one.
