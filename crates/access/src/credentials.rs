@@ -166,9 +166,8 @@ mod tests {
         assert_eq!(read.scram_sha_1.expect("given").salt.bytes, b"salt");
         let mut invalid =
             vec![Document::new(), bson::doc! { "SCRAM-SHA-256": &valid }, bson::doc! { "PLAIN": &valid }];
-        for (name, value) in
-            (bson::doc! { "iterationCount": 1, "salt": "?", "storedKey": "", "serverKey": 1 })
-        {
+        let wrong = bson::doc! { "iterationCount": 1, "salt": "?", "storedKey": "", "serverKey": 1 };
+        for (name, value) in wrong {
             let mut changed = valid.clone();
             changed.insert(name, value);
             invalid.push(bson::doc! { "SCRAM-SHA-1": changed });
