@@ -76,7 +76,7 @@ impl Definition {
         if self.kind() == Kind::Capped {
             create.insert("size", UNLIMITED_BYTES);
         }
-        create
+        without_collator_version(create)
     }
 
     /// Whether the copy of an `earlier` definition can be kept.
@@ -106,7 +106,7 @@ impl Definition {
             if self.options.contains_key("collation") && !index.contains_key("collation") {
                 index.insert("collation", doc! { "locale": "simple" });
             }
-            index
+            without_collator_version(index)
         };
         doc! { "createIndexes": &self.name.collection, "indexes": Vec::from_iter(indexes.iter().map(for_target)) }
     }
@@ -133,6 +133,37 @@ impl Definition {
     }
 }
 
+/// It is that of the library with which the source was built. The target makes its own keys.
+fn without_collator_version(mut fields: Document) -> Document {
+    if let Ok(collation) = fields.get_document_mut("collation") {
+        collation.remove("version");
+    }
+    fields
+}
+
 fn is_late(option: &str) -> bool {
     LATE_OPTIONS.iter().any(|(name, _)| *name == option)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_target_gets_no_version_of_a_collator_and_expiry_only_at_the_end() {
+        let collation = doc! { "locale": "de", "version": "75.1" };
+        let index = doc! { "v": 2, "name": "at", "collation": &collation, EXPIRY: 5 };
+        let name = Namespace::new("shop", "words").expect("valid");
+        let definition = Definition {
+            name,
+            uuid: Bson::Null,
+            options: doc! { "collation": collation },
+            indexes: vec![index.clone()],
+        };
+        assert_eq!(definition.create(), doc! { "create": "words", "collation": { "locale": "de" } });
+        let created =
+            doc! { "createIndexes": "words", "indexes": [{ "name": "at", "collation": { "locale": "de" } }] };
+        assert_eq!(definition.create_indexes(&[&index]), created);
+        assert_eq!(definition.finish(), [doc! { "collMod": "words", "index": { "name": "at", EXPIRY: 5 } }]);
+    }
 }
