@@ -5,6 +5,7 @@
 //! replaces it before it expires. Always holds: a node reports that it has a certificate only after it was stored in the
 //! data directory.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use storage::{DataDirectory, Identity};
 use tls::{Authority, ClientAcceptor, Credential, certificates_to_pem, node_name};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::Failure;
 use crate::system::now_ms;
+use crate::{Failure, authorities_file};
 
 /// The interval for checking whether a certificate must be renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
@@ -38,6 +39,8 @@ pub(crate) struct Certificates {
     pub(crate) client_names: Vec<String>,
     /// The host name or IP address that the node publishes.
     pub(crate) host: String,
+    /// The file that gets a public copy of the authorities.
+    pub(crate) authorities_file: Option<PathBuf>,
     /// What was last issued.
     pub(crate) issued: Mutex<Option<Issued>>,
 }
@@ -129,6 +132,9 @@ impl Certificates {
                 let authorities = trust.authorities.iter().map(|record| record.certificate.bytes.clone());
                 let authorities: Vec<Vec<u8>> = authorities.collect();
                 install(&self.directory, &self.security, &credential, &authorities)?;
+                if let Some(path) = &self.authorities_file {
+                    authorities_file::write(path, &certificates_to_pem(&authorities));
+                }
                 *issued = Some(Issued { credential, version: trust.version });
                 tracing::info!("this node has a new certificate");
             }

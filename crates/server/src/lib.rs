@@ -15,12 +15,14 @@ mod memory;
 mod logging;
 mod warnings;
 mod surroundings;
+mod draft;
 
 // Options and the configuration file.
 mod address;
 mod roles;
 mod advertise;
 mod security_options;
+mod first_user;
 mod config;
 mod options;
 
@@ -32,6 +34,7 @@ mod migration;
 mod stopped;
 mod audit;
 mod password_reset;
+mod authorities_file;
 
 // The other nodes, and this node's place among them.
 mod certificates;
@@ -55,6 +58,7 @@ mod recover;
 pub use advertise::Advertise;
 pub use config::check_config;
 pub use failure::Failure;
+pub use first_user::{FirstUser, FirstUserOptions};
 pub use logging::LogFormat;
 pub use node::Server;
 pub use options::{Options, Settings};
@@ -63,5 +67,7 @@ pub use process::main;
 pub use read_only::read_only_main;
 pub use recover::Recovery;
 pub use recovery::{Member, Plan, ShardPlan};
-pub use security_options::{AdmissionFiles, ClientTls, SecurityOptions, SecuritySettings, TlsMode};
+pub use security_options::{
+    AdmissionFiles, ClientTls, SecurityOptions, SecuritySettings, TlsMode, create_secret,
+};
 pub use system::{OsEntropy, SystemClock};

@@ -110,6 +110,14 @@ impl Server {
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
         background.push(tokio::spawn(founding.clone().watch(ground.warnings.clone())));
+        if let Some(user) = &ground.settings.first_user {
+            // Before any client is served: it could not sign in, or could create the first user itself.
+            tokio::select! {
+                created = user.create(&router, ground.audit_log.as_ref()) => created?,
+                _ = founding.abandoned() => {}
+                fault = host.faulted() => return Err(fault.into()),
+            }
+        }
         ground.serve(engines, (host, router, network), background, recent, founding)
     }
 

@@ -12,6 +12,7 @@ use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
 use crate::advertise::Advertise;
 use crate::config::{ConfigFile, node_called};
+use crate::first_user::{FirstUser, FirstUserOptions};
 use crate::memory::machine_memory_bytes;
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat};
@@ -56,6 +57,10 @@ pub struct Options {
     pub insecure: bool,
     /// TLS, and what the node needs to join a cluster.
     pub security: SecurityOptions,
+    /// The user to create if the cluster has never had one. With it, clients must sign in.
+    pub first_user: FirstUserOptions,
+    /// The file that gets a public copy of the certificates of the cluster's authority. Default: none.
+    pub authorities_file: Option<PathBuf>,
     /// The file for the audit log. Default: none.
     pub audit_log: Option<PathBuf>,
     /// Enables `configureFailPoint`.
@@ -97,6 +102,10 @@ pub struct Settings {
     pub insecure: bool,
     /// TLS, and what the node needs to join a cluster.
     pub security: SecuritySettings,
+    /// The user to create if the cluster has never had one.
+    pub first_user: Option<FirstUser>,
+    /// The file that gets a public copy of the certificates of the cluster's authority, if there is one.
+    pub authorities_file: Option<PathBuf>,
     /// Peer addresses of nodes of the cluster to join. If empty, the node creates a cluster or follows the
     /// configuration file.
     pub join: Vec<String>,
@@ -175,7 +184,8 @@ impl Options {
         };
         let advertise = self.advertise.as_deref().map(str::parse).transpose().map_err(Failure::Options)?;
         let insecure = self.insecure || file.insecure.unwrap_or(false);
-        let auth = self.auth || file.auth.unwrap_or(false);
+        let first_user = self.first_user.resolve()?;
+        let auth = self.auth || first_user.is_some() || file.auth.unwrap_or(false);
         let configured_admin = node.and_then(|node| node.admin);
         let admin = match self.admin.as_deref() {
             Some("off") => None,
@@ -199,6 +209,8 @@ impl Options {
             auth,
             insecure,
             security,
+            first_user,
+            authorities_file: self.authorities_file.clone(),
             join: self.join.clone(),
             others: others.map(|(_, other)| other.reached_at.clone()).collect(),
             founds: position.is_none_or(|position| position == 0),

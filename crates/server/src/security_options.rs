@@ -3,12 +3,15 @@
 //! Always holds: on addresses that other machines can reach, clients need TLS unless the operator has given up security
 //! in plain words (`insecure`).
 
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
+use base::Entropy;
 use serde::Deserialize;
 use tls::{AcceptorFiles, Admission, ClientAcceptor, Invitation};
 
-use crate::Failure;
+use crate::draft::Draft;
+use crate::{Failure, OsEntropy};
 
 /// The least length of a shared secret, in characters.
 const SECRET_CHARS_MIN: usize = 32;
@@ -170,6 +173,20 @@ impl AdmissionFiles {
             }
         }
     }
+}
+
+/// Writes a new random secret to a file that only its owner can read, unless the file exists. Returns whether it did.
+pub fn create_secret(path: &Path) -> Result<bool, Failure> {
+    if !path.exists() {
+        let secret = [(); 4].map(|()| format!("{:016x}", OsEntropy.next_u64())).concat() + "\n";
+        match Draft::write(path, &secret, 0o600).and_then(Draft::create) {
+            Ok(()) => return Ok(true),
+            // Another process was faster.
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(Failure::Options(format!("cannot write {}: {error}", path.display()))),
+        }
+    }
+    AdmissionFiles::Secret(path.to_owned()).read(crate::system::now_ms() / 1000).map(|_| false)
 }
 
 impl ClientTls {

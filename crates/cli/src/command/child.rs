@@ -63,6 +63,10 @@ impl Server {
         let port_file = NamedTempFile::with_prefix("psdb-demo-port-")?;
         let program = std::env::current_exe()?;
         let mut command = Command::new(program);
+        // They are meant for another node.
+        for variable in super::start::variables_in_use() {
+            command.env_remove(variable);
+        }
         command.arg("start").arg("--data").arg(&options.directory).args(["--name", &options.name]);
         command.args(["--listen", &format!("127.0.0.1:{}", options.port)]);
         command.args(["--peer-listen", &format!("127.0.0.1:{}", options.peer_port)]);

@@ -1,11 +1,11 @@
-//! `psdb config`: checks a configuration file.
+//! `psdb config`: checks a configuration file, and creates the secret of its nodes.
 
 use std::path::PathBuf;
 
 use crate::failure::Failure;
 use crate::output;
 
-/// Check a configuration file.
+/// Check a configuration file, or create its secret.
 #[derive(clap::Args)]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -23,11 +23,24 @@ enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
+    /// Write a random secret for --cluster-secret-file. A file that has a secret already is kept.
+    #[command(after_help = "Examples:\n  psdb config secret /etc/psdb/secret\n\n\
+        Exit codes: 0 the file has a secret; 2 it cannot be written, or has something else.")]
+    Secret {
+        /// The file. Only its owner can read it.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
 }
 
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
-    let Action::Check { file } = arguments.action;
-    match server::check_config(&file) {
+    let done = match arguments.action {
+        Action::Check { file } => server::check_config(&file),
+        Action::Secret { file } => server::create_secret(&file).map(|is_new| {
+            format!("{} {}", file.display(), if is_new { "has a new secret" } else { "keeps its secret" })
+        }),
+    };
+    match done {
         Ok(summary) => output::say(summary),
         Err(failure) => Err(Failure { message: failure.to_string(), exit_code: failure.exit_code() }),
     }

@@ -16,6 +16,7 @@ mod count;
 mod del;
 mod delete;
 mod demo;
+mod environment;
 mod export;
 mod find;
 mod get;
@@ -33,6 +34,7 @@ mod node;
 mod output_file;
 mod password;
 mod put;
+mod ready;
 mod records;
 mod recover;
 mod reshard;
@@ -71,6 +73,7 @@ struct CommandLine {
 enum Command {
     Start(start::Arguments),
     Config(config::Arguments),
+    Ready(ready::Arguments),
     Demo(demo::Arguments),
     Shell(shell::Arguments),
     Insert(insert::Arguments),
@@ -105,7 +108,8 @@ enum Command {
 
 /// Parses the command line, runs the subcommand, and returns its exit code.
 pub fn main() -> ExitCode {
-    let matches = manual::with_overview(CommandLine::command()).get_matches();
+    let matches = manual::with_overview(CommandLine::command()).try_get_matches();
+    let matches = matches.unwrap_or_else(|error| start::with_environment_note(error).exit());
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(line.command) {
         Ok(()) => ExitCode::SUCCESS,
@@ -130,6 +134,7 @@ fn run(command: Command) -> Result<(), Failure> {
     let outcome = runtime.block_on(async {
         match command {
             Command::Start(_) | Command::Config(_) => Ok(()),
+            Command::Ready(arguments) => ready::run(arguments).await,
             Command::Demo(arguments) => demo::run(arguments).await,
             Command::Shell(arguments) => shell::run(arguments).await,
             Command::Insert(arguments) => insert::run(arguments).await,

@@ -1,11 +1,19 @@
 //! `psdb start`: runs a node.
 
+use std::env::VarError;
 use std::path::PathBuf;
 
+use clap::Args;
+
+use super::environment;
 use crate::failure::Failure;
+
+/// The variable with the password of `--first-user`. It has no option, because everyone on the machine can see the arguments.
+const FIRST_PASSWORD_VARIABLE: &str = "PSDB_FIRST_PASSWORD";
 
 /// Run a node. A single node is a complete database, and others join it with --join.
 #[derive(clap::Args)]
+#[command(mut_args = environment::prepare)]
 #[command(after_help = "Examples:\n  \
     psdb start --data /var/lib/psdb\n  \
     psdb start --data ./d2 --listen 127.0.0.1:27018 --join 127.0.0.1:27117\n  \
@@ -16,101 +24,115 @@ use crate::failure::Failure;
     The node stops cleanly on SIGTERM and on Ctrl-C. 'psdb node invite' prints the command that adds a node on \
     another machine. On addresses that other machines can reach, clients must use TLS and sign in (--auth), unless \
     --insecure is given. PSDB_LOG sets the log level (PSDB_LOG=debug).\n\n\
+    Each option has an environment variable, which the command line overrides. An empty variable counts as not set. \
+    That of a switch is true or false.\n\n\
     Exit codes: 0 clean stop; 1 could not start; 2 wrong options; 3 storage fault.")]
 pub(super) struct Arguments {
     /// The data directory. It is created if it does not exist.
-    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    #[arg(long, env = "PSDB_DATA", value_name = "DIR", required_unless_present = "config")]
     data: Option<PathBuf>,
     /// The address for clients; port 0 picks a free one [default: 127.0.0.1:27017, or the address of this machine from
     /// which it reaches the cluster of --join].
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, env = "PSDB_LISTEN", value_name = "ADDRESS")]
     listen: Option<String>,
     /// The address for other nodes [default: that of --listen, with the port plus 100].
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, env = "PSDB_PEER_LISTEN", value_name = "ADDRESS")]
     peer_listen: Option<String>,
     /// The host name or address by which clients and other nodes reach this node. With a port, if ports are forwarded:
     /// clients use that one, and nodes that plus 100 [default: the addresses on which it listens; for 0.0.0.0, an
     /// address of this machine].
-    #[arg(long, value_name = "HOST[:PORT]")]
+    #[arg(long, env = "PSDB_ADVERTISE", value_name = "HOST[:PORT]")]
     advertise: Option<String>,
     /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1:27217 for
     /// clients on port 27017, 27218 for 27018, and so on; any free port for unusual ones].
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, env = "PSDB_ADMIN", value_name = "ADDRESS")]
     admin: Option<String>,
-    /// Join the cluster of the node with this peer address. Give several addresses in case a node is down. A node
-    /// that has joined looks there for members whose addresses have changed.
-    #[arg(long, value_name = "ADDRESS")]
+    /// Join the cluster of the node with this peer address. Give several addresses, separated by commas, in case a node
+    /// is down. A node that has joined looks there for members whose addresses have changed.
+    #[arg(long, env = "PSDB_JOIN", value_name = "ADDRESS", value_delimiter = ',')]
     join: Vec<String>,
     /// The token from 'psdb node invite'.
-    #[arg(long, value_name = "TOKEN", requires = "join")]
+    #[arg(long, env = "PSDB_TOKEN", value_name = "TOKEN", requires = "join")]
     token: Option<String>,
     /// The node's name, which must be unique in the cluster [default: n1, n2, ... in the order of joining].
-    #[arg(long, value_name = "NAME", conflicts_with = "config")]
+    #[arg(long, env = "PSDB_NAME", value_name = "NAME", conflicts_with = "config")]
     name: Option<String>,
     /// Only read the directory, for example a copy or a backup. The node refuses writes, never contacts its cluster, and has no
     /// console.
-    #[arg(long, conflicts_with_all = ["join", "peer_listen", "advertise", "name", "config", "cluster_secret_file"])]
+    #[arg(long, env = "PSDB_READ_ONLY", conflicts_with_all = ["join", "peer_listen", "advertise", "name", "config", "cluster_secret_file"])]
     #[arg(conflicts_with_all = ["enable_test_commands", "fsync_delay_us", "no_change_log"])]
+    #[arg(conflicts_with_all = ["first_user", "first_password_file", "authorities_file"])]
     read_only: bool,
-    /// A configuration file. Command line options override it.
-    #[arg(long, value_name = "FILE")]
+    /// A configuration file. Options and their variables override it.
+    #[arg(long, env = "PSDB_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     /// The name of this node in the configuration file.
-    #[arg(long, value_name = "NAME", requires = "config")]
+    #[arg(long, env = "PSDB_NODE", value_name = "NAME", requires = "config")]
     node: Option<String>,
     /// Give up security: everybody who can reach the node's addresses can read and change all data and add nodes.
-    #[arg(long)]
+    #[arg(long, env = "PSDB_INSECURE")]
     insecure: bool,
     /// The certificate for clients, as a PEM file [default: one from the cluster's own authority, if other machines can
     /// reach the node].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The private key of this certificate [default: it is in the same file].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
     /// The authorities that sign the certificates of clients. Clients may then sign in with a certificate.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Whether clients must use TLS or may use it [default: they must, if there is a certificate].
-    #[arg(long, value_enum, value_name = "MODE")]
+    #[arg(long, env = "PSDB_TLS", value_enum, value_name = "MODE")]
     tls: Option<TlsMode>,
     /// A file with a secret that all nodes of the configuration file share. With it, they join without a token.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_CLUSTER_SECRET_FILE", value_name = "FILE")]
     cluster_secret_file: Option<PathBuf>,
-    /// Clients must sign in. Create the first user from this machine.
-    #[arg(long)]
+    /// Clients must sign in. Create the first user from this machine, or with --first-user.
+    #[arg(long, env = "PSDB_AUTH")]
     auth: bool,
+    /// Create this user, with the role root, if the cluster has never had a user. Implies --auth. The password is in
+    /// --first-password-file or in PSDB_FIRST_PASSWORD.
+    #[arg(long, env = "PSDB_FIRST_USER", value_name = "NAME")]
+    first_user: Option<String>,
+    /// A file with the password of --first-user.
+    #[arg(long, env = "PSDB_FIRST_PASSWORD_FILE", value_name = "FILE")]
+    first_password_file: Option<PathBuf>,
+    /// Keep a copy of the certificates of the cluster's authority in this file, for clients that cannot read the data
+    /// directory. Several nodes may share the file.
+    #[arg(long, env = "PSDB_AUTHORITIES_FILE", value_name = "FILE")]
+    authorities_file: Option<PathBuf>,
     /// Record who signs in, changes users, drops data or is refused, as JSON lines. SIGHUP reopens the file.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<PathBuf>,
     /// Size of the cache in bytes [default: a quarter of the machine's memory, at most 4 GiB].
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, env = "PSDB_CACHE_BYTES", value_name = "BYTES")]
     cache_bytes: Option<u64>,
     /// Memory in bytes for the requests, replies and operations of clients [default: a sixteenth of the machine's memory,
     /// between 128 MiB and 4 GiB].
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, env = "PSDB_REQUEST_MEMORY", value_name = "BYTES")]
     request_memory: Option<u64>,
     /// Most simultaneous connections of clients [default: 65536].
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, env = "PSDB_MAX_CONNECTIONS", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
     /// Free disk space in bytes below which the node transfers its primaries and refuses writes [default: 1 GiB].
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "BYTES")]
     disk_reserve_bytes: Option<u64>,
     /// Turn the change log off for the whole cluster, and with it change streams. This sets the server parameter changeLogEnabled to
     /// false. In an upgrade, that happens before the log begins.
-    #[arg(long)]
+    #[arg(long, env = "PSDB_NO_CHANGE_LOG")]
     no_change_log: bool,
     /// Write the port to this file once the node accepts connections.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, env = "PSDB_PORT_FILE", value_name = "FILE")]
     port_file: Option<PathBuf>,
     /// The format of the log [default: text].
-    #[arg(long, value_enum)]
+    #[arg(long, env = "PSDB_LOG_FORMAT", value_enum)]
     log_format: Option<LogFormat>,
     /// Allow configureFailPoint, for driver tests.
-    #[arg(long)]
+    #[arg(long, env = "PSDB_ENABLE_TEST_COMMANDS")]
     enable_test_commands: bool,
     /// Make every fsync take this many microseconds longer, for experiments with group commit.
-    #[arg(long, value_name = "US")]
+    #[arg(long, env = "PSDB_FSYNC_DELAY_US", value_name = "US")]
     fsync_delay_us: Option<u64>,
 }
 
@@ -132,6 +154,43 @@ enum LogFormat {
     Json,
 }
 
+/// The variables that give this process options of `psdb start`.
+pub(super) fn variables_in_use() -> Vec<String> {
+    let mut variables = environment::in_use(&Arguments::augment_args(clap::Command::new("start")));
+    if std::env::var_os(FIRST_PASSWORD_VARIABLE).is_some_and(|password| !password.is_empty()) {
+        variables.push(FIRST_PASSWORD_VARIABLE.to_owned());
+    }
+    variables
+}
+
+/// What follows a message about wrong options, which names them as the command line does. Empty if no variable is in use.
+fn environment_note() -> String {
+    match variables_in_use().join(", ") {
+        variables if variables.is_empty() => variables,
+        variables => format!("\nThese variables give options to 'psdb start': {variables}"),
+    }
+}
+
+/// Adds that note to an error of the parser, if it is about `psdb start`.
+pub(super) fn with_environment_note(error: clap::Error) -> clap::Error {
+    let is_start = std::env::args_os().nth(1).is_some_and(|name| name == "start");
+    let note = environment_note();
+    if !is_start || !error.use_stderr() || note.is_empty() {
+        return error;
+    }
+    clap::Error::raw(error.kind(), format!("{}{note}\n", error.to_string().trim_start_matches("error: ")))
+}
+
+fn first_password() -> Result<Option<String>, Failure> {
+    match std::env::var(FIRST_PASSWORD_VARIABLE) {
+        Ok(password) => Ok(Some(password).filter(|password| !password.is_empty())),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => {
+            Err(Failure::usage(format!("{FIRST_PASSWORD_VARIABLE} is not text in UTF-8")))
+        }
+    }
+}
+
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     let options = server::Options {
         data: arguments.data,
@@ -139,7 +198,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         peer_listen: arguments.peer_listen,
         advertise: arguments.advertise,
         admin: arguments.admin,
-        join: arguments.join,
+        join: arguments.join.iter().map(|seed| seed.trim().to_owned()).collect(),
         name: arguments.name,
         cache_bytes: arguments.cache_bytes,
         request_memory: arguments.request_memory,
@@ -158,6 +217,12 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
             ..server::SecurityOptions::default()
         },
         auth: arguments.auth,
+        first_user: server::FirstUserOptions {
+            name: arguments.first_user,
+            password: first_password()?,
+            password_file: arguments.first_password_file,
+        },
+        authorities_file: arguments.authorities_file,
         audit_log: arguments.audit_log,
         test_commands: arguments.enable_test_commands,
         config: arguments.config,
@@ -174,7 +239,7 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     let main = if arguments.read_only { server::read_only_main } else { server::main };
     main(&options).map_err(|failure| {
         let message = match &failure {
-            server::Failure::Options(_) => failure.to_string(),
+            server::Failure::Options(_) => format!("{failure}{}", environment_note()),
             // The error was already logged.
             _ => String::new(),
         };

@@ -32,7 +32,12 @@ pub(crate) fn run(arguments: &[&str], input: &str) -> Finished {
 
 /// Like [`run`], with the password of the user in the environment.
 pub(crate) fn run_with_password(password: &str, arguments: &[&str]) -> Finished {
-    finish(Command::new(PSDB).args(arguments).env("PSDB_PASSWORD", password), "")
+    run_with(&[("PSDB_PASSWORD", password)], arguments)
+}
+
+/// Like [`run`], with these environment variables.
+pub(crate) fn run_with(variables: &[(&str, &str)], arguments: &[&str]) -> Finished {
+    finish(Command::new(PSDB).args(arguments).envs(variables.iter().copied()), "")
 }
 
 fn finish(command: &mut Command, input: &str) -> Finished {
@@ -54,13 +59,15 @@ pub(crate) struct NodeFiles {
     name: String,
     /// The limit of open files for its processes, if they have one of their own.
     open_files_max: Option<u32>,
+    /// Environment variables of its processes.
+    variables: Vec<(String, String)>,
 }
 
 impl NodeFiles {
     /// Files in a new directory.
     pub(crate) fn new() -> NodeFiles {
         let directory = Arc::new(TempDir::new().expect("a temporary directory"));
-        NodeFiles { directory, name: "node".to_owned(), open_files_max: None }
+        NodeFiles { directory, name: "node".to_owned(), open_files_max: None, variables: Vec::new() }
     }
 
     /// Files for another node in the same directory.
@@ -71,6 +78,12 @@ impl NodeFiles {
     /// The same files for a node that may have this many files open.
     pub(crate) fn with_open_files_max(&self, files: u32) -> NodeFiles {
         NodeFiles { open_files_max: Some(files), ..self.clone() }
+    }
+
+    /// The same files for a node with these environment variables.
+    pub(crate) fn with_variables(&self, variables: &[(&str, &str)]) -> NodeFiles {
+        let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        NodeFiles { variables, ..self.clone() }
     }
 
     /// The path of a file or directory.
@@ -102,7 +115,7 @@ impl NodeFiles {
                 shell
             }
         };
-        command.arg("start").arg("--data").arg(self.data()).args(options);
+        command.arg("start").arg("--data").arg(self.data()).args(options).envs(self.variables.clone());
         if !options.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
         }

@@ -25,7 +25,7 @@ use crate::peers::PeerService;
 use crate::place::{JoiningNode, Place};
 use crate::security_options::ClientTls;
 use crate::warnings::Warnings;
-use crate::{Failure, OsEntropy, SystemClock, address_book, audit, founding, surroundings};
+use crate::{Failure, OsEntropy, SystemClock, address_book, audit, authorities_file, founding, surroundings};
 
 /// The parts of a node that exist before it belongs to a cluster.
 pub(super) struct Foundation {
@@ -64,6 +64,7 @@ impl Foundation {
         let files = FileLimits::claim()?;
         let mut directory = DataDirectory::open(&settings.data)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
+        settings.authorities_file.as_deref().map(authorities_file::check).transpose()?;
         founding::clear_directory(&settings, &mut directory)?;
         let warnings = Arc::new(Warnings::default());
         surroundings::check_directory(&settings.data, &warnings);

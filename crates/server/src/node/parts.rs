@@ -78,6 +78,7 @@ impl Foundation {
             clients: self.client_tls.clone(),
             client_names,
             host: self.published.host.clone(),
+            authorities_file: self.settings.authorities_file.clone(),
             issued: Default::default(),
         })
     }
