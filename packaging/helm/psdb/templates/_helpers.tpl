@@ -1,0 +1,42 @@
+{{/* The name of the StatefulSet and of its Service, which is a DNS label. Kubernetes adds up to 11 characters to it. */}}
+{{- define "psdb.name" -}}
+{{- $name := .Release.Name | replace "." "-" -}}
+{{- if not (and (contains "psdb" $name) (regexMatch "^[a-z]" $name)) -}}
+{{- $name = printf "psdb-%s" $name -}}
+{{- end -}}
+{{- if gt (len $name) 52 -}}
+{{- $name = printf "%s-%s" (trunc 43 $name) (sha256sum .Release.Name | trunc 8) -}}
+{{- end -}}
+{{- $name -}}
+{{- end }}
+
+{{/* What follows the name of a pod in its host name. */}}
+{{- define "psdb.domain" -}}
+{{ include "psdb.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The addresses of all nodes, for a connection string. */}}
+{{- define "psdb.hosts" -}}
+{{- range $index := until (int .Values.replicas) -}}
+{{ if $index }},{{ end }}{{ include "psdb.name" $ }}-{{ $index }}.{{ include "psdb.domain" $ }}:27017
+{{- end -}}
+{{- end }}
+
+{{- define "psdb.secret" -}}
+{{ .Values.auth.existingSecret | default (include "psdb.name" .) }}
+{{- end }}
+
+{{- define "psdb.selector" -}}
+app.kubernetes.io/name: psdb
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "psdb.metadata" -}}
+name: {{ include "psdb.name" . }}
+namespace: {{ .Release.Namespace | quote }}
+labels:
+  {{- include "psdb.selector" . | nindent 2 }}
+  app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ .Release.Service }}
+  helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- end }}

@@ -1,0 +1,17 @@
+# The first node creates the cluster only when all others answer and are empty. So a pod that has lost its volume always rejoins.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "psdb.metadata" . | nindent 2 }}
+data:
+  psdb.toml: |
+    auth = true
+    cluster_secret_file = "/etc/psdb/secret/cluster-secret"
+    {{- range $index := until (int .Values.replicas) }}
+    {{- $pod := printf "%s-%d" (include "psdb.name" $) $index }}
+
+    [[nodes]]
+    name = "{{ $pod }}"
+    listen = "{{ $.Values.listen }}"
+    advertise = "{{ $pod }}.{{ include "psdb.domain" $ }}"
+    {{- end }}

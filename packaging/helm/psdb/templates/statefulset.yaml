@@ -1,0 +1,152 @@
+{{- if and .Values.advertiseClient (not .Values.replicaSet) }}
+{{- fail "advertiseClient needs replicaSet: without it, nodes name no addresses to clients" }}
+{{- end }}
+{{- $trust := "tlsCAFile=/var/lib/psdb/data/authorities.pem" }}
+{{- $env := dict "PSDB_CONFIG" "/etc/psdb/config/psdb.toml" "PSDB_NODE" "$(POD_NAME)" "PSDB_DATA" "/var/lib/psdb/data" }}
+{{- $env = merge $env (dict "PSDB_LISTEN" .Values.listen "PSDB_ADMIN" .Values.listen "PSDB_FIRST_USER" .Values.auth.username) }}
+{{- with .Values.replicaSet }}{{ $_ := set $env "PSDB_REPLICA_SET" . }}{{ end }}
+{{- with .Values.advertiseClient }}{{ $_ := set $env "PSDB_ADVERTISE_CLIENT" . }}{{ end }}
+{{- if .Values.tls.existingSecret }}
+{{- $env = merge $env (dict "PSDB_TLS_CERT" "/etc/psdb/tls/tls.crt" "PSDB_TLS_KEY" "/etc/psdb/tls/tls.key") }}
+{{- /* That certificate is not for loopback, and its authority is not known here. The connection does not leave the pod. */}}
+{{- $trust = "tlsInsecure=true" }}
+{{- end }}
+{{- /* With PSDB_PASSWORD, for commands such as: kubectl exec psdb-0 -- psdb status */}}
+{{- $_ := set $env "PSDB_URI" (printf "mongodb://%s@127.0.0.1/?tls=true&%s" .Values.auth.username $trust) }}
+{{- range $name, $value := .Values.env }}
+{{- if or (hasKey $env $name) (has $name (list "PSDB_PASSWORD" "PSDB_FIRST_PASSWORD" "POD_NAME" "POD_INDEX")) }}
+{{- fail (printf "env.%s is set by the chart itself" $name) }}
+{{- end }}
+{{- /* Helm reads all numbers as floats, and would print 1e+09. */}}
+{{- $_ := set $env $name (kindIs "float64" $value | ternary (int64 $value) $value) }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "psdb.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ include "psdb.name" . }}
+  replicas: {{ int .Values.replicas }}
+  # No pod is ready before a majority runs, so none may wait for another.
+  podManagementPolicy: Parallel
+  # Time for a node's replicas to catch up, before an update stops the next one.
+  minReadySeconds: 15
+  selector:
+    matchLabels:
+      {{- include "psdb.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "psdb.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 120
+      {{- with .Values.podSecurityContext }}
+      securityContext:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- range $name := list "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+      {{- with get $.Values $name }}
+      {{- dict $name . | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      {{- if not .Values.affinity }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "psdb.selector" . | nindent 20 }}
+      {{- end }}
+      containers:
+        - name: psdb
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [start]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_INDEX
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            {{- range list "PSDB_FIRST_PASSWORD" "PSDB_PASSWORD" }}
+            - name: {{ . }}
+              valueFrom:
+                secretKeyRef: {name: {{ include "psdb.secret" $ | quote }}, key: password}
+            {{- end }}
+            {{- range $name, $value := $env }}
+            - name: {{ quote $name }}
+              value: {{ quote $value }}
+            {{- end }}
+          ports:
+            - {name: clients, containerPort: 27017}
+            - {name: peers, containerPort: 27117}
+            - {name: admin, containerPort: 27217}
+          # /healthz answers from the first moment on, also during a long start. So no startup probe is needed.
+          livenessProbe:
+            httpGet: {path: /healthz, port: admin}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          {{- with .Values.resources }}
+          resources:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/psdb}
+            - {name: config, mountPath: /etc/psdb/config, readOnly: true}
+            - {name: secret, mountPath: /etc/psdb/secret, readOnly: true}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/psdb/tls, readOnly: true}
+            {{- end }}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: config
+          configMap: {name: {{ include "psdb.name" . }}}
+        - name: secret
+          secret:
+            secretName: {{ include "psdb.secret" . | quote }}
+            items:
+              - {key: cluster-secret, path: cluster-secret}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote .Values.storage.size }}

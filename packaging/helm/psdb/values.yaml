@@ -1,0 +1,69 @@
+image:
+  # Where you have put the image that packaging/build makes.
+  repository: psdb
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes. Before you lower it, drain and remove the last nodes.
+replicas: 3
+
+auth:
+  # The first user, with the role root. It is created once, and later changes here do not change it.
+  username: admin
+  # Default: a random one.
+  password: ""
+  # A Secret of yours, with the keys `password` and `cluster-secret` (at least 32 characters). The chart then makes none.
+  existingSecret: ""
+
+tls:
+  # A Secret of type kubernetes.io/tls with the certificate for clients. It must be valid for the names of all pods.
+  # Default: each node has a certificate of the cluster's own authority.
+  existingSecret: ""
+
+# With a name, the cluster looks like that replica set to drivers.
+replicaSet: ""
+# With replicaSet, the address that a node names to clients, if that is not its pod's: HOST:PORT.
+# $(POD_NAME) and $(POD_INDEX) stand for the pod, as in "$(POD_NAME).db.example.com:27017". The index needs Kubernetes 1.28.
+advertiseClient: ""
+
+# Further variables of `psdb start`, such as PSDB_CACHE_BYTES: "1073741824".
+env: {}
+
+storage:
+  # A node refuses writes when less than 1 GiB is free.
+  size: 10Gi
+  # Default: that of the Kubernetes cluster.
+  className: ""
+
+# A node takes a quarter of the limit for its cache.
+resources:
+  requests:
+    cpu: 500m
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# "::" if pods have IPv6 addresses.
+listen: 0.0.0.0
+clusterDomain: cluster.local
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise every start of a pod opens the data directory to the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+# Default: pods prefer different machines.
+affinity: {}
+topologySpreadConstraints: []
+priorityClassName: ""
