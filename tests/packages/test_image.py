@@ -52,3 +52,14 @@ def test_without_a_choice_about_security_the_node_does_not_start(image: Image) -
 
 def test_the_image_has_one_program(image: Image) -> None:
     assert [path.name for path in image.root.glob("**/*bin/*")] == ["psdb"]
+
+
+def test_the_nodes_of_the_demo_do_not_get_the_variables_of_the_image(image: Image) -> None:
+    plan = Plan("demo", arguments=["demo", "--keep", "--data", "demo"], mounts={"/var/lib/psdb": (image.new_volume("/var/lib/psdb"), "rw")})
+    plan.mounts["/tmp"] = (image.new_volume("/tmp"), "rw")
+    container = Container(image, plan)
+    try:
+        wait_until("its node answers", lambda: "mongodb://" in container.log.read_text() or container.process.poll() is not None)
+        assert "mongodb://" in container.log.read_text()
+    finally:
+        container.stop("SIGKILL")
