@@ -42,7 +42,10 @@ impl Expression {
         [(left, right, is_above), (right, left, !is_above)]
             .into_iter()
             .filter_map(|(field, value, is_above)| {
-                let value = value.as_constant().filter(|value| is_plain(value))?;
+                let is_bound = |value: &&Bson| {
+                    is_plain(value) || matches!(value, Bson::Document(_) | Bson::Timestamp(_))
+                };
+                let value = value.as_constant().filter(is_bound)?;
                 Some(FieldRange { path: field.as_field_path()?, value, is_above, is_inclusive })
             })
             .collect()
