@@ -184,7 +184,7 @@ pub(crate) fn range<'a>(call: &Call<'a>) -> Outcome<'a> {
     }
     let distance = if step > 0 { end - start } else { start - end };
     let count = if distance <= 0 { 0 } else { to_usize((distance - 1) / step.abs() + 1) };
-    Budget::new(call).charge_bytes(count.saturating_mul(size_of::<Bson>()))?;
+    Budget::new(call).charge_numbers(count)?;
     call.step(count)?;
     let numbers = (0_i64..).take(count).map(|index| start + index * step);
     value(numbers.map(|number| Bson::Int32(i32::try_from(number).unwrap_or(i32::MAX))).collect::<Vec<_>>())

@@ -2,17 +2,21 @@
 //!
 //! Operators whose result can be larger than their arguments check them: loops over arrays, concatenation, ranges. One
 //! result stays within [`limits::SORT_MEMORY_BYTES_MAX`], and all values that an evaluation holds at a time within
-//! [`limits::VALUE_MEMORY_BYTES_MAX`]. Strings stay within the size of a document.
+//! [`limits::VALUE_MEMORY_BYTES_MAX`]. The first limit counts an element as MongoDB does, and the second counts its real memory.
+//! Strings stay within the size of a document.
 
 use base::{Code, Error, Result, limits};
 use bson::Bson;
 
 use super::{Call, Operand};
-use crate::memory::memory_bytes;
+use crate::memory::{bytes_with, memory_bytes};
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// Deepest nesting of a computed value. The stages of a pipeline may nest deeper than stored documents.
 const DEPTH_MAX: usize = limits::COMPUTED_NESTING_MAX;
+
+/// What an element of a result counts for its limit, in addition to its content.
+const ELEMENT_BYTES: usize = 16;
 
 /// Fails when a value nests so deeply that reading it could exhaust the stack.
 pub(crate) fn check_depth(value: &Bson) -> Result<()> {
@@ -70,18 +74,19 @@ impl<'c, 'a> Budget<'c, 'a> {
 
     /// Counts the memory of one more value.
     pub(crate) fn charge(&mut self, value: &Bson) -> Result<()> {
-        self.charge_bytes(memory_bytes(value))
+        self.add(value)?;
+        self.call.context().hold(memory_bytes(value))
     }
 
-    /// Counts this many bytes.
-    pub(crate) fn charge_bytes(&mut self, bytes: usize) -> Result<()> {
-        self.limit(bytes)?;
-        self.call.context().hold(bytes)
+    /// Counts the memory of this many numbers.
+    pub(crate) fn charge_numbers(&mut self, count: usize) -> Result<()> {
+        self.limit(count.saturating_mul(ELEMENT_BYTES))?;
+        self.call.context().hold(count.saturating_mul(size_of::<Bson>()))
     }
 
     /// Counts one more value that an argument returned for an element, which the evaluation has counted already.
     pub(crate) fn add(&mut self, value: &Bson) -> Result<()> {
-        self.limit(memory_bytes(value))
+        self.limit(bytes_with::<ELEMENT_BYTES>(value))
     }
 
     fn limit(&mut self, more: usize) -> Result<()> {
