@@ -162,10 +162,15 @@ impl<'a> Remembered<'a> {
 
     /// The outcome of a statement for one document, on whichever shard it was executed.
     pub(super) fn outcome_of_one(&self, stmt_id: i32) -> Option<&Outcome> {
-        let complete = |record: &'_ RetryRecord| record.position(stmt_id).is_none();
-        let own = self.own.outcome(stmt_id).filter(|_| complete(&self.own));
-        let taken = self.taken.iter().filter(|(_, record)| complete(record));
-        own.or_else(|| taken.filter_map(|(_, record)| record.outcome(stmt_id)).next())
+        self.outcomes_of_one(stmt_id).next()
+    }
+
+    /// The same from each record that has one, beginning with the shard's own.
+    pub(super) fn outcomes_of_one(&self, stmt_id: i32) -> impl Iterator<Item = &Outcome> {
+        let records = std::iter::once(&self.own).chain(self.taken.iter().map(|(_, record)| record));
+        records
+            .filter(move |record| record.position(stmt_id).is_none())
+            .filter_map(move |record| record.outcome(stmt_id))
     }
 
     /// The earlier executions of a statement.

@@ -188,8 +188,10 @@ impl Shard<'_> {
             // The session has begun another transaction. If this one was committed, all shards know that.
             return decided(Decision::Aborted);
         };
-        if let Some(outcome) = remembered.outcome_of_one(OUTCOME) {
-            return decided(if *outcome == COMMITTED { Decision::Settled } else { Decision::Aborted });
+        if remembered.outcome_of_one(OUTCOME).is_some() {
+            // A shard that was asked without being the anchor has recorded an abort, and may have been merged with the anchor since.
+            let is_committed = remembered.outcomes_of_one(OUTCOME).any(|outcome| *outcome == COMMITTED);
+            return decided(if is_committed { Decision::Settled } else { Decision::Aborted });
         }
         let mut scratch = self.scratch();
         let commits = others.zip(command.changes.as_ref());

@@ -10,9 +10,9 @@ use crate::command::OperationContext;
 /// The part of [`Backend`](super::Backend) for transactions.
 pub trait TransactionBackend: Send + Sync + 'static {
     /// Commits the transaction of the context. On return, its writes are fsynced on a majority. `token` is the recovery token
-    /// that the client has got from the node that ran the transaction. Fails with `NoSuchTransaction` (251) if the transaction
-    /// is aborted, and with `WriteConflict` (112) if its documents were changed since it began. After other errors, the outcome
-    /// is unknown, and the call can be repeated, also on another node.
+    /// that the client has got from the node that ran the transaction. Without one, another node asks all shards. Fails with
+    /// `NoSuchTransaction` (251) if the transaction is aborted, and with `WriteConflict` (112) if its documents were changed since it
+    /// began. After other errors, the outcome is unknown, and the call can be repeated, also on another node.
     fn commit_transaction<'a>(
         &'a self,
         cx: &'a OperationContext,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result, Timestamp};
 use catalog::CollectionState;
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, StreamExt};
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 
 use super::{ShardClient, unexpected};
@@ -17,6 +19,9 @@ use crate::command::ReadPreference;
 use crate::context::read_time::{ReadAt, ReadTime};
 use crate::peer::Operation;
 use crate::peer::OperationReply;
+
+/// Most shards that are asked at a time for a transaction whose anchor is unknown.
+const ASKED_MAX: usize = 32;
 
 /// What a shard that took part in a transaction has become.
 pub(crate) enum Found {
@@ -108,6 +113,41 @@ impl ShardClient {
                 Err(error) => attempts.again(&self.cluster, cx, error).await?,
             }
         }
+    }
+
+    /// Asks every shard as if it were the anchor. If none has committed the transaction, none ever will. This costs an entry in each
+    /// shard, but only after a router was lost, and commits pay nothing for it.
+    pub(crate) fn is_committed_anywhere<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        id: TransactionId,
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            // The anchor had the transaction's writes before this call, so it is in the current catalog, or its successors are.
+            let catalog = self.cluster.catalog_now().await?;
+            let mut asked = Vec::new();
+            for record in catalog.active() {
+                for placement in &record.shard_map.shards {
+                    let anchor = ShardAddress {
+                        collection: record.id,
+                        hashes: placement.hashes,
+                        shard: placement.shard,
+                    };
+                    asked.push(async move { self.ask_decision(cx, id, &anchor).await }.boxed());
+                }
+            }
+            let mut answers = stream::iter(asked).buffer_unordered(ASKED_MAX);
+            let mut outcome = Ok(false);
+            while let Some(answer) = answers.next().await {
+                match answer {
+                    Ok(Some(Decision::Committed(_) | Decision::Settled)) => return Ok(true),
+                    Ok(Some(Decision::Aborted) | None) => {}
+                    // Another shard may still know that it is committed.
+                    Err(error) => outcome = Err(error),
+                }
+            }
+            outcome
+        })
     }
 
     /// Tells a shard that has prepared a transaction when it was committed. `None` if it was aborted.

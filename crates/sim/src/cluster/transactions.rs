@@ -176,10 +176,11 @@ impl Client {
     pub(super) async fn commit(&mut self, number: i64) -> Ended {
         let Some(token) = self.recovery_token(number).await else { return Ended::Aborted };
         loop {
-            let token = token.clone();
+            // Some drivers keep no token if the cluster looks like a replica set.
+            let token = Some(token.clone()).filter(|_| number % 3 != 0);
             let cx = self.transaction(number, false);
             let commit = |router: Arc<Router>| -> BoxFuture<'static, _> {
-                Box::pin(async move { router.commit_transaction(&cx, Some(&token)).await })
+                Box::pin(async move { router.commit_transaction(&cx, token.as_ref()).await })
             };
             let node = self.node;
             let answer = call_router(&self.world, node, self.timeout_ms, commit).await;

@@ -228,9 +228,13 @@ impl Transactions {
             }
             Err(unknown) => unknown,
         };
-        match token.and_then(read_token) {
-            Some(anchor) => self.ask(cx, TransactionId { session, number }, &anchor).await,
-            None => Err(unknown),
+        let id = TransactionId { session, number };
+        match token.map(read_token) {
+            Some(Some(anchor)) => self.ask(cx, id, &anchor).await,
+            // It has written nothing.
+            Some(None) => Err(unknown),
+            // Some drivers keep no token if the cluster looks like a replica set.
+            None => self.client.is_committed_anywhere(cx, id).await?.then_some(()).ok_or(unknown),
         }
     }
 
