@@ -8,8 +8,9 @@
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
-use bson::Document;
+use bson::{Bson, Document};
 use bytes::Bytes;
+use catalog::IndexSpec;
 use document::filter::Filter;
 use document::metadata::{Metadata, MetadataField};
 use document::number::Number;
@@ -285,6 +286,27 @@ impl Hint {
             Value::Document(document) => Hint::of_document(*document),
             _ => Err(Error::failed_to_parse("Hint must be a string or an object")),
         }
+    }
+
+    /// Whether it names this index.
+    pub fn names(&self, spec: &IndexSpec) -> bool {
+        match self {
+            _ if spec.options.is_implicit => false,
+            Hint::Name(name) => *name == spec.name,
+            Hint::Key(_) => self.is_key(&spec.key_document()),
+            Hint::Natural(_) => false,
+        }
+    }
+
+    /// Whether it is this key pattern. Of a number, only the sign counts.
+    pub fn is_key(&self, pattern: &Document) -> bool {
+        let Hint::Key(key) = self else { return false };
+        let order = |value: &Bson| match Number::of(&Value::from(value)) {
+            Some(number) if number.compare(Number::Int(0)).is_lt() => Bson::Int32(-1),
+            Some(_) => Bson::Int32(1),
+            None => value.clone(),
+        };
+        key.keys().eq(pattern.keys()) && key.values().map(order).eq(pattern.values().map(order))
     }
 
     fn of_document(document: DocRef<'_>) -> Result<Option<Hint>> {

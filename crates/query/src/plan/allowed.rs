@@ -12,7 +12,7 @@ use document::filter::Filter;
 use document::sort::SortSpec;
 use document::{Collation, DocBuf, DocRef, Value, Variables};
 
-use super::{Access, Goal, Plan, collection_scan, is_hinted, readable};
+use super::{Access, Goal, Plan, collection_scan, readable};
 use crate::Failure;
 use crate::read::{Hint, ReadRequest};
 use crate::shape::Shape;
@@ -27,7 +27,7 @@ pub(super) fn plan(goal: Goal<'_>) -> Result<Option<Plan>, Failure> {
         false => Some(Cow::Borrowed(&request.allowed_indexes[..])),
     };
     let Some(allowed) = allowed else { return Ok(None) };
-    let is_allowed = |spec: &IndexSpec| allowed.iter().any(|hint| is_hinted(hint, spec));
+    let is_allowed = |spec: &IndexSpec| allowed.iter().any(|hint| hint.names(spec));
     let indexes: Vec<_> = readable(state).into_iter().filter(|index| is_allowed(&index.spec)).collect();
     let plan = goal.cheapest(&indexes)?;
     if is_filter || !matches!(plan.access, Access::Collection { .. }) {

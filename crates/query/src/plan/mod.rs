@@ -32,7 +32,6 @@ use bytes::Bytes;
 use catalog::{IndexSpec, IndexState};
 use document::Value;
 use document::filter::{Filter, Node, Predicate};
-use document::number::Number;
 use document::sort::SortSpec;
 use storage::{Direction, View};
 
@@ -148,28 +147,6 @@ impl Access {
     }
 }
 
-/// Whether a hint names this index.
-fn is_hinted(hint: &Hint, spec: &IndexSpec) -> bool {
-    match hint {
-        _ if spec.options.is_implicit => false,
-        Hint::Name(name) => *name == spec.name,
-        Hint::Key(key) => {
-            let field = |(path, order): (&String, &Bson)| (path.clone(), order_of(order));
-            key.iter().map(field).eq(spec.key_document().iter().map(field))
-        }
-        Hint::Natural(_) => false,
-    }
-}
-
-/// A value in a key pattern, as `1`, `-1` or the kind of index.
-fn order_of(value: &Bson) -> Bson {
-    match Number::of(&Value::from(value)) {
-        Some(number) if number.compare(Number::Int(0)).is_lt() => Bson::Int32(-1),
-        Some(_) => Bson::Int32(1),
-        None => value.clone(),
-    }
-}
-
 /// Chooses a plan. Fails with `BadValue` if the hint names no index or the position does not belong to this read, and
 /// with `QueryPlanKilled` (175) if the index of the position cannot be read here.
 pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> Result<Plan, Failure> {
@@ -274,7 +251,7 @@ fn hinted(
         return Ok(Plan::of(access, sort.is_some()));
     }
     let indexes = readable(state);
-    let hinted = indexes.iter().copied().filter(|index| is_hinted(hint, &index.spec));
+    let hinted = indexes.iter().copied().filter(|index| hint.names(&index.spec));
     if hinted.clone().any(|index| hinted.clone().any(|other| index.spec.name != other.spec.name)) {
         let message = "error processing query: planner returned error :: caused by :: Hint matched multiple indexes, must \
                        hint by index name";

@@ -18,6 +18,7 @@ use crate::OperationContext;
 use crate::cluster::catalog::unanswered;
 use crate::cluster::leadership::{not_here, refused};
 use crate::cluster::retry::{Attempts, unavailable};
+use crate::command::config_database::check_not_oplog;
 use crate::context::read_time::ReadTime;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
@@ -132,10 +133,14 @@ impl Cluster {
         cx: &OperationContext,
         namespace: &Namespace,
     ) -> Result<Option<Arc<CollectionRecord>>> {
-        match cx.at.chosen() {
-            None => self.stored_collection(cx, namespace).await,
-            Some(at) => self.collection_at(cx, namespace, at).boxed().await,
+        let found = match cx.at.chosen() {
+            None => self.stored_collection(cx, namespace).await?,
+            Some(at) => self.collection_at(cx, namespace, at).boxed().await?,
+        };
+        if found.is_none() {
+            check_not_oplog(namespace)?;
         }
+        Ok(found)
     }
 
     async fn collection_at(

@@ -67,6 +67,16 @@ pub(crate) fn check_not_catalog_view(namespace: &Namespace) -> Result<()> {
     Err(Error::new(Code::COMMAND_NOT_SUPPORTED, message))
 }
 
+/// For a collection that does not exist: fails with `NotImplemented` (238) if it is MongoDB's oplog. Whoever follows an empty one would
+/// wait for ever.
+pub(crate) fn check_not_oplog(namespace: &Namespace) -> Result<()> {
+    if namespace.database != "local" || namespace.collection != "oplog.rs" {
+        return Ok(());
+    }
+    let message = "PSDB has no oplog. Use change streams: watch() on a collection, a database or the client.";
+    Err(Error::new(Code::NOT_IMPLEMENTED, message))
+}
+
 /// The `listCollections` entries of this database.
 pub(crate) fn collections() -> Vec<CollectionInfo> {
     let info = |(position, name): (u8, &&str)| {

@@ -24,7 +24,7 @@ use query::tree::Merge;
 
 use super::together;
 use crate::OperationContext;
-use crate::cluster::resolve::{Place, all_places, places_of};
+use crate::cluster::resolve::{Place, all_places, place_of, places_of};
 use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
 use crate::command::{CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::context::read_time::ReadAt;
@@ -191,6 +191,20 @@ impl Gather {
             losses: 0,
             memory: client.cluster().memory.reservation(),
         }
+    }
+
+    /// Prepares a read of the documents in a range of hashes.
+    pub(super) fn of_hashes(
+        client: &Arc<ShardClient>,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        hashes: HashRange,
+        scan: ScanCommand,
+    ) -> Gather {
+        let mut gather = Gather::new(client, cx, record, Vec::new(), scan);
+        gather.parts =
+            Part::whole((place_of(record, hashes.first), Vec::new())).relocated_range(hashes, record);
+        gather
     }
 
     /// Prepares the source of an aggregation: the results of the stages that the shards execute.

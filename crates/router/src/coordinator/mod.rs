@@ -20,6 +20,7 @@ mod at_time;
 mod backup;
 mod catalog_views;
 pub(crate) mod changes;
+mod chunk_read;
 mod cursors;
 mod explain;
 mod gather;
@@ -56,8 +57,8 @@ use crate::command::buckets::is_buckets;
 use crate::command::config_database::is_catalog_view;
 use crate::command::{
     CollectionStats, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindAndModifyCommand,
-    FindAndModifyReply, FindCommand, ReadMode, ScanCommand, ScanReply, Tailable, Verbosity, WriteCommand,
-    WriteReply, WriteStatement,
+    FindAndModifyReply, FindCommand, IndexRange, ReadMode, ScanCommand, ScanReply, Tailable, Verbosity,
+    WriteCommand, WriteReply, WriteStatement,
 };
 use crate::context::read_time::ReadAt;
 use crate::controller::Controller;
@@ -81,6 +82,8 @@ enum FindStart {
     Divided(Arc<CollectionRecord>, Vec<Place>),
     /// The first batch of the only shard.
     Begun(Place, Box<ScanReply>),
+    /// The read of a chunk. Nothing was read.
+    Chunk(Box<Gather>),
     /// The name is that of a view. Nothing was read.
     View,
 }
@@ -216,6 +219,7 @@ impl Coordinator {
                 FindStart::Begun(place, reply) => {
                     Box::new(Gather::after_first_batch(&self.client, cx, place, scan, *reply))
                 }
+                FindStart::Chunk(gather) => gather,
                 FindStart::View => {
                     let ScanCommand { namespace, read, .. } = scan;
                     let command = FindCommand { namespace, read, batch_size, single_batch, tailable: None };
@@ -241,6 +245,12 @@ impl Coordinator {
             return Ok(FindStart::Complete(Vec::new()));
         };
         use_default(&mut scan.read, &record);
+        let IndexRange { min, max } = &scan.read.index_range;
+        if (min.is_some() || max.is_some())
+            && let Some(chunk) = self.begin_chunk(cx, &record, scan)?
+        {
+            return Ok(chunk);
+        }
         let place = match sole_place(&record) {
             Some(place) => place,
             None => {

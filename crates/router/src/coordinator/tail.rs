@@ -17,6 +17,7 @@ use super::Coordinator;
 use crate::OperationContext;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::{Attempts, unavailable};
+use crate::command::config_database::check_not_oplog;
 use crate::command::{CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize};
 use crate::coordinator::cursors::{Cursor, first_batch, scan_of};
 use crate::coordinator::gather::{BatchSize, dropped};
@@ -51,6 +52,7 @@ impl Coordinator {
         let namespace = command.namespace.full_name();
         let size = first_batch(command.batch_size);
         let Some(record) = self.cluster.collection(&command.namespace).await? else {
+            check_not_oplog(&command.namespace)?;
             if self.cluster.catalog_copy().view(&command.namespace).is_some() {
                 return Err(not_in_pipelines());
             }

@@ -1,0 +1,74 @@
+//! Reads of one chunk of `config.chunks`, with which connectors read a collection in parallel: a find with the chunk's bounds as `min`
+//! and `max`, and the shard key as its hint.
+//!
+//! The bounds stand for hashes, and the shard key needs no index. If it has one, the find is an ordinary scan of that index. Either
+//! way, the reads of all chunks together return each document once, also after the shards were split or merged.
+
+use std::sync::Arc;
+
+use base::{Code, Error, Result};
+use catalog::CollectionRecord;
+use document::{DocBuf, DocRef, HashRange, Value};
+
+use super::gather::Gather;
+use super::{Coordinator, FindStart};
+use crate::OperationContext;
+use crate::command::config_database::hash_of_number;
+use crate::command::{Hint, IndexRange, ReadSpec, ScanCommand};
+
+impl Coordinator {
+    /// Begins the read of a chunk. `None` if the scan is another one.
+    pub(super) fn begin_chunk(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        scan: &ScanCommand,
+    ) -> Result<Option<FindStart>> {
+        if !names_only_shard_key(record, &scan.read) {
+            return Ok(None);
+        }
+        let hashes = hashes(record, &scan.read.index_range)?;
+        let read = ReadSpec { hint: None, index_range: IndexRange::default(), ..ReadSpec::clone(&scan.read) };
+        let scan = ScanCommand { read: Box::new(read), ..scan.clone() };
+        Ok(Some(FindStart::Chunk(Box::new(Gather::of_hashes(&self.client, cx, record, hashes, scan)))))
+    }
+}
+
+/// Whether the hint is the shard key, and no index has that key.
+fn names_only_shard_key(record: &CollectionRecord, read: &ReadSpec) -> bool {
+    let Some(hint @ Hint::Key(_)) = &read.hint else { return false };
+    record.is_sharded()
+        && hint.is_key(&record.shown_key())
+        && !record.indexes.iter().any(|(spec, _)| hint.names(spec))
+}
+
+/// The hashes from `min` on to before `max`.
+fn hashes(record: &CollectionRecord, range: &IndexRange) -> Result<HashRange> {
+    const END: u128 = 1 << 64;
+    let key = record.shown_key();
+    let position = |bound: &DocBuf| {
+        let bound: DocRef<'_> = bound.as_doc();
+        let has_fields = bound.iter().map(|(name, _)| name).eq(key.keys().map(String::as_str));
+        match bound.iter().next().filter(|_| has_fields) {
+            Some((_, Value::MinKey)) => Ok(0),
+            Some((_, Value::MaxKey)) => Ok(END),
+            Some((_, Value::Int64(number))) => Ok(u128::from(hash_of_number(number))),
+            // Some languages have only one type of integer, and send the smallest that fits.
+            Some((_, Value::Int32(number))) => Ok(u128::from(hash_of_number(number.into()))),
+            _ => Err(Error::new(
+                Code(51_174),
+                "With the shard key as the hint, min and max must be bounds from config.chunks. To read a range of values, create an \
+                 index on these fields.",
+            )),
+        }
+    };
+    let first = range.min.as_ref().map_or(Ok(0), position)?;
+    let end = range.max.as_ref().map_or(Ok(END), position)?;
+    match (u64::try_from(first), end.checked_sub(1).map(u64::try_from)) {
+        (Ok(first), Some(Ok(last))) if first <= last => Ok(HashRange { first, last }),
+        _ => Err(Error::new(
+            Code(51_175),
+            "The value provided for min() does not come before the value provided for max()",
+        )),
+    }
+}
