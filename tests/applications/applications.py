@@ -1,6 +1,6 @@
 """Runs the applications of this directory on a cluster of real PSDB processes, and prints a table of the results.
 
-    applications.py --program PROGRAM --directory D [--only plain|secure] [APPLICATION...]
+    applications.py --program PROGRAM --directory D [--only plain|secure|set] [APPLICATION...]
 
 Each subdirectory is an application: a lock file with everything that it needs, and tests that use it as its users do on their
 first day. Those with a `package.json` are tests of Node.js, those with a `pom.xml` of Maven, the others of pytest.
@@ -27,7 +27,7 @@ from cluster import Cluster, await_complete, connect
 NODES = 3
 TIMEOUT_S = 600
 LOCK_FILES = ("package-lock.json", "pom.xml", "requirements.txt")
-MODES = {"plain": "without users", "secure": "users and TLS"}
+MODES = {"plain": "without users", "secure": "users and TLS", "set": "replica set"}
 
 
 class Application:
@@ -90,18 +90,26 @@ class LocalCluster(Cluster):
         return node
 
 
+class ReplicaSet(LocalCluster):
+    def start_words(self, node):
+        return super().start_words(node) + ["--replica-set", "rs0"]
+
+    def uri(self, numbers=None):
+        return super().uri(numbers) + "?replicaSet=rs0"
+
+
 def with_database(uri, name):
     """The connection string with a database, as an application's configuration has it."""
     # The options contain slashes too, in the path of the authorities.
     servers, options = re.fullmatch("(mongodb://[^/]+)/(.*)", uri).groups()
-    return f"{servers}/{name}" + (f"{options}&authSource=admin" if options else "")
+    return f"{servers}/{name}" + options + ("&authSource=admin" if "@" in servers else "")
 
 
 def run_all(applications, options, mode):
     """Starts a cluster and runs the applications one after the other. Returns their results by name."""
     directory = os.path.join(options.directory, mode)
     os.makedirs(directory)
-    cluster = LocalCluster(options.program, directory, NODES, secure=mode == "secure")
+    cluster = (ReplicaSet if mode == "set" else LocalCluster)(options.program, directory, NODES, secure=mode == "secure")
     try:
         cluster.start_all()
         await_complete(connect(cluster.uri()), NODES)
@@ -133,7 +141,7 @@ def main():
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--program", required=True)
     arguments.add_argument("--directory", required=True, help="an empty directory for the data of the nodes")
-    arguments.add_argument("--only", choices=MODES, help="use only one of the two clusters")
+    arguments.add_argument("--only", choices=MODES, help="use only one of the clusters")
     arguments.add_argument("applications", nargs="*", metavar="APPLICATION", help=f"all, or some of: {', '.join(known)}")
     options = arguments.parse_args()
     if unknown := set(options.applications) - set(known):

@@ -144,7 +144,7 @@ fn add_first_steps(privileges: &mut Privileges) {
         |database: &str| Resource::Collection { database: database.to_owned(), collection: String::new() };
     privileges.add(&on("admin"), CREATE);
     privileges.add(&on(EXTERNAL_DATABASE), CREATE);
-    privileges.add(&Resource::Cluster, actions("listShards replSetGetStatus"));
+    privileges.add(&Resource::Cluster, actions("listShards replSetConfigure replSetGetStatus"));
 }
 
 /// The user to whom the sessions of a connection belong.

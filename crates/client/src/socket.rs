@@ -189,7 +189,9 @@ impl Socket {
 }
 
 fn describe(hello: DocRef<'_>) -> ServerDescription {
-    let is_primary = hello.get("isWritablePrimary").is_some_and(|flag| protocol::value::is_truthy(&flag));
+    // Every node of PSDB executes all commands, also if the cluster looks like a replica set.
+    let is_set = |name: &str| hello.get(name).is_some_and(|flag| protocol::value::is_truthy(&flag));
+    let is_primary = is_set("isWritablePrimary") || is_set("psdbRouter");
     let is_router = hello.get("msg").and_then(|text| text.as_str()) == Some("isdbgrid");
     let in_set = hello.get("setName").is_some();
     let has_sessions = hello.get("logicalSessionTimeoutMinutes").is_some_and(|minutes| minutes.is_number());

@@ -37,6 +37,7 @@ pub use backend::{
     ExecutionBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
 };
 pub use cluster::client_operations::{ClientOperations, OperationId};
+pub use cluster::members::Members;
 pub use cluster::retry::{aborts_transaction, ends_command};
 pub use cluster::shard_machine::{Host, ShardHandle, ShardMachine};
 pub use cluster::survey::{NodeAnswer, Survey, refresh_ms};

@@ -12,7 +12,7 @@ use crate::address::{own_address, peer_port};
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// What the operator has chosen with `--advertise`.
+/// What the operator has chosen with `--advertise` or `--advertise-client`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Advertise {
     /// A host name or an IP address, without brackets.
@@ -62,6 +62,11 @@ fn is_host_name(text: &str) -> bool {
 }
 
 impl Advertise {
+    /// The host as a certificate has it.
+    fn name(&self) -> String {
+        self.host.trim_end_matches('.').to_owned()
+    }
+
     /// The host with this port.
     pub(crate) fn at(&self, port: u16) -> String {
         with_port(&self.host, port)
@@ -83,8 +88,10 @@ fn with_port(host: &str, port: u16) -> String {
 /// Where others reach a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Published {
-    /// The host name or IP address for clients.
+    /// The host name or IP address of the machine.
     pub(crate) host: String,
+    /// The one in `listen`. It differs if clients come through a proxy or a forwarded port.
+    pub(crate) client_host: String,
     /// For clients, `host:port`.
     pub(crate) listen: String,
     /// For other nodes, `host:port`.
@@ -101,7 +108,7 @@ impl Published {
     ) -> Published {
         if let Some(advertise) = advertise {
             let (listen, peer) = advertise.addresses(clients.port(), peers.port());
-            return Published { host: advertise.host.trim_end_matches('.').to_owned(), listen, peer };
+            return Published { host: advertise.name(), client_host: advertise.name(), listen, peer };
         }
         let reachable = |mut address: SocketAddr| {
             if address.ip().to_canonical().is_unspecified() {
@@ -113,7 +120,14 @@ impl Published {
             address
         };
         let (clients, peers) = (reachable(clients), reachable(peers));
-        Published { host: clients.ip().to_string(), listen: clients.to_string(), peer: peers.to_string() }
+        let host = clients.ip().to_string();
+        Published { client_host: host.clone(), host, listen: clients.to_string(), peer: peers.to_string() }
+    }
+
+    /// The same with another address for clients, which by default has the `port` on which the node listens.
+    pub(crate) fn for_clients_at(self, chosen: Option<&Advertise>, port: u16) -> Published {
+        let Some(chosen) = chosen else { return self };
+        Published { client_host: chosen.name(), listen: chosen.at(chosen.port.unwrap_or(port)), ..self }
     }
 
     /// Where others reach another listener of the node.

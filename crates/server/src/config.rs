@@ -69,6 +69,7 @@ pub(crate) struct ConfigFile {
 pub(crate) struct ClusterSection {
     pub(crate) name: Option<String>,
     replication_factor: Option<Spanned<u32>>,
+    replica_set: Option<Spanned<String>>,
 }
 
 /// A section `[[nodes]]`.
@@ -79,6 +80,7 @@ struct NodeSection {
     listen: Option<Spanned<String>>,
     peer: Option<Spanned<String>>,
     advertise: Option<Spanned<String>>,
+    advertise_client: Option<Spanned<String>>,
     admin: Option<Spanned<String>>,
     data: Option<Spanned<PathBuf>>,
     roles: Option<Vec<Spanned<String>>>,
@@ -93,6 +95,7 @@ pub(crate) struct ConfiguredNode {
     pub(crate) listen: SocketAddr,
     pub(crate) peer: SocketAddr,
     pub(crate) advertise: Option<Advertise>,
+    pub(crate) advertise_client: Option<Advertise>,
     /// Where the other nodes look for it, `host:port`. A host name is resolved for each connection.
     pub(crate) reached_at: String,
     pub(crate) admin: Option<SocketAddr>,
@@ -106,6 +109,17 @@ pub(crate) struct ConfiguredNode {
 struct Mistake {
     line: usize,
     sentence: String,
+}
+
+/// Fails unless a connection string can have this name of a replica set as it is.
+pub(crate) fn check_set_name(name: &str) -> Result<(), String> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    match is_plain && (1..=64).contains(&name.len()) {
+        true => Ok(()),
+        false => {
+            Err(format!("{name:?} cannot name a replica set: use 1 to 64 letters, digits, '-', '_' and '.'"))
+        }
+    }
 }
 
 /// Checks a configuration file without starting a node. The error has a line for every mistake.
@@ -150,6 +164,10 @@ impl ConfigFile {
         }
     }
 
+    pub(crate) fn replica_set(&self) -> Option<&str> {
+        self.cluster.replica_set.as_ref().map(|name| name.get_ref().as_str())
+    }
+
     pub(crate) fn replication_factor(&self) -> u32 {
         self.cluster
             .replication_factor
@@ -183,6 +201,11 @@ fn parse(text: &str) -> Result<(ConfigFile, Vec<ConfiguredNode>), Vec<Mistake>> 
     let mut check = Check { text: &text, mistakes, seen: BTreeMap::new(), advertise: None };
     let nodes: Vec<ConfiguredNode> = file.nodes.iter().filter_map(|node| check.node(node)).collect();
     check.replication_factor(&file);
+    if let Some(name) = &file.cluster.replica_set
+        && let Err(sentence) = check_set_name(name.get_ref())
+    {
+        check.wrong(name, sentence);
+    }
     check.loopback(&file, &nodes);
     match check.mistakes.is_empty() {
         true => Ok((file, nodes)),
@@ -253,6 +276,9 @@ impl Check<'_> {
             .advertise
             .as_ref()
             .and_then(|given| given.get_ref().parse().map_err(|sentence| self.wrong(given, sentence)).ok());
+        let advertise_client = node.advertise_client.as_ref();
+        let advertise_client = advertise_client
+            .and_then(|given| given.get_ref().parse().map_err(|sentence| self.wrong(given, sentence)).ok());
         let before = self.mistakes.len();
         let listen = self.address(&node.name, node.listen.as_ref(), || address("127.0.0.1"));
         // Do not report a second mistake that follows from an invalid address.
@@ -294,6 +320,7 @@ impl Check<'_> {
             listen,
             peer,
             advertise,
+            advertise_client,
             reached_at,
             admin,
             data,

@@ -80,6 +80,9 @@ impl Facts for ProcessFacts {
             "security": { "authorization": if settings.auth { "enabled" } else { "disabled" } },
             "setParameter": { "enableTestCommands": settings.test_commands },
         };
+        if let Some(name) = settings.labels.get(wire::REPLICA_SET_LABEL) {
+            options.insert("replication", doc! { "replSet": name });
+        }
         if let Some(path) = &settings.audit_log {
             let path = path.display().to_string();
             options.insert("auditLog", doc! { "destination": "file", "format": "JSON", "path": path });

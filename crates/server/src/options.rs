@@ -11,7 +11,7 @@ use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
 
 use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_address, peer_port};
 use crate::advertise::Advertise;
-use crate::config::{ConfigFile, node_called};
+use crate::config::{ConfigFile, check_set_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
 use crate::memory::machine_memory_bytes;
 use crate::security_options::{SecurityOptions, SecuritySettings};
@@ -37,6 +37,10 @@ pub struct Options {
     /// The host name or address by which others reach the node, with a port if that is forwarded. Default: the addresses
     /// on which it listens.
     pub advertise: Option<String>,
+    /// The same only for clients. Default: `advertise`.
+    pub advertise_client: Option<String>,
+    /// The name of the replica set that the cluster looks like. Default: every node looks like a router.
+    pub replica_set: Option<String>,
     /// The address for the console, metrics and health checks: `address:port`, or `off`. Default: loopback, with the port of
     /// `listen` plus 200 if that is one of 27017 to 27116, and otherwise with any free port.
     pub admin: Option<String>,
@@ -92,6 +96,8 @@ pub struct Settings {
     pub peer_listen: SocketAddr,
     /// Where others reach the node, if not at these addresses.
     pub advertise: Option<Advertise>,
+    /// Where clients reach the node, if not where other nodes do.
+    pub advertise_client: Option<Advertise>,
     /// The address for the console, metrics and health checks; `None` to serve none.
     pub admin: Option<SocketAddr>,
     /// Whether the operator chose this address. Otherwise, any free port replaces one that is in use.
@@ -125,7 +131,7 @@ pub struct Settings {
     pub replication_factor: u32,
     /// Whether the node stores data.
     pub storage: bool,
-    /// The location of the node.
+    /// The location of the node, and the name of the replica set if the cluster looks like one.
     pub labels: BTreeMap<String, String>,
     /// Size of the store's cache, in bytes.
     pub cache_bytes: u64,
@@ -182,7 +188,14 @@ impl Options {
             (None, Some(node)) if self.listen.is_none() => node.peer,
             _ => SocketAddr::new(listen.ip(), peer_port(listen.port())),
         };
-        let advertise = self.advertise.as_deref().map(str::parse).transpose().map_err(Failure::Options)?;
+        let parse =
+            |given: &Option<String>| given.as_deref().map(str::parse).transpose().map_err(Failure::Options);
+        let (advertise, advertise_client) = (parse(&self.advertise)?, parse(&self.advertise_client)?);
+        let mut labels = node.map(|node| node.labels.clone()).unwrap_or_default();
+        if let Some(name) = self.replica_set.as_deref().or(file.replica_set()) {
+            check_set_name(name).map_err(Failure::Options)?;
+            labels.insert(wire::REPLICA_SET_LABEL.to_owned(), name.to_owned());
+        }
         let insecure = self.insecure || file.insecure.unwrap_or(false);
         let first_user = self.first_user.resolve()?;
         let auth = self.auth || first_user.is_some() || file.auth.unwrap_or(false);
@@ -204,6 +217,7 @@ impl Options {
             listen,
             peer_listen,
             advertise: advertise.or_else(|| node?.advertise.clone()),
+            advertise_client: advertise_client.or_else(|| node?.advertise_client.clone()),
             admin,
             is_admin_given: self.admin.is_some() || configured_admin.is_some(),
             auth,
@@ -220,7 +234,7 @@ impl Options {
             cluster_name: file.cluster.name.clone(),
             replication_factor: file.replication_factor(),
             storage: node.is_none_or(|node| node.storage),
-            labels: node.map(|node| node.labels.clone()).unwrap_or_default(),
+            labels,
             cache_bytes: self.cache_bytes.or(file.cache_bytes).unwrap_or_else(default_cache_bytes),
             request_memory: self
                 .request_memory

@@ -30,6 +30,8 @@ pub(crate) struct Client {
     pub(crate) conversation: Mutex<Option<Conversation>>,
     /// `client.application.name` from `hello`.
     pub(crate) application: Mutex<Option<String>>,
+    /// The counter of the topology in the last reply of a stream of `hello` replies. Its request has the first one.
+    pub(crate) streamed_topology: Mutex<Option<i64>>,
     /// What these users may do.
     pub(crate) authority: AuthorityCache,
     /// The running command.
@@ -71,6 +73,7 @@ impl Client {
             authority: AuthorityCache::default(),
             conversation: Mutex::default(),
             application: Mutex::default(),
+            streamed_topology: Mutex::default(),
             running: Mutex::default(),
         }
     }

@@ -28,6 +28,7 @@ mod history;
 mod usage;
 mod profiler;
 mod settings;
+mod replica_set;
 mod state;
 
 // One command, and the checks and services that commands share.
@@ -61,4 +62,5 @@ pub use facts::{Facts, LogEntry, Machine};
 pub use history::SAMPLE_INTERVAL;
 pub use listener::serve;
 pub use password_reset::PasswordReset;
+pub use replica_set::{OwnNode, REPLICA_SET_LABEL};
 pub use state::{Settings, WireState};

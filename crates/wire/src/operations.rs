@@ -41,6 +41,7 @@ const WITH_FULL_NAME: &[&str] = &[
     "reshardCollection",
     "shardCollection",
     "split",
+    "splitVector",
 ];
 
 /// An operation that has run this long is listed with its plan.

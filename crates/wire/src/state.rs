@@ -23,6 +23,7 @@ use crate::fail_point::FailPoints;
 use crate::history::History;
 use crate::metrics::{CommandCounts, Metrics};
 use crate::profiler::Profiler;
+use crate::replica_set::{OwnNode, ReplicaSet, Topologies, Topology};
 use crate::settings::Followed;
 use crate::usage::Usage;
 
@@ -43,6 +44,8 @@ pub struct Settings {
     pub cluster_secret: ClusterSecret,
     /// The audit log, if there is one.
     pub audit_log: Option<AuditLog>,
+    /// This node. `None` if it only reads a copy of a directory: it must not send clients to the nodes of the original.
+    pub node: Option<OwnNode>,
 }
 
 impl Default for Settings {
@@ -55,6 +58,7 @@ impl Default for Settings {
             authorization: false,
             cluster_secret: ClusterSecret::default(),
             audit_log: None,
+            node: None,
         }
     }
 }
@@ -80,6 +84,7 @@ pub struct WireState {
     /// Identifies this process in `topologyVersion`.
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
+    topologies: Topologies,
     object_ids: ObjectIds,
     stopping: watch::Sender<bool>,
 }
@@ -114,6 +119,7 @@ impl WireState {
             clients: Clients::default(),
             cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
+            topologies: Topologies::default(),
             object_ids,
             stopping: watch::Sender::new(false),
         }
@@ -169,6 +175,12 @@ impl WireState {
     /// Uses the current settings of the cluster. Call it about once a second.
     pub fn follow_settings(&self) {
         self.followed.follow(self.backend.settings(), self.facts.as_ref(), &self.profiler);
+    }
+
+    /// What `hello` says of the cluster now.
+    pub(crate) fn topology(&self) -> Topology {
+        let Some(own) = &self.settings.node else { return Topology::default() };
+        self.topologies.update(|| ReplicaSet::of(own, &self.backend.members(), &self.backend.settings()))
     }
 
     /// Closes the cursors of sessions that have been idle for too long.

@@ -14,8 +14,6 @@ use crate::clients::Client;
 const SHOWN_BYTES_MAX: usize = 1024;
 /// The commands that contain secrets. Only their names are shown.
 const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
-/// Fields that every command has and that are shown elsewhere, or not at all.
-pub(crate) const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
 /// The field of a listed operation with its example.
 pub(crate) const EXAMPLE: &str = "example";
 /// A larger command or statement gives no example.
@@ -58,10 +56,15 @@ pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
         return doc! { name: 1 };
     }
     if body.bytes().len() > SHOWN_BYTES_MAX {
-        return doc! { "$truncated": show_document(DocRef::Raw(body)) };
+        // Clients find their own operations by the comment.
+        let kept = body.iter().filter(|(name, value)| {
+            *name == "comment" && value.as_str().is_some_and(|text| text.len() <= SHOWN_BYTES_MAX)
+        });
+        let mut shown = doc! { "$truncated": show_document(DocRef::Raw(body)) };
+        shown.extend(kept.map(|(name, value)| (name.to_owned(), value.to_bson())));
+        return shown;
     }
-    let fields = body.iter().filter(|(name, _)| !HIDDEN.contains(name));
-    fields.map(|(name, value)| (name.to_owned(), value.to_bson())).collect()
+    body.iter().map(|(name, value)| (name.to_owned(), value.to_bson())).collect()
 }
 
 /// How a command finds its documents, as `{pipeline, hint}`. Of several statements, the first one counts.

@@ -133,8 +133,10 @@ test('a global has versions', async () => {
 
 test('transactions work if they are turned on', async () => {
   // Payload turns them off unless the connection string names a replica set, as it does for a sharded MongoDB cluster.
-  const { beginTransaction } = payload.config.db.init({ payload });
-  Object.assign(payload.db, { beginTransaction, transactionOptions: {} });
+  if (!process.env.PSDB_URI.includes('replicaSet=')) {
+    const { beginTransaction } = payload.config.db.init({ payload });
+    Object.assign(payload.db, { beginTransaction, transactionOptions: {} });
+  }
   const count = async req => (await payload.count({ collection: 'posts', where: { slug: { equals: 'atomic' } }, req })).totalDocs;
   for (const [end, expected] of [['rollbackTransaction', 0], ['commitTransaction', 1]]) {
     const req = { transactionID: await payload.db.beginTransaction() };

@@ -1,4 +1,4 @@
-// The database tools that the tests run. `go mod tidy` writes the rest.
+// The database tools that the tests run, and a client with the Go driver. `go mod tidy` writes the rest.
 module psdb/tests/drivers/tools
 
 go 1.24
@@ -31,7 +31,7 @@ require (
 	github.com/xdg-go/scram v1.1.2 // indirect
 	github.com/xdg-go/stringprep v1.0.4 // indirect
 	github.com/youmark/pkcs8 v0.0.0-20240726163527-a2c0da244d78 // indirect
-	go.mongodb.org/mongo-driver v1.17.3 // indirect
+	go.mongodb.org/mongo-driver v1.17.3
 	golang.org/x/crypto v0.38.0 // indirect
 	golang.org/x/exp v0.0.0-20250128182459-e0ece0dbea4c // indirect
 	golang.org/x/net v0.40.0 // indirect

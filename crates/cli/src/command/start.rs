@@ -43,6 +43,13 @@ pub(super) struct Arguments {
     /// address of this machine].
     #[arg(long, env = "PSDB_ADVERTISE", value_name = "HOST[:PORT]")]
     advertise: Option<String>,
+    /// The host name or address by which clients reach this node, if other nodes use another [default: that of --advertise].
+    #[arg(long, env = "PSDB_ADVERTISE_CLIENT", value_name = "HOST[:PORT]")]
+    advertise_client: Option<String>,
+    /// Make the cluster look like a replica set of this name, for connection strings with ?replicaSet=NAME. Drivers then
+    /// send all commands to one node, at the address that it advertises [default: each node looks like a router].
+    #[arg(long, env = "PSDB_REPLICA_SET", value_name = "NAME", alias = "replSet")]
+    replica_set: Option<String>,
     /// The address for the console, metrics (/metrics) and health checks (/healthz, /readyz), or 'off' [default: 127.0.0.1:27217 for
     /// clients on port 27017, 27218 for 27018, and so on; any free port for unusual ones].
     #[arg(long, env = "PSDB_ADMIN", value_name = "ADDRESS")]
@@ -61,7 +68,7 @@ pub(super) struct Arguments {
     /// console.
     #[arg(long, env = "PSDB_READ_ONLY", conflicts_with_all = ["join", "peer_listen", "advertise", "name", "config", "cluster_secret_file"])]
     #[arg(conflicts_with_all = ["enable_test_commands", "fsync_delay_us", "no_change_log"])]
-    #[arg(conflicts_with_all = ["first_user", "first_password_file", "authorities_file"])]
+    #[arg(conflicts_with_all = ["first_user", "first_password_file", "authorities_file", "advertise_client", "replica_set"])]
     read_only: bool,
     /// A configuration file. Options and their variables override it.
     #[arg(long, env = "PSDB_CONFIG", value_name = "FILE")]
@@ -197,6 +204,8 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
         listen: arguments.listen,
         peer_listen: arguments.peer_listen,
         advertise: arguments.advertise,
+        advertise_client: arguments.advertise_client,
+        replica_set: arguments.replica_set,
         admin: arguments.admin,
         join: arguments.join.iter().map(|seed| seed.trim().to_owned()).collect(),
         name: arguments.name,

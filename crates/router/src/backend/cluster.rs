@@ -7,7 +7,7 @@ use catalog::{BalancerSettings, SettingChange, Settings};
 use futures::future::BoxFuture;
 
 use crate::command::OperationContext;
-use crate::{NodeProgress, Router};
+use crate::{Members, NodeProgress, Router};
 
 /// The part of [`Backend`](super::Backend) for the cluster.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -22,6 +22,10 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>>;
+    /// The nodes and the catalog's leader, as this node knows them.
+    fn members(&self) -> Members;
+    /// Waits until they may differ from `known`.
+    fn members_changed<'a>(&'a self, known: &'a Members) -> BoxFuture<'a, ()>;
     /// The settings as this node's copy of the catalog has them. It may be a moment behind.
     fn settings(&self) -> Arc<Settings>;
     /// Changes settings. On return, this node uses the new ones.
@@ -61,6 +65,14 @@ impl ClusterBackend for Router {
 
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>> {
         Box::pin(async move { self.controller.node_progress(self.controller.node_named(node).await?).await })
+    }
+
+    fn members(&self) -> Members {
+        self.cluster.members()
+    }
+
+    fn members_changed<'a>(&'a self, known: &'a Members) -> BoxFuture<'a, ()> {
+        Box::pin(self.cluster.members_changed(known))
     }
 
     fn settings(&self) -> Arc<Settings> {

@@ -9,6 +9,7 @@ pub(crate) mod collation;
 mod fault_injection;
 mod first_use;
 pub(crate) mod leadership;
+pub(crate) mod members;
 mod query_threads;
 mod read_at;
 pub(crate) mod resolve;

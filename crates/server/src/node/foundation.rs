@@ -76,7 +76,8 @@ impl Foundation {
         let address = local_address(&clients)?;
         let peer_address = local_address(&peers)?;
         let others = [settings.join.as_slice(), &settings.others].concat();
-        let published = Published::new(settings.advertise.as_ref(), &others, address, peer_address);
+        let published = Published::new(settings.advertise.as_ref(), &others, address, peer_address)
+            .for_clients_at(settings.advertise_client.as_ref(), address.port());
         let client_tls =
             settings.security.clients.as_ref().map(ClientTls::acceptor).transpose()?.map(Arc::new);
         let admin = serve_admin(&settings, &view, client_tls.clone()).await?;

@@ -68,8 +68,10 @@ impl Foundation {
             ip => vec![ip],
         };
         client_names.extend(listening.iter().map(IpAddr::to_string));
-        if !client_names.contains(&self.published.host) {
-            client_names.push(self.published.host.clone());
+        for host in [&self.published.host, &self.published.client_host] {
+            if !client_names.contains(host) {
+                client_names.push(host.clone());
+            }
         }
         Arc::new(Certificates {
             identity: identity.clone(),

@@ -39,7 +39,12 @@ impl Foundation {
             recent,
         };
         let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
+        let node = wire::OwnNode {
+            facts: self.facts(),
+            has_chosen_address: self.settings.advertise_client.is_some(),
+        };
         let wire_settings = wire::Settings {
+            node: Some(node),
             connections_max: self.settings.max_connections.min(self.files.clients),
             test_commands: self.settings.test_commands,
             authorization: self.settings.auth,

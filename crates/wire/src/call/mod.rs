@@ -5,6 +5,7 @@
 
 mod nesting;
 mod spec;
+mod stable_api;
 pub(crate) mod transaction;
 
 use std::sync::Arc;
@@ -243,28 +244,6 @@ impl<'a> Call<'a> {
         let is_exempt =
             || self.authority.as_ref().is_some_and(|authority| authority.allows(Target::Cluster, BYPASS));
         (is_limited && !is_exempt()).then(|| self.state.clock.monotonic() + limit)
-    }
-
-    fn check_api_version(&self) -> Result<()> {
-        let strict = self.generic.bool("apiStrict");
-        let version = self.generic.str("apiVersion");
-        match version {
-            None if strict.is_some() || self.generic.bool("apiDeprecationErrors").is_some() => {
-                let message = "Provided apiStrict and/or apiDeprecationErrors without passing apiVersion";
-                Err(Error::new(Code(4_886_600), message))
-            }
-            Some(version) if version != "1" => Err(Error::new(
-                Code::API_VERSION_ERROR,
-                format!("API version must be \"1\", got \"{version}\""),
-            )),
-            Some(_) if strict == Some(true) && !self.spec.api_v1 => {
-                let name = self.spec.name;
-                let message =
-                    format!("Provided apiStrict:true, but the command {name} is not in API Version 1");
-                Err(Error::new(Code::API_STRICT_ERROR, message))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Reads from the primary are linearizable, so they satisfy every supported level. Reads from a secondary return

@@ -45,7 +45,6 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
             "appendOplogNote",
             "replSetAbortPrimaryCatchUp",
             "replSetFreeze",
-            "replSetInitiate",
             "replSetMaintenance",
             "replSetReconfig",
             "replSetResizeOplog",
@@ -57,7 +56,8 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
     ("start a node with --join", &["addShard", "addshard"]),
     ("use `psdb node remove`", &["removeShard", "removeshard"]),
     ("use moveChunk", &["abortMoveCollection", "moveCollection", "movePrimary", "moveRange"]),
-    ("use split", &["autoSplitVector", "splitChunk"]),
+    ("use split", &["splitChunk"]),
+    ("use splitVector", &["autoSplitVector"]),
     ("use mergeChunks", &["mergeAllChunksOnShard"]),
     (
         "use reshardCollection",
@@ -82,7 +82,7 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
     ("use balancerStart and balancerStop", &["configureCollectionBalancing", "setAllowMigrations"]),
     ("shards of any size can be moved", &["clearJumboFlag"]),
     ("moves leave no orphaned documents", &["cleanupOrphaned"]),
-    ("use psdbStatus", &["getDatabaseVersion", "splitVector"]),
+    ("use psdbStatus", &["getDatabaseVersion"]),
 ];
 
 /// The alternative to an unsupported command of MongoDB.

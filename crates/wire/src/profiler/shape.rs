@@ -8,7 +8,10 @@ use std::fmt::Write;
 use document::{DocRef, Value};
 use protocol::message::Request;
 
-use crate::summary::{HIDDEN, is_secret};
+use crate::summary::is_secret;
+
+/// Fields that every command has, and that are no part of its shape.
+const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
 
 /// The longest shape, in bytes.
 const BYTES_MAX: usize = 1024;

@@ -488,6 +488,15 @@ impl ClusterBackend for Recorder {
         })
     }
 
+    fn members(&self) -> router::Members {
+        let (own, term) = (router::FIRST_NODE, base::Term(1));
+        router::Members { own, nodes: Vec::new(), leader: Some(own), term, source: (base::LogIndex(0), None) }
+    }
+
+    fn members_changed<'a>(&'a self, _: &'a router::Members) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+
     fn settings(&self) -> Arc<Settings> {
         self.settings.lock().clone()
     }

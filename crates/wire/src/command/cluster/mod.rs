@@ -28,6 +28,7 @@ pub(super) mod psdb_scrub;
 pub(super) mod psdb_status;
 pub(super) mod repl_set_get_config;
 pub(super) mod repl_set_get_status;
+pub(super) mod repl_set_initiate;
 pub(super) mod reshard_collection;
 pub(super) mod set_default_rw_concern;
 pub(super) mod set_feature_compatibility_version;

@@ -3,8 +3,8 @@
 //! The leader of the catalog is shown as PRIMARY. Each shard has its own primary, which `psdbStatus` shows.
 
 use access::action;
-use base::Result;
 use base::id::CATALOG_SHARD;
+use base::{Result, Timestamp};
 use bson::{Bson, Document, doc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -12,6 +12,7 @@ use protocol::reply::Reply;
 
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, ignored};
+use crate::replica_set::ReplicaSet;
 
 const FIELDS: &[Field] =
     &[ignored("initialSync", Accepts::BoolOrNumber, "there is no initial sync; the catalog places replicas")];
@@ -34,22 +35,39 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let status = call.state.backend.cluster_status().await;
         let own = status.get_i64("answeredBy").unwrap_or_default();
         let nodes = status.get_array("nodes").map(Vec::as_slice).unwrap_or_default();
-        let members: Vec<Document> =
+        let mut members: Vec<Document> =
             nodes.iter().filter_map(Bson::as_document).map(|node| member(node, own)).collect();
+        let set = call.state.topology().set;
+        if let Some(set) = &set {
+            members.iter_mut().for_each(|member| complete(member, set, call.state.backend.operation_time()));
+        }
         let state = |member: &Document| member.get_i32("state").unwrap_or(DOWN);
         let mine = members.iter().find(|member| member.contains_key("self")).map_or(DOWN, state);
         let voters = i32::try_from(members.len()).unwrap_or(i32::MAX);
-        let document = doc! {
-            "set": status.get_str("cluster").unwrap_or_default(),
+        let mut document = doc! {
+            "set": set.as_ref().map_or(status.get_str("cluster").unwrap_or_default(), |set| &set.name),
             "date": bson::DateTime::from_millis(call.state.clock.wall_ms()),
             "myState": mine,
             "majorityVoteCount": voters / 2 + 1,
             "votingMembersCount": voters,
             "members": members.into_iter().map(Bson::Document).collect::<Vec<_>>(),
         };
+        document.extend(set.iter().map(|set| ("term".to_owned(), Bson::Int64(set.term()))));
         Ok(Reply::from_document(&document).ok())
     }
     .boxed()
+}
+
+/// Gives a member the address that `hello` names, and the times from which monitors compute its lag. A node that is up reads
+/// current data.
+fn complete(member: &mut Document, set: &ReplicaSet, now: Timestamp) {
+    if let Some(host) = member.get_i64("_id").ok().and_then(|id| set.host(id)) {
+        member.insert("name", host);
+    }
+    if member.get_i32("state").is_ok_and(|state| state != DOWN) {
+        member.insert("optime", set.operation_time(now));
+        member.insert("optimeDate", bson::DateTime::from_millis(now.millis()));
+    }
 }
 
 fn member(node: &Document, own: i64) -> Document {

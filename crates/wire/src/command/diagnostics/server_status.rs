@@ -31,6 +31,11 @@ fn run(call: &Call<'_>) -> Result<Reply> {
     if call.body().get(CHANGE_STREAMS).is_some_and(|value| is_truthy(&value)) {
         document.insert(CHANGE_STREAMS, call.state.backend.change_metrics().describe_with_streams());
     }
+    if let Some(set) = call.state.topology().set {
+        let mut section = set.describe(call.state.backend.operation_time());
+        section.insert("isWritablePrimary", set.is_primary());
+        document.insert("repl", section);
+    }
     select_sections(call, &mut document);
     Ok(Reply::from_document(&document).ok())
 }

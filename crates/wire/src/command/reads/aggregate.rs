@@ -230,6 +230,10 @@ fn check_is_stable(stage: &Bson) -> Result<()> {
                 unstable.into_iter().find(|name| options.is_some_and(|options| options.contains_key(name)));
             given.map_or(Ok(()), |option| Err(not_stable(&format!("$changeStream.{option}"))))
         }
+        "$lookup" | "$unionWith" => {
+            let inner = options.and_then(|options| options.get_array("pipeline").ok());
+            inner.into_iter().flatten().try_for_each(check_is_stable)
+        }
         "$facet" => {
             let facets = options.into_iter().flat_map(bson::Document::values);
             facets.filter_map(Bson::as_array).flatten().try_for_each(check_is_stable)

@@ -25,7 +25,6 @@ const FIELDS: &[Field] = &[
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
-    api_v1: true,
     reads_snapshots: true,
     latency: LatencyKind::Read,
     needs: Needs::Collection(action("find")),

@@ -9,3 +9,4 @@ pub(super) mod get_more;
 pub(super) mod kill_cursors;
 pub(super) mod plan_cache;
 pub(super) mod query_settings;
+pub(super) mod split_vector;

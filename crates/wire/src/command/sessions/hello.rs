@@ -1,7 +1,8 @@
 //! `hello` and its legacy names: describes the server, negotiates compression, and optionally waits for a topology
 //! change.
 //!
-//! Every node describes itself as a router (`mongos`), so drivers distribute their commands over all nodes.
+//! Every node describes itself as a router (`mongos`), so drivers distribute their commands over all nodes. With
+//! `--replica-set`, it describes itself as a member of one (`crate::replica_set`).
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::authentication::handshake;
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field, ignored};
 use crate::metrics::LatencyKind;
+use crate::replica_set::Topology;
 use crate::state::stop_requested;
 use crate::version::WIRE_VERSION_MAX;
 
@@ -32,7 +34,11 @@ const FIELDS: &[Field] = &[
     field("client", Accepts::Object),
     field("compression", Accepts::Array),
     ignored("forShell", Accepts::Any, "informational"),
-    ignored("hangUpOnStepDown", Accepts::BoolOrNumber, "a router never steps down"),
+    ignored(
+        "hangUpOnStepDown",
+        Accepts::BoolOrNumber,
+        "a node that is not the primary any more still executes all commands",
+    ),
     field("helloOk", Accepts::BoolOrNumber),
     ignored("hostInfo", Accepts::Any, "informational"),
     ignored("internalClient", Accepts::Any, "only for communication between MongoDB servers"),
@@ -57,29 +63,33 @@ pub(crate) const SPEC: Spec = Spec {
 fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         note_client(call);
-        let await_ms = await_time_ms(call)?;
-        if let Some(await_ms) = await_ms {
-            wait_for_change(call, await_ms).await;
-        }
+        let awaited = awaited(call)?;
+        let topology = match awaited {
+            Some((counter, await_ms)) => wait_for_change(call, counter, await_ms).await,
+            None => call.state.topology(),
+        };
         if call.state.is_stopping() {
             let message = "The server is in quiesce mode and will shut down";
             return Err(Error::new(Code::SHUTDOWN_IN_PROGRESS, message));
         }
         let sign_in = handshake::reply(call).await?;
-        let mut reply = describe(call, &sign_in);
-        reply.streams = await_ms.is_some() && call.exhaust_allowed;
+        let mut reply = describe(call, &topology, &sign_in);
+        reply.streams = awaited.is_some() && call.exhaust_allowed;
+        *call.client.streamed_topology.lock() = reply.streams.then_some(topology.counter);
         Ok(reply)
     }
     .boxed()
 }
 
-/// How long to wait for a topology change. `None` if the client does not know the current topology yet.
-fn await_time_ms(call: &Call<'_>) -> Result<Option<u64>> {
+/// The counter of the topology that the client knows, and how long to wait for another. `None` if it knows none of this process.
+fn awaited(call: &Call<'_>) -> Result<Option<(i64, u64)>> {
     let await_ms = call.fields.non_negative("maxAwaitTimeMS")?;
     let known = call.fields.value("topologyVersion").and_then(|value| value.as_document());
     match (known, await_ms) {
         (None, None) => Ok(None),
-        (Some(known), Some(await_ms)) => Ok(is_current(call, known)?.then_some(await_ms.min(AWAIT_MS_MAX))),
+        (Some(known), Some(await_ms)) => {
+            Ok(known_counter(call, known)?.map(|counter| (counter, await_ms.min(AWAIT_MS_MAX))))
+        }
         (Some(_), None) => {
             let message = "A request with a 'topologyVersion' must include 'maxAwaitTimeMS'";
             Err(Error::new(Code(31_368), message))
@@ -91,35 +101,57 @@ fn await_time_ms(call: &Call<'_>) -> Result<Option<u64>> {
     }
 }
 
-fn is_current(call: &Call<'_>, known: DocRef<'_>) -> Result<bool> {
+fn known_counter(call: &Call<'_>, known: DocRef<'_>) -> Result<Option<i64>> {
     match (known.get("processId"), known.get("counter")) {
         (Some(Value::ObjectId(process)), Some(Value::Int64(counter))) => {
-            Ok(process == call.state.process_id.bytes() && counter == 0)
+            let counter = call.client.streamed_topology.lock().unwrap_or(counter);
+            Ok((process == call.state.process_id.bytes()).then_some(counter))
         }
         _ => Err(Error::type_mismatch("topologyVersion needs an ObjectId 'processId' and a long 'counter'")),
     }
 }
 
-async fn wait_for_change(call: &Call<'_>, await_ms: u64) {
-    let mut stopping = call.state.stopping();
+async fn wait_for_change(call: &Call<'_>, known: i64, await_ms: u64) -> Topology {
+    let (state, mut stopping) = (call.state, call.state.stopping());
+    let changed = async {
+        loop {
+            let members = state.backend.members();
+            if state.topology().counter != known {
+                return;
+            }
+            state.backend.members_changed(&members).await;
+        }
+    };
     tokio::select! {
+        () = changed => {}
         () = tokio::time::sleep(Duration::from_millis(await_ms)) => {}
         () = stop_requested(&mut stopping) => {}
     }
+    state.topology()
 }
 
-fn describe(call: &Call<'_>, sign_in: &bson::Document) -> Reply {
+fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> Reply {
     let limit = |bytes: usize| i32::try_from(bytes).expect("limits fit 32 bits");
     let legacy = call.target.name != b"hello";
     let mut reply = Reply::new();
     if call.fields.bool("helloOk") == Some(true) {
         reply.bool("helloOk", true);
     }
-    reply.bool(if legacy { "ismaster" } else { "isWritablePrimary" }, true);
-    reply.str("msg", "isdbgrid");
+    reply.bool(
+        if legacy { "ismaster" } else { "isWritablePrimary" },
+        topology.set.as_ref().is_none_or(|set| set.is_primary()),
+    );
+    match &topology.set {
+        Some(set) => {
+            reply.fields(&set.describe(call.state.backend.operation_time()));
+            // The command line stays with the node that it was given, also while there is no primary.
+            reply.bool("psdbRouter", true);
+        }
+        None => reply.str("msg", "isdbgrid"),
+    }
     reply.begin_document("topologyVersion");
     reply.value("processId", &bson::Bson::ObjectId(call.state.process_id));
-    reply.i64("counter", 0);
+    reply.i64("counter", topology.counter);
     reply.end();
     reply.i32("maxBsonObjectSize", limit(DOCUMENT_BYTES_MAX));
     reply.i32("maxMessageSizeBytes", limit(MESSAGE_BYTES_MAX));

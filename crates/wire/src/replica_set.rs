@@ -1,0 +1,144 @@
+//! The cluster as a replica set, for drivers that are configured for one (`docs/decisions/050-replica-set.md`).
+//!
+//! A node that was started with a name for the set has it as a label in the catalog, so all nodes know it. The primary is the node of
+//! the catalog's leader, and the election is its term. Every node still executes every command.
+//!
+//! Always holds: the counter of the topology rises whenever what `hello` says of the set changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::{NodeId, Result, Term, Timestamp};
+use bson::oid::ObjectId;
+use bson::{Bson, DateTime, Document, doc};
+use catalog::{NodeFacts, SettingChange};
+use parking_lot::Mutex;
+use router::Members;
+
+/// The label of a node with the name of the set.
+pub const REPLICA_SET_LABEL: &str = "psdbReplicaSet";
+
+/// The setting with the address that `replSetInitiate` has given the only node.
+const INITIATED_SETTING: &str = "replicaSet:member";
+
+/// What this node says of itself. The catalog has it only some time after the start.
+#[derive(Clone, Debug)]
+pub struct OwnNode {
+    /// Its addresses and labels.
+    pub facts: NodeFacts,
+    /// Whether the operator has chosen the address for clients, so that `replSetInitiate` cannot.
+    pub has_chosen_address: bool,
+}
+
+/// The cluster as a replica set.
+#[derive(Debug, PartialEq)]
+pub(crate) struct ReplicaSet {
+    pub(crate) name: String,
+    /// The address for clients of each node. This node is among them.
+    pub(crate) hosts: BTreeMap<NodeId, String>,
+    pub(crate) own: NodeId,
+    primary: Option<NodeId>,
+    term: Term,
+    /// The labels of this node, by which read preferences select it.
+    tags: Document,
+}
+
+impl ReplicaSet {
+    /// `None` if no node was started with a name for the set.
+    pub(crate) fn of(own: &OwnNode, members: &Members, settings: &catalog::Settings) -> Option<ReplicaSet> {
+        let mut nodes: BTreeMap<NodeId, &NodeFacts> =
+            members.nodes.iter().map(|node| (node.id, &node.facts)).collect();
+        nodes.insert(members.own, &own.facts);
+        // If they disagree, all nodes must still say the same.
+        let name = nodes.values().find_map(|facts| facts.labels.get(REPLICA_SET_LABEL))?.clone();
+        let mut hosts: BTreeMap<NodeId, String> =
+            nodes.iter().map(|(id, facts)| (*id, facts.listen.clone())).collect();
+        if let Some(Bson::String(initiated)) = settings.get(INITIATED_SETTING)
+            && hosts.len() == 1
+            && !own.has_chosen_address
+        {
+            hosts.insert(members.own, initiated.clone());
+        }
+        let labels = own.facts.labels.iter().filter(|(label, _)| *label != REPLICA_SET_LABEL);
+        let tags = labels.map(|(label, value)| (label.clone(), Bson::from(value.as_str()))).collect();
+        Some(ReplicaSet { name, hosts, own: members.own, primary: members.leader, term: members.term, tags })
+    }
+
+    /// The change by which the only node gets this address.
+    pub(crate) fn initiate(host: &str) -> Result<SettingChange> {
+        SettingChange::set(INITIATED_SETTING, host)
+    }
+
+    /// Whether this node is the primary.
+    pub(crate) fn is_primary(&self) -> bool {
+        self.primary == Some(self.own)
+    }
+
+    /// The address of the node with this number in `psdbStatus`.
+    pub(crate) fn host(&self, node: i64) -> Option<&str> {
+        self.hosts.get(&NodeId(node.try_into().ok()?)).map(String::as_str)
+    }
+
+    /// The term as BSON has it.
+    pub(crate) fn term(&self) -> i64 {
+        self.term.0.cast_signed()
+    }
+
+    /// The fields of `hello` that describe the set, except for whether this node is the primary. Every node reads current data,
+    /// so its last write is `now`.
+    pub(crate) fn describe(&self, now: Timestamp) -> Document {
+        let mut set = doc! {
+            "hosts": Vec::from_iter(self.hosts.values().cloned()),
+            "setName": &self.name,
+            // Drivers take the hosts from the primary whether or not it rises.
+            "setVersion": 1,
+            "secondary": !self.is_primary(),
+        };
+        for (field, node) in [("primary", self.primary), ("me", Some(self.own))] {
+            if let Some(host) = node.and_then(|node| self.hosts.get(&node)) {
+                set.insert(field, host);
+            }
+        }
+        if !self.tags.is_empty() {
+            set.insert("tags", self.tags.clone());
+        }
+        if self.is_primary() {
+            let [a, b, c, d, e, f, g, h] = self.term.0.to_be_bytes();
+            set.insert("electionId", ObjectId::from_bytes([0x7f, 0xff, 0xff, 0xff, a, b, c, d, e, f, g, h]));
+        }
+        let (time, date) = (self.operation_time(now), DateTime::from_millis(now.millis()));
+        let last = doc! { "opTime": &time, "lastWriteDate": date, "majorityOpTime": &time, "majorityWriteDate": date };
+        set.insert("lastWrite", last);
+        set
+    }
+
+    /// A time as MongoDB shows a place in its oplog.
+    pub(crate) fn operation_time(&self, time: Timestamp) -> Document {
+        doc! { "ts": bson::Timestamp { time: time.seconds, increment: time.counter }, "t": self.term() }
+    }
+}
+
+/// What `hello` says of the cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Topology {
+    /// The counter in `topologyVersion`.
+    pub(crate) counter: i64,
+    /// `None` if every node is shown as a router.
+    pub(crate) set: Option<Arc<ReplicaSet>>,
+}
+
+/// The latest [`Topology`].
+#[derive(Debug, Default)]
+pub(crate) struct Topologies(Mutex<Topology>);
+
+impl Topologies {
+    /// The topology with the set that `current` returns. It is called under a lock, so a later counter never has an older set.
+    pub(crate) fn update(&self, current: impl FnOnce() -> Option<ReplicaSet>) -> Topology {
+        let mut latest = self.0.lock();
+        let set = current();
+        if latest.set.as_deref() != set.as_ref() {
+            *latest = Topology { counter: latest.counter + 1, set: set.map(Arc::new) };
+        }
+        latest.clone()
+    }
+}

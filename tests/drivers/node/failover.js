@@ -1,0 +1,24 @@
+// The worker of tests/replica_set/test_failover.py for the Node.js driver.
+import { MongoClient } from 'mongodb';
+
+const [uri, language] = process.argv.slice(2);
+let hasEnded = false;
+process.stdin.on('end', () => { hasEnded = true; }).resume();
+
+async function work(name) {
+  // Of the connections that one killed server closes, the driver retries only on the first, also with MongoDB: see
+  // docs/APPLICATIONS.md. So each client has one operation at a time, and no monitor that waits.
+  const client = await MongoClient.connect(uri, { serverMonitoringMode: 'poll' });
+  const add = (collection, session) => client.db('failover').collection(collection).updateOne({ _id: name }, { $inc: { n: 1 } }, { session });
+  while (!hasEnded) {
+    await add('single');
+    await client.withSession(session => session.withTransaction(async () => {
+      await add('left', session);
+      await add('right', session);
+    }));
+    console.log(name);
+  }
+  await client.close();
+}
+
+await Promise.all([0, 1, 2, 3].map(number => work(`${language} ${number}`)));

@@ -1,0 +1,62 @@
+// The worker of tests/replica_set/test_failover.py for the Go driver.
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	"go.mongodb.org/mongo-driver/bson"
+	"go.mongodb.org/mongo-driver/mongo"
+	"go.mongodb.org/mongo-driver/mongo/options"
+)
+
+func round(client *mongo.Client, name string) error {
+	add := func(ctx context.Context, collection string) error {
+		_, err := client.Database("failover").Collection(collection).UpdateByID(ctx, name, bson.M{"$inc": bson.M{"n": 1}})
+		return err
+	}
+	if err := add(context.Background(), "single"); err != nil {
+		return err
+	}
+	return client.UseSession(context.Background(), func(session mongo.SessionContext) error {
+		_, err := session.WithTransaction(session, func(ctx mongo.SessionContext) (any, error) {
+			if err := add(ctx, "left"); err != nil {
+				return nil, err
+			}
+			return nil, add(ctx, "right")
+		})
+		return err
+	})
+}
+
+func main() {
+	client, err := mongo.Connect(context.Background(), options.Client().ApplyURI(os.Args[1]))
+	if err != nil {
+		log.Fatal(err)
+	}
+	var hasEnded atomic.Bool
+	var clients sync.WaitGroup
+	for number := range 4 {
+		name := fmt.Sprint(os.Args[2], " ", number)
+		clients.Add(1)
+		go func() {
+			defer clients.Done()
+			for !hasEnded.Load() {
+				if err := round(client, name); err != nil {
+					log.Fatal(err)
+				}
+				fmt.Println(name)
+			}
+		}()
+	}
+	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
+		log.Fatal(err)
+	}
+	hasEnded.Store(true)
+	clients.Wait()
+}
