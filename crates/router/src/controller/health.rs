@@ -94,6 +94,30 @@ struct SeenNode<'c> {
     silence: Option<Duration>,
 }
 
+/// What a node has of the collections, or what one copy of all shards has.
+#[derive(Clone, Copy, Default)]
+struct Holdings {
+    replicas: i64,
+    primaries: i64,
+    bytes: u64,
+    /// Whether no leader has reported the size of some shard.
+    is_incomplete: bool,
+}
+
+impl Holdings {
+    /// Adds a replica of the shard with this primary.
+    fn add(&mut self, primary: Option<&PrimaryReport>) {
+        self.replicas += 1;
+        self.bytes = self.bytes.saturating_add(primary.map_or(0, |primary| primary.bytes));
+        self.is_incomplete |= primary.is_none();
+    }
+
+    /// The size of the documents, if it is known.
+    fn data_bytes(&self) -> Option<i64> {
+        (!self.is_incomplete).then(|| number(self.bytes))
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GroupState {
     Ok,
@@ -265,14 +289,23 @@ impl<'c> Picture<'c> {
         }
     }
 
+    /// The node of a shard's primary. A leader that has lost its majority may not have noticed yet, and serves nothing.
+    fn serving_node(&self, shard: &ShardPlacement) -> Option<NodeId> {
+        let (node, _) = self.primaries.get(&shard.shard)?;
+        (self.state(shard.shard, &shard.replicas).0 != GroupState::NoQuorum).then_some(*node)
+    }
+
     fn describe(&self, with_shards: bool) -> Document {
-        let mut held: BTreeMap<NodeId, (i64, i64)> = BTreeMap::new();
+        let (mut held, mut all) = (BTreeMap::<NodeId, Holdings>::new(), Holdings::default());
         for shard in self.catalog.active().flat_map(|record| &record.shard_map.shards) {
-            shard.members().for_each(|replica| held.entry(replica.node).or_default().0 += 1);
-            if let Some((node, _)) = self.primaries.get(&shard.shard) {
-                held.entry(*node).or_default().1 += 1;
+            let primary = self.primary(shard.shard);
+            all.add(primary);
+            shard.members().for_each(|replica| held.entry(replica.node).or_default().add(primary));
+            if let Some(node) = self.serving_node(shard) {
+                held.entry(node).or_default().primaries += 1;
             }
         }
+        let catalog_state = self.state(CATALOG_SHARD, &self.catalog.cluster().catalog).0;
         let node = |seen: &SeenNode<'_>| {
             self.describe_node(seen, held.get(&seen.record.id).copied().unwrap_or_default())
         };
@@ -285,6 +318,8 @@ impl<'c> Picture<'c> {
             "now": self.ago(Duration::ZERO),
             "replicationFactor": i64::from(cluster.replication_factor),
             "balancer": cluster.balancer.enabled,
+            "hasMajority": catalog_state != GroupState::NoQuorum,
+            "dataBytes": all.data_bytes(),
             "nodes": Vec::from_iter(self.nodes.iter().map(node)),
             "silent": Vec::from_iter(self.nodes.iter().filter_map(silent)),
         };
@@ -295,18 +330,21 @@ impl<'c> Picture<'c> {
         described
     }
 
-    fn describe_node(&self, seen: &SeenNode<'_>, (replicas, primaries): (i64, i64)) -> Document {
+    fn describe_node(&self, seen: &SeenNode<'_>, held: Holdings) -> Document {
         let NodeRecord { facts, state, dead, .. } = seen.record;
         let mut described = doc! {
             "name": &facts.name,
             "listen": &facts.listen,
+            "peer": &facts.peer,
+            "labels": Document::from_iter(facts.labels.iter().map(|(name, value)| (name.clone(), Bson::from(value)))),
             "zone": facts.labels.get(ZONE_LABEL),
             "up": seen.report.is_ok(),
             "draining": *state == NodeState::Draining,
             "dead": *dead,
             "storage": facts.storage,
-            "replicas": replicas,
-            "primaries": primaries,
+            "replicas": held.replicas,
+            "primaries": held.primaries,
+            "dataBytes": held.data_bytes(),
         };
         described.extend(match &seen.report {
             Ok(report) => report.process.clone(),
@@ -324,7 +362,7 @@ impl<'c> Picture<'c> {
                 "shard": number(shard.shard.get()),
                 "first": number_of_hash(shard.hashes.first),
                 "nodes": Vec::from_iter(shard.members().filter_map(|replica| position(replica.node))),
-                "primary": primary.and_then(|(node, _)| position(*node)),
+                "primary": self.serving_node(shard).and_then(position),
                 "copies": copies as i32,
                 "state": match state {
                     GroupState::Ok => "ok",

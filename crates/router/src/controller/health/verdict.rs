@@ -4,11 +4,13 @@
 //! cannot use some of the data, and a warning if the cluster has less redundancy than it should.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::NodeId;
 use base::id::CATALOG_SHARD;
 use bson::{Bson, Document, doc};
+use catalog::CollectionRecord;
 
 use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
 use crate::command::BackupStatus;
@@ -294,10 +296,21 @@ fn late_backup(backups: &[BackupStatus]) -> Option<Problem> {
 
 /// The shards in this state, if there are any.
 fn affected(picture: &Picture<'_>, wanted: GroupState) -> Option<Affected> {
+    // Only readers of old events need the archive, and it is created in the background. So it is named only if it has no
+    // majority while all collections have theirs.
+    affected_among(picture, wanted, &mut picture.catalog.active()).or_else(|| {
+        let archive = picture.catalog.archive().filter(|_| wanted == GroupState::NoQuorum);
+        affected_among(picture, wanted, &mut archive.into_iter())
+    })
+}
+
+fn affected_among(
+    picture: &Picture<'_>,
+    wanted: GroupState,
+    records: &mut dyn Iterator<Item = &Arc<CollectionRecord>>,
+) -> Option<Affected> {
     let mut affected = Affected { fewest_copies: usize::MAX, ..Affected::default() };
-    // Only readers of old events need the archive, and it is created in the background.
-    let archive = picture.catalog.archive().filter(|_| wanted == GroupState::NoQuorum);
-    for record in picture.catalog.active().chain(archive) {
+    for record in records {
         let before = affected.shards;
         for shard in &record.shard_map.shards {
             let (state, copies) = picture.state(shard.shard, &shard.replicas);
