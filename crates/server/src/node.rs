@@ -8,6 +8,7 @@ mod first_node;
 mod foundation;
 mod parts;
 pub(crate) mod rebuild;
+mod recorder;
 mod serving;
 
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use self::foundation::Foundation;
+use self::recorder::Recorder;
 use crate::admin::Admin;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
@@ -46,6 +48,7 @@ pub struct Server {
     founding: Arc<Founding>,
     serving: JoinHandle<()>,
     watching: JoinHandle<storage::Fault>,
+    recorder: Recorder,
     /// Tasks that are stopped with the node.
     background: Vec<JoinHandle<()>>,
     /// Stops the service for other nodes when it is dropped.
@@ -174,6 +177,7 @@ impl Server {
                 let _ = task.await;
             }
             let _ = self.watching.await;
+            self.recorder.stop().await;
             stopped?;
             self.raft_log.record()?;
             info!("stopped");

@@ -54,6 +54,11 @@ async fn the_verdict_follows_the_loss_of_nodes_and_replies_name_them() {
     let shard = parts(parts(&health, "collections")[0], "shards")[0];
     assert_eq!((text(&health, "level"), text(shard, "state")), ("warning", "degraded"));
 
+    assert_eq!(
+        (health.get_bool("hasMajority").ok(), health.get_i64("dataBytes").ok()),
+        (Some(true), Some(22))
+    );
+
     elm.stop().await.expect("stops");
     let is_advised = |problem: &&Document| text(problem, "advice").starts_with("Bring back elm and oak,");
     let health = await_reply(&ash, doc! { "psdbHealth": 1 }, &|health| {
@@ -61,7 +66,13 @@ async fn the_verdict_follows_the_loss_of_nodes_and_replies_name_them() {
     })
     .await;
     assert_eq!(text(&health, "summary"), "1 shard of test.c is unavailable: too few copies are reachable");
-    assert_eq!(text(&health, "level"), "critical");
+    assert_eq!((text(&health, "level"), health.get_bool("hasMajority").ok()), ("critical", Some(false)));
+    for node in parts(&health, "nodes") {
+        assert!(
+            node.get_i64("primaries").ok() == Some(0) && text(node, "peer").starts_with("127.0.0.1:"),
+            "{node}"
+        );
+    }
     let advice =
         Vec::from_iter(parts(&health, "problems").iter().map(|problem| text(problem, "advice"))).join(" ");
     assert!(advice.contains("gone for good, stop the remaining nodes and run `psdb recover"), "{advice}");
@@ -119,6 +130,43 @@ async fn one_node_shows_and_ends_the_operations_of_another() {
     assert_eq!(text(&reply(&mut client).await, "codeName"), "Interrupted");
     elm.stop().await.expect("stops");
     ash.stop().await.expect("stops");
+}
+
+/// The times at which the nodes have measured their data, as soon as there is one.
+async fn measured_times(server: &Server) -> Vec<Bson> {
+    let times = |reply: &Document| {
+        let column = |name| reply.get_array(name).into_iter().flatten();
+        let points = column("time").zip(column("storedBytes"));
+        Vec::from_iter(points.filter(|(_, bytes)| bytes.as_f64() > Some(0.0)).map(|(time, _)| time.clone()))
+    };
+    times(&await_reply(server, doc! { "psdbMetrics": 1 }, &|reply| !times(reply).is_empty()).await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_outlive_a_restart_and_a_damaged_file_loses_nothing_else() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let node = start(directory.path(), "ash", None).await;
+    run(&node, "test", "{insert: 'c', documents: [{}]}").await;
+    measured_times(&node).await;
+    node.stop().await.expect("stops");
+    let is_before = |times: Vec<Bson>, moment: bson::DateTime| {
+        times.iter().any(|time| time.as_datetime().is_some_and(|time| *time <= moment))
+    };
+
+    // A rate takes two samples, so the next process has no point of its own until then.
+    let stopped = bson::DateTime::now().saturating_add_duration(wire::SAMPLE_INTERVAL);
+    let node = start(directory.path(), "ash", None).await;
+    assert!(is_before(measured_times(&node).await, stopped));
+    node.stop().await.expect("stops");
+
+    let file = directory.path().join("ash/metrics");
+    let mut bytes = std::fs::read(&file).expect("saved");
+    *bytes.last_mut().expect("not empty") ^= 1;
+    std::fs::write(&file, bytes).expect("written");
+    let node = start(directory.path(), "ash", None).await;
+    assert!(!is_before(measured_times(&node).await, stopped));
+    assert_eq!(run(&node, "test", "{count: 'c'}").await.get_i32("n").ok(), Some(1));
+    node.stop().await.expect("stops");
 }
 
 #[tokio::test(flavor = "multi_thread")]

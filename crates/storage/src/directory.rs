@@ -6,6 +6,7 @@
 mod credentials;
 mod identity;
 mod mailbox;
+mod metrics;
 mod replacement;
 mod saved;
 mod set_aside;

@@ -6,7 +6,7 @@
 //! and one in memory that can lose its unsynced tail, tear writes and fail fsyncs on demand.
 //!
 //! Invariant: every error from this crate is a [`Fault`]. A node that gets one rebuilds what is damaged from other copies, or
-//! stops. Only [`TemporaryFiles`] return other errors, because no data is lost with them.
+//! stops. Only [`TemporaryFiles`] and the saved metrics return other errors, because no data is lost with them.
 
 // What the crates above use: faults, and the interfaces of the store and of the Raft log.
 pub mod fault;

@@ -59,7 +59,7 @@ mod password_reset;
 mod service;
 
 pub use facts::{Facts, LogEntry, Machine};
-pub use history::SAMPLE_INTERVAL;
+pub use history::{DiskSpace, SAMPLE_INTERVAL};
 pub use listener::serve;
 pub use password_reset::PasswordReset;
 pub use replica_set::{OwnNode, REPLICA_SET_LABEL};

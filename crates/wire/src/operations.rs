@@ -66,8 +66,7 @@ impl ClientOperations for WireState {
             ClientRequest::ListSlowQueries => return self.profiler.slow_queries.list(self.clock.monotonic()),
             ClientRequest::ListHistory { age_ms, step_ms, points } => {
                 let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
-                let bytes = self.history.points(self.clock.monotonic(), age, step, *points);
-                return vec![doc! { "points": Binary { subtype: BinarySubtype::Generic, bytes } }];
+                return vec![self.history.answer(self.clock.monotonic(), age, step, *points)];
             }
             ClientRequest::ListLog { level, limit, after } => {
                 let after_us = after.iter().find(|(of, _)| *of == node).map_or(0, |(_, time_us)| *time_us);

@@ -1,4 +1,4 @@
-//! What `server` calls on a [`WireState`] and needs the table of commands: creating it, and sampling its metrics.
+//! What `server` calls on a [`WireState`] and needs the table of commands: creating it, and recording its metrics.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use router::Backend;
 
 use crate::command::TABLE;
 use crate::facts::Facts;
+use crate::history::DiskSpace;
 use crate::metrics::LatencyKind;
 use crate::state::{Settings, WireState};
 
@@ -23,7 +24,7 @@ impl WireState {
     }
 
     /// Adds the current metrics to the history. Only commands that read or write documents count.
-    pub fn sample_metrics(&self) {
+    pub fn sample_metrics(&self, space: DiskSpace) {
         let (reads, writes) = (self.metrics.durations.read.read(), self.metrics.durations.write.read());
         let commands = TABLE.iter().zip(&self.metrics.commands);
         let of_documents =
@@ -34,6 +35,17 @@ impl WireState {
         let buckets = reads.buckets.iter().zip(writes.buckets).map(|(read, written)| read + written);
         let mut values =
             [memory, disk_used, disk_total, reads.count(), writes.count(), errors].into_iter().chain(buckets);
-        self.history.add(self.clock.monotonic(), std::array::from_fn(|_| values.next().unwrap_or(0) as f64));
+        let values = std::array::from_fn(|_| values.next().unwrap_or(0) as f64);
+        self.history.add(self.clock.monotonic(), values, space);
+    }
+
+    /// The history of the metrics, for [`WireState::restore_metrics`] after a restart.
+    pub fn encode_metrics(&self) -> Vec<u8> {
+        self.history.encode(self.clock.monotonic(), self.clock.wall_ms())
+    }
+
+    /// Begins the history with that of an earlier process. Call it before the first sample. Returns whether the format is known.
+    pub fn restore_metrics(&self, saved: &[u8]) -> bool {
+        self.history.restore(self.clock.monotonic(), self.clock.wall_ms(), saved).is_some()
     }
 }

@@ -68,13 +68,6 @@ pub(super) async fn follow_settings(state: Arc<wire::WireState>) {
     }
 }
 
-pub(super) async fn sample_metrics(state: Arc<wire::WireState>) {
-    loop {
-        state.sample_metrics();
-        tokio::time::sleep(wire::SAMPLE_INTERVAL).await;
-    }
-}
-
 async fn sweep_cursors(router: Arc<Router>) {
     loop {
         tokio::time::sleep(CURSOR_SWEEP_INTERVAL).await;

@@ -11,8 +11,9 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use super::Server;
-use super::background::{follow_settings, sample_metrics};
+use super::background::follow_settings;
 use super::foundation::Foundation;
+use super::recorder::Recorder;
 use crate::admin::{Admin, Running};
 use crate::disk::FreeBytes;
 use crate::engines::{Engines, write_port_file};
@@ -63,7 +64,6 @@ impl Foundation {
         let clients: Weak<wire::WireState> = Arc::downgrade(&state);
         router.set_client_operations(clients);
         background.push(tokio::spawn(follow_settings(state.clone())));
-        background.push(tokio::spawn(sample_metrics(state.clone())));
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
         background.push(tokio::spawn(resets));
         let reserve = self.settings.disk_reserve_bytes;
@@ -91,6 +91,7 @@ impl Foundation {
             address: self.address,
             peer_address: self.peer_address,
             admin: self.admin,
+            recorder: Recorder::start(state.clone(), self.directory.clone()),
             watching: tokio::spawn(disk::watch(self.directory, reserve, router, free_bytes)),
             serving: tokio::spawn(wire::serve(state.clone(), self.clients)),
             state,

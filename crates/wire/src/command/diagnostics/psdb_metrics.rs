@@ -13,7 +13,7 @@ use router::ClientRequest;
 
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
-use crate::history::{KEPT, POINTS_MAX, Point, SAMPLE_INTERVAL, SERIES, add_points, quantile_ms};
+use crate::history::{KEPT, POINTS_MAX, Point, SAMPLE_INTERVAL, SERIES, add_answer, quantile_ms};
 use crate::metrics::LatencyKind;
 use crate::monitor;
 
@@ -51,7 +51,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         let survey = call.state.backend.survey(call.fields.str("node"), request).await?;
         let mut points = vec![None; times.len()];
         for answer in survey.answers.iter().flat_map(|answer| &answer.documents) {
-            add_points(&mut points, answer.get_binary_generic("points").map_or(&[], Vec::as_slice));
+            add_answer(&mut points, answer);
         }
         let mut fields =
             doc! { "stepSeconds": step_s as i32, "time": Vec::from_iter(times.into_iter().rev()) };
@@ -67,8 +67,10 @@ fn add_columns(fields: &mut Document, points: &[Option<Point>]) {
         fields.insert(name, Vec::from_iter(points.iter().rev().map(|point| value(point.as_ref()?))));
     };
     for (position, name) in SERIES.into_iter().enumerate() {
-        add(name, &|point| point.get(position).copied());
+        add(name, &|point| point.values.get(position).copied());
     }
-    add("p50Ms", &|point| quantile_ms(point, 0.5));
-    add("p99Ms", &|point| quantile_ms(point, 0.99));
+    add("storedBytes", &|point| Some(point.space?.stored_bytes as f64));
+    add("diskFreeBytes", &|point| Some(point.space?.free_bytes as f64));
+    add("p50Ms", &|point| quantile_ms(&point.values, 0.5));
+    add("p99Ms", &|point| quantile_ms(&point.values, 0.99));
 }
