@@ -26,13 +26,13 @@ async function send(method, path, body, signal) {
   throw new Error(isJson ? JSON.parse(text).errmsg : `The node answered with HTTP status ${response.status}.`);
 }
 
-/** Runs a command, and returns its reply as a BSON value. A failure throws an error with the server's `codeName`. */
+/** Runs a command, and returns its reply as a BSON value. The error of a failure has `codeName` and `reply`. */
 export async function run(db, command, signal) {
   const reply = decode(await send("POST", "command", encode({ db, command }), signal));
   const failure = toPlain(reply.get("ok")) ? (reply.get("writeErrors")?.[0] ?? reply.get("writeConcernError")) : reply;
   if (!failure) return reply;
   const written = toPlain(reply.get("n")) ? ` (documents written: ${toPlain(reply.get("n"))})` : "";
-  throw Object.assign(new Error(failure.get("errmsg") + written), { codeName: failure.get("codeName") });
+  throw Object.assign(new Error(failure.get("errmsg") + written), { codeName: failure.get("codeName"), reply });
 }
 
 /** Runs a command on the database `admin`, and returns its reply as ordinary JavaScript. */

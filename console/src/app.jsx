@@ -5,6 +5,7 @@ import { useEffect, useErrorBoundary } from "preact/hooks";
 import { admin, readSession, sessionEvents, signOut } from "./api.js";
 import { time } from "./format.js";
 import { useEvent, useLoad, usePoll } from "./hooks.js";
+import { Majority } from "./majority.js";
 import { Privileges, useMay } from "./privileges.js";
 import { link, useRoute } from "./route.js";
 import { clearHistory } from "./shell/history.js";
@@ -12,6 +13,7 @@ import { LateFailure } from "./ui/dialog.jsx";
 import { Badge, Empty, Failure, Loaded } from "./ui/parts.jsx";
 import { ThemeButton } from "./ui/theme.jsx";
 import { Cluster } from "./views/cluster/cluster.jsx";
+import { consoleAddress } from "./views/cluster/node.jsx";
 import { Log } from "./views/log.jsx";
 import { Operations } from "./views/operations.jsx";
 import { Overview } from "./views/overview.jsx";
@@ -45,14 +47,6 @@ function Top({ children }) {
       <ThemeButton />
     </header>
   );
-}
-
-const isLoopback = (address) => /^(127\.|localhost|\[::1\])/.test(address);
-
-/** The address of a node's console, if this browser may be able to reach it. */
-function consoleAddress({ admin, listen }) {
-  const address = admin?.replace(/^(0\.0\.0\.0|\[::\])/, listen.replace(/:\d+$/, ""));
-  return isLoopback(address) && !isLoopback(location.host) ? undefined : address;
 }
 
 /** Keeps the addresses of nodes that no longer answer: it may be the page's own node that is cut off. */
@@ -104,7 +98,7 @@ function Console({ user, onSignOut }) {
     document.title = [level !== "ok" && LEVELS[level], view.title, health?.cluster, "PSDB"].filter(Boolean).join(" · ");
   });
   return (
-    <>
+    <Majority.Provider value={health?.hasMajority !== false}>
       <Top>
         <nav aria-label="Views">
           {allowed.map(({ name, title }) => (
@@ -129,7 +123,7 @@ function Console({ user, onSignOut }) {
           )}
         </Guarded>
       </main>
-    </>
+    </Majority.Provider>
   );
 }
 

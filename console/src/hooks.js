@@ -6,7 +6,13 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 const RETRY_MS = 2000;
 const POLL_TIMEOUT_MS = 10_000;
 
-/** Calls `load(signal)` whenever `inputs` change. Returns `{data, error, reload}`. */
+/**
+ * Calls `load(signal)` whenever `inputs` change.
+ * @template T
+ * @param {(signal: AbortSignal) => Promise<T>} load
+ * @param {unknown[]} inputs
+ * @returns {{data?: T, error?: Error, reload: () => void}}
+ */
 export function useLoad(load, inputs) {
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
@@ -43,6 +49,10 @@ async function poll(load, signal, report) {
 /**
  * Calls `load(signal, previous)` again and again, with the pause that its result has in `refreshMs`. It starts without
  * `previous` when `inputs` change. Returns `{data, error}`: the last data stays after an error and while `paused`.
+ * @template T
+ * @param {(signal: AbortSignal, previous?: T) => Promise<T>} load
+ * @param {unknown[]} inputs
+ * @returns {{data?: T, error?: Error}}
  */
 export function usePoll(load, inputs, paused = false) {
   const [state, setState] = useState({});
@@ -54,7 +64,10 @@ export function usePoll(load, inputs, paused = false) {
   return state;
 }
 
-/** For work that the user starts. Returns `{start, cancel, busy, error}`; `start(work)` calls `work(signal)`. */
+/**
+ * For work that the user starts.
+ * @returns {{start: (work: (signal: AbortSignal) => unknown) => void, cancel: () => void, busy?: boolean, error?: Error}}
+ */
 export function useTask() {
   const [state, setState] = useState({});
   const running = useRef();

@@ -1,8 +1,7 @@
 // The console in Chromium, against three nodes with TLS and users. The tests share the cluster and one page, and run in
 // order. They wait for what the page shows, never for a time. After each one, no page may have had an uncaught error,
-// violated its Content-Security-Policy, or asked another host for anything.
+// violated its Content-Security-Policy, or asked another host for anything. Those of `changes.test.js` come first.
 
-import axe from "axe-core";
 import { CspEvaluator } from "csp_evaluator/dist/evaluator.js";
 import { CspParser } from "csp_evaluator/dist/parser.js";
 import assert from "node:assert/strict";
@@ -11,11 +10,11 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { get } from "node:https";
 import { text } from "node:stream/consumers";
-import { after, test } from "node:test";
+import "./changes.test.js";
+import { browser, cities, cluster, complaints, HEALTHY, HOSTILE, stage } from "./fixture.js";
 import {
   button,
   ENDLESS,
-  launch,
   openPage,
   panel,
   pathOf,
@@ -28,72 +27,10 @@ import {
 } from "./harness.js";
 import { LARGE_CLUSTER } from "./large-cluster.js";
 
-const HEALTHY = "3 nodes, every shard has 3 up-to-date copies";
 const CITIES = "data?db=geo&collection=cities";
-const HOSTILE = "<img src=x onerror=alert(1)>'&#?";
-const ALL_TYPES = `{_id: 1, note: "before", "10": 1, "2": {b: 1, "0": 2}, small: NumberLong(1), large: NumberLong("9007199254740993"),
-  doubles: [1.0, -0.0, 0.1, 1e300, NaN, -Infinity], decimal: NumberDecimal("1.50"), dates: [ISODate("1815-12-10"), ISODate(9007199254740993)],
-  others: [ObjectId(), UUID(), BinData(128, "aGk="), /a.b/i, Timestamp(4294967295, 1), MinKey(), MaxKey(), Code("f", {a: 1}), null, "$note"]}`;
 
-const [cluster, browser] = await Promise.all([startCluster(3, "require"), launch()]);
-after(() => Promise.all([browser.close(), cluster.stop()]));
-const cities = readFileSync(pathOf("data/cities.jsonl"), "utf8").split("\n", 1200);
-const inserts = [0, 200, 400, 600, 800, 1000].map((start) => `insert cities [${cities.slice(start, start + 200)}]`);
-await cluster.psdb("balancer", "stop");
-await cluster.shell("geo", ...inserts, `insert types ${ALL_TYPES}`);
-await cluster.shell(
-  "admin",
-  'db.runCommand({createUser: "reader", pwd: "secret", roles: [{role: "read", db: "geo"}]})',
-  'db.runCommand({createUser: "monitor", pwd: "secret", roles: ["clusterMonitor"]})',
-);
-
-const complaints = [];
-const page = await openPage(browser, cluster.urls[0], complaints);
-const [dialog, result, verdict] = [page.getByRole("dialog"), panel(page, "Result"), panel(page, "Is my data safe?")];
-
-function scenario(name, steps) {
-  test(name, async (context) => {
-    try {
-      await steps(context);
-    } catch (error) {
-      console.error(
-        `"${name}" failed with this on the page:\n${(await page.innerText("body")).slice(0, 3000)}`,
-        complaints,
-      );
-      throw error;
-    }
-    assert.deepEqual(complaints.splice(0), []);
-  });
-}
-
-/** Runs axe-core in both themes, of which the second can only differ in its colours, and tries a phone's width. */
-async function checkAccessibility() {
-  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
-  for (const [colorScheme, runOnly] of [["light"], ["dark", ["color-contrast", "link-in-text-block"]]]) {
-    await page.emulateMedia({ colorScheme });
-    await page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme);
-    const violations = await page.evaluate(async (options) => (await window.axe.run(options)).violations, {
-      runOnly,
-      resultTypes: ["violations"],
-      preload: false,
-    });
-    assert.deepEqual(
-      violations.map(({ id, nodes: [first] }) => `${id}: ${first.html} ${first.failureSummary}`),
-      [],
-    );
-  }
-  const desktop = page.viewportSize();
-  await page.setViewportSize({ width: 375, height: 700 });
-  const width = await page.evaluate(() => document.documentElement.scrollWidth);
-  await page.setViewportSize(desktop);
-  assert.equal(width, 375);
-}
-
-/** Presses the dialog's main button, and waits until that has succeeded. */
-async function confirm(verb) {
-  await button(dialog, verb).last().click();
-  await dialog.waitFor({ state: "detached" });
-}
+const { page, dialog, scenario, checkAccessibility, confirm } = stage;
+const [result, verdict] = [panel(page, "Result"), panel(page, "Is my data safe?")];
 
 scenario("the program serves the current files, with a valid certificate and security headers", async () => {
   for (const file of ["", "app.js", "app.css", "icon.svg"]) {
@@ -329,8 +266,10 @@ scenario("users get only what their roles allow, on any node", async () => {
   await visit(other, CITIES);
   await sees(other, "First 100 documents");
   assert.deepEqual(await other.getByLabel("Views").getByRole("link").allInnerTexts(), ["Data"]);
-  assert.equal(await button(other, "Edit").count(), 0);
+  assert.equal(await other.getByRole("button", { name: /^(Edit|Delete|Insert|Import|Drop|New)/ }).count(), 0);
+  await button(other, "Export").waitFor();
   await query(other, "db.cities.drop()");
+  await button(other, "Yes, run it").click();
   await sees(other.getByRole("alert"), /not authorized/i);
   await button(other, "Sign out").click();
   await signIn(other, { user: "monitor", password: "secret" });
@@ -431,13 +370,20 @@ scenario("nodes die and come back", async () => {
   await button(page, "Sign out").click();
   await signIn(page, cluster);
   await sees(verdict, /n2.*Since \d/);
+  assert.equal(await verdict.locator(".problem:not(:has(strong))").count(), 0);
   await checkAccessibility();
   await visit(page, "cluster");
   await sees(panel(page, "Zone b"), "No answer since");
   await sees(panel(page, "Shards"), "unavailable");
+  assert.match(await panel(page, "Zone a").innerText(), /, 0 primaries/);
+  assert.equal(await page.getByRole("button", { name: /^(Drain|Reshard|Move or split|Start|Stop)$/ }).count(), 0);
   await visit(page, "log");
   await sees(page, "which did not answer");
-  await visit(page, "data");
+  await visit(page, CITIES);
+  await sees(page, "may lack the latest writes");
+  await page.getByRole("link", { name: /^types/ }).waitFor();
+  await sees(result, "First 100 documents");
+  assert.equal(await page.getByRole("button", { name: /^(Edit|Delete|Insert|Import|Drop|New)/ }).count(), 0);
   await query(page, "db.version()");
   await sees(result, "Done");
   await visit(page, "overview");

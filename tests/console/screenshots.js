@@ -20,6 +20,10 @@ await button(page, "Map").click();
 await take("data");
 
 await page.emulateMedia({ colorScheme: "light" });
+await query(page, "db.dropDatabase()");
+await sees(page, "1 collection with");
+await take("question");
+await page.keyboard.press("Escape");
 await cluster.shell(
   "geo",
   "db.runCommand({profile: 0, slowms: 1})",
@@ -40,6 +44,10 @@ await visit(page, "overview");
 await sleep(60_000);
 await sees(page, "every shard has");
 await take("overview");
+await visit(page, "cluster?node=n2");
+await sees(page, "Data on disk");
+await take("node");
+await visit(page, "overview");
 await cluster.call("kill", 6);
 await sleep(10_000);
 await take("node-down");

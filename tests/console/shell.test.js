@@ -8,6 +8,7 @@ import { print, printLines } from "../../console/src/bson/print.js";
 import { decode, encode } from "../../console/src/bson/value.js";
 import { commandLine } from "../../console/src/format.js";
 import { parseValue } from "../../console/src/shell/literal.js";
+import { lossesOf } from "../../console/src/shell/losses.js";
 import { COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS } from "../../console/src/shell/methods.js";
 import { parseStatement } from "../../console/src/shell/statement.js";
 
@@ -36,6 +37,54 @@ test("statements become commands", () => {
     ["db.a.explain().count()", '{explain: {count: "a"}, verbosity: "queryPlanner"}'],
   ]) {
     assert.equal(print(parseStatement(statement).command), command);
+  }
+});
+
+test("a filter or a pipeline alone runs on the open collection", () => {
+  for (const [statement, command] of [
+    ['// x\n{country: "IS"};', '{find: "a.b", filter: {country: "IS"}}'],
+    ["{} sort {n: -1} limit 2", '{find: "a.b", filter: {}, sort: {n: -1}, limit: 2}'],
+    ['[{$count: "n"}]', '{aggregate: "a.b", pipeline: [{$count: "n"}], cursor: {}}'],
+  ]) {
+    assert.equal(print(parseStatement(statement, "a.b").command), command);
+  }
+  assert.throws(() => parseStatement("{}"), /Open a collection/);
+});
+
+test("every way to destroy something is a loss, and nothing else is", () => {
+  const bulk = (operation) =>
+    `db.adminCommand({bulkWrite: 1, ops: [${operation}], nsInfo: [{ns: "x.y"}, {ns: "e.b.c"}]})`;
+  for (const [statement, expected] of [
+    ["db.getSiblingDB('e').dropDatabase()", "database e"],
+    ["db.runCommand('dropDatabase')", "database d"],
+    ["drop a", "collection d a"],
+    ["db.runCommand({drop: 'a'})", "collection d a"],
+    ["db.a.deleteMany({_id: {$exists: true}})", "documents d a"],
+    ["db.a.remove({})", "documents d a"],
+    ["delete a {} multi", "documents d a"],
+    ["db.runCommand({delete: 'a', deletes: [{q: {}, limit: 1}, {q: {}, limit: 0.0}]})", "documents d a"],
+    [bulk("{delete: 1, filter: {}, multi: true}"), "documents e b.c"],
+    [bulk("{update: 1, filter: {}, updateMods: {$unset: {n: 1}}, multi: true}"), "values e b.c"],
+    ["db.a.updateMany({}, {$unset: {n: 1}})", "values d a"],
+    ["db.a.aggregate([{$out: 'b'}])", "replaced d b"],
+    ["db.a.aggregate([{$out: {db: 'e', coll: 'b'}}])", "replaced e b"],
+    ["db.adminCommand({renameCollection: 'd.a', to: 'e.b', dropTarget: true})", "replaced e b"],
+    ["db.runCommand({convertToCapped: 'a', size: 1})", "oldest d a"],
+    ["db.runCommand({collMod: 'a', index: {name: 't_1', expireAfterSeconds: 1}})", "oldest d a"],
+    ["db.a.createIndex({t: 1}, {expireAfterSeconds: 0})", "oldest d a"],
+    ["db.runCommand({deleteIndexes: 'a', index: '*'})", "indexes d a"],
+    ["db.runCommand({dropAllUsersFromDatabase: 1})", "access d"],
+    ["db.a.deleteOne({})", ""],
+    [bulk("{delete: 1, filter: {}}"), ""],
+    ["db.a.updateMany({n: 1}, {$set: {n: 2}})", ""],
+    ["db.a.explain().deleteMany({})", ""],
+    ["db.a.find({drop: 'a'})", ""],
+    ["db.runCommand({delete: 'a', deletes: [null, 1]})", ""],
+    ["db.runCommand({})", ""],
+  ]) {
+    const { db = "d", command } = parseStatement(statement);
+    const found = lossesOf(db, command).map(({ kind, db, collection = "" }) => `${kind} ${db} ${collection}`.trim());
+    assert.equal(found.join(), expected, statement);
   }
 });
 

@@ -69,6 +69,9 @@ export const printLines = (value) => write(value, SHELL, "");
 /** A value in Extended JSON, which is relaxed where that keeps the type. */
 export const printJson = (value) => write(value, JSON_SYNTAX, "");
 
+/** The same on one line. */
+export const printJsonLine = (value) => write(value, JSON_SYNTAX);
+
 /** The start of a value's text, for places with little room. */
 export function preview(value, length = 120) {
   const text = print(value) ?? "";

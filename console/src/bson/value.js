@@ -74,8 +74,17 @@ function withMaps(value) {
   return new Map(names.map((name) => [name.slice(1), withMaps(value[name])]));
 }
 
+/** A part of a command that is sent as the JSON text which it is. */
+export class RawJson {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+}
+
 /** The Extended JSON of a value. */
 export function encode(value) {
+  if (value instanceof RawJson) return value.text;
   if (value === null || typeof value !== "object") return JSON.stringify(value);
   if (Array.isArray(value)) return `[${value.map(encode)}]`;
   return `{${fieldsOf(value).map(([name, field]) => `${JSON.stringify(name)}:${encode(field)}`)}}`;

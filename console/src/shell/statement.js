@@ -56,8 +56,19 @@ function fromWords([word = "help", ...rest]) {
   return word === "use" ? { use: rest[0] } : WORDS.get(word)(...rest);
 }
 
-/** The request of a statement. */
-export function parseStatement(text) {
+/** A filter alone is a `find` on the open collection, and an array of stages an `aggregate`. */
+function fromValue(parts, collection) {
+  if (!collection) throw new Error("Open a collection to run a filter on it, or name one: db.users.find({...}).");
+  return WORDS.get(Array.isArray(parts[0]) ? "aggregate" : "find")(collection, ...parts);
+}
+
+/**
+ * The request of a statement.
+ * @param {string} text
+ * @param {string} [collection] the one that is open
+ */
+export function parseStatement(text, collection) {
   const start = text.replace(/^(\s|\/\/.*|\/\*[^]*?\*\/)+/, "");
+  if (/^[{[]/.test(start)) return fromValue(splitWords(text), collection);
   return /^db\b/.test(start) ? fromMethods(stepsOf(parseExpression(text))) : fromWords(splitWords(text));
 }

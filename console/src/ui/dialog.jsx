@@ -2,6 +2,7 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useEvent, useTask } from "../hooks.js";
+import { useMajority } from "../majority.js";
 import { Copyable, Failure } from "./parts.jsx";
 
 /** A modal dialog. The browser keeps the focus in it, and returns the focus when it closes. */
@@ -12,8 +13,10 @@ export function Dialog({ title, onClose, children }) {
     dialog.showModal();
     return () => dialog.close();
   }, []);
+  // The event also comes from a field in it, if the user chooses no file.
+  const cancel = ({ target }) => target === element.current && onClose();
   return (
-    <dialog ref={element} aria-label={title} onCancel={onClose}>
+    <dialog ref={element} aria-label={title} onCancel={cancel}>
       <div class="stack">
         <div class="row">
           <h2 class="grow">{title}</h2>
@@ -25,12 +28,25 @@ export function Dialog({ title, onClose, children }) {
   );
 }
 
-/** The content of a dialog that calls `perform()`. Users who are not `allowed` to can still copy the command. */
-export function Action({ about, command, verb, allowed, perform, onDone, children }) {
+/**
+ * The content of a dialog that calls `perform()`. Users who are not `allowed` to can still copy the command.
+ * @param {object} props
+ * @param {import("preact").ComponentChildren} props.about
+ * @param {string} props.command
+ * @param {string} props.verb
+ * @param {boolean} props.allowed
+ * @param {boolean} [props.destroys] whether data is lost
+ * @param {boolean} [props.isLocal] whether it also works without a majority of the nodes
+ * @param {() => Promise<unknown>} props.perform
+ * @param {() => void} props.onDone
+ * @param {import("preact").ComponentChildren} [props.children]
+ */
+export function Action({ about, command, verb, allowed, destroys, isLocal, perform, onDone, children }) {
   const task = useTask();
+  const isPossible = useMajority() || isLocal;
   function submit(event) {
     event.preventDefault();
-    if (!allowed || task.busy) return;
+    if (!allowed || !isPossible || task.busy) return;
     task.start(async (signal) => {
       await perform().catch((error) => {
         if (signal.aborted) dispatchEvent(new CustomEvent("latefailure", { detail: `${command}: ${error.message}` }));
@@ -49,9 +65,10 @@ export function Action({ about, command, verb, allowed, perform, onDone, childre
         <span class="muted" role="status">
           {task.busy && "Working. It continues if you close this."}
           {!allowed && "Your roles do not allow this."}
+          {allowed && !isPossible && "This needs a majority of the nodes."}
         </span>
-        {allowed && (
-          <button class="primary" disabled={task.busy}>
+        {allowed && isPossible && (
+          <button class={destroys ? "primary destroys" : "primary"} disabled={task.busy}>
             {verb}
           </button>
         )}

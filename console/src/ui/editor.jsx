@@ -7,10 +7,32 @@ import { javascriptLanguage } from "@codemirror/lang-javascript";
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from "@codemirror/language";
 import { EditorView, keymap } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { complete } from "../shell/complete.js";
 
+/**
+ * Text that is typed over a selection replaces it here. If the browser did that, it would join the lines with inline
+ * styles, which the Content-Security-Policy forbids.
+ */
+const REPLACE_SELECTION = EditorView.domEventHandlers({
+  beforeinput({ inputType, data }, view) {
+    const { from, to, empty } = view.state.selection.main;
+    if (empty || inputType !== "insertText" || !data) return false;
+    const insert = () =>
+      view.state.update(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+    // A bracket encloses the selection instead.
+    const isHandled = view.state.facet(EditorView.inputHandler).some((handle) => handle(view, from, to, data, insert));
+    if (!isHandled) view.dispatch(insert());
+    return true;
+  },
+  compositionstart(_event, view) {
+    const { from, to } = view.state.selection.main;
+    if (view.state.doc.lineAt(from).to < to) view.dispatch(view.state.replaceSelection(""));
+  },
+});
+
 const BASICS = [
+  REPLACE_SELECTION,
   javascriptLanguage.configure({ top: "SingleExpression" }),
   history(),
   closeBrackets(),
@@ -36,14 +58,18 @@ const BASICS = [
   }),
 ];
 
-/** Edits the text `value`. Ctrl+Enter calls `onSubmit(text)`. `names` are the collections and fields to complete. */
+/**
+ * Edits the text `value`, at first at the position `cursor`. Ctrl+Enter calls `onSubmit(text)`, or else submits the form
+ * around the editor. `names` are the collections and fields to complete.
+ */
 export function Editor(props) {
   const [host, view, latest] = [useRef(), useRef(), useRef()];
   latest.current = props;
   useLayoutEffect(() => {
     const root = host.current.attachShadow({ mode: "open" });
     function submit({ state }) {
-      latest.current.onSubmit(state.doc.toString());
+      if (latest.current.onSubmit) latest.current.onSubmit(state.doc.toString());
+      else host.current.closest("form").requestSubmit();
       return true;
     }
     const extensions = [
@@ -60,9 +86,18 @@ export function Editor(props) {
         ({ docChanged, state }) => docChanged && latest.current.onChange(state.doc.toString()),
       ),
     ];
-    view.current = new EditorView({ root, parent: root, doc: props.value, extensions });
-    if (props.focused) view.current.focus();
+    view.current = new EditorView({
+      root,
+      parent: root,
+      doc: props.value,
+      selection: { anchor: props.cursor ?? 0 },
+      extensions,
+    });
     return () => view.current.destroy();
+  }, []);
+  // A dialog around the editor takes the focus when it opens, which is after the editor is made.
+  useEffect(() => {
+    if (props.focused) view.current.focus();
   }, []);
   useLayoutEffect(() => {
     const { doc } = view.current.state;

@@ -1,9 +1,14 @@
 // The small components from which all views are made.
 
-import { useId, useRef, useState } from "preact/hooks";
+import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { byName, count, number } from "../format.js";
 
-/** A box with a heading, and `tools` beside it. */
+/** @import { ComponentChildren } from "preact" */
+
+/**
+ * A box with a heading, and `tools` beside it.
+ * @param {{title: string, tools?: ComponentChildren, children?: ComponentChildren}} props
+ */
 export function Panel({ title, tools, children }) {
   return (
     <section class="panel stack" aria-label={title}>
@@ -30,7 +35,10 @@ export const Failure = ({ error }) =>
     </p>
   );
 
-/** Shows the outcome of `useLoad` or `usePoll`. Its child is a function of the data. */
+/**
+ * Shows the outcome of `useLoad` or `usePoll`. Its child is a function of the data.
+ * @param {{from: {data?: any, error?: Error}, children: (data: any) => ComponentChildren}} props
+ */
 export function Loaded({ from: { data, error }, children }) {
   const silent = data?.silent?.map(({ node }) => node).sort() ?? [];
   return (
@@ -94,6 +102,30 @@ export const Search = ({ label, value, onChange }) => (
   />
 );
 
+/**
+ * A field of a form, with its label.
+ * @param {{label: string, value: string, onChange: (value: string) => void, example?: string, required?: boolean, focused?: boolean}} props
+ */
+export function TextField({ label, value, onChange, example, required, focused }) {
+  const input = useRef();
+  useEffect(() => {
+    if (focused) input.current.focus();
+  }, []);
+  return (
+    <label class="grow">
+      {label}
+      <input
+        ref={input}
+        {...{ value, required }}
+        placeholder={example}
+        spellcheck={false}
+        autocapitalize="off"
+        onInput={(event) => onChange(event.target.value)}
+      />
+    </label>
+  );
+}
+
 /** Holds a live list still, so that it can be read. */
 export const Pause = ({ paused, onChange }) => (
   <button onClick={() => onChange(!paused)}>{paused ? "Resume" : "Pause"}</button>
@@ -150,6 +182,7 @@ export function Paged({ items, size = 25, children }) {
 /**
  * A table with pages. A column is `{title, cell(row), kind}`; the kinds are "number", "text" (which wraps) and
  * "actions". A live table with buttons needs `rowKey`, so that the focus stays with its row.
+ * @param {{label: string, columns: any[], rows: any[], rowKey?: (row: any) => unknown, size?: number, empty?: string}} props
  */
 export function Table({ label, columns, rows, rowKey, size, empty }) {
   if (!rows.length) return <Empty>{empty}</Empty>;

@@ -40,9 +40,9 @@ async function loadEntries(level, node, signal, previous) {
 }
 
 /** The view "Log". */
-export function Log({ health }) {
+export function Log({ health, parameters }) {
   const [level, setLevel] = useState("All");
-  const [node, setNode] = useState();
+  const [node, setNode] = useState(parameters.node);
   const [search, setSearch] = useState("");
   const [paused, setPaused] = useState(false);
   const log = usePoll((signal, previous) => loadEntries(LEVELS[level], node, signal, previous), [level, node], paused);

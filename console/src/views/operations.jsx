@@ -45,6 +45,7 @@ function EndOperation({ operation, onClose }) {
         command={`db.adminCommand(${print(command)})`}
         verb="End operation"
         allowed
+        isLocal
         perform={() => admin(command)}
         onDone={onClose}
       >

@@ -47,7 +47,6 @@ export function ChangeStreams({ nodes }) {
         label="Change logs"
         columns={LOG_COLUMNS}
         rows={logs.toSorted(byName)}
-        rowKey={null}
         size={6}
         empty="No node reports a change log."
       />
@@ -55,7 +54,6 @@ export function ChangeStreams({ nodes }) {
         label="Streams"
         columns={STREAM_COLUMNS}
         rows={streams.toSorted((a, b) => b.lagMillis - a.lagMillis)}
-        rowKey={null}
         size={10}
         empty="No stream is open."
       />

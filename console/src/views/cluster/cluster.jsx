@@ -5,17 +5,17 @@ import { admin, splitNamespace } from "../../api.js";
 import { print } from "../../bson/print.js";
 import { bytes, number } from "../../format.js";
 import { useLoad } from "../../hooks.js";
+import { useMajority } from "../../majority.js";
 import { useMay } from "../../privileges.js";
 import { link } from "../../route.js";
-import { Badge, Copyable, Empty, hue, Loaded, NodeSelect, Panel, Select, Table } from "../../ui/parts.jsx";
+import { Badge, Copyable, Empty, Loaded, NodeSelect, Panel, Select, Table } from "../../ui/parts.jsx";
+import { Metrics } from "../metrics.jsx";
 import { BalancerDialog, NodeDialog, ReshardDialog, ShardDialog, TaskDialog } from "./actions.jsx";
-import { Legend, Picture, SHARD_LEVELS } from "./picture.jsx";
+import { NodeFacts } from "./node.jsx";
+import { isAvailable, Legend, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
 import { Tasks } from "./tasks.jsx";
 
 const URGENCY = { unavailable: 0, degraded: 1, ok: 2 };
-
-/** The colour of a collection. None is reddish, which would look like a fault. */
-const toneOf = (position) => hue([0, 2, 3, 4][position % 4]);
 
 /** All shards, with nodes instead of their indexes. `next` is the lowest hash of the following shard. */
 function shardsOf({ collections = [], nodes } = {}) {
@@ -43,7 +43,7 @@ function Collections({ collections, open }) {
       kind: "text",
       cell: (each) => (
         <>
-          <span class={`swatch ${toneOf(collections.indexOf(each))}`} />{" "}
+          <span class="swatch toned" style={toneOf(collections.indexOf(each))} />{" "}
           <a href={dataLink(...splitNamespace(each.name))}>{each.name}</a>
         </>
       ),
@@ -51,10 +51,13 @@ function Collections({ collections, open }) {
     { title: "Shard key", cell: ({ key }) => <code>{print(key)}</code> },
     { title: "Shards", kind: "number", cell: ({ shards }) => number(shards.length) },
     { title: "Size", kind: "number", cell: (each) => bytes(total(each, "bytes")) },
-    {
+    useMajority() && {
       title: "Actions",
       kind: "actions",
-      cell: (collection) => <button onClick={() => open(ReshardDialog, { collection })}>Reshard</button>,
+      cell: (collection) =>
+        collection.shards.every(isAvailable) && (
+          <button onClick={() => open(ReshardDialog, { collection })}>Reshard</button>
+        ),
     },
   ];
   return (
@@ -78,15 +81,18 @@ function Shards({ shards, onShard }) {
     { title: "Shard", cell: (shard) => shard.name },
     { title: "Collection", kind: "text", cell: (shard) => shard.collection },
     { title: "State", cell: ({ state }) => <Badge level={SHARD_LEVELS[state]}>{state}</Badge> },
-    { title: "Up to date", cell: ({ copies, nodes }) => `${copies} of ${nodes.length}` },
+    {
+      title: "Up to date",
+      cell: (shard) => (isAvailable(shard) ? `${shard.copies} of ${shard.nodes.length}` : "unknown"),
+    },
     { title: "Primary", cell: (shard) => shard.primary?.name ?? "none" },
     { title: "Secondaries", cell: (shard) => secondaries(shard).join(", ") },
     { title: "Documents", kind: "number", cell: (shard) => number(shard.documents) },
     { title: "Size", kind: "number", cell: (shard) => bytes(shard.bytes) },
-    {
+    onShard && {
       title: "Actions",
       kind: "actions",
-      cell: (shard) => <button onClick={() => onShard(shard)}>Move or split</button>,
+      cell: (shard) => isAvailable(shard) && <button onClick={() => onShard(shard)}>Move or split</button>,
     },
   ];
   const rows = shards.toSorted((a, b) => URGENCY[a.state] - URGENCY[b.state]);
@@ -135,14 +141,23 @@ function Balancer({ health: { balancer: enabled, summary, shardCount, tasks }, o
   );
 }
 
-/** The view "Cluster". */
+const StoppedBalancer = () => (
+  <Panel title="Balancer">
+    <Empty>It does nothing until a majority of the nodes is back.</Empty>
+  </Panel>
+);
+
+/** The view "Cluster". With a `node`, it is the page of that node. */
 export function Cluster({ health, parameters: { node = "", collection = "" } }) {
-  const may = useMay();
+  const [may, hasMajority] = [useMay(), useMajority()];
   const [dialog, setDialog] = useState();
   const all = useMemo(() => shardsOf(health), [health?.collections]);
   if (!health?.collections) return <Empty>Loading…</Empty>;
   const open = (Dialog, props) => setDialog(<Dialog {...props} onClose={() => setDialog()} />);
-  const onShard = (shard) => open(ShardDialog, { shard, nodes: health.nodes });
+  const onShard = hasMajority && ((shard) => open(ShardDialog, { shard, nodes: health.nodes }));
+  // A drain must move every replica of its node.
+  const isMovable = (member) => all.every((shard) => isAvailable(shard) || !shard.nodes.includes(member));
+  const single = health.nodes.find(({ name }) => name === node);
   const narrow =
     (name) =>
     (value = "") =>
@@ -155,8 +170,22 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
       {health.problems.length > 0 && (
         <p class={`notice ${health.level}`}>
           <strong>{health.summary}</strong> · <a href={link("overview")}>What to do</a>
+          {!hasMajority && (
+            <>
+              <br />
+              Nodes and shards cannot be changed until a majority of the nodes is back.
+            </>
+          )}
         </p>
       )}
+      {node && (
+        <div class="row">
+          <h2 class="title">Node {node}</h2>
+          <span class="grow">{single ? <NodeState node={single} /> : "is not in this cluster."}</span>
+          <a href={link("cluster")}>All nodes</a>
+        </div>
+      )}
+      {single && <NodeFacts node={single} />}
       <div class="row">
         <Legend />
         <Select
@@ -173,13 +202,20 @@ export function Cluster({ health, parameters: { node = "", collection = "" } }) 
         shards={shards}
         tasks={health.tasks}
         onShard={onShard}
+        mayChange={(member) => hasMajority && (member.draining || member.dead || isMovable(member))}
         onNode={(node) => open(NodeDialog, { node })}
       />
-      <Tasks tasks={health.tasks} onTask={onTask} />
-      <div class="columns">
-        <Collections collections={health.collections} open={open} />
-        {may("find", "config", "settings") && <Balancer health={health} open={open} />}
-      </div>
+      <Tasks tasks={health.tasks} onTask={hasMajority && onTask} />
+      {single?.up && may("serverStatus") && (
+        <Metrics key={node} node={node} isDisconnected={health.level === "unknown"} />
+      )}
+      {!node && (
+        <div class="columns">
+          <Collections collections={health.collections} open={open} />
+          {may("find", "config", "settings") &&
+            (hasMajority ? <Balancer health={health} open={open} /> : <StoppedBalancer />)}
+        </div>
+      )}
       <Shards shards={shards} onShard={onShard} />
       {dialog}
     </>

@@ -14,6 +14,15 @@ const CARDS_MAX = 12;
 /** The level of each state of a shard. */
 export const SHARD_LEVELS = { ok: "ok", degraded: "warning", unavailable: "critical" };
 
+/** Whether a shard has a primary. */
+export const isAvailable = (shard) => shard.state !== "unavailable";
+
+/**
+ * The style of an element of the class "toned", for the collection at a position. Steps of the golden ratio never repeat
+ * a hue, and keep neighbours far apart. No hue is reddish, which would look like a fault.
+ */
+export const toneOf = (position) => ({ "--angle": String(Math.round(60 + 285 * ((0.7 + 0.618034 * position) % 1))) });
+
 /** The state of a node in a word. */
 export function NodeState({ node }) {
   if (!node.up) return <Badge level="critical">{node.dead ? "dead" : "down"}</Badge>;
@@ -35,24 +44,25 @@ export const Legend = () => (
 function Tile({ shard, node, tasks, pointed, onPoint, onShard }) {
   const move = tasks.find((task) => task.shard === shard.shard && [task.from, task.to].includes(node.name));
   const leads = shard.primary === node;
-  const lost = !node.up || shard.state === "unavailable";
+  const lost = !node.up || !isAvailable(shard);
   const classes = [
     "tile",
-    lost ? "critical lost" : shard.tone,
+    lost ? "critical lost" : "toned",
     leads && "leads",
     move && "moving",
     pointed === shard.name && "pointed",
   ];
-  const label = `${shard.name} of ${shard.collection}, ${leads ? "primary" : "secondary"}, ${move?.title ?? shard.state}`;
+  const label = `${shard.name} of ${shard.collection}, ${leads ? "primary" : lost ? "replica" : "secondary"}, ${move?.title ?? shard.state}`;
   return (
     <button
       class={classes.filter(Boolean).join(" ")}
+      style={shard.tone}
       tabIndex={-1}
       title={label}
       aria-label={label}
       onPointerEnter={() => onPoint(shard.name)}
       onPointerLeave={() => onPoint()}
-      onClick={() => onShard(shard)}
+      onClick={() => onShard && isAvailable(shard) && onShard(shard)}
     >
       {move?.to === node.name && "→ "}
       {shard.name}
@@ -82,15 +92,17 @@ function NodeCard({ node, onNode, children }) {
   return (
     <article class={node.up ? "node" : "node critical"} aria-label={`Node ${node.name}`}>
       <div class="row">
-        <h3 title={node.listen}>
+        <h3>
           <a href={link("cluster", { node: node.name })}>{node.name}</a>
         </h3>
         <span class="grow">
           <NodeState node={node} />
         </span>
-        <button onClick={() => onNode(node)}>{nodeVerb(node)}</button>
+        {onNode && <button onClick={() => onNode(node)}>{nodeVerb(node)}</button>}
       </div>
       <p class="muted" title={node.reason}>
+        {[node.listen, node.version].filter(Boolean).join(" · ")}
+        <br />
         {node.storage
           ? `${count(node.replicas, "replica")}, ${count(node.primaries, "primary", "primaries")}`
           : "Router only"}
@@ -104,8 +116,8 @@ function NodeCard({ node, onNode, children }) {
   );
 }
 
-/** Draws the replicas that `shards` have on `nodes`. */
-export function Picture({ nodes, shards, tasks, onShard, onNode }) {
+/** Draws the replicas that `shards` have on `nodes`. The nodes that `mayChange` get a button. */
+export function Picture({ nodes, shards, tasks, mayChange, onShard, onNode }) {
   const [pointed, onPoint] = useState();
   const held = new Map(nodes.map((node) => [node, []]));
   for (const shard of shards) for (const node of shard.nodes) held.get(node)?.push(shard);
@@ -119,8 +131,13 @@ export function Picture({ nodes, shards, tasks, onShard, onNode }) {
   const replicas = (node) =>
     tiled ? (
       <div class="tiles">
-        {held.get(node).map((shard) => (
-          <Tile key={shard.name} {...{ shard, node, tasks, pointed, onPoint, onShard }} />
+        {[...Map.groupBy(held.get(node), (shard) => shard.collection)].map(([collection, members]) => (
+          <div key={collection}>
+            <small>{collection}</small>
+            {members.map((shard) => (
+              <Tile key={shard.name} {...{ shard, node, tasks, pointed, onPoint, onShard }} />
+            ))}
+          </div>
         ))}
       </div>
     ) : (
@@ -132,13 +149,13 @@ export function Picture({ nodes, shards, tasks, onShard, onNode }) {
         <section key={zone} class="zone" aria-label={zone}>
           <h2>
             {zone}{" "}
-            <span class="muted">
+            <span class="muted" hidden={nodes.length === 1}>
               {members.filter(({ up }) => up).length} of {members.length} up
             </span>
           </h2>
           <div class="nodes">
             {members.map((node) => (
-              <NodeCard key={node.name} node={node} onNode={onNode}>
+              <NodeCard key={node.name} node={node} onNode={mayChange(node) && onNode}>
                 {replicas(node)}
               </NodeCard>
             ))}

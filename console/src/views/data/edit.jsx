@@ -17,20 +17,34 @@ const CONTEXT_LINES = 3;
 const same = (a, b) => encode(a) === encode(b);
 const byId = (document) => ({ _id: { $eq: document.get("_id") } });
 
+const exactly = (document) => ({ ...byId(document), $expr: { $eq: ["$$ROOT", { $literal: document }] } });
+const withSameId = (db, collection, shown, signal) => readAll(db, { find: collection, filter: byId(shown) }, signal);
+
 /** Several documents can have one `_id` if it is not the shard key. */
-async function loadStored(db, collection, shown, signal) {
-  const found = await readAll(db, { find: collection, filter: byId(shown) }, signal);
+function storedAmong(found, shown) {
   if (!found.length) throw new Error("This document no longer exists.");
   const stored = found.length === 1 ? found[0] : found.find((each) => same(each, shown));
   if (!stored) throw new Error("Several documents have this _id. Find the document again, without a projection.");
   return stored;
 }
 
+const loadStored = async (db, collection, shown, signal) =>
+  storedAmong(await withSameId(db, collection, shown, signal), shown);
+
+/** The `stored` document of which `shown` is a copy or a part, and a `filter` that matches no other one. */
+export async function loadDeletion(db, collection, shown, signal) {
+  const found = await withSameId(db, collection, shown, signal);
+  const stored = storedAmong(found, shown);
+  if (found.length > 1) return { stored, filter: exactly(stored) };
+  // A document could be taken for an operator.
+  return { stored, filter: isDocument(stored.get("_id")) ? byId(stored) : { _id: stored.get("_id") } };
+}
+
 /** Returns whether the document was unchanged, and so was replaced. */
 async function replace(db, collection, stored, edited) {
   // The filter makes the check atomic, but takes 1 and 1.0 for equal. Reading first also notices such a change.
   if (!same(await loadStored(db, collection, stored), stored)) return false;
-  const q = { ...byId(stored), $expr: { $eq: ["$$ROOT", { $literal: stored }] } };
+  const q = exactly(stored);
   const reply = await run(db, { update: collection, updates: [{ q, u: edited, collation: { locale: "simple" } }] });
   return toNumber(reply.get("n")) === 1;
 }

@@ -167,7 +167,7 @@ export function Live({ db, collection }) {
   return (
     <Panel title="Changes" tools={tools}>
       <Failure error={error} />
-      <Table label="Events" columns={COLUMNS} rows={rows} rowKey={null} size={25} empty="Nothing has changed yet." />
+      <Table label="Events" columns={COLUMNS} rows={rows} size={25} empty="Nothing has changed yet." />
     </Panel>
   );
 }

@@ -4,8 +4,8 @@ import { useMemo, useState } from "preact/hooks";
 import { preview, print, printJson } from "../../bson/print.js";
 import { isDocument, typeOf } from "../../bson/value.js";
 import { count, duration } from "../../format.js";
-import { useMay } from "../../privileges.js";
 import { Choice, Copyable, Empty, Paged, Table } from "../../ui/parts.jsx";
+import { DeleteDialog } from "./changes.jsx";
 import { EditDialog } from "./edit.jsx";
 import { GroupChart, measuresOf } from "./group-chart.jsx";
 import { featuresOf, GeoMap } from "./map.jsx";
@@ -99,15 +99,16 @@ function Extent({ reply, documents, cursor, ms, onMore }) {
 
 /**
  * Shows a result of the query box, in the `preferred` format unless its statement suggests another one.
- * `onSaved(old, saved)` is called when the user has edited a document.
+ * `onSaved(old, saved)` is called when the user has edited a document, and `onDeleted(old, outcome)` after a deletion.
+ * `mayChange(action, db, collection)` says which of these are offered.
  */
-export function Results({ result, preferred, onPrefer, onMore, onSaved }) {
+export function Results({ result, preferred, onPrefer, onMore, onSaved, onDeleted, mayChange }) {
   const { db, command, documents } = result;
-  const may = useMay();
   const features = useMemo(() => featuresOf(documents), [documents]);
   const measures = useMemo(() => measuresOf(command, documents), [documents]);
   const [chosen, setFormat] = useState(result.format ?? (measures.length ? "Chart" : preferred));
   const [edited, setEdited] = useState();
+  const [deleted, setDeleted] = useState();
   const formats = {
     Tree,
     Table: Grid,
@@ -118,8 +119,17 @@ export function Results({ result, preferred, onPrefer, onMore, onSaved }) {
   const format = chosen in formats ? chosen : "Tree";
   const Format = formats[format];
   const collection = command.get("find");
-  const editButton = (document) => document.has("_id") && <button onClick={() => setEdited(document)}>Edit</button>;
-  const actions = typeof collection === "string" && may("update", db, collection) ? editButton : undefined;
+  const [mayEdit, mayDelete] = ["update", "remove"].map(
+    (action) => typeof collection === "string" && mayChange(action, db, collection),
+  );
+  const buttons = (document) =>
+    document.has("_id") && (
+      <span class="buttons">
+        {mayEdit && <button onClick={() => setEdited(document)}>Edit</button>}
+        {mayDelete && <button onClick={() => setDeleted(document)}>Delete</button>}
+      </span>
+    );
+  const actions = mayEdit || mayDelete ? buttons : undefined;
   const details = (document) => <Tree documents={[document]} actions={actions} />;
   return (
     <section class="panel stack" aria-label="Result">
@@ -147,6 +157,17 @@ export function Results({ result, preferred, onPrefer, onMore, onSaved }) {
           shown={edited}
           onSaved={(saved) => onSaved(edited, saved)}
           onClose={() => setEdited()}
+        />
+      )}
+      {deleted && (
+        <DeleteDialog
+          {...{ db, collection }}
+          shown={deleted}
+          onDone={(outcome) => {
+            onDeleted(deleted, outcome);
+            setDeleted();
+          }}
+          onClose={() => setDeleted()}
         />
       )}
     </section>

@@ -6,6 +6,7 @@ import { isDocument, typeOf } from "../../bson/value.js";
 import { count, number } from "../../format.js";
 import { useLoad } from "../../hooks.js";
 import { Bar, hue, Loaded, Panel, Table } from "../../ui/parts.jsx";
+import { FROM_ANY_COPY } from "./outage.jsx";
 
 const SAMPLE_SIZE = 200;
 /** `$sample` reads all of its input, so the input is limited. */
@@ -23,7 +24,9 @@ function collect(value, prefix, found) {
 
 /** The paths in the first few documents, for completion. This is much cheaper than a sample. */
 export async function loadPaths(db, collection, signal) {
-  const { documents } = batchOf(await run(db, { find: collection, limit: 50, singleBatch: true }, signal));
+  const { documents } = batchOf(
+    await run(db, { find: collection, limit: 50, singleBatch: true, ...FROM_ANY_COPY }, signal),
+  );
   return [...collect(documents, "", new Map()).keys()];
 }
 
@@ -31,7 +34,11 @@ export async function loadPaths(db, collection, signal) {
 async function loadShape(db, collection, signal) {
   const pipeline = [{ $limit: POPULATION_MAX }, { $sample: { size: SAMPLE_SIZE } }];
   const { documents, cursor } = batchOf(
-    await run(db, { aggregate: collection, pipeline, cursor: { batchSize: SAMPLE_SIZE + 1 } }, signal),
+    await run(
+      db,
+      { aggregate: collection, pipeline, cursor: { batchSize: SAMPLE_SIZE + 1 }, ...FROM_ANY_COPY },
+      signal,
+    ),
   );
   closeCursor(cursor);
   const byPath = Map.groupBy(

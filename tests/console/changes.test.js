@@ -1,0 +1,168 @@
+// Changing data with the console's buttons, its questions before a loss, and the page of a node. The scenarios work in
+// the database "shop", and the last one that needs it drops it. `browser.test.js` includes this file; it also runs alone.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { cluster, HEALTHY, HOSTILE, openStage } from "./fixture.js";
+import { button, panel, query, sees, signIn, visit, write } from "./harness.js";
+
+const ITEMS = "data?db=shop&collection=items";
+
+const { page, dialog, scenario, checkAccessibility, confirm } = await openStage();
+const [result, losses] = [panel(page, "Result"), page.getByRole("list", { name: "What will be lost" })];
+await signIn(page, cluster);
+await sees(page, HEALTHY);
+await cluster.shell("shop", 'insert items [{_id: 1, country: "IS"}, {_id: 2, country: "NO"}, {_id: 3, country: "NO"}]');
+
+const choose = (name, content) =>
+  dialog.getByLabel("File").setInputFiles({ name, mimeType: "text/plain", buffer: Buffer.from(content) });
+
+/** Exports the open collection, and returns the name and the text of the file. */
+async function exported(format) {
+  await button(page, "Export").click();
+  await button(dialog, format).click();
+  const [download] = await Promise.all([page.waitForEvent("download"), confirm("Export")]);
+  return [download.suggestedFilename(), readFileSync(await download.path(), "utf8")];
+}
+
+scenario("a filter alone is a find, and a statement that fails leaves no result", async () => {
+  await visit(page, ITEMS);
+  await query(page, '{country: "NO"}');
+  await sees(result, /^2 documents/);
+  assert.deepEqual(await exported("CSV"), ["items.csv", "_id,country\n2,NO\n3,NO\n"]);
+  await query(page, "{country: NO}");
+  await sees(page.getByRole("alert"), "NO is not a value");
+  assert.equal(await result.count(), 0);
+});
+
+scenario("typing over several lines violates no policy", async () => {
+  await visit(page, ITEMS);
+  const box = page.getByRole("textbox", { name: "Statement" });
+  const session = await page.context().newCDPSession(page);
+  const compose = async () => {
+    await session.send("Input.imeSetComposition", { text: "k", selectionStart: 1, selectionEnd: 1 });
+    await page.keyboard.insertText("か");
+  };
+  for (const [type, expected] of [
+    [() => page.keyboard.type("a"), "a"],
+    [() => page.keyboard.type("["), '[{n: 1,\nb: "x"}]'],
+    [compose, "か"],
+  ]) {
+    await write(page, "Statement", '{n: 1,\nb: "x"}');
+    await box.press("ControlOrMeta+a");
+    await type();
+    assert.equal((await box.locator(".cm-line").allInnerTexts()).join("\n"), expected);
+  }
+});
+
+scenario("buttons insert and delete a document, and create and drop an index", async () => {
+  await visit(page, ITEMS);
+  await query(page, "{_id: {$gt: 2}}");
+  await button(page, "Insert").click();
+  await write(page, "Document", "{_id: 1}");
+  await page.keyboard.press("Control+Enter");
+  await sees(dialog.getByRole("alert"), "duplicate key");
+  await write(page, "Document", "{_id: 4, price: 5.0}");
+  await sees(dialog, 'db.getSiblingDB("shop").items.insertOne({_id: 4, price: 5.0})');
+  await confirm("Insert");
+  await sees(result, "5.0");
+  await button(result, "Delete").first().click();
+  await sees(dialog, 'db.getSiblingDB("shop").items.deleteOne({_id: 3})');
+  await confirm("Delete");
+  await sees(result, /^1 document/);
+
+  await button(page, "Indexes").click();
+  await button(page, "New index").click();
+  await dialog.getByLabel("Keys", { exact: true }).fill("{country: 1}");
+  await dialog.getByLabel("Unique").check();
+  await sees(dialog, "items.createIndex({country: 1}, {unique: true})");
+  await confirm("Create");
+  const index = page.getByRole("row", { name: /country_1.*unique: true/ });
+  await button(index, "Drop").click();
+  await sees(losses, "The index country_1 of shop.items");
+  await confirm("Drop index");
+  await index.waitFor({ state: "detached" });
+  await button(page, "Query").click();
+});
+
+scenario("an export and an import keep every type, and other files get the command", async () => {
+  await visit(page, "data?db=geo&collection=types");
+  await sees(result, /^1 document/);
+  const [name, content] = await exported("JSON lines");
+  await visit(page, ITEMS);
+  await button(page, "Import").click();
+  await choose("my items.csv", "name;count\nAda;1\n");
+  await sees(dialog.getByRole("alert"), "neither JSON nor JSON lines");
+  await sees(dialog, "psdb import shop.items --file './my items.csv'");
+  assert.ok(await button(dialog, "Import").isDisabled());
+  const more = Array.from({ length: 1000 }, (_, index) => `{"_id": ${index + 1}}\n`);
+  await choose(name, content + more.join(""));
+  await sees(dialog, "1,001 documents");
+  await dialog.getByLabel("Collection").fill("copy");
+  await button(dialog, "Import").click();
+  await sees(dialog, "Imported 1,000 of 1,001 documents; 1 refused.");
+  await dialog.getByRole("row", { name: /^2 .*duplicate key/ }).waitFor();
+  await checkAccessibility();
+  await confirm("Close");
+  await sees(page, "shop.copy");
+  assert.equal(await cluster.shell("shop", "find copy {_id: 1}"), await cluster.shell("geo", "find types"));
+});
+
+scenario("five collections are told apart, and a node has a page whose charts outlive a restart", async () => {
+  await visit(page, ITEMS);
+  await button(page, "New collection").click();
+  await dialog.getByLabel("Collection").fill(HOSTILE);
+  await confirm("Create");
+  await sees(page, `shop.${HOSTILE}`);
+  await visit(page, "cluster");
+  const card = page.getByRole("article", { name: "Node n3" });
+  await sees(card, `shop.${HOSTILE}`);
+  const colours = await panel(page, "Collections")
+    .locator(".swatch")
+    .evaluateAll((swatches) => swatches.map((swatch) => getComputedStyle(swatch).backgroundColor));
+  assert.deepEqual([colours.length, new Set(colours).size], [5, 5]);
+
+  await card.getByRole("link", { name: "n3" }).click();
+  await sees(panel(page, "Addresses"), new URL(cluster.urls[2]).host);
+  await sees(panel(page, "Process"), (await cluster.psdb("--version")).match(/\d+\.\d+\.\d+/)[0]);
+  await sees(panel(page, "Data"), /^[\d.]+ KiB$/);
+  await sees(panel(page, "Data on disk"), /\d [KM]iB/);
+  await checkAccessibility();
+  const stopped = Date.now();
+  await cluster.call("stop", 3);
+  await sees(panel(page, "Process"), "No answer since");
+  const answer = page.waitForResponse((response) => response.request().postData()?.includes("psdbMetrics"));
+  await cluster.call("start", 3);
+  const { time, memoryBytes } = await (await answer).json();
+  const first = time[memoryBytes.findIndex(Boolean)];
+  assert.ok(Number(first.$date.$numberLong) < stopped);
+});
+
+scenario("a loss is named first, and happens only after consent", async () => {
+  await visit(page, ITEMS);
+  for (const [statement, loss] of [
+    ["db.items.deleteMany({})", /Every document of shop.items\s*All 3 documents/],
+    ['db.runCommand({drop: "copy"})', /The collection shop.copy\s*1,000 documents/],
+    ["db.dropDatabase()", /The database shop\s*3 collections with 1,003 documents.*copy, items/],
+  ]) {
+    await query(page, statement);
+    await losses.filter({ hasText: loss }).waitFor();
+    await page.keyboard.press("Enter");
+    await dialog.waitFor({ state: "detached" });
+  }
+  await query(page, 'db.items.deleteMany({country: "IS"})');
+  await sees(losses, "1 of 3 documents");
+  await confirm("Yes, run it");
+  await sees(page, /^2 documents · .* index/);
+
+  await button(page, "Drop collection").click();
+  await sees(dialog, 'db.getSiblingDB("shop").items.drop()');
+  await confirm("Drop collection");
+  await sees(page, "Dropped the collection shop.items.");
+  await button(page, "Drop database").click();
+  await sees(losses, "2 collections with 1,000 documents");
+  await confirm("Drop database");
+  await sees(page, "geo.cities");
+  assert.doesNotMatch(await cluster.shell("admin", "show dbs"), /shop/);
+  await page.context().close();
+});
