@@ -1,4 +1,4 @@
-// The methods of the shell, the same as in `crates/cli/src/shell/method.rs`. Each one returns a request:
+// The common methods of the shell, which has all of them in `crates/cli/src/shell`. Each one returns a request:
 // `{command, db, field, format}`. `db` replaces the current database, `field` is the part of the reply to show, and
 // `format` says how. Options are passed on to the server, which refuses those that it does not know.
 
