@@ -1,5 +1,6 @@
 //! [`Client`]: runs commands, and retries those for which it is safe.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use crate::error::ClientError;
 use crate::message::{self, Command, WriteSession};
 use crate::retryability::Retryability;
 use crate::servers::Servers;
+use crate::waiting::observed;
 
 /// The most attempts to run a command. More than two, because a second node may fail shortly after the first one.
 const ATTEMPTS_MAX: u32 = 3;
@@ -43,6 +45,17 @@ impl Client {
     /// The highest cluster time of all replies. `None` without [`ConnectionString::gossips_time`], and from a standalone server.
     pub fn cluster_time(&self) -> Option<bson::Timestamp> {
         self.servers.cluster_time.get()
+    }
+
+    /// Connects to a server and signs in, without a command.
+    pub fn connect(&self) -> BoxFuture<'_, Result<(), ClientError>> {
+        async move {
+            let hello = message::encode(&bson::doc! { "hello": 1 })?;
+            let observer = self.options().wait_observer.as_ref();
+            observed(observer, "admin", hello.as_raw(), pin!(self.servers.connect())).await?.release();
+            Ok(())
+        }
+        .boxed()
     }
 
     /// Runs a command and returns the reply. Fails with [`ClientError::Refused`] if the reply has an error, including
@@ -88,6 +101,11 @@ impl Client {
     /// Sends a command, with retries if they are allowed. Returns the reply and the position of the server that sent
     /// it.
     async fn send(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
+        let observer = self.options().wait_observer.as_ref();
+        observed(observer, command.database, command.body, pin!(self.send_with_retries(command))).await
+    }
+
+    async fn send_with_retries(&self, command: Command<'_>) -> Result<(DocBuf, usize), ClientError> {
         let retryability = self.retryability(&command);
         let (mut session, mut exhausted) = (None, None);
         for attempt in 1.. {

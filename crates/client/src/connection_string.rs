@@ -15,6 +15,7 @@ use protocol::sasl::EXTERNAL_DATABASE;
 use self::tls_options::TlsOptions;
 use crate::error::ClientError;
 use crate::sign_in_options::{Method, SignInOptions};
+use crate::waiting::WaitObserver;
 
 /// The default port.
 const PORT: u16 = 27_017;
@@ -72,6 +73,8 @@ pub struct ConnectionString {
     pub compressors: Vec<Compressor>,
     /// `tls` and the options that begin with it: how to perform the handshake. `None` for connections without TLS.
     pub tls: Option<tls::Connector>,
+    /// Who is told about commands that take long.
+    pub wait_observer: Option<WaitObserver>,
     /// The user, and how it signs in.
     pub(crate) sign_in: SignInOptions,
 }
@@ -103,6 +106,16 @@ impl ConnectionString {
         self.sign_in.password = Some(password);
     }
 
+    /// Replaces the user by one of `database` who signs in with a password.
+    pub fn set_credentials(&mut self, database: String, user: String, password: String) {
+        self.sign_in = SignInOptions {
+            user: Some(user),
+            password: Some(password),
+            source: Some(database),
+            method: None,
+        };
+    }
+
     fn new(hosts: Vec<HostPort>) -> ConnectionString {
         ConnectionString {
             hosts,
@@ -122,6 +135,7 @@ impl ConnectionString {
             write_concern: None,
             compressors: Vec::new(),
             tls: None,
+            wait_observer: None,
             sign_in: SignInOptions::default(),
         }
     }

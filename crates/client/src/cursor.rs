@@ -1,5 +1,6 @@
 //! Client-side cursors, which fetch further batches from the same server.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use base::Timestamp;
@@ -12,6 +13,7 @@ use futures::future::BoxFuture;
 use crate::error::ClientError;
 use crate::message::{self, Command};
 use crate::servers::Servers;
+use crate::waiting::observed;
 
 /// The results of a command, fetched batch by batch. Dropping the cursor before its end closes it on the server.
 pub struct DocumentCursor {
@@ -208,8 +210,11 @@ async fn run(
     command: &Document,
 ) -> Result<DocBuf, ClientError> {
     let body = message::encode(command)?;
-    let connection = servers.connect_to(server).await?;
-    servers.send_command(connection, &Command::new(database, body.as_raw(), &[]), None).await
+    let reply = pin!(async {
+        let connection = servers.connect_to(server).await?;
+        servers.send_command(connection, &Command::new(database, body.as_raw(), &[]), None).await
+    });
+    observed(servers.options().wait_observer.as_ref(), database, body.as_raw(), reply).await
 }
 
 /// The `batchSize` of a command: a field of its own in `find`, a field of `cursor` in others. Zero applies to the first

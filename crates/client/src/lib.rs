@@ -14,7 +14,8 @@
 //!
 //! A failed server is not selected until a background task has reached it again. Commands have no time limit by
 //! default. While a reply is outstanding, the client sends `hello` on another connection, to distinguish a slow command
-//! from a lost server.
+//! from a lost server. A [`WaitObserver`] is told about slow commands. If no server has ever answered, `probe` finds out
+//! whether the port or the use of TLS is wrong.
 //!
 //! Replies are validated (sizes, nesting, request id) before they are read. A connection is never reused after a
 //! missing or invalid reply.
@@ -28,12 +29,14 @@ mod error;
 
 // What the user has asked for.
 mod sign_in_options;
+mod waiting;
 mod connection_string;
 
 // One connection.
 mod socket;
 mod sign_in;
 mod message;
+mod probe;
 
 // The servers, and the commands that run on them.
 mod cluster_time;
@@ -49,3 +52,4 @@ pub use connection_string::{ConnectionString, HostPort};
 pub use cursor::DocumentCursor;
 pub use error::{ClientError, ServerError};
 pub use transaction::ClientTransaction;
+pub use waiting::{SlowCommand, WaitObserver};

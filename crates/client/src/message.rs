@@ -22,7 +22,7 @@ const SEQUENCE: u8 = 1;
 /// A command for one database.
 #[derive(Clone, Copy)]
 pub(crate) struct Command<'c> {
-    database: &'c str,
+    pub(crate) database: &'c str,
     pub(crate) body: RawDoc<'c>,
     /// The documents of an insert.
     documents: &'c [RawDocumentBuf],

@@ -12,6 +12,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use document::DocBuf;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -20,8 +22,9 @@ use crate::cluster_time::ClusterTime;
 use crate::connection_string::{ConnectionString, HostPort};
 use crate::error::{ClientError, ServerError};
 use crate::message::{Command, WriteSession};
+use crate::probe;
 use crate::sign_in::{KeyCache, sign_in};
-use crate::socket::Socket;
+use crate::socket::{NO_ANSWER, Socket};
 
 /// How long a reply may be outstanding before the server is checked, and the interval between two checks.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -113,11 +116,12 @@ impl Servers {
         loop {
             let recovered = self.recovered.notified();
             let Some(server) = self.select_server() else {
-                if !self.options.waits_for_start && !self.has_connected.load(Ordering::Relaxed) {
-                    return Err(self.unreachable());
+                let has_connected = self.has_connected.load(Ordering::Relaxed);
+                let waits = self.options.waits_for_start || has_connected;
+                if waits && timeout_at(deadline, recovered).await.is_ok() {
+                    continue;
                 }
-                timeout_at(deadline, recovered).await.map_err(|_| self.unreachable())?;
-                continue;
+                return Err(if has_connected { self.unreachable() } else { self.never_reached().await });
             };
             if let Some(connection) = self.try_connect(server, deadline).await? {
                 self.has_connected.store(true, Ordering::Relaxed);
@@ -182,7 +186,7 @@ impl Servers {
                 Err(refused) => Err(refused),
             }
         });
-        opened.await.unwrap_or_else(|_| Ok(Err("the server does not answer".to_owned())))
+        opened.await.unwrap_or_else(|_| Ok(Err(NO_ANSWER.to_owned())))
     }
 
     fn deadline(&self) -> Instant {
@@ -301,15 +305,25 @@ impl Servers {
     }
 
     fn unreachable(&self) -> ClientError {
-        let failure = |server: &Server| {
-            let reason = server.state.lock().failure.clone();
-            format!("{}: {}", server.host, reason.unwrap_or_else(|| "no connection in time".to_owned()))
-        };
+        let failure = |server: &Server| format!("{}: {}", server.host, server.failure());
         ClientError::Unreachable(self.servers.iter().map(failure).collect::<Vec<_>>().join("; "))
+    }
+
+    /// Like [`Servers::unreachable`], for addresses that may be wrong.
+    fn never_reached(&self) -> BoxFuture<'_, ClientError> {
+        let failures = self.servers.iter().map(|server| async {
+            let reason = probe::explain(&server.host, self.options.tls.is_some(), server.failure()).await;
+            format!("{}: {reason}", server.host)
+        });
+        join_all(failures).map(|failures| ClientError::Unreachable(failures.join("; "))).boxed()
     }
 }
 
 impl Server {
+    fn failure(&self) -> String {
+        self.state.lock().failure.clone().unwrap_or_else(|| "no connection in time".to_owned())
+    }
+
     fn idle_socket(&self) -> Option<Socket> {
         let mut state = self.state.lock();
         // Drops connections that the server has closed in the meantime.

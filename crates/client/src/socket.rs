@@ -30,6 +30,9 @@ const BUFFER_BYTES: usize = 8 * 1024;
 /// The most that the buffer grows before a read, so that a length in a header alone allocates no memory.
 const READ_STEP_BYTES: usize = 1024 * 1024;
 
+/// The reason for a server that has not answered in time.
+pub(crate) const NO_ANSWER: &str = "the server does not answer";
+
 /// What a server's reply to `hello` says about the server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServerDescription {
@@ -69,7 +72,7 @@ impl Socket {
             }
             Err("the server is not a primary: to read from it, set directConnection=true".to_owned())
         });
-        opened.await.unwrap_or_else(|_| Err("the server does not answer".to_owned()))
+        opened.await.unwrap_or_else(|_| Err(NO_ANSWER.to_owned()))
     }
 
     /// Also returns the primary that the server knows.
