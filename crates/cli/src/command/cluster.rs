@@ -5,8 +5,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bson::{Bson, Document, doc};
+use bson::{Document, doc};
 
+use super::availability::documents;
 use super::child::{ChildOptions, Server};
 use crate::connection::connect;
 use crate::failure::Failure;
@@ -164,10 +165,6 @@ impl Cluster {
         let running = running.ok_or_else(|| Failure::refused("no node is running"))?;
         Ok(connect(&running.uri("admin"))?.run_command("admin", doc! { "psdbStatus": 1 }).await?)
     }
-}
-
-fn documents<'d>(document: &'d Document, name: &str) -> impl Iterator<Item = &'d Document> + use<'d> {
-    document.get_array(name).into_iter().flatten().filter_map(Bson::as_document)
 }
 
 fn nodes(status: &Document) -> impl Iterator<Item = &Document> {

@@ -4,6 +4,7 @@
 //! to standard error and returns its exit code.
 
 mod aggregate;
+mod availability;
 mod backup;
 mod balancer;
 mod bench;

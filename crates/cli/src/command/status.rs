@@ -1,12 +1,14 @@
 //! `psdb status`: an overview of the cluster: its nodes, its shards and their replicas, and the activity of the server
 //! that answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
 use client::Client;
 
+pub(super) use super::availability::documents;
+use super::availability::{Availability, Copies, has_majority};
 use super::{reshard_progress, stream_status};
 use crate::connection::{Target, database_names};
 use crate::execute;
@@ -17,6 +19,8 @@ use crate::table;
 
 /// Interval of --watch.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an election may take: `--check` waits that long for a primary, and the sizes of databases for their shards.
+const ELECTION_TIME: Duration = Duration::from_secs(3);
 /// Most damaged replicas of a node that are named.
 const DAMAGE_LINES_MAX: usize = 5;
 /// Moves the cursor home and clears the screen (ECMA-48, CUP and ED).
@@ -24,9 +28,11 @@ const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
 
 /// Show a cluster's nodes, shards, transactions, change streams and databases.
 #[derive(clap::Args)]
-#[command(
-    after_help = "Examples:\n  psdb status\n  psdb status --watch\n  psdb status --uri 127.0.0.1:27018 --json"
-)]
+#[command(after_help = "Examples:\n  \
+    psdb status\n  \
+    psdb status --watch\n  \
+    psdb status --uri 127.0.0.1:27018 --json\n  \
+    psdb status --check > /dev/null || echo 'some data is unavailable'")]
 pub(super) struct Arguments {
     #[command(flatten)]
     target: Target,
@@ -36,15 +42,27 @@ pub(super) struct Arguments {
     /// Refresh every second until Ctrl-C.
     #[arg(long)]
     watch: bool,
+    /// Exit with code 1 if the cluster has a problem of this level or a worse one.
+    #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "critical", conflicts_with = "watch")]
+    check: Option<Level>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Level {
+    /// Some data cannot be read or written. This is the level of --check alone.
+    Critical,
+    /// A node is down, a shard lacks a copy, or a backup is late.
+    Warning,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.target.connect()?;
     let mut rates = Rates::default();
+    let patience = if arguments.check.is_some() { ELECTION_TIME } else { Duration::ZERO };
     loop {
-        let seen = read_status(&client).await?;
-        if arguments.json {
-            output::json_line(&seen)?;
+        let seen = read_status(&client, patience).await?;
+        let printed = if arguments.json {
+            output::json_line(&seen)
         } else if arguments.watch {
             // The last line of the terminal stays empty, so that nothing scrolls.
             let height = console::Term::stdout()
@@ -54,10 +72,13 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             output::say_verbatim(format!(
                 "{CLEAR}{}",
                 shown.lines().take(height).collect::<Vec<_>>().join("\n")
-            ))?;
+            ))
         } else {
-            output::say(page(&seen, &mut rates, usize::MAX))?;
-        }
+            output::say(page(&seen, &mut rates, usize::MAX))
+        };
+        // The verdict counts even if the reader has closed the output.
+        arguments.check.map_or(Ok(()), |level| check(&seen, level))?;
+        printed?;
         if !arguments.watch {
             return Ok(());
         }
@@ -65,26 +86,57 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     }
 }
 
-/// Reads the status: `cluster`, `health`, `server` and `databases`.
-async fn read_status(client: &Client) -> Result<Document, Failure> {
-    let mut cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
+/// Fails if the status has a problem of at least this level.
+fn check(seen: &Document, level: Level) -> Result<(), Failure> {
+    let health = seen.get_document("health").cloned().unwrap_or_default();
+    let unavailable = seen.get_array("unavailableShards").map_or(0, Vec::len);
+    match (text(&health, "level").as_str(), unavailable) {
+        ("critical", _) => Err(Failure::refused(text(&health, "summary"))),
+        (_, 1) => Err(Failure::refused("1 shard has no primary")),
+        (_, 2..) => Err(Failure::refused(format!("{unavailable} shards have no primary"))),
+        ("warning", _) if level == Level::Warning => Err(Failure::refused(text(&health, "summary"))),
+        ("ok" | "warning", _) => Ok(()),
+        _ => Err(Failure::refused("the server has not reported the health of the cluster")),
+    }
+}
+
+/// Reads the status: `cluster`, `health`, `server`, `unavailableShards` and `databases`. Waits at most `patience` for elections.
+async fn read_status(client: &Client, patience: Duration) -> Result<Document, Failure> {
+    let started = Instant::now();
+    let (mut cluster, unavailable, lacks_majority) = loop {
+        let cluster = client.run_command("admin", doc! { "psdbStatus": 1 }).await?;
+        let unavailable = Copies::of(&cluster).unavailable();
+        let lacks_majority = unavailable.values().any(|state| *state == Availability::NoMajority);
+        if unavailable.is_empty() || lacks_majority || started.elapsed() >= patience {
+            break (cluster, Vec::from_iter(unavailable.into_keys()), lacks_majority);
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    };
     cluster.remove("ok");
     let server = client.run_command("admin", doc! { "serverStatus": 1 }).await?;
     // A cluster that is being upgraded may not have the command yet.
     let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
     let has_damage = documents(&health, "nodes").any(|node| documents(node, "damaged").next().is_some());
     let lacks_copies = has_damage || documents(&health, "silent").next().is_some();
-    let is_outage = text(&health, "level") == "critical" && lacks_copies;
-    let mut seen = doc! { "cluster": cluster, "health": health, "server": server };
     // The sizes would wait for shards that are unavailable.
-    if !is_outage {
-        let mut databases = Vec::new();
-        for name in database_names(client).await? {
-            databases.push(Bson::Document(client.run_command(&name, doc! { "dbStats": 1 }).await?));
-        }
-        seen.insert("databases", databases);
-    }
+    let databases = if lacks_majority || (text(&health, "level") == "critical" && lacks_copies) {
+        None
+    } else {
+        let limit = if unavailable.is_empty() { Duration::MAX } else { ELECTION_TIME };
+        tokio::time::timeout(limit, read_databases(client)).await.ok().transpose()?
+    };
+    let mut seen =
+        doc! { "cluster": cluster, "health": health, "server": server, "unavailableShards": unavailable };
+    seen.extend(databases.map(|databases| ("databases".to_owned(), Bson::from(databases))));
     Ok(seen)
+}
+
+async fn read_databases(client: &Client) -> Result<Vec<Document>, Failure> {
+    let mut databases = Vec::new();
+    for name in database_names(client).await? {
+        databases.push(client.run_command(&name, doc! { "dbStats": 1 }).await?);
+    }
+    Ok(databases)
 }
 
 /// The status as text. If it has more lines than `height`, only shards with problems are named.
@@ -118,7 +170,8 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
         return whole;
     }
     let shards = || documents(&cluster, "shards");
-    let led = shards().filter_map(|shard| primary_of(&cluster, execute::number(shard, "shard"))).count();
+    let copies = Copies::of(&cluster);
+    let led = shards().filter_map(|shard| copies.primary(execute::number(shard, "shard"))).count();
     with_shards(format!("{led} of {} shards have a primary; 'psdb status' lists them", shards().count()))
 }
 
@@ -139,11 +192,11 @@ fn backups(health: &Document) -> Option<String> {
 
 /// The nodes of `psdbStatus`.
 pub(super) fn nodes_table(cluster: &Document) -> String {
+    let copies = Copies::of(cluster);
     // Only show this column if it has any values.
     let any_admin = documents(cluster, "nodes").any(|node| node.contains_key("admin"));
     let row = |node: &Document| {
-        let primaries =
-            documents(node, "replicas").filter(|replica| text(replica, "role") == "primary").count();
+        let primaries = documents(node, "replicas").filter(|replica| copies.is_primary(replica)).count();
         let replicas = documents(node, "replicas").count();
         let free = node.get_i64("diskFreeBytes").ok().and_then(|bytes| u64::try_from(bytes).ok());
         let up = text(node, "health") == "up";
@@ -201,44 +254,19 @@ fn shards_table(cluster: &Document) -> String {
     table::fitted_rows(&header, &rows, &["log index", "term"], output::table_width())
 }
 
-/// What the nodes say about their own replicas. A primary only knows what these once acknowledged.
-struct Copies<'d> {
-    running: BTreeMap<i64, &'d Document>,
-    damaged: BTreeSet<i64>,
-    nodes_up: BTreeSet<i64>,
-}
-
-impl<'d> Copies<'d> {
-    fn of(cluster: &'d Document) -> Copies<'d> {
-        let all = |name| documents(cluster, "nodes").flat_map(move |node| documents(node, name));
-        let up = documents(cluster, "nodes").filter(|node| text(node, "health") == "up");
-        Copies {
-            running: all("replicas").map(|replica| (execute::number(replica, "replica"), replica)).collect(),
-            damaged: all("damaged").map(|damage| execute::number(damage, "replica")).collect(),
-            nodes_up: up.map(|node| execute::number(node, "node")).collect(),
-        }
-    }
-
-    /// How many committed entries a member lacks, or why that is not known.
-    fn lag(&self, member: &Document, committed: i64) -> String {
-        let (replica, matched) = (execute::number(member, "replica"), execute::number(member, "matched"));
-        match self.running.get(&replica) {
-            // Older programs do not report their last entry.
-            Some(own) => {
-                (committed - own.get_i64("lastIndex").unwrap_or(matched).min(matched)).max(0).to_string()
-            }
-            None if self.damaged.contains(&replica) => "damaged".to_owned(),
-            None if self.nodes_up.contains(&execute::number(member, "node")) => "no data".to_owned(),
-            None => "down".to_owned(),
-        }
-    }
-}
-
 fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<String> {
     let number = execute::number(shard, "shard");
     let collection = shard.get_str("collection").unwrap_or("(catalog)").to_owned();
-    let Some((node, primary)) = primary_of(cluster, number) else {
-        return vec![format!("s{number}"), collection, "none".to_owned()];
+    let Some((node, primary)) = copies.primary(number) else {
+        let copy = |placed: &Document| {
+            format!("{} ({})", node_name(cluster, execute::number(placed, "node")), copies.state(placed))
+        };
+        let placed = Vec::from_iter(documents(shard, "replicas").map(copy));
+        let why = match copies.availability(shard) {
+            Availability::NoMajority => "none: unavailable",
+            _ => "none",
+        };
+        return vec![format!("s{number}"), collection, why.to_owned(), placed.join(", ")];
     };
     let committed = execute::number(primary, "committed");
     let own = execute::number(primary, "replica");
@@ -254,14 +282,15 @@ fn shard_row(cluster: &Document, copies: &Copies<'_>, shard: &Document) -> Vec<S
 }
 
 /// The node of a shard's primary, and its replica. If two replicas claim to be the primary, the one with the later
-/// term.
+/// term. A replica that has lost its majority claims it for a while, and does not count.
 pub(super) fn primary_of(cluster: &Document, shard: i64) -> Option<(&Document, &Document)> {
     let replicas = documents(cluster, "nodes")
         .flat_map(|node| documents(node, "replicas").map(move |replica| (node, replica)));
     let primaries = replicas.filter(|(_, replica)| {
         execute::number(replica, "shard") == shard && text(replica, "role") == "primary"
     });
-    primaries.max_by_key(|(_, replica)| execute::number(replica, "term"))
+    let latest = primaries.max_by_key(|(_, replica)| execute::number(replica, "term"));
+    latest.filter(|(_, replica)| has_majority(cluster, replica))
 }
 
 /// A task in the cluster, with its progress.
@@ -406,14 +435,6 @@ fn verdict(health: &Document) -> Option<String> {
 pub(super) fn node_name(cluster: &Document, node: i64) -> String {
     let found = documents(cluster, "nodes").find(|found| execute::number(found, "node") == node);
     found.map_or_else(|| format!("n{node}"), |found| text(found, "name"))
-}
-
-/// The documents of an array.
-pub(super) fn documents<'d>(
-    document: &'d Document,
-    name: &str,
-) -> impl Iterator<Item = &'d Document> + use<'d> {
-    document.get_array(name).into_iter().flatten().filter_map(Bson::as_document)
 }
 
 pub(super) fn duration(seconds: i64) -> String {
