@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { print, printLines } from "../../console/src/bson/print.js";
 import { decode, encode } from "../../console/src/bson/value.js";
@@ -105,11 +105,13 @@ test("code and dangerous mistakes are refused", () => {
   }
 });
 
-test("the box has the methods and the words of psdb shell", () => {
+test("psdb shell has the methods of the box, and the box has its words", () => {
   const source = (file) => readFileSync(new URL(`../../crates/cli/src/shell/${file}`, import.meta.url), "utf8");
-  const theirs = [...source("method.rs").matchAll(/ method\(\s*"(\w+)"/g)].map(([, name]) => name);
+  const files = readdirSync(new URL("../../crates/cli/src/shell/method", import.meta.url));
+  const tables = files.map((file) => source(`method/${file}`)).join("\n");
+  const theirs = [...tables.matchAll(/ method\(\s*"(\w+)"/g)].map(([, name]) => name);
   const ours = [COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS].flatMap((methods) => [...methods.keys()]);
-  assert.deepEqual(new Set([...ours, "getCollection", "getSiblingDB"]), new Set(theirs));
+  for (const name of ours) assert.ok(theirs.includes(name), name);
   const examples = [...source("words.rs").matchAll(/^ {4}\("\w+", (".*")\),$/gm)];
   assert.ok(examples.length);
   for (const [, example] of examples) assert.ok(parseStatement(JSON.parse(example)).command);

@@ -1,43 +1,50 @@
 //! Connects to a server, for every subcommand that needs one.
 //!
-//! The password of a user comes from the connection string, from the environment, or from a prompt. It is never part of
+//! The password of a user comes from `--password`, the connection string, the environment, or a prompt. It is never part of
 //! a message.
 
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
 use client::{Client, ClientError, ConnectionString};
 use console::Term;
 
+use crate::address::{AddressArguments, encode};
 use crate::failure::Failure;
+use crate::waiting;
 
-/// The bytes that need no encoding in the value of an option.
-const UNRESERVED: &[u8] = b"-._~/";
-
-/// The server when no URI is given.
-pub const DEFAULT_URI: &str = "mongodb://127.0.0.1:27017";
-
+/// The variable with the server, if no argument names one.
+const URI_VARIABLE: &str = "PSDB_URI";
 /// The variable with the password of the user.
 const PASSWORD_VARIABLE: &str = "PSDB_PASSWORD";
 
-/// `--uri`, `--username` and the options for TLS, shared by all subcommands that need a server.
+/// The options for the address, the user and TLS, shared by all subcommands that need a server.
 #[derive(clap::Args, Clone)]
 pub struct Target {
-    /// The server: a connection string, or just HOST:PORT.
-    #[arg(long, env = "PSDB_URI", hide_env_values = true, default_value = DEFAULT_URI, value_name = "URI")]
-    uri: String,
+    #[command(flatten)]
+    address: AddressArguments,
     #[command(flatten)]
     tls: TlsArguments,
     #[command(flatten)]
     user: SignInArguments,
 }
 
-/// `--username`.
+/// The options for signing in. Their other names are those of `mongosh`.
 #[derive(clap::Args, Clone)]
-pub struct SignInArguments {
+struct SignInArguments {
     /// Sign in as this user. The password is read from PSDB_PASSWORD, or you are asked for it.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, short, value_name = "NAME")]
     username: Option<String>,
+    /// The password for signing in. Other users of the machine can see it here, so prefer PSDB_PASSWORD.
+    #[arg(long = "password", short = 'p', value_name = "PASSWORD")]
+    sign_in_password: Option<Option<String>>,
+    /// The database of the user [default: that of the connection string, or admin].
+    #[arg(long, visible_alias = "authenticationDatabase", value_name = "NAME")]
+    authentication_database: Option<String>,
+    /// SCRAM-SHA-256, SCRAM-SHA-1 or MONGODB-X509 [default: the best one for the user's password].
+    #[arg(long, alias = "authenticationMechanism", value_name = "NAME")]
+    authentication_mechanism: Option<String>,
 }
 
 impl Target {
@@ -48,18 +55,41 @@ impl Target {
 
     /// The connection string, with the user and the password.
     pub fn options(&self) -> Result<ConnectionString, Failure> {
-        self.user.sign_in_to(&self.tls.add_to(&self.uri))
+        self.options_for(None)
+    }
+
+    /// The same with the argument of the shell, which is an address or a database.
+    pub fn options_for(&self, argument: Option<&str>) -> Result<ConnectionString, Failure> {
+        let variable = std::env::var(URI_VARIABLE).ok().filter(|uri| !uri.is_empty());
+        let is_host = |word: &str| (word, 0).to_socket_addrs().is_ok();
+        let address = self.address.resolve(argument, variable.as_deref(), &is_host)?;
+        let mut options = self.user.sign_in_to(&self.tls.add_to(&address.uri))?;
+        options.database = address.database.or(options.database);
+        options.wait_observer = Some(waiting::observer(&options));
+        Ok(options)
     }
 }
 
 impl SignInArguments {
     /// Parses a connection string and adds the user and the password.
-    pub fn sign_in_to(&self, uri: &str) -> Result<ConnectionString, Failure> {
-        let mut options = parse_uri(uri)?;
+    fn sign_in_to(&self, uri: &str) -> Result<ConnectionString, Failure> {
+        let option =
+            |name, value: &Option<String>| Some(format!("{name}={}", encode(value.as_ref()?.as_bytes())));
+        let added = [
+            option("authSource", &self.authentication_database),
+            option("authMechanism", &self.authentication_mechanism),
+        ];
+        let mut options = parse_uri(&with_options(uri, &added))?;
         // A person gets an answer at once. A script that has just started a node can ask to wait.
         options.waits_for_start = uri.to_lowercase().contains("serverselectiontimeoutms=");
         if let Some(name) = &self.username {
             options.set_user(name.clone());
+        }
+        if self.sign_in_password.is_some() && options.user().is_none() {
+            return Err(Failure::usage("--password is for signing in, and needs --username"));
+        }
+        if let Some(Some(password)) = &self.sign_in_password {
+            options.set_password(password.clone());
         }
         if options.lacks_password() {
             let user = options.user().unwrap_or_default();
@@ -89,47 +119,54 @@ pub fn ask_secret(prompt: &str) -> Result<String, Failure> {
     Ok(terminal.read_secure_line()?)
 }
 
-/// The options for TLS. Each is also an option of the connection string.
+/// The options for TLS. Each is also an option of the connection string. Their other names are those of `mongosh`.
 #[derive(clap::Args, Clone, Debug, Default)]
-pub struct TlsArguments {
+struct TlsArguments {
     /// Connect with TLS.
     #[arg(long)]
     tls: bool,
     /// Trust the servers whose certificates the authorities in this PEM file have signed [default: those that the system
     /// trusts].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, alias = "tlsCAFile", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Send the certificate in this PEM file, which also has its private key.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, alias = "tlsCertificateKeyFile", value_name = "FILE")]
     tls_cert_key: Option<PathBuf>,
+    /// Accept any certificate. Anyone on the network can then pose as the server.
+    #[arg(long, alias = "tlsAllowInvalidCertificates")]
+    tls_allow_invalid_certificates: bool,
+    /// Accept a trusted certificate that is for another host.
+    #[arg(long, alias = "tlsAllowInvalidHostnames")]
+    tls_allow_invalid_hostnames: bool,
 }
 
 impl TlsArguments {
     /// Adds the options to a connection string.
-    pub fn add_to(&self, uri: &str) -> String {
+    fn add_to(&self, uri: &str) -> String {
         let file = |name: &str, path: &Option<PathBuf>| {
             path.as_ref().map(|path| format!("{name}={}", encode(path.as_os_str().as_encoded_bytes())))
         };
-        let enabled = self.tls.then(|| "tls=true".to_owned());
-        let options =
-            [enabled, file("tlsCAFile", &self.tls_ca), file("tlsCertificateKeyFile", &self.tls_cert_key)];
-        let options: Vec<String> = options.into_iter().flatten().collect();
-        let after_scheme = uri.split_once("://").map_or(uri, |(_, rest)| rest);
-        match options.join("&") {
-            options if options.is_empty() => uri.to_owned(),
-            options if uri.contains('?') => format!("{uri}&{options}"),
-            options if after_scheme.contains('/') => format!("{uri}?{options}"),
-            options => format!("{uri}/?{options}"),
-        }
+        let flag = |name: &str, is_set: bool| is_set.then(|| format!("{name}=true"));
+        let options = [
+            flag("tls", self.tls),
+            file("tlsCAFile", &self.tls_ca),
+            file("tlsCertificateKeyFile", &self.tls_cert_key),
+            flag("tlsAllowInvalidCertificates", self.tls_allow_invalid_certificates),
+            flag("tlsAllowInvalidHostnames", self.tls_allow_invalid_hostnames),
+        ];
+        with_options(uri, &options)
     }
 }
 
-fn encode(bytes: &[u8]) -> String {
-    let encoded = |byte: &u8| match byte.is_ascii_alphanumeric() || UNRESERVED.contains(byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    bytes.iter().map(encoded).collect()
+/// Appends options, each of them `NAME=VALUE`, to a connection string.
+fn with_options(uri: &str, options: &[Option<String>]) -> String {
+    let after_scheme = uri.split_once("://").map_or(uri, |(_, rest)| rest);
+    match Vec::from_iter(options.iter().flatten().map(String::as_str)).join("&") {
+        options if options.is_empty() => uri.to_owned(),
+        options if uri.contains('?') => format!("{uri}&{options}"),
+        options if after_scheme.contains('/') => format!("{uri}?{options}"),
+        options => format!("{uri}/?{options}"),
+    }
 }
 
 /// Creates a client for the servers in `uri`. Its first command connects.
@@ -146,6 +183,7 @@ pub fn prompted_options(uri: &str) -> Result<ConnectionString, Failure> {
             ask_password(user).map_err(|_| Failure::usage(format!("the password of {user} is missing")))?;
         options.set_password(password);
     }
+    options.wait_observer = Some(waiting::observer(&options));
     Ok(options)
 }
 
@@ -191,7 +229,7 @@ mod tests {
 
     #[test]
     fn options_for_tls_are_added_to_any_connection_string() {
-        let options = TlsArguments { tls: true, tls_ca: Some("a b.pem".into()), tls_cert_key: None };
+        let options = TlsArguments { tls: true, tls_ca: Some("a b.pem".into()), ..TlsArguments::default() };
         for (uri, expected) in [
             ("host:1", "host:1/?tls=true&tlsCAFile=a%20b.pem"),
             ("mongodb://host/shop", "mongodb://host/shop?tls=true&tlsCAFile=a%20b.pem"),

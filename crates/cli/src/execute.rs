@@ -3,10 +3,9 @@
 //! The shell's session and the one-shot commands use it, and differ only in how they print the outcome.
 
 use bson::oid::ObjectId;
-use bson::{Bson, Document};
-use client::{Client, DocumentCursor};
+use bson::{Bson, Document, doc};
+use client::{Client, ClientError, DocumentCursor};
 
-use crate::failure::Failure;
 use crate::request::{Answer, Request};
 
 /// The outcome of a request.
@@ -19,12 +18,12 @@ pub enum Outcome {
     Value(Bson),
     /// No document was found.
     Nothing,
-    /// A message: `inserted 1 document`.
-    Sentence(String),
+    /// A message such as `inserted 1 document`, and the same facts as `mongosh` returns them.
+    Sentence(String, Bson),
 }
 
 /// Sends `request`. `database` is the current one.
-pub async fn execute(client: &Client, database: &str, mut request: Request) -> Result<Outcome, Failure> {
+pub async fn execute(client: &Client, database: &str, mut request: Request) -> Result<Outcome, ClientError> {
     let database = request.database.take().unwrap_or_else(|| database.to_owned());
     // With `explain: true`, the reply to an aggregation is its plan and not a cursor.
     let explains = request.command.get_bool("explain").is_ok_and(|explain| explain);
@@ -42,17 +41,18 @@ pub async fn execute(client: &Client, database: &str, mut request: Request) -> R
             None | Some(Bson::Null) => Outcome::Nothing,
             Some(value) => Outcome::Value(value),
         },
-        Answer::Done(done) => Outcome::Sentence(done),
-        Answer::Inserted | Answer::Updated | Answer::Deleted => {
-            Outcome::Sentence(report(&request.answer, &reply, &ids))
-        }
+        Answer::Done(done) => Outcome::Sentence(done, without_session_fields(reply)),
+        Answer::Inserted | Answer::Updated | Answer::Deleted => Outcome::Sentence(
+            report(&request.answer, &reply, &ids),
+            details(&request.answer, &reply, ids).into(),
+        ),
         Answer::Reply => Outcome::Value(without_session_fields(reply)),
         Answer::Documents { .. } | Answer::First | Answer::Table => Outcome::Value(reply.into()),
     })
 }
 
 /// Sends a request whose reply is a cursor.
-async fn read(client: &Client, database: &str, request: Request) -> Result<Outcome, Failure> {
+async fn read(client: &Client, database: &str, request: Request) -> Result<Outcome, ClientError> {
     let mut cursor = client.open_cursor(database, request.command).await?;
     Ok(match request.answer {
         Answer::First => cursor.next().await?.map_or(Outcome::Nothing, |found| Outcome::Value(found.into())),
@@ -100,6 +100,28 @@ fn report(answer: &Answer, reply: &Document, ids: &[Bson]) -> String {
         }
         _ => format!("deleted {}", documents(n)),
     }
+}
+
+/// The outcome of a write as a document.
+fn details(answer: &Answer, reply: &Document, ids: Vec<Bson>) -> Document {
+    let count = |name| reply.get(name).cloned().unwrap_or(Bson::Int32(0));
+    let upserted = reply.get_array("upserted").ok().and_then(|all| all.first()?.as_document()?.get("_id"));
+    let mut details = doc! { "acknowledged": true };
+    details.extend(match (answer, ids.as_slice()) {
+        (Answer::Inserted, [id]) => doc! { "insertedId": id, "insertedIds": { "0": id } },
+        (Answer::Inserted, _) => {
+            let numbered = ids.into_iter().enumerate().map(|(index, id)| (index.to_string(), id));
+            doc! { "insertedIds": Document::from_iter(numbered) }
+        }
+        (Answer::Updated, _) => doc! {
+            "insertedId": upserted,
+            "matchedCount": if upserted.is_some() { Bson::Int32(0) } else { count("n") },
+            "modifiedCount": count("nModified"),
+            "upsertedCount": i32::from(upserted.is_some()),
+        },
+        _ => doc! { "deletedCount": count("n") },
+    });
+    details
 }
 
 fn documents(count: i64) -> String {

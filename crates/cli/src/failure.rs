@@ -10,7 +10,7 @@ use client::ClientError;
 /// A failure that ends a subcommand.
 #[derive(Debug)]
 pub struct Failure {
-    /// The message for standard error. Empty when there is nothing to report, because the reader closed the output.
+    /// The message for standard error. Empty when there is nothing to report, as when the reader closed the output.
     pub message: String,
     /// The exit code.
     pub exit_code: u8,
@@ -32,9 +32,12 @@ impl Failure {
         Failure { message: message.to_string(), exit_code: 3 }
     }
 
-    /// Puts `context` and ": " before the message.
+    /// Puts `context` and ": " before the message, if there is one.
     #[must_use]
     pub fn context(self, context: impl Display) -> Failure {
+        if self.message.is_empty() {
+            return self;
+        }
         Failure { message: format!("{context}: {}", self.message), ..self }
     }
 }
@@ -63,10 +66,11 @@ impl From<ClientError> for Failure {
             }
             ClientError::Refused(_) => Failure::refused(error),
             ClientError::Invalid(_) => Failure::usage(error),
-            ClientError::Lost(_) => Failure::unreachable(error),
-            ClientError::Unreachable(_) => {
+            // Only if nothing listens at the address.
+            ClientError::Unreachable(reason) if reason.contains("Connection refused") => {
                 Failure::unreachable(format!("{error}. Is it running? Start one with: psdb start --data DIR"))
             }
+            ClientError::Lost(_) | ClientError::Unreachable(_) => Failure::unreachable(error),
         }
     }
 }

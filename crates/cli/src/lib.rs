@@ -15,6 +15,8 @@ pub mod table;
 // Requests to servers.
 pub mod request;
 pub mod execute;
+pub mod address;
+mod waiting;
 pub mod connection;
 pub mod collection;
 

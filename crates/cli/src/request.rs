@@ -55,6 +55,11 @@ impl Request {
         Request { database: None, command, answer }
     }
 
+    /// A request to the database `admin`.
+    pub fn admin(command: Document, answer: Answer) -> Request {
+        Request { database: Some("admin".to_owned()), command, answer }
+    }
+
     /// Requests the execution plan and does not run the command.
     #[must_use]
     pub fn explained(self, verbosity: &str) -> Request {
@@ -120,11 +125,16 @@ pub fn distinct(collection: &str, field: &str, filter: Document) -> Request {
 
 /// `createIndexes` for one index. Its name is derived from its keys unless the options contain one.
 pub fn create_index(collection: &str, keys: Document, options: Document) -> Request {
-    let name = options.get_str("name").map_or_else(|_| index_name(&keys), ToOwned::to_owned);
-    let mut index = doc! { "key": keys, "name": &name };
+    let index = index(keys, options);
+    let done = Answer::Done(format!("index {}", index.get_str("name").unwrap_or_default()));
+    Request::new(doc! { "createIndexes": collection, "indexes": [index] }, done)
+}
+
+/// The definition of an index in `createIndexes`.
+pub fn index(keys: Document, options: Document) -> Document {
+    let mut index = doc! { "key": &keys, "name": index_name(&keys) };
     index.extend(options);
-    let command = doc! { "createIndexes": collection, "indexes": [index] };
-    Request::new(command, Answer::Done(format!("index {name}")))
+    index
 }
 
 /// `listIndexes` of a collection.
@@ -140,11 +150,7 @@ pub fn list_collections() -> Request {
 
 /// `listDatabases` with their sizes.
 pub fn list_databases() -> Request {
-    Request {
-        database: Some("admin".to_owned()),
-        command: doc! { "listDatabases": 1 },
-        answer: Answer::Field("databases"),
-    }
+    Request::admin(doc! { "listDatabases": 1 }, Answer::Field("databases"))
 }
 
 /// MongoDB's default name for an index on `keys`: `age_1_name_-1`.

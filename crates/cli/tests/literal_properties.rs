@@ -19,9 +19,9 @@ proptest! {
 
     #[test]
     fn text_that_looks_like_a_statement_is_parsed_or_refused(
-        text in "(db|find|insert|update|use|show)[ .a-c(){}\\[\\]:,'\"/$0-9\\\\-]{0,60}"
+        text in "(db|find|insert|update|use|show|if|try|let|#!|1)[ ;\n*+=?!é.a-c(){}\\[\\]:,'\"/$0-9\\\\-]{0,60}"
     ) {
-        if let Err(error) = statement::parse(&text) {
+        if let Err(error) = statement::parse(&text, &mut Default::default()) {
             prop_assert!(error.render(&text).contains('^'));
         }
         let _ = balance::balance(&text);

@@ -276,7 +276,7 @@ fn a_forgotten_password_is_reset_through_the_directory_of_any_node() {
     assert!(audit.contains(r#""kind":"resetPassword""#), "{audit}");
 }
 
-fn three_nodes() -> [NodeProcess; 3] {
+pub(crate) fn three_nodes() -> [NodeProcess; 3] {
     let first = NodeProcess::start(&[]);
     let [second, third] = ["second", "third"].map(|name| join(&first, &first.files().for_node(name)));
     [first, second, third]
@@ -321,7 +321,7 @@ fn number(reply: &Document) -> i64 {
 }
 
 /// Waits until every shard and the catalog have this many voters, none of which is behind.
-fn await_copies(node: &NodeProcess, copies: usize) {
+pub(crate) fn await_copies(node: &NodeProcess, copies: usize) {
     until("all copies", || {
         let status = node.ok(&["status"]);
         let mut groups = status.lines().filter(|line| line.contains("(catalog)") || line.contains(" shop."));
@@ -330,7 +330,7 @@ fn await_copies(node: &NodeProcess, copies: usize) {
     });
 }
 
-fn until(what: &str, is_reached: impl Fn() -> bool) {
+pub(crate) fn until(what: &str, is_reached: impl Fn() -> bool) {
     let deadline = Instant::now() + CLUSTER_TIMEOUT;
     while !is_reached() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");

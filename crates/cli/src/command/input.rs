@@ -60,7 +60,7 @@ pub(super) async fn send(
         Outcome::Table(documents) => documents.iter().try_for_each(output::json_line),
         Outcome::Value(value) => output::say(literal::json::line(&value, literal::json::Form::Relaxed)),
         Outcome::Nothing => Ok(()),
-        Outcome::Sentence(sentence) => {
+        Outcome::Sentence(sentence, _) => {
             output::warn(sentence);
             Ok(())
         }

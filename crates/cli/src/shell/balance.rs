@@ -13,33 +13,50 @@ pub enum Balance {
 
 /// Checks the brackets outside of strings, regular expressions and comments.
 pub fn balance(text: &str) -> Balance {
-    let mut open = Vec::new();
-    let mut previous = '(';
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        match (c, chars.peek()) {
-            ('(', _) => open.push(')'),
-            ('[', _) => open.push(']'),
-            ('{', _) => open.push('}'),
-            // A further line cannot correct a mismatched bracket.
-            (')' | ']' | '}', _) if open.pop() != Some(c) => return Balance::Closed,
-            ('"' | '\'', _) => skip_quoted(&mut chars, c),
-            ('/', Some('/')) => while chars.next_if(|c| *c != '\n').is_some() {},
-            ('/', Some('*')) => {
-                let closed = skip_comment(&mut chars);
-                if !closed {
-                    return Balance::Open;
+    Brackets::default().read(text)
+}
+
+/// What is open after the lines so far.
+#[derive(Default)]
+pub(super) struct Brackets {
+    /// The closing brackets that are due.
+    open: Vec<char>,
+    /// Whether a value has just ended, so that a slash divides and starts no regular expression.
+    is_after_value: bool,
+    is_in_comment: bool,
+}
+
+impl Brackets {
+    /// Reads further whole lines.
+    pub(super) fn read(&mut self, lines: &str) -> Balance {
+        let mut chars = lines.chars().peekable();
+        self.is_in_comment = self.is_in_comment && !skip_comment(&mut chars);
+        while let Some(c) = chars.next() {
+            match (c, chars.peek()) {
+                ('(', _) => self.open.push(')'),
+                ('[', _) => self.open.push(']'),
+                ('{', _) => self.open.push('}'),
+                // A further line cannot correct a mismatched bracket.
+                (')' | ']' | '}', _) if self.open.pop() != Some(c) => return Balance::Closed,
+                ('"' | '\'', _) => skip_quoted(&mut chars, c),
+                ('/', Some('/')) => {
+                    while chars.next_if(|c| *c != '\n').is_some() {}
+                    continue;
                 }
+                ('/', Some('*')) => {
+                    chars.next();
+                    self.is_in_comment = !skip_comment(&mut chars);
+                    continue;
+                }
+                ('/', _) if !self.is_after_value => skip_quoted(&mut chars, c),
+                _ => {}
             }
-            // The start of a value, so this is a regular expression.
-            ('/', _) if matches!(previous, '(' | ',' | ':' | '[') => skip_quoted(&mut chars, c),
-            _ => {}
+            if !c.is_whitespace() {
+                self.is_after_value = !matches!(c, '(' | ',' | ':' | '[' | '=' | '?');
+            }
         }
-        if !c.is_whitespace() {
-            previous = c;
-        }
+        if self.open.is_empty() && !self.is_in_comment { Balance::Closed } else { Balance::Open }
     }
-    if open.is_empty() { Balance::Closed } else { Balance::Open }
 }
 
 /// Skips a string, which ends at its quote or at the end of the line.
@@ -55,10 +72,9 @@ fn skip_quoted(chars: &mut std::iter::Peekable<std::str::Chars<'_>>, quote: char
     }
 }
 
-/// Skips a comment. Returns true if it is closed.
+/// Skips the rest of a comment. Returns true if it is closed.
 fn skip_comment(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> bool {
     let mut previous = ' ';
-    chars.next();
     for c in chars.by_ref() {
         if previous == '*' && c == '/' {
             return true;

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
-use super::method::{COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS, Method};
+use super::builtin::FUNCTIONS;
+use super::method::Owner;
 use super::operators;
 use super::words::WORDS;
 use crate::literal::CONSTRUCTORS;
@@ -70,11 +71,8 @@ fn candidates(before: &str, names: &Names) -> Vec<(String, String)> {
             found.push((value.to_owned(), about.to_owned()));
         }
     };
-    let add_methods = |methods: &[Method], add: &mut dyn FnMut(&str, &str)| {
-        for method in methods {
-            add(&format!("{}(", method.name), method.about);
-        }
-    };
+    // Only the last statement of the line counts.
+    let head = head.rsplit(';').next().unwrap_or(head);
     let first_words: Vec<&str> = head.split_whitespace().collect();
     if word.starts_with('$') {
         operators::fitting(head).iter().for_each(|operator| add(operator, ""));
@@ -82,28 +80,50 @@ fn candidates(before: &str, names: &Names) -> Vec<(String, String)> {
         && let Some(fields) = fields_for(head, names)
     {
         fields.iter().for_each(|field| add(field, "field"));
-    } else if head.ends_with(").") {
-        add_methods(CURSOR_METHODS, &mut add);
-    } else if head.trim_start() == "db." {
-        names.collections.iter().for_each(|collection| add(collection, "collection"));
-        add_methods(DATABASE_METHODS, &mut add);
-    } else if head.trim_start().starts_with("db.") && head.ends_with('.') && !head.contains('(') {
-        add_methods(COLLECTION_METHODS, &mut add);
+    } else if let Some(owner) = owner_before(head) {
+        if owner == Owner::Database {
+            names.collections.iter().for_each(|collection| add(collection, "collection"));
+        }
+        owner.methods().iter().for_each(|method| add(&format!("{}(", method.name), method.about));
     } else if first_words.is_empty() {
         WORDS.iter().for_each(|(word, example)| add(word, example));
-        for word in ["db.", "exit", "help", "it", "show", "use"] {
+        for word in ["db.", "exit", "help", "it", "print(", "rs.", "sh.", "show", "use"] {
             add(word, "");
         }
     } else if first_words == ["use"] {
         names.databases.iter().for_each(|database| add(database, "database"));
     } else if first_words == ["show"] {
-        ["collections", "dbs", "indexes"].iter().for_each(|what| add(what, ""));
+        ["collections", "dbs", "indexes", "profile", "roles", "users"].iter().for_each(|what| add(what, ""));
+    } else if first_words == ["help"] {
+        ["cursor", "methods", "rs", "scripts", "sh", "values", "words"]
+            .iter()
+            .for_each(|topic| add(topic, ""));
     } else if takes_collection(&first_words) {
         names.collections.iter().for_each(|collection| add(collection, "collection"));
     } else if !word.is_empty() {
         CONSTRUCTORS.iter().for_each(|(name, example)| add(&format!("{name}("), example));
+        FUNCTIONS.iter().for_each(|name| add(&format!("{name}("), ""));
     }
     found
+}
+
+/// Whose method or collection comes next, if `head` ends with a dot.
+fn owner_before(head: &str) -> Option<Owner> {
+    let head = head.strip_suffix('.')?;
+    if let Some(call) = head.strip_suffix(')') {
+        let method = call.rsplit_once('(').map_or("", |(before, _)| before.split_at(word_start(before)).1);
+        return Some(match method {
+            "getSiblingDB" => Owner::Database,
+            "getCollection" => Owner::Collection,
+            _ => Owner::Cursor,
+        });
+    }
+    match head.rsplit(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | '$' | '.'))).next()? {
+        "db" => Some(Owner::Database),
+        "sh" => Some(Owner::Sharding),
+        "rs" => Some(Owner::ReplicaSet),
+        path => (path.starts_with("db.") || path.starts_with('.')).then_some(Owner::Collection),
+    }
 }
 
 /// The known fields of the collection that a statement is about.
@@ -137,5 +157,21 @@ mod tests {
             assert_eq!(candidates(text, &names), [("name".to_owned(), "field".to_owned())]);
         }
         assert_eq!(candidates("db.orders.find({", &names), []);
+    }
+
+    #[test]
+    fn methods_of_the_owner_before_the_dot_are_completed() {
+        for (text, expected) in [
+            ("sh.shardC", "shardCollection("),
+            ("use a; rs.ini", "initiate("),
+            ("print(db.users.bulk", "bulkWrite("),
+            ("db.getSiblingDB('a').createV", "createView("),
+            ("db.getSiblingDB('a').users.renam", "renameCollection("),
+            ("db.users.find({}).itc", "itcount("),
+        ] {
+            let found =
+                Vec::from_iter(candidates(text, &Names::default()).into_iter().map(|(value, _)| value));
+            assert_eq!(found, [expected], "{text}");
+        }
     }
 }

@@ -2,15 +2,14 @@
 //!
 //! The session prints it.
 
-use std::fmt::Write as _;
-
-use super::method::{COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS, Method};
+use super::method::{self, Method, Owner};
 use super::words::WORDS;
 
 const OVERVIEW: &str = r#"A statement is a method call or plain words. Enter in an open bracket starts a new line.
 
   db.users.insertOne({name: "Ada", born: ISODate("1815-12-10")})
   db.users.find({age: {$gt: 30}}).sort({age: -1}).limit(5)
+  db.users.findOne({name: "Ada"}).born.getFullYear()
   find users {age: {$gt: 30}} sort {age: -1} limit 5
   update users {name: "Ada"} {$set: {age: 36}}
 
@@ -18,13 +17,29 @@ const OVERVIEW: &str = r#"A statement is a method call or plain words. Enter in 
   show dbs                     databases and their sizes
   show collections             collections of this database
   show indexes users           indexes of a collection
+  show users                   users of this database; also roles and profile
   it                           the next page of the last result
   exit                         leave (or Ctrl-D)
 
   help words                   statements in plain words
   help methods                 methods of collections and databases
   help cursor                  what can follow find(..)
-  help values                  dates, ids, regular expressions, numbers"#;
+  help values                  dates, ids, regular expressions, numbers
+  help scripts                 arithmetic, variables, conditions, exit codes
+  help sh, help rs             methods for shards and replica sets"#;
+
+const SCRIPTS: &str = r#"Statements end with ';' or with their line. They may use this part of JavaScript; for functions and loops, use mongosh.
+
+  db.stats().collections                    fields, [0] and .length of any result; ?. if it may be null
+  60 * 60 * 24                              + - * / % **  < <= > >= == != === !==  ! && || ??  a ? b : c
+  new Date(Date.now() - 3600 * 1000)        new Date(2024, 0, 1) is in local time; Date.UTC, getTime, getFullYear, ..
+  const n = db.users.countDocuments()       also let and var; db = db.getSiblingDB("shop")
+  if (n == 0) { quit(2) } else { .. }       quit(CODE) sets the exit code
+  try { rs.status() } catch (e) { .. }      e.code, e.codeName, e.message; throw new Error("why")
+  print("users:", n)                        printjson, console.log, JSON.stringify, EJSON.stringify
+  process.env.NAME                          sleep(MILLISECONDS), passwordPrompt(), Number, String, parseInt
+  Math.round(2.5)                           abs, ceil, floor, max, min, pow, random, sqrt, trunc; Object.keys
+  "a,b".split(",").includes("a")            at, slice, join, indexOf, startsWith, toFixed, toString, equals, .."#;
 
 const VALUES: &str = r#"Documents are JSON. Names without quotes, 'single' quotes, trailing commas and comments are also allowed.
 
@@ -47,37 +62,32 @@ pub(super) fn text(topic: Option<&str>) -> String {
             let lines = WORDS.iter().map(|(_, example)| format!("  {example}"));
             lines.collect::<Vec<_>>().join("\n")
         }
-        Some("methods") => {
-            format!("{}\n{}", list("db.users.", COLLECTION_METHODS), list("db.", DATABASE_METHODS))
-        }
-        Some("cursor") => list("db.users.find({..}).", CURSOR_METHODS),
+        Some("scripts") => SCRIPTS.to_owned(),
+        Some("methods") => format!("{}\n{}", list(Owner::Collection), list(Owner::Database)),
+        Some("cursor") => list(Owner::Cursor),
+        Some("sh") => list(Owner::Sharding),
+        Some("rs") => list(Owner::ReplicaSet),
         Some(other) => one(other),
     }
 }
 
-fn list(prefix: &str, methods: &[Method]) -> String {
-    let mut out = String::new();
-    for method in methods {
-        let _ = writeln!(out, "  {prefix}{}{}\n      {}", method.name, method.usage, method.about);
-    }
-    out.truncate(out.trim_end().len());
-    out
+/// The help on all methods of an owner.
+pub(super) fn list(owner: Owner) -> String {
+    Vec::from_iter(owner.methods().iter().map(|method| entry(owner, method))).join("\n")
 }
 
-/// The help on one method or word.
+fn entry(owner: Owner, method: &Method) -> String {
+    format!("  {}{}{}\n      {}", owner.prefix(), method.name, method.usage, method.about)
+}
+
+/// The help on one word, or on the methods of one name.
 fn one(name: &str) -> String {
     if let Some((_, example)) = WORDS.iter().find(|(word, _)| *word == name) {
         return format!("  {example}");
     }
-    let tables = [
-        ("db.users.", COLLECTION_METHODS),
-        ("db.", DATABASE_METHODS),
-        ("db.users.find({..}).", CURSOR_METHODS),
-    ];
-    for (prefix, methods) in tables {
-        if let Some(method) = methods.iter().find(|method| method.name == name) {
-            return format!("  {prefix}{}{}\n      {}", method.name, method.usage, method.about);
-        }
+    let entries = Owner::ALL.into_iter().filter_map(|owner| Some(entry(owner, method::find(owner, name)?)));
+    match Vec::from_iter(entries).join("\n") {
+        none if none.is_empty() => format!("no help on {name:?}; 'help' lists the topics"),
+        entries => entries,
     }
-    format!("no help on {name:?}; try: help words, help methods, help cursor, help values")
 }

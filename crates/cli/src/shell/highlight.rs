@@ -8,6 +8,11 @@ use reedline::{Highlighter, StyledText};
 
 use crate::literal::Parser;
 
+const KEYWORDS: [&str; 20] = [
+    "catch", "const", "db", "else", "exit", "false", "help", "if", "it", "let", "new", "null", "rs", "sh",
+    "show", "throw", "true", "try", "use", "var",
+];
+
 /// Highlights strings, numbers, operators, comments and words.
 pub(super) struct StatementHighlighter;
 
@@ -52,7 +57,7 @@ fn string_length(rest: &str) -> usize {
 
 fn word_style(rest: &str, length: usize) -> Style {
     let word = rest.get(..length).unwrap_or_default();
-    if matches!(word, "true" | "false" | "null" | "new" | "use" | "show" | "db" | "help" | "exit" | "it") {
+    if KEYWORDS.contains(&word) {
         return Color::Cyan.normal();
     }
     match rest.get(length..).and_then(|after| after.chars().next()) {

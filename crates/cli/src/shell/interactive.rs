@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use reedline::{
-    ColumnarMenu, DefaultHinter, Emacs, FileBackedHistory, KeyCode, KeyModifiers, MenuBuilder, Prompt,
-    PromptEditMode, PromptHistorySearch, Reedline, ReedlineEvent, ReedlineMenu, Signal, ValidationResult,
-    Validator, default_emacs_keybindings,
+    ColumnarMenu, DefaultHinter, Emacs, FileBackedHistory, History, HistoryItem, KeyCode, KeyModifiers,
+    MenuBuilder, Prompt, PromptEditMode, PromptHistorySearch, Reedline, ReedlineEvent, ReedlineMenu,
+    SearchDirection, SearchQuery, Signal, ValidationResult, Validator, default_emacs_keybindings,
 };
 
 use super::balance::{Balance, balance};
@@ -29,23 +29,41 @@ const COMPLETION_MENU: &str = "completions";
 const SAMPLE_DOCUMENTS: i32 = 20;
 /// How long that may delay the prompt, for all collections.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(100);
+/// The same for the names of databases and collections, which cannot be read without a majority.
+const NAMES_TIME_MAX: Duration = Duration::from_secs(1);
+/// A line with one of these may have a password, and is not written to the history's file.
+const SECRET_MARKS: [&str; 4] = ["pwd", ".auth(", "changeUserPassword", "psdbCredentials"];
 
 /// Reads and runs statements until the user exits.
-pub async fn run(mut session: Session) -> Result<(), Failure> {
+pub async fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
     let names = Arc::new(Mutex::new(Names::default()));
-    greet(&mut session).await?;
-    let mut editor = editor(names.clone());
+    (session.view.paged, session.keeps_going) = (true, false);
+    session.connect().await?;
+    if session.is_online() && !is_quiet {
+        greet(session).await?;
+    }
+    let mut saved =
+        history_file().and_then(|path| FileBackedHistory::with_file(HISTORY_LINES_MAX, path).ok());
+    let mut editor = editor(names.clone(), saved.as_ref());
     loop {
-        refresh(&session, &names).await;
-        let prompt = DatabasePrompt { database: printable(&session.database) };
-        match editor.read_line(&prompt)? {
-            Signal::Success(line) => match run_until_interrupted(&mut session, &line).await {
-                Ok(Flow::Continue) => {}
-                Ok(Flow::Exit) => return Ok(()),
-                Err(failure) => output::warn(failure.message),
-            },
-            Signal::CtrlD => return Ok(()),
-            _ => {}
+        if session.is_online() {
+            let _ = tokio::time::timeout(NAMES_TIME_MAX, refresh(session, &names)).await;
+        }
+        let prompt = DatabasePrompt { database: printable(&session.scope.database) };
+        let line = match editor.read_line(&prompt)? {
+            Signal::Success(line) => line,
+            Signal::CtrlD => return Ok(Flow::Exit(0)),
+            _ => continue,
+        };
+        if let Some(saved) = saved.as_mut().filter(|_| !SECRET_MARKS.iter().any(|mark| line.contains(mark))) {
+            // The shell also works without a history.
+            let _ = saved.save(HistoryItem::from_command_line(&line));
+            let _ = saved.sync();
+        }
+        match run_until_interrupted(session, &line).await {
+            Ok(Flow::Continue) => {}
+            Ok(exit) => return Ok(exit),
+            Err(failure) => output::warn(failure.message),
         }
     }
 }
@@ -69,7 +87,8 @@ async fn greet(session: &mut Session) -> Result<(), Failure> {
     ))
 }
 
-fn editor(names: Arc<Mutex<Names>>) -> Reedline {
+/// The editor has a history of its own in memory, which starts with the `saved` one.
+fn editor(names: Arc<Mutex<Names>>, saved: Option<&FileBackedHistory>) -> Reedline {
     let mut keys = default_emacs_keybindings();
     let tab = ReedlineEvent::UntilFound(vec![
         ReedlineEvent::Menu(COMPLETION_MENU.to_owned()),
@@ -85,11 +104,13 @@ fn editor(names: Arc<Mutex<Names>>) -> Reedline {
         .with_menu(ReedlineMenu::EngineCompleter(Box::new(menu)))
         .with_quick_completions(true)
         .with_edit_mode(Box::new(Emacs::new(keys)));
-    let history = history_file().and_then(|path| FileBackedHistory::with_file(HISTORY_LINES_MAX, path).ok());
-    match history {
-        Some(history) => editor.with_history(Box::new(history)),
-        None => editor,
+    let Ok(mut history) = FileBackedHistory::new(HISTORY_LINES_MAX) else { return editor };
+    let earlier =
+        saved.and_then(|saved| saved.search(SearchQuery::everything(SearchDirection::Forward, None)).ok());
+    for item in earlier.unwrap_or_default() {
+        let _ = history.save(item);
     }
+    editor.with_history(Box::new(history))
 }
 
 /// The path `$PSDB_HISTORY`, or `.psdb_history` in the home directory.
@@ -101,7 +122,8 @@ fn history_file() -> Option<PathBuf> {
 /// Updates the names for completion. Ignores errors, which only affect the completion.
 async fn refresh(session: &Session, names: &Mutex<Names>) {
     let databases = database_names(&session.client).await.unwrap_or_default();
-    let mut collections = collection_names(&session.client, &session.database).await.unwrap_or_default();
+    let mut collections =
+        collection_names(&session.client, &session.scope.database).await.unwrap_or_default();
     collections.sort();
     let mut fields = BTreeMap::new();
     let sample = async {
@@ -118,7 +140,7 @@ async fn refresh(session: &Session, names: &Mutex<Names>) {
 async fn field_names(session: &Session, collection: &str) -> Option<BTreeSet<String>> {
     let command = bson::doc! { "find": collection, "limit": SAMPLE_DOCUMENTS, "singleBatch": true };
     let documents =
-        session.client.open_cursor(&session.database, command).await.ok()?.collect().await.ok()?;
+        session.client.open_cursor(&session.scope.database, command).await.ok()?.collect().await.ok()?;
     Some(documents.into_iter().flatten().map(|(name, _)| name).collect())
 }
 

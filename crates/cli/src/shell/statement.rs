@@ -1,180 +1,248 @@
-//! The shell's language: `db.users.find({...}).sort({...})`, plain words (`find users {...}`), `use`, `show`, `help`.
+//! Parses statements: expressions, plain words (`find users {...}`), `use`, `show`, `help`, variables, `if` and `try`.
 //!
-//! [`parse`] is a pure function from a text to a statement, so scripts can test it without a server.
+//! As in JavaScript, a statement ends at a semicolon, or at the end of a line if the next one does not continue it.
 
-use bson::Bson;
+use std::collections::BTreeSet;
 
-use super::method::{self, Call};
+use bson::{Bson, Document, doc};
+
+use super::expression::Source;
+use super::syntax::{Expression, Statement, StatementKind, unsupported};
 use super::words;
-use crate::literal::{ParseError, Parser};
-use crate::request::{self, Request};
+use crate::literal::ParseError;
+use crate::request::{self, Answer, Request};
 
-/// One statement.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Statement {
-    /// Nothing but white space or comments.
-    Empty,
-    /// `help`, or `help TOPIC`.
-    Help(Option<String>),
-    /// `exit` or `quit`.
-    Exit,
-    /// `it`: the next page of the last cursor.
-    More,
-    /// `use DATABASE`.
-    Use(String),
-    /// `db`: the name of the current database.
-    CurrentDatabase,
-    /// `show dbs`, `show collections`, `show indexes COLLECTION`.
-    Show(Request),
-    /// A command for the server.
-    Request(Request),
+const SHOW_USAGE: &str = "use: show dbs, collections, users, roles, profile, or indexes COLLECTION";
+
+/// Parses all statements of a text. `variables` are those that exist before it, and then those that exist after it.
+pub fn parse(text: &str, variables: &mut BTreeSet<String>) -> Result<Vec<Statement>, ParseError> {
+    let mut source = Source::new(text, variables);
+    if text.starts_with("#!") {
+        source.eat_text(text.lines().next().unwrap_or_default().split("//").next().unwrap_or_default())?;
+    }
+    let statements = statements(&mut source, &mut None)?;
+    source.tokens.end()?;
+    Ok(statements)
 }
 
-/// Reads one statement; a closing semicolon is optional.
-pub fn parse(text: &str) -> Result<Statement, ParseError> {
-    let text = text.trim_end().trim_end_matches(';');
-    if text.trim() == "\\q" {
-        return Ok(Statement::Exit);
-    }
-    let mut parser = Parser::new(text);
-    if parser.peek()?.is_none() {
-        return Ok(Statement::Empty);
-    }
-    let start = parser.position();
-    let Some(word) = parser.identifier()? else {
-        let found = parser.found();
-        return Err(parser.error(format!("a statement starts with a word, found {found}; try: help")));
-    };
-    match word {
-        "help" => Ok(Statement::Help(bare_word(&mut parser))),
-        "exit" | "quit" => finish(parser, Statement::Exit, true),
-        "it" => finish(parser, Statement::More, false),
-        "use" => match bare_word(&mut parser) {
-            Some(database) => Ok(Statement::Use(database)),
-            None => Err(parser.error("use needs the name of a database: use shop")),
-        },
-        "show" => show(&mut parser),
-        "db" => database_statement(parser),
-        "rs" => status(parser, "rs", "replSetGetStatus"),
-        "sh" => status(parser, "sh", "psdbStatus"),
-        _ => words::statement(word, start, parser).map(Statement::Request),
-    }
-}
+/// The variables that end with the current block. `None` outside of blocks.
+type Locals = Option<Vec<String>>;
 
-/// Parses `rs.status()` or `sh.status()`: the status of the cluster, as a command shows it.
-fn status(mut parser: Parser<'_>, object: &str, command: &str) -> Result<Statement, ParseError> {
-    let is_status = parser.eat('.')? && parser.identifier()? == Some("status");
-    if !is_status {
-        return Err(parser.error(format!("use: {object}.status(); 'psdb status' shows it as a table")));
-    }
-    let request = Request {
-        database: Some("admin".to_owned()),
-        command: bson::doc! { command: 1 },
-        answer: request::Answer::Reply,
-    };
-    finish(parser, Statement::Request(request), true)
-}
-
-/// Parses a statement that starts with `db`.
-fn database_statement(mut parser: Parser<'_>) -> Result<Statement, ParseError> {
-    if parser.peek()?.is_none() {
-        return Ok(Statement::CurrentDatabase);
-    }
-    let mut database = None;
-    let mut path: Vec<String> = Vec::new();
-    loop {
-        let mut at = parser.position();
-        if parser.eat('.')? {
-            at = parser.position();
-            let Some(name) = parser.identifier()? else {
-                return Err(parser.error("expected the name of a collection or a method after '.'"));
-            };
-            path.push(name.to_owned());
-        } else if parser.eat('[')? {
-            path.push(string_argument(parser.value()?, at, "a collection name")?);
-            parser.expect(']')?;
-        } else {
-            let found = parser.found();
-            return Err(parser.error(format!("expected '.', found {found}; as in db.users.find()")));
+/// Parses statements up to a closing brace or the end.
+fn statements(source: &mut Source<'_>, locals: &mut Locals) -> Result<Vec<Statement>, ParseError> {
+    let mut parsed = Vec::new();
+    while !matches!(source.tokens.peek()?, None | Some('}')) {
+        if !source.tokens.eat(';')? {
+            statement(source, locals, &mut parsed)?;
         }
-        if parser.peek()? != Some('(') {
-            continue;
-        }
-        let name = path.pop().unwrap_or_default();
-        let arguments = parser.arguments()?;
-        match (name.as_str(), path.is_empty(), arguments.as_slice()) {
-            ("getCollection", true, [Bson::String(collection)]) => path.push(collection.clone()),
-            ("getSiblingDB", true, [Bson::String(other)]) => database = Some(other.clone()),
-            _ => {
-                let first = Call { name, arguments, offset: at };
-                let chain = calls(&mut parser)?;
-                let collection = (!path.is_empty()).then(|| path.join("."));
-                let mut request = method::request(collection.as_deref(), first, chain)?;
-                request.database = request.database.or(database);
-                return Ok(Statement::Request(request));
+    }
+    Ok(parsed)
+}
+
+fn statement(
+    source: &mut Source<'_>,
+    locals: &mut Locals,
+    parsed: &mut Vec<Statement>,
+) -> Result<(), ParseError> {
+    let at = source.at()?;
+    let kind = match source.next_word()?.0 {
+        "if" => conditional(source)?,
+        "try" => attempt(source)?,
+        word @ ("const" | "let" | "var") => {
+            source.eat_word(word)?;
+            match word {
+                "var" => declarations(source, &mut None, parsed)?,
+                _ => declarations(source, locals, parsed)?,
             }
+            return end(source);
         }
+        _ => {
+            let kind = simple(source)?;
+            end(source)?;
+            kind
+        }
+    };
+    parsed.push(Statement { at, kind });
+    Ok(())
+}
+
+fn end(source: &mut Source<'_>) -> Result<(), ParseError> {
+    if source.is_at_end()? {
+        return source.tokens.eat(';').map(drop);
+    }
+    Err(match source.tokens.peek()? {
+        Some('=') => unsupported(source.at()?, "only a variable can be assigned to"),
+        _ => unsupported(source.at()?, format!("expected the end, found {}", source.tokens.found())),
+    })
+}
+
+/// Parses a statement that has no others in it.
+fn simple(source: &mut Source<'_>) -> Result<StatementKind, ParseError> {
+    let (at, (word, after)) = (source.at()?, source.next_word()?);
+    let after = after.trim_start_matches([' ', '\t']);
+    if !word.is_empty() && after.starts_with('=') && !after.starts_with("==") && !after.starts_with("=>") {
+        source.eat_word(word)?;
+        source.tokens.eat('=')?;
+        let value = source.expression()?;
+        source.variables.insert(word.to_owned());
+        return Ok(StatementKind::Assign(word.to_owned(), value));
+    }
+    // A variable may be called `count`, and `count users` is still a statement.
+    let has_subject = after.starts_with(|c: char| c.is_alphabetic() || matches!(c, '_' | '"' | '\''));
+    let has_arguments = after.starts_with('(') && !after.starts_with("()");
+    let kind = match word {
+        _ if source.variables.contains(word) && !has_subject => None,
+        "" if source.eat_text("\\q")? => return Ok(StatementKind::Exit),
+        "" if after.starts_with('{') => {
+            return Err(ParseError::new(at, "a statement does not start with '{'; try: help"));
+        }
+        "exit" | "quit" | "use" if has_arguments => None,
+        "help" | "exit" | "quit" | "it" | "use" | "show" | "throw" => Some(keyword(source, word)?),
+        _ if words::is_word(word) => Some(StatementKind::Expression(words::statement(source)?)),
+        _ if word.is_empty() || source.is_known(word) || after.starts_with(['(', '.', '=']) => None,
+        _ => {
+            return Err(ParseError::new(at, format!("{word:?} is not a statement or a variable; try: help")));
+        }
+    };
+    kind.map_or_else(|| source.expression().map(StatementKind::Expression), Ok)
+}
+
+fn keyword(source: &mut Source<'_>, word: &str) -> Result<StatementKind, ParseError> {
+    source.eat_word(word)?;
+    match word {
+        "help" => Ok(StatementKind::Help(bare_word(source)?.filter(|topic| topic != "()"))),
+        "it" => Ok(StatementKind::More),
+        "use" => match bare_word(source)? {
+            Some(database) => Ok(StatementKind::Use(database)),
+            None => Err(source.tokens.error("use needs the name of a database: use shop")),
+        },
+        "show" => show(source).map(StatementKind::Show),
+        "throw" => source.expression().map(StatementKind::Throw),
+        _ => source.eat_text("()").map(|_| StatementKind::Exit),
     }
 }
 
-/// Parses `.name(...)` any number of times, to the end of the statement.
-fn calls(parser: &mut Parser<'_>) -> Result<Vec<Call>, ParseError> {
-    let mut calls = Vec::new();
-    while parser.eat('.')? {
-        let offset = parser.position();
-        let Some(name) = parser.identifier()? else {
-            return Err(parser.error("expected a method name after '.'"));
-        };
-        if matches!(name, "forEach" | "map") {
-            let message = format!(
-                "this shell does not run JavaScript: omit {name} to print the documents, or use mongosh"
-            );
-            return Err(ParseError::new(offset, message));
-        }
-        if parser.peek()? != Some('(') {
-            let message = format!(
-                "expected '(' after {name}; to see only this field, use findOne({{}}, {{{name}: 1}})"
-            );
-            return Err(ParseError::new(offset, message));
-        }
-        calls.push(Call { name: name.to_owned(), arguments: parser.arguments()?, offset });
-    }
-    parser.end()?;
-    Ok(calls)
-}
-
-fn show(parser: &mut Parser<'_>) -> Result<Statement, ParseError> {
-    let request = match parser.identifier()? {
+fn show(source: &mut Source<'_>) -> Result<Request, ParseError> {
+    Ok(match source.tokens.identifier()? {
         Some("dbs" | "databases") => request::list_databases(),
         Some("collections" | "tables") => request::list_collections(),
-        Some("indexes") => match bare_word(parser) {
-            Some(collection) => return Ok(Statement::Show(request::list_indexes(&collection))),
-            None => return Err(parser.error("show indexes needs a collection: show indexes users")),
+        Some("users") => Request::new(doc! { "usersInfo": 1 }, Answer::Field("users")),
+        Some("roles") => {
+            Request::new(doc! { "rolesInfo": 1, "showBuiltinRoles": true }, Answer::Field("roles"))
+        }
+        Some("profile") => {
+            request::find("system.profile", Document::new(), doc! { "sort": { "ts": -1 }, "limit": 5 })
+        }
+        Some("indexes") => match bare_word(source)? {
+            Some(collection) => request::list_indexes(&collection),
+            None => return Err(source.tokens.error("show indexes needs a collection: show indexes users")),
         },
-        _ => return Err(parser.error("use: show dbs, show collections, show indexes COLLECTION")),
-    };
-    parser.end()?;
-    Ok(Statement::Show(request))
+        _ => return Err(source.tokens.error(SHOW_USAGE)),
+    })
 }
 
-/// Returns `statement` if nothing follows. With `call`, empty parentheses are also allowed.
-fn finish(mut parser: Parser<'_>, statement: Statement, call: bool) -> Result<Statement, ParseError> {
-    if call && parser.peek()? == Some('(') {
-        parser.arguments()?;
+/// Parses a string, or the rest of the statement as one word.
+fn bare_word(source: &mut Source<'_>) -> Result<Option<String>, ParseError> {
+    if source.is_at_end()? {
+        return Ok(None);
     }
-    parser.end()?;
-    Ok(statement)
+    let rest = source.tokens.rest();
+    if rest.starts_with(['"', '\'']) {
+        return source.tokens.string().map(Some);
+    }
+    let line = rest.split([';', '\n', '}']).next().unwrap_or_default();
+    let word =
+        ["//", "/*"].iter().fold(line, |line, comment| line.split(comment).next().unwrap_or_default()).trim();
+    source.eat_text(word)?;
+    Ok(Some(word.to_owned()))
 }
 
-/// Parses the rest of the statement as one word.
-fn bare_word(parser: &mut Parser<'_>) -> Option<String> {
-    let word = parser.rest().trim().trim_matches(['"', '\'']);
-    (!word.is_empty()).then(|| word.to_owned())
+/// Parses `a = 1, b` after `const`, `let` or `var`.
+fn declarations(
+    source: &mut Source<'_>,
+    locals: &mut Locals,
+    parsed: &mut Vec<Statement>,
+) -> Result<(), ParseError> {
+    loop {
+        let (at, name) = (source.at()?, variable_name(source)?);
+        let value = match source.tokens.eat('=')? {
+            true => source.expression()?,
+            false => Expression::constant(at, Bson::Undefined),
+        };
+        declare(source, at, &name, locals)?;
+        parsed.push(Statement { at, kind: StatementKind::Assign(name, value) });
+        if !source.tokens.eat(',')? {
+            return Ok(());
+        }
+    }
 }
 
-fn string_argument(value: Bson, at: usize, what: &str) -> Result<String, ParseError> {
-    match value {
-        Bson::String(text) => Ok(text),
-        _ => Err(ParseError::new(at, format!("expected {what} in quotes"))),
+fn variable_name(source: &mut Source<'_>) -> Result<String, ParseError> {
+    let at = source.at()?;
+    source
+        .tokens
+        .identifier()?
+        .map(str::to_owned)
+        .ok_or_else(|| unsupported(at, "expected the name of a variable"))
+}
+
+/// A session has one variable of each name, so a block may not hide another one.
+fn declare(source: &mut Source<'_>, at: usize, name: &str, locals: &mut Locals) -> Result<(), ParseError> {
+    let is_new = source.variables.insert(name.to_owned()) && name != "db";
+    match locals {
+        Some(_) if !is_new => {
+            return Err(unsupported(at, format!("{name} exists already, and a block cannot hide it")));
+        }
+        Some(locals) => locals.push(name.to_owned()),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Parses statements in braces, or a single one. `locals` end with them.
+fn block(source: &mut Source<'_>, mut locals: Locals) -> Result<Vec<Statement>, ParseError> {
+    source.enter()?;
+    locals.get_or_insert_default();
+    let mut parsed = Vec::new();
+    if source.tokens.eat('{')? {
+        parsed = statements(source, &mut locals)?;
+        source.tokens.expect('}')?;
+    } else {
+        statement(source, &mut locals, &mut parsed)?;
+    }
+    for name in locals.unwrap_or_default() {
+        source.variables.remove(&name);
+    }
+    source.leave();
+    Ok(parsed)
+}
+
+fn conditional(source: &mut Source<'_>) -> Result<StatementKind, ParseError> {
+    source.eat_word("if")?;
+    source.tokens.expect('(')?;
+    let condition = source.expression()?;
+    source.tokens.expect(')')?;
+    let then = block(source, None)?;
+    let otherwise = if source.eat_word("else")? { block(source, None)? } else { Vec::new() };
+    Ok(StatementKind::If(condition, then, otherwise))
+}
+
+fn attempt(source: &mut Source<'_>) -> Result<StatementKind, ParseError> {
+    source.eat_word("try")?;
+    let body = block(source, None)?;
+    if !source.eat_word("catch")? {
+        return Err(unsupported(source.at()?, "expected catch after the block of try"));
+    }
+    let (mut name, mut locals) = (None, Some(Vec::new()));
+    if source.tokens.eat('(')? {
+        let at = source.at()?;
+        let name = name.insert(variable_name(source)?);
+        declare(source, at, name, &mut locals)?;
+        source.tokens.expect(')')?;
+    }
+    let handler = block(source, locals)?;
+    match source.next_word()?.0 {
+        "finally" => Err(unsupported(source.at()?, "there is no 'finally'")),
+        _ => Ok(StatementKind::Try(body, name, handler)),
     }
 }

@@ -33,7 +33,7 @@ pub const NAMES: &[(&str, &str)] = &[
 ];
 
 /// The value of `name(arguments)`. `None` means that there were no parentheses.
-pub(super) fn call(name: &str, arguments: Option<Vec<Bson>>) -> Result<Bson, String> {
+pub fn call(name: &str, arguments: Option<Vec<Bson>>) -> Result<Bson, String> {
     let Some(&(_, example)) = NAMES.iter().find(|(known, _)| *known == name) else {
         return Err(unknown(name, arguments.is_some()));
     };

@@ -8,7 +8,7 @@ use bson::{Bson, DateTime, Document};
 use super::{constructor, date, text};
 
 /// The value that `document` represents, which usually is `document` itself.
-pub(super) fn interpret(document: Document) -> Result<Bson, String> {
+pub fn interpret(document: Document) -> Result<Bson, String> {
     let Some((name, value)) = document.iter().next() else {
         return Ok(Bson::Document(document));
     };

@@ -10,5 +10,6 @@ pub mod json;
 mod parse;
 mod text;
 
-pub use constructor::NAMES as CONSTRUCTORS;
+pub use constructor::{NAMES as CONSTRUCTORS, call as construct};
+pub use extended::interpret as from_extended_json;
 pub use parse::{DEPTH_MAX, ParseError, Parser, is_name_start, parse, parse_document};

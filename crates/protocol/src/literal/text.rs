@@ -27,7 +27,6 @@ impl Parser<'_> {
                     out.extend(escaped);
                     let used = chars.as_str().len() - following.as_str().len();
                     let resume = index + 1 + used;
-                    chars = rest.char_indices();
                     skip_to(&mut chars, resume);
                 }
                 '\n' => break,

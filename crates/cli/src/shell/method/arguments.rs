@@ -1,23 +1,64 @@
 //! The arguments of a method call. Their types are checked from left to right, with messages that name the method and
 //! the argument.
-//!
-//! Only `method` uses it.
 
 use bson::{Bson, Document, doc};
 
 use crate::literal::ParseError;
+use crate::shell::value::Collection;
 
 /// The arguments that were not taken yet.
-pub(super) struct Arguments {
-    method: String,
+pub(in crate::shell) struct Arguments {
+    pub(super) method: String,
+    /// What the method was called on. It has no name if that is a database.
+    pub(super) receiver: Collection,
     left: std::collections::VecDeque<Bson>,
-    offset: usize,
+    pub(super) offset: usize,
 }
 
 impl Arguments {
     /// The arguments of `method`, whose name is at byte `offset`.
-    pub(super) fn new(method: &str, arguments: Vec<Bson>, offset: usize) -> Arguments {
-        Arguments { method: method.to_owned(), left: arguments.into(), offset }
+    pub(in crate::shell) fn new(
+        method: &str,
+        arguments: Vec<Bson>,
+        offset: usize,
+        receiver: Collection,
+    ) -> Arguments {
+        Arguments { method: method.to_owned(), receiver, left: arguments.into(), offset }
+    }
+
+    /// The name of the collection that the method was called on.
+    pub(super) fn collection(&self) -> String {
+        self.receiver.name.clone()
+    }
+
+    /// Takes a value of any type, if one is left.
+    pub(super) fn optional(&mut self) -> Option<Bson> {
+        self.left.pop_front()
+    }
+
+    /// Takes a boolean if one is next.
+    pub(super) fn flag(&mut self) -> Option<bool> {
+        let flag = self.left.front()?.as_bool()?;
+        self.left.pop_front();
+        Some(flag)
+    }
+
+    /// Takes options that the server checks, or a number for the option `short`.
+    pub(super) fn number_or_options(&mut self, short: &str) -> Result<Document, ParseError> {
+        match self.left.front().is_some_and(crate::shell::arithmetic::is_number) {
+            true => Ok(doc! { short: self.value(short)? }),
+            false => self.any_options(),
+        }
+    }
+
+    /// Takes the verbosity of `explain`.
+    pub(super) fn verbosity(&mut self) -> Result<String, ParseError> {
+        match self.rest().as_slice() {
+            [] | [Bson::Boolean(false)] => Ok("queryPlanner".to_owned()),
+            [Bson::String(verbosity)] => Ok(verbosity.clone()),
+            [Bson::Boolean(true)] => Ok("allPlansExecution".to_owned()),
+            _ => Err(self.error("takes \"queryPlanner\", \"executionStats\" or \"allPlansExecution\"")),
+        }
     }
 
     /// Takes a required value of any type.
@@ -73,12 +114,15 @@ impl Arguments {
     /// Takes options. Only those in `known` are allowed.
     pub(super) fn options(&mut self, known: &[&str]) -> Result<Document, ParseError> {
         let options = self.optional_document("options")?;
+        self.check(options, known)
+    }
+
+    /// Returns `options` if all of them are `known`.
+    pub(super) fn check(&self, options: Document, known: &[&str]) -> Result<Document, ParseError> {
         match options.keys().find(|name| !known.contains(&name.as_str())) {
             None => Ok(options),
-            Some(name) if known.is_empty() => Err(self.error(&format!("takes no options, found {name}"))),
             Some(name) => {
-                let known = known.join(", ");
-                Err(self.error(&format!("has no option {name}; the options are {known}")))
+                Err(self.error(&format!("has no option {name}; the options are {}", known.join(", "))))
             }
         }
     }

@@ -1,0 +1,88 @@
+//! Says on standard error what a command waits for: first the command itself, and then what is wrong with the cluster, if anything is.
+//!
+//! Always holds: concurrent commands of a client report one at a time, and a line is not repeated within half a minute.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bson::{Bson, Document, doc};
+use client::{Client, ClientError, ConnectionString, SlowCommand, WaitObserver};
+use futures::FutureExt;
+use tokio::sync::Mutex;
+
+use crate::output;
+
+/// The pause between two looks at the health of the cluster.
+const HEALTH_INTERVAL: Duration = Duration::from_secs(3);
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
+/// Commands that wait for events, or whose progress is shown. Only a problem of the cluster is worth a line then.
+const EXPECTED_TO_WAIT: [&str; 3] = ["getMore", "psdbChanges", "reshardCollection"];
+
+struct Reporter {
+    /// A client without an observer, and with connections of its own.
+    client: Client,
+    /// The recent lines, and when they were printed.
+    said: BTreeMap<String, Instant>,
+}
+
+/// An observer for a client with these options.
+pub(crate) fn observer(options: &ConnectionString) -> WaitObserver {
+    let mut options = options.clone();
+    (options.wait_observer, options.waits_for_start) = (None, false);
+    let reporter = Arc::new(Mutex::new(Reporter { client: Client::new(options), said: BTreeMap::new() }));
+    WaitObserver(Arc::new(move |command| {
+        let reporter = reporter.clone();
+        async move { reporter.lock().await.report(command).await }.boxed()
+    }))
+}
+
+impl Reporter {
+    async fn report(&mut self, command: SlowCommand) {
+        if !EXPECTED_TO_WAIT.contains(&command.name.as_str()) {
+            let hosts = Vec::from_iter(self.client.options().hosts.iter().map(ToString::to_string));
+            self.say(format!("waiting for {} to answer {}", hosts.join(" or "), describe(&command)));
+        }
+        loop {
+            match self.client.run_command("admin", doc! { "psdbHealth": 1 }).await {
+                Ok(health) => outage(&health).into_iter().for_each(|line| self.say(line)),
+                Err(ClientError::Unreachable(reason)) => self.say(format!("waiting for a server: {reason}")),
+                // The user may not ask, or the server is no PSDB.
+                Err(_) => return,
+            }
+            tokio::time::sleep(HEALTH_INTERVAL).await;
+        }
+    }
+
+    fn say(&mut self, line: String) {
+        self.said.retain(|_, when| when.elapsed() < REPEAT_AFTER);
+        if let Entry::Vacant(entry) = self.said.entry(line) {
+            output::warn(format!("psdb: {}", entry.key()));
+            entry.insert(Instant::now());
+        }
+    }
+}
+
+fn describe(SlowCommand { name, database, subject }: &SlowCommand) -> String {
+    match (database.as_str(), subject) {
+        ("admin", None) => name.clone(),
+        ("admin", Some(subject)) => format!("{name} on {subject}"),
+        (_, None) => format!("{name} on {database}"),
+        (_, Some(collection)) => format!("{name} on {database}.{collection}"),
+    }
+}
+
+/// The problems in a reply to `psdbHealth`, if one of them makes clients wait.
+fn outage(health: &Document) -> Option<String> {
+    let problems = health.get_array("problems").ok()?.iter().filter_map(Bson::as_document);
+    let problems = Vec::from_iter(problems.filter_map(|problem| problem.get_str("what").ok())).join(" ");
+    let has_silent_nodes = health.get_array("silent").is_ok_and(|silent| !silent.is_empty());
+    match (health.get_str("level").is_ok_and(|level| level == "critical"), has_silent_nodes) {
+        (true, true) => Some(format!(
+            "{problems} A shard needs a majority of its copies to elect a primary; 'psdb status' says what to do"
+        )),
+        (true, false) | (false, true) => Some(format!("{problems} 'psdb status' says what to do")),
+        (false, false) => None,
+    }
+}

@@ -1,0 +1,67 @@
+//! The shell as a program: goldenscripts of statements that run on a node, and scripts of unusual size.
+//!
+//! A line `> text` is the argument of `--eval`, with `¶` for a line break. The tags `file` and `pipe` pass it in these ways, and other tags
+//! are options. The output is what the shell prints, and its exit code unless that is 0.
+
+use std::error::Error;
+
+use goldenscript::{Command, Context};
+
+use crate::process::{NodeProcess, run, run_with};
+use crate::scripts::run_all;
+
+#[test]
+fn statements_pass_their_scripts_on_a_node() {
+    run_all("shell", &mut Shell(NodeProcess::start(&["--name", "n1"])));
+}
+
+struct Shell(NodeProcess);
+
+impl goldenscript::Runner for Shell {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
+        let (text, path) = (command.name.replace('¶', "\n"), self.0.files().path("js"));
+        let file = path.to_str().ok_or("the path is not UTF-8")?;
+        let mut arguments = vec!["shell".to_owned(), self.0.uri()];
+        let options = context.tags.iter().filter(|tag| !matches!(tag.as_str(), "file" | "pipe"));
+        arguments.extend(options.map(|option| format!("--{option}")));
+        if context.tags.contains("file") {
+            std::fs::write(file, &text)?;
+            arguments.push(file.to_owned());
+        } else if !context.tags.contains("pipe") {
+            arguments.extend(["--eval".to_owned(), text.clone()]);
+        }
+        let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+        let end = match context.tags.contains("pipe") {
+            true => run(&arguments, &text),
+            false => run_with(&[("TZ", "Europe/Berlin")], &arguments),
+        };
+        let errors = end.stderr.lines().filter(|line| !line.starts_with("psdb: waiting for"));
+        let mut lines =
+            Vec::from_iter(end.stdout.lines().chain(errors).map(|line| line.replace(file, "script.js")));
+        lines.extend((end.code != 0).then(|| format!("exit code {}", end.code)));
+        Ok(lines.join("\n"))
+    }
+}
+
+#[test]
+fn long_expressions_are_computed_and_deep_ones_are_refused() {
+    let offline = |text: &str| run(&["shell", "--nodb"], text);
+    assert_eq!(offline(&format!("0{}", " + 1".repeat(50_000))).stdout, "50000\n");
+    assert_eq!(offline(&format!("[\n{}].length", "{a: 'b'},\n".repeat(50_000))).stdout, "50000\n");
+    assert_eq!(offline(&format!("x = 1; {}x{}.length", "[".repeat(240), "]".repeat(240))).stdout, "1\n");
+    let nested = |open: &str, close: &str| format!("{}1{}", open.repeat(20_000), close.repeat(20_000));
+    for text in [
+        nested("(", ")"),
+        nested("!", ""),
+        nested("2 ** ", ""),
+        nested("1 ? 1 : ", ""),
+        nested("if (1) {", "}"),
+        nested("print({a: ", "})"),
+        format!("x = 1; {}", "x = [x]; ".repeat(300)),
+    ] {
+        let end = offline(&text);
+        assert!(end.code == 1 && end.stderr.contains("levels deep"), "{}", end.stderr);
+    }
+}
