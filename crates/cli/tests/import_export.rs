@@ -1,4 +1,5 @@
-//! `psdb import --drop` and `psdb export` destroy nothing when they fail.
+//! `psdb import` and `psdb export`: their options and messages, and that they destroy nothing when they fail. The rules for the
+//! content of files are tested in `interchange`.
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -6,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use flate2::write::GzEncoder;
 
 use crate::manual::Section;
-use crate::process::NodeProcess;
+use crate::process::{NodeFiles, NodeProcess, run};
 
 fn lines(count: u32) -> String {
     (0..count).map(|number| format!("{{\"_id\": {}}}\n", number.wrapping_mul(48_271))).collect()
@@ -23,7 +24,10 @@ fn import_drops_a_collection_only_for_input_that_can_be_read_to_its_end() {
     let mut gzip = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(lines(600).as_bytes()).expect("compresses");
     let gzip = gzip.finish().expect("compresses");
-    let files: [(&str, &[u8]); 5] = [
+    let files: [(&str, &[u8]); 8] = [
+        ("empty.jsonl", b""),
+        ("header.csv", b"a,b\n"),
+        ("table.parquet", b"PAR1\x15\x04"),
         ("junk.json", b"\x00\x01 no data"),
         ("cut.json", b"[{\"a\": 1}, {\"a\": 2}"),
         ("cut.csv", b"a,b\n1,2\n3,\"x"),
@@ -70,6 +74,13 @@ fn export_replaces_a_file_only_when_it_succeeds() {
     assert_eq!(export(&["t.c"]).code, 0);
     assert_eq!(std::fs::read_to_string(&file).expect("reads").lines().count(), 1_500);
     assert_eq!(file.metadata().expect("exists").permissions().mode() & 0o777, 0o640);
+    let named = |name: &str| node.files().path(name).to_string_lossy().into_owned();
+    assert_eq!(node.run(&["export", "t.c", "--file", &named("out.xlsx")], "").code, 2);
+    assert!(!node.files().path("out.xlsx").exists());
+    let table = node.run(&["export", "t.c", "--file", &named("OUT.CSV.GZ")], "");
+    assert!(table.code == 0 && table.stderr.contains("lose some types"), "{}", table.stderr);
+    let import = node.run(&["import", "t.copy", "--file", &named("OUT.CSV.GZ")], "");
+    assert!(import.stderr.contains("gzip\n  _id: int\n1,500 documents in"), "{}", import.stderr);
     node.shell(&[], "db.createCollection('empty')\n");
     assert_eq!(export(&["test.empty"]).code, 0);
     assert_eq!(std::fs::read_to_string(&file).expect("reads"), "");
@@ -84,4 +95,47 @@ fn the_commands_of_the_manual_restore_a_collection() {
     assert_eq!(node.run(&["import", "shop.orders"], "{}").code, 0);
     assert_eq!(section.run("", &[("PSDB_URI", &uri)]).code, 0);
     assert_eq!(count(&node, "shop.orders"), "3");
+}
+
+#[test]
+fn a_dry_run_says_what_it_has_found_and_needs_no_server() {
+    let dry_run = |options: &[&str], input| run(&[&["import", "t.c", "--dry-run"], options].concat(), input);
+    let input = "Sales;;\nday;price, net;count\n01/02/2024;3,50;NA\n02/02/2024;4;5\n";
+    let found = dry_run(&[], input);
+    assert_eq!(found.code, 0, "{}", found.stderr);
+    assert!(found.stdout.starts_with("{\"day\":\"01/02/2024\",\"price, net\":3.5}\n"), "{}", found.stdout);
+    for words in
+        ["\";\" between cells", "  count: int\n", "see --types day:date", "see --skip-lines", "see --missing"]
+    {
+        assert!(found.stderr.contains(words), "{words}: {}", found.stderr);
+    }
+    let types = ["--types", "price, net:decimal,day:date"];
+    let ambiguous = dry_run(&types, input);
+    assert!(ambiguous.code == 1 && ambiguous.stderr.contains("see --date-order"), "{}", ambiguous.stderr);
+    let given = dry_run(
+        &[&types[..], &["--date-order", "mdy", "--skip-lines", "1", "--missing", "-,NA"]].concat(),
+        input,
+    );
+    let first = r#"{"day":{"$date":"2024-01-02T00:00:00Z"},"price, net":{"$numberDecimal":"3.50"}}"#;
+    assert!(
+        given.stdout.starts_with(first) && !given.stderr.contains("warning"),
+        "{}{}",
+        given.stdout,
+        given.stderr
+    );
+    assert_eq!(dry_run(&["--types", "other:int"], input).code, 2);
+    assert_eq!(dry_run(&["--types", "day:int"], input).code, 1);
+}
+
+#[test]
+fn a_configuration_without_settings_gets_a_warning() {
+    let files = NodeFiles::new();
+    let file = files.path("psdb.toml");
+    for (text, is_empty) in
+        [("", true), ("# later\n\n", true), ("[cluster]\nreplication_factor = 1\n", false)]
+    {
+        std::fs::write(&file, text).expect("writes");
+        let checked = run(&["config", "check", &file.to_string_lossy()], "");
+        assert_eq!((checked.code, checked.stderr.contains("is empty")), (0, is_empty), "{}", checked.stderr);
+    }
 }

@@ -1,6 +1,6 @@
 //! `psdb config`: checks a configuration file, and creates the secret of its nodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::failure::Failure;
 use crate::output;
@@ -35,7 +35,7 @@ enum Action {
 
 pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     let done = match arguments.action {
-        Action::Check { file } => server::check_config(&file),
+        Action::Check { file } => server::check_config(&file).inspect(|_| warn_if_empty(&file)),
         Action::Secret { file } => server::create_secret(&file).map(|is_new| {
             format!("{} {}", file.display(), if is_new { "has a new secret" } else { "keeps its secret" })
         }),
@@ -43,5 +43,18 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     match done {
         Ok(summary) => output::say(summary),
         Err(failure) => Err(Failure { message: failure.to_string(), exit_code: failure.exit_code() }),
+    }
+}
+
+/// A file without settings is valid, but is more often the result of a failed copy. A pipe cannot be read again.
+fn warn_if_empty(file: &Path) {
+    let is_empty = |text: String| {
+        text.trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .all(|line| line.is_empty() || line.starts_with('#'))
+    };
+    if file.is_file() && std::fs::read_to_string(file).is_ok_and(is_empty) {
+        output::warn(format!("warning: {} is empty: it has no node and no setting", file.display()));
     }
 }

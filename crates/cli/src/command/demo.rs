@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bson::{Bson, Document, RawBson, doc, rawdoc};
 use client::{Client, ClientError};
 use hdrhistogram::Histogram;
+use interchange::{FileName, ReadOptions, Reader, Source};
 use tempfile::TempDir;
 
 use super::chaos;
@@ -113,8 +114,9 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
         client.run_command("admin", shard).await?;
         output::say(format!("Split {DATABASE}.{COLLECTION} into {CITY_SHARDS} shards by the hash of _id"))?;
     }
-    let loaded =
-        load_records(Box::new(CITIES), Some(CITIES.len() as u64), cities, LoadOptions::default()).await?;
+    let reader =
+        Reader::open(Source::from_bytes(CITIES.to_vec()), FileName::default(), &ReadOptions::default())?;
+    let loaded = load_records(reader, cities, LoadOptions::default()).await?;
     let copies = if cluster.len() > 2 { ", with three replicas each" } else { "" };
     output::say(format!(
         "Loaded {} cities in {:.1} s{copies} (data: GeoNames, CC BY 4.0)\nConnection string: {uri}",

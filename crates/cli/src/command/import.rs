@@ -1,168 +1,126 @@
-//! `psdb import`: loads a file or a pipe into a collection.
+//! `psdb import`: loads a file or a pipe into a collection, and says how it has read it.
 //!
-//! With `--drop`, the input is read twice: once to check it, and then to load it. So the collection is dropped only for an
-//! input that can be read to its end, and the import needs no privilege but those to drop and to insert.
+//! With `--drop`, the whole input is checked before it is loaded. So the collection is dropped only for an input that can be read to
+//! its end, and the import needs no privilege but those to drop and to insert.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Seek};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use flate2::bufread::MultiGzDecoder;
+use bson::Document;
+use interchange::{FileName, ReadOptions, Reader, Record, Source};
 
-use super::column_types::{self, ColumnType};
-use super::load::{Format, LoadOptions, load};
-use super::records::{self, Record};
+use super::file_options::{FileOptions, explain};
+use super::load::{self, LoadOptions};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
+use crate::output;
 
-/// Size of the input buffer, in bytes.
-const BUFFER_BYTES: usize = 1024 * 1024;
-/// The first bytes of data that gzip has compressed.
-const GZIP_START: [u8; 2] = [0x1f, 0x8b];
+/// Number of documents that a dry run prints.
+const PREVIEW_DOCUMENTS: u64 = 10;
 
-/// Load JSON lines, a JSON array, Extended JSON or CSV into a collection.
+/// Load JSON, CSV, TSV, an Excel workbook or a BSON dump into a collection.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
     psdb import geo.cities --file data/cities.jsonl\n  \
-    psdb import shop.orders --file orders.csv --drop\n  \
-    curl -s https://example.com/items.json | psdb import shop.items --format json\n\n\
-    Refused records are reported on standard error with the reason and their number (for JSON lines: their line), \
-    and the exit code is then 1.")]
+    psdb import shop.orders --file orders.csv --dry-run\n  \
+    psdb import shop.orders --file orders.csv --types day:date --drop\n  \
+    curl -s https://example.com/items.json | psdb import shop.items\n\n\
+    What was found, and any doubt about it, is reported on standard error. So are refused records, with the reason and their \
+    number (for JSON lines: their line), and the exit code is then 1.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     target: Target,
     /// DATABASE.COLLECTION.
     namespace: String,
-    /// The file to read, which may be compressed with gzip; "-" is standard input.
+    /// The file to read, which may be compressed with gzip, zstd or ZIP; "-" is standard input.
     #[arg(long, short, default_value = "-")]
     file: PathBuf,
-    /// The format [default: by the file's extension or the first character].
-    #[arg(long)]
-    format: Option<Format>,
     /// Number of documents in an insert.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: u32,
-    /// Replace the collection, with its indexes and options, if the input can be read to its end. A pipe is copied to a
-    /// temporary file first.
+    /// Replace the collection, with its indexes and options, if the input has records and can be read to its end. A pipe is copied
+    /// to a temporary file first.
     #[arg(long)]
     drop: bool,
     /// Stop at the first refused record.
     #[arg(long)]
     stop_on_error: bool,
-    /// CSV: the names of the columns, if the file has no header.
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
-    columns: Vec<String>,
-    /// CSV: import all values as strings.
+    /// Read the whole input and print its first 10 documents, without connecting to a server.
     #[arg(long)]
-    no_types: bool,
-    /// CSV: types of columns, as in zip:string,price:decimal. The types are string, int, long, double, decimal, bool, date
-    /// and auto [default: string if there is text in the first rows of the column, otherwise auto].
-    #[arg(long, value_delimiter = ',', value_name = "COLUMN:TYPE", value_parser = column_types::parse)]
-    types: Vec<(String, ColumnType)>,
-    /// CSV: the character between cells, or "tab".
-    #[arg(long, default_value = ",", value_name = "CHARACTER", value_parser = delimiter)]
-    delimiter: u8,
-}
-
-fn delimiter(text: &str) -> Result<u8, &'static str> {
-    match text.as_bytes() {
-        b"tab" | b"\\t" => Ok(b'\t'),
-        [byte] => Ok(*byte),
-        _ => Err("give one ASCII character, or \"tab\""),
-    }
+    dry_run: bool,
+    #[command(flatten)]
+    file_options: FileOptions,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let (database, collection) = split_namespace(&arguments.namespace)?;
-    let collection = Collection::new(&arguments.target.connect()?, database, collection);
-    let named = |error| Failure::from(error).context(arguments.file.display());
-    let mut file = match arguments.file.as_os_str() == "-" {
-        true => File::from(std::io::stdin().as_fd().try_clone_to_owned()?),
-        false => File::open(&arguments.file).map_err(named)?,
-    };
-    if arguments.drop {
-        file = check(&arguments, file).map_err(|failure| Failure {
-            message: format!("{}\n{} was not changed.", failure.message, arguments.namespace),
-            ..failure
-        })?;
+    let Arguments { target, namespace, file, batch, drop, stop_on_error, dry_run, file_options } = arguments;
+    let (database, collection) = split_namespace(&namespace)?;
+    let client = if dry_run { None } else { Some(target.connect()?) };
+    let examined = examine(&file, &file_options.into(), drop.then_some(stop_on_error));
+    let reader = examined.map_err(|failure| match drop {
+        true => Failure { message: format!("{}\n{namespace} was not changed.", failure.message), ..failure },
+        false => failure,
+    })?;
+    let Some(client) = client else { return preview(reader, stop_on_error) };
+    let collection = Collection::new(&client, database, collection);
+    if drop {
         collection.drop().await?;
     }
-    let Input { reader, bytes, options } = open(&arguments, file)?;
-    load(reader, bytes, collection, options).await
+    load::load(reader, collection, LoadOptions { batch: batch as usize, stop_on_error }).await
 }
 
-/// The uncompressed input, and how to load it.
-struct Input {
-    reader: Box<dyn BufRead + Send>,
-    /// Its length, if that is known.
-    bytes: Option<u64>,
-    options: LoadOptions,
-}
-
-fn open(arguments: &Arguments, file: File) -> Result<Input, Failure> {
-    let metadata = file.metadata()?;
-    let mut bytes = metadata.is_file().then_some(metadata.len());
-    let mut reader: Box<dyn BufRead + Send> = Box::new(BufReader::with_capacity(BUFFER_BYTES, file));
-    if reader.fill_buf()?.starts_with(&GZIP_START) {
-        reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, MultiGzDecoder::new(reader)));
-        bytes = None;
-    }
-    let format = match arguments.format {
-        Some(format) => format,
-        None => detect(arguments, reader.as_mut())?,
+/// Opens the input, and reports what it is. With `verify`, also checks all records, strictly or not.
+fn examine(path: &Path, options: &ReadOptions, verify: Option<bool>) -> Result<Reader, Failure> {
+    let is_stdin = path.as_os_str() == "-";
+    let file = if is_stdin {
+        std::io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::open(path)
     };
-    let options = LoadOptions {
-        format,
-        batch: arguments.batch as usize,
-        stop_on_error: arguments.stop_on_error,
-        columns: arguments.columns.clone(),
-        infer_types: !arguments.no_types,
-        types: arguments.types.clone(),
-        delimiter: arguments.delimiter,
-    };
-    Ok(Input { reader, bytes, options })
+    let named = |failure: Failure| if is_stdin { failure } else { failure.context(path.display()) };
+    let mut source = file.and_then(Source::from_file).map_err(|error| named(error.into()))?;
+    let bar = load::progress(&mut source);
+    bar.set_message("checking");
+    let examined = Reader::open(source, FileName::of(path), options).and_then(|mut reader| {
+        bar.suspend(|| report(&mut reader));
+        verify.map_or(Ok(()), |is_strict| reader.verify(is_strict)).map(|()| reader)
+    });
+    bar.finish_and_clear();
+    examined.map_err(|error| named(error.into()))
 }
 
-/// Reads the whole input, and returns a file from which it can be read again. Fails if the load would not reach its end, or if
-/// its last record is invalid: that is how a truncated file ends, and one of another format.
-fn check(arguments: &Arguments, mut file: File) -> Result<File, Failure> {
-    if !file.metadata()?.is_file() {
-        let copied = tempfile::tempfile().and_then(|mut copy| {
-            std::io::copy(&mut file, &mut copy)?;
-            copy.rewind().map(|()| copy)
-        });
-        file = copied
-            .map_err(|error| Failure::from(error).context("cannot copy the input to a temporary file"))?;
+fn report(reader: &mut Reader) {
+    output::warn(format!("Found {}", reader.description()));
+    for column in reader.columns() {
+        let remark = column.remark.map_or_else(String::new, |remark| format!(" ({})", explain(&remark)));
+        output::warn(format!("  {}: {}{remark}", column.name.replace('\n', " "), column.kind.name()));
     }
-    let start = file.stream_position()?;
-    let Input { reader, options, .. } = open(arguments, file.try_clone()?)?;
-    let mut invalid = None;
-    records::read(reader, &options, &mut |Record { number, document, .. }| {
-        invalid = document.err().map(|reason| format!("record {number}: {reason}"));
-        invalid.is_none() || !options.stop_on_error
-    })?;
-    if let Some(reason) = invalid {
-        return Err(Failure::refused(reason));
-    }
-    file.seek(std::io::SeekFrom::Start(start))?;
-    Ok(file)
+    load::warn(&reader.take_warnings());
 }
 
-/// Determines the format by the file's extension, or else by the first character.
-fn detect(arguments: &Arguments, input: &mut dyn BufRead) -> Result<Format, Failure> {
-    let name = arguments.file.to_string_lossy();
-    let extension = name.trim_end_matches(".gz").rsplit_once('.').map(|(_, extension)| extension);
-    match extension {
-        Some("csv") => return Ok(Format::Csv),
-        Some("jsonl" | "ndjson") => return Ok(Format::Jsonl),
-        _ => {}
+/// Reads all records like a load, and prints the first documents.
+fn preview(mut reader: Reader, stop_on_error: bool) -> Result<(), Failure> {
+    let bar = load::progress(reader.source());
+    let (mut documents, mut rejected, mut first) = (0, 0, Vec::new());
+    let warnings = reader.read(&mut |Record { number, document }| match document {
+        Ok(document) => {
+            documents += 1;
+            first.extend((documents <= PREVIEW_DOCUMENTS).then_some(document));
+            true
+        }
+        Err(problem) => {
+            rejected += 1;
+            bar.suspend(|| output::warn(format!("record {number}: {}", explain(&problem))));
+            !stop_on_error
+        }
+    });
+    bar.finish_and_clear();
+    for document in first {
+        output::json_line(&Document::try_from(document).map_err(Failure::refused)?)?;
     }
-    let first = input.fill_buf()?.iter().copied().find(|byte| !byte.is_ascii_whitespace());
-    Ok(match first {
-        Some(b'[') => Format::Json,
-        _ if extension == Some("json") => Format::Json,
-        _ => Format::Jsonl,
-    })
+    load::warn(&warnings?);
+    let counts = format!("{}, {} rejected", output::documents(documents), output::grouped(rejected));
+    load::conclude(format!("{counts}; a dry run imports nothing"), rejected)
 }

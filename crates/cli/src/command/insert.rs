@@ -1,9 +1,10 @@
 //! `psdb insert`: inserts documents from the command line or standard input.
 
 use bson::Bson;
+use interchange::{Encoding, FileName, Format, ReadOptions, Reader, Source};
 
 use super::input;
-use super::load::{Format, LoadOptions, load};
+use super::load::{LoadOptions, load};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
@@ -43,6 +44,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 async fn from_stdin(arguments: &Arguments) -> Result<(), Failure> {
     let (database, collection) = split_namespace(&arguments.namespace)?;
     let collection = Collection::new(&arguments.target.connect()?, database, collection);
-    let options = LoadOptions { format: Format::Jsonl, stop_on_error: true, ..LoadOptions::default() };
-    load(Box::new(std::io::BufReader::new(std::io::stdin())), None, collection, options).await
+    let options = ReadOptions {
+        format: Some(Format::Jsonl),
+        encoding: Some(Encoding::UTF_8),
+        ..ReadOptions::default()
+    };
+    let reader = Reader::open(Source::from_pipe(Box::new(std::io::stdin())), FileName::default(), &options)?;
+    load(reader, collection, LoadOptions { stop_on_error: true, ..LoadOptions::default() }).await
 }

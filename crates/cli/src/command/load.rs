@@ -4,7 +4,6 @@
 //! refuses is reported on standard error with its number and the reason. The memory is bounded, because the reader
 //! waits for the senders.
 
-use std::io::BufRead;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,10 +11,10 @@ use std::time::{Duration, Instant};
 use bson::{Bson, Document, RawDocumentBuf};
 use client::ClientError;
 use indicatif::ProgressBar;
+use interchange::{Problem, Reader, Record, Source};
 use tokio::sync::mpsc;
 
-use super::column_types::ColumnType;
-use super::records::{self, Record};
+use super::file_options::explain;
 use crate::collection::Collection;
 use crate::execute;
 use crate::failure::Failure;
@@ -27,47 +26,18 @@ const SENDERS: usize = 4;
 /// Largest size of the documents in a batch, in bytes.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The format of the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
-    /// One document a line.
-    Jsonl,
-    /// An array of documents, or a sequence of documents.
-    Json,
-    /// Comma-separated values with a header.
-    Csv,
-}
-
 /// The settings of a load.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct LoadOptions {
-    /// The format of the input.
-    pub(crate) format: Format,
     /// Number of documents in a batch.
     pub(crate) batch: usize,
     /// Whether to stop at the first refused record.
     pub(crate) stop_on_error: bool,
-    /// CSV: the names of the columns, if the input has no header.
-    pub(crate) columns: Vec<String>,
-    /// CSV: whether to detect numbers, booleans and dates.
-    pub(crate) infer_types: bool,
-    /// CSV: the columns whose types are given.
-    pub(crate) types: Vec<(String, ColumnType)>,
-    /// CSV: the character between cells.
-    pub(crate) delimiter: u8,
 }
 
 impl Default for LoadOptions {
     fn default() -> LoadOptions {
-        LoadOptions {
-            format: Format::Jsonl,
-            batch: 1000,
-            stop_on_error: false,
-            columns: Vec::new(),
-            infer_types: true,
-            types: Vec::new(),
-            delimiter: b',',
-        }
+        LoadOptions { batch: 1000, stop_on_error: false }
     }
 }
 
@@ -89,10 +59,11 @@ impl Loaded {
     }
 }
 
+#[derive(Default)]
 struct Batch {
     numbers: Vec<u64>,
     documents: Vec<RawDocumentBuf>,
-    bytes_read: u64,
+    bytes: usize,
 }
 
 #[derive(Default)]
@@ -102,13 +73,8 @@ struct Counters {
 }
 
 /// Loads all records and prints the result. Fails if a record was refused.
-pub(crate) async fn load(
-    input: Box<dyn BufRead + Send>,
-    bytes: Option<u64>,
-    collection: Collection,
-    options: LoadOptions,
-) -> Result<(), Failure> {
-    let loaded = load_records(input, bytes, collection, options).await?;
+pub(crate) async fn load(input: Reader, collection: Collection, options: LoadOptions) -> Result<(), Failure> {
+    let loaded = load_records(input, collection, options).await?;
     let sentence = format!(
         "{} in {:.1} s ({}/s), {} rejected",
         output::documents(loaded.documents),
@@ -116,27 +82,31 @@ pub(crate) async fn load(
         output::grouped(loaded.rate()),
         output::grouped(loaded.rejected),
     );
-    if loaded.rejected > 0 {
+    conclude(sentence, loaded.rejected)
+}
+
+/// Prints the last sentence of a load, which is a failure if a record was refused.
+pub(super) fn conclude(sentence: String, rejected: u64) -> Result<(), Failure> {
+    if rejected > 0 {
         return Err(Failure::refused(sentence));
     }
     output::warn(sentence);
     Ok(())
 }
 
-/// Loads all records. `bytes` is the length of the input, for the progress bar.
+/// Loads all records.
 pub(crate) async fn load_records(
-    input: Box<dyn BufRead + Send>,
-    bytes: Option<u64>,
+    mut input: Reader,
     collection: Collection,
     options: LoadOptions,
 ) -> Result<Loaded, Failure> {
     let started = Instant::now();
-    let bar = progress(bytes);
+    let bar = progress(input.source());
     let counters = Arc::new(Counters::default());
     let (sender, receiver) = mpsc::channel(BATCHES_WAITING);
     let reader = {
-        let (counters, bar, options) = (counters.clone(), bar.clone(), options.clone());
-        tokio::task::spawn_blocking(move || read(input, &options, &counters, &bar, &sender))
+        let (counters, bar) = (counters.clone(), bar.clone());
+        tokio::task::spawn_blocking(move || read(input, options, &counters, &bar, &sender))
     };
     let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
     // To stop at the first error, no later batch may be in progress.
@@ -170,55 +140,50 @@ pub(crate) async fn load_records(
     Ok(Loaded { documents, rejected: counters.rejected.load(Ordering::Relaxed), elapsed: started.elapsed() })
 }
 
-fn progress(bytes: Option<u64>) -> ProgressBar {
-    let template = match bytes {
+/// A progress bar that follows the position in `source`.
+pub(super) fn progress(source: &mut Source) -> ProgressBar {
+    let template = match source.length() {
         Some(_) => "{bar:40} {percent:>3}%  {msg}  {eta} left",
         None => "{spinner} {bytes}  {msg}",
     };
-    output::progress(bytes, template)
+    let bar = output::progress(source.length(), template);
+    let observer = bar.clone();
+    source.observe(Box::new(move |position| observer.set_position(position)));
+    bar
+}
+
+/// Prints the doubts about an input.
+pub(super) fn warn(warnings: &[Problem]) {
+    warnings.iter().for_each(|warning| output::warn(format!("warning: {}", explain(warning))));
 }
 
 /// Reads and parses the input on its own thread, until its end or until the senders have stopped.
 fn read(
-    input: Box<dyn BufRead + Send>,
-    options: &LoadOptions,
+    input: Reader,
+    options: LoadOptions,
     counters: &Counters,
     bar: &ProgressBar,
     sender: &mpsc::Sender<Batch>,
 ) -> Result<(), Failure> {
-    let mut numbers = Vec::new();
-    let mut documents: Vec<RawDocumentBuf> = Vec::new();
-    let mut batch_bytes = 0;
-    let mut stopped = false;
-    records::read(input, options, &mut |record: Record| {
-        let bytes_read = record.bytes_read;
-        match record.document {
-            Ok(document) => {
-                batch_bytes += document.as_bytes().len();
-                documents.push(document);
-                numbers.push(record.number);
-            }
-            Err(reason) => {
-                reject(counters, bar, record.number, &reason);
-                stopped = options.stop_on_error;
-            }
+    let mut batch = Batch::default();
+    let warnings = input.read(&mut |Record { number, document }| match document {
+        Ok(document) => {
+            batch.bytes += document.as_bytes().len();
+            batch.documents.push(document);
+            batch.numbers.push(number);
+            let is_full = batch.documents.len() >= options.batch || batch.bytes >= BATCH_BYTES_MAX;
+            !is_full || sender.blocking_send(std::mem::take(&mut batch)).is_ok()
         }
-        if documents.len() < options.batch && batch_bytes < BATCH_BYTES_MAX {
-            return !stopped;
+        Err(problem) => {
+            reject(counters, bar, number, &explain(&problem));
+            !options.stop_on_error
         }
-        batch_bytes = 0;
-        let batch = Batch {
-            numbers: std::mem::take(&mut numbers),
-            documents: std::mem::take(&mut documents),
-            bytes_read,
-        };
-        sender.blocking_send(batch).is_ok() && !stopped
     })?;
-    if !documents.is_empty() {
-        let bytes_read = bar.position();
+    if !batch.documents.is_empty() {
         // The channel is closed if a sender failed, which reports the error.
-        let _ = sender.blocking_send(Batch { numbers, documents, bytes_read });
+        let _ = sender.blocking_send(batch);
     }
+    bar.suspend(|| warn(&warnings));
     Ok(())
 }
 
@@ -243,7 +208,6 @@ async fn send_all(
         let rate = documents as f64 / started.elapsed().as_secs_f64().max(0.001);
         let message = format!("{} documents, {}/s", output::grouped(documents), output::grouped(rate as u64));
         bar.set_message(message);
-        bar.set_position(bar.position().max(batch.bytes_read));
     }
 }
 

@@ -1,0 +1,183 @@
+//! The options that say how to read a file, and the messages that name them.
+//!
+//! `interchange` knows no command line. It names the [`Setting`] that may help, and [`explain`] translates that to an option.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use interchange::{
+    ColumnType, DateOrder, DecimalMark, Encoding, Error, Format, Problem, Quotes, ReadOptions, Setting,
+};
+
+use crate::failure::Failure;
+
+/// Each one overrides what would be found from the content.
+#[derive(clap::Args)]
+pub(super) struct FileOptions {
+    /// The format [default: by the content].
+    #[arg(long, value_parser = one_of(Format::NAMES))]
+    format: Option<Format>,
+    /// The encoding of text without a byte order mark, such as utf-8, windows-1252 or shift_jis [default: by the content].
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    encoding: Option<Encoding>,
+    /// The character between cells, or "tab" [default: by the content].
+    #[arg(long, value_name = "CHARACTER", value_parser = delimiter, help_heading = "Tables")]
+    delimiter: Option<u8>,
+    /// How a quote is written in a quoted cell; "plain" if quotes do not enclose cells [default: by the content].
+    #[arg(long, value_parser = one_of(Quotes::NAMES), help_heading = "Tables")]
+    quotes: Option<Quotes>,
+    /// The sheet of a workbook [default: the first visible one].
+    #[arg(long, value_name = "NAME", help_heading = "Tables")]
+    sheet: Option<String>,
+    /// Number of lines above the table [default: those of a title].
+    #[arg(long, value_name = "LINES", help_heading = "Tables")]
+    skip_lines: Option<u64>,
+    /// The first row is a header, whatever it looks like.
+    #[arg(long, conflicts_with = "no_header", help_heading = "Tables")]
+    header: bool,
+    /// The first row is data.
+    #[arg(long, help_heading = "Tables")]
+    no_header: bool,
+    /// The names of the columns, if the file has no header. With --header, they replace its names.
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", help_heading = "Tables")]
+    columns: Vec<String>,
+    /// Types of columns, as in zip:string,price:decimal. The types are string, int, long, double, decimal, bool, date, objectid
+    /// and auto [default: the type that holds all values of the column].
+    #[arg(long, value_name = "COLUMN:TYPE", value_parser = column_types, help_heading = "Tables")]
+    types: Vec<ColumnTypes>,
+    /// Import all other values as strings.
+    #[arg(long, help_heading = "Tables")]
+    no_types: bool,
+    /// The character before the fraction of a number [default: by the content].
+    #[arg(long, value_name = "MARK", value_parser = one_of(DecimalMark::NAMES), help_heading = "Tables")]
+    decimal_mark: Option<DecimalMark>,
+    /// Whether 01/02/2024 has the day or the month first [default: by the other dates].
+    #[arg(long, value_name = "ORDER", value_parser = one_of(DateOrder::NAMES), help_heading = "Tables")]
+    date_order: Option<DateOrder>,
+    /// The texts that stand for no value, or "" for none [default: NA, NULL and the like, in columns without other text].
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "TEXTS",
+        allow_hyphen_values = true,
+        help_heading = "Tables"
+    )]
+    missing: Option<Vec<String>>,
+    /// Do not make nested documents of names such as address.city.
+    #[arg(long, help_heading = "Tables")]
+    flat: bool,
+    /// Keep the spaces around cells, and the apostrophe before a formula.
+    #[arg(long, help_heading = "Tables")]
+    verbatim: bool,
+}
+
+impl From<FileOptions> for ReadOptions {
+    fn from(options: FileOptions) -> ReadOptions {
+        ReadOptions {
+            format: options.format,
+            encoding: options.encoding,
+            delimiter: options.delimiter,
+            quotes: options.quotes,
+            sheet: options.sheet,
+            skip_lines: options.skip_lines,
+            header: (options.header || options.no_header).then_some(options.header),
+            columns: options.columns,
+            types: options.types.into_iter().flat_map(|types| types.0).collect(),
+            only_strings: options.no_types,
+            decimal_mark: options.decimal_mark,
+            date_order: options.date_order,
+            missing: options.missing,
+            flat: options.flat,
+            verbatim: options.verbatim,
+        }
+    }
+}
+
+/// A parser for the names of a table, which the help and the completions list.
+pub(super) fn one_of<T: Copy + Send + Sync>(
+    names: &'static [(&'static str, T)],
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(names.iter().map(|(name, _)| *name))
+        .try_map(|given| named(names, &given).ok_or("unknown name"))
+}
+
+fn named<T: Copy>(names: &[(&str, T)], given: &str) -> Option<T> {
+    names.iter().find(|(name, _)| name.eq_ignore_ascii_case(given)).map(|(_, value)| *value)
+}
+
+fn encoding(label: &str) -> Result<Encoding, &'static str> {
+    Encoding::named(label).ok_or("give a name such as utf-8, utf-16le, windows-1252 or shift_jis")
+}
+
+fn delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        b"\"" | b"\n" | b"\r" => Err("a quote or a line end cannot separate cells"),
+        [byte] => Ok(*byte),
+        _ => Err("give one ASCII character, or \"tab\""),
+    }
+}
+
+#[derive(Clone)]
+struct ColumnTypes(Vec<(String, ColumnType)>);
+
+/// Parses `COLUMN:TYPE,...`. Only a comma after a type separates, so a name may have commas.
+fn column_types(text: &str) -> Result<ColumnTypes, String> {
+    let (mut types, mut start) = (Vec::new(), 0);
+    for end in text.match_indices(',').map(|(at, _)| at).chain([text.len()]) {
+        let entry = text.get(start..end).and_then(|entry| entry.rsplit_once(':'));
+        match entry.map(|(column, name)| (column, name, named(ColumnType::NAMES, name))) {
+            Some((column, _, Some(kind))) => {
+                types.push((column.to_owned(), kind));
+                start = end + 1;
+            }
+            Some((_, name, None)) => return Err(format!("{name:?} is not a type")),
+            None if end == text.len() => return Err("write COLUMN:TYPE, as in zip:string".to_owned()),
+            None => {}
+        }
+    }
+    Ok(ColumnTypes(types))
+}
+
+/// The text of a problem, with the options that may help.
+pub(super) fn explain(problem: &Problem) -> String {
+    let options: Vec<String> = problem.settings.iter().map(option).collect();
+    if options.is_empty() {
+        problem.text.clone()
+    } else {
+        format!("{}; see {}", problem.text, options.join(" and "))
+    }
+}
+
+fn option(setting: &Setting) -> String {
+    let name = match setting {
+        Setting::Type(column, kind) if column.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c)) => {
+            return format!("--types {column}:{}", kind.name());
+        }
+        Setting::Type(column, kind) => {
+            return format!("--types '{}:{}'", column.replace('\'', "'\\''"), kind.name());
+        }
+        Setting::Format => "--format",
+        Setting::Encoding => "--encoding",
+        Setting::Delimiter => "--delimiter",
+        Setting::Quotes => "--quotes",
+        Setting::Sheet => "--sheet",
+        Setting::SkipLines => "--skip-lines",
+        Setting::Header(true) => "--header",
+        Setting::Header(false) => "--no-header",
+        Setting::Columns => "--columns",
+        Setting::DecimalMark => "--decimal-mark",
+        Setting::DateOrder => "--date-order",
+        Setting::Missing => "--missing",
+        Setting::Flat => "--flat",
+    };
+    name.to_owned()
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        match error {
+            Error::Io(error) => Failure::refused(error),
+            Error::Content(problem) => Failure::refused(explain(&problem)),
+            Error::Options(problem) => Failure::usage(explain(&problem)),
+        }
+    }
+}

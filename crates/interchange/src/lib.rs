@@ -1,0 +1,46 @@
+//! Reads and writes the files in which people exchange documents: JSON, delimited text, BSON dumps and Excel workbooks.
+//!
+//! A [`Reader`] finds the compression, the encoding and the format from the content. It reads a table twice: first to choose one
+//! type for each column, then to convert the rows. Its memory does not grow with the number of records. A guess that could be wrong
+//! becomes a [`Problem`], which names the [`Setting`] that overrides it. A [`Writer`] writes what a reader reads back.
+//!
+//! This crate knows no server and no command line. No input makes it panic. `docs/IMPORT.md` states the rules.
+
+// What the caller chooses, and what it is told.
+mod options;
+mod problem;
+mod name;
+
+// From a file to text.
+mod source;
+mod buffer;
+mod zip;
+mod packing;
+mod encoding;
+
+// From text to values.
+mod raw;
+mod number;
+mod date;
+mod formula;
+
+// The formats.
+mod record;
+mod dump;
+mod json;
+mod table;
+mod excel;
+
+// Whole files.
+mod detect;
+mod reader;
+mod writer;
+
+pub use name::{Compression, FileName};
+pub use options::{ColumnType, DateOrder, DecimalMark, Encoding, Format, Quotes, ReadOptions};
+pub use problem::{Error, Problem, Setting};
+pub use reader::Reader;
+pub use record::Record;
+pub use source::Source;
+pub use table::Column;
+pub use writer::{WriteOptions, Writer};

@@ -1,0 +1,304 @@
+//! Reads a whole input: finds what it is, and then passes on its records.
+
+use crate::buffer::Buffer;
+use crate::detect::{self, HEAD_BYTES, Opening};
+use crate::encoding::TextEncoding;
+use crate::excel::{Sheet, Workbook};
+use crate::json::{self, Layout};
+use crate::name::FileName;
+use crate::options::{Format, Quotes, ReadOptions};
+use crate::packing::Packing;
+use crate::problem::{Error, Problem, Setting};
+use crate::record::{Record, Take};
+use crate::source::Source;
+use crate::table::{self, Column, Delimited, Dialect, Heading, Survey, Table, Trial};
+use crate::{dump, zip};
+
+/// An input whose format is known, and for a table also the type of each column.
+pub struct Reader {
+    input: Input,
+    content: Content,
+    /// What was found, in the order of the layers.
+    findings: Vec<String>,
+    warnings: Vec<Problem>,
+}
+
+/// The layers under a format.
+struct Input {
+    source: Source,
+    packing: Packing,
+    encoding: TextEncoding,
+}
+
+impl Input {
+    /// Begins a pass over the text.
+    fn text(&mut self) -> Result<Buffer<'_>, Error> {
+        Ok(self.encoding.decode(self.packing.open(&mut self.source)?)?)
+    }
+}
+
+enum Content {
+    Nothing,
+    Dump,
+    Json(Layout),
+    Delimited { dialect: Dialect, table: Table },
+    Sheet { workbook: Workbook, skip_lines: u64, verbatim: bool, table: Table },
+}
+
+impl Content {
+    /// A warning if some options mean nothing for this content.
+    fn unused(&self, options: &ReadOptions) -> Option<Problem> {
+        let is_sheet = matches!(self, Content::Sheet { .. });
+        let is_delimited = matches!(self, Content::Delimited { .. });
+        let is_text = is_delimited || matches!(self, Content::Json(_));
+        let for_tables =
+            !(options.types.is_empty() && options.columns.is_empty() && options.missing.is_none())
+                || options.skip_lines.is_some()
+                || options.header.is_some()
+                || options.date_order.is_some()
+                || options.only_strings
+                || options.flat
+                || options.verbatim;
+        let for_delimited =
+            options.delimiter.is_some() || options.quotes.is_some() || options.decimal_mark.is_some();
+        let unused = [
+            (for_tables && !is_sheet && !is_delimited, "a table"),
+            (for_delimited && !is_delimited, "delimited text"),
+            (options.sheet.is_some() && !is_sheet, "a workbook"),
+            (options.encoding.is_some() && !is_text, "text"),
+        ];
+        let (_, what) = unused.iter().find(|(is_unused, _)| *is_unused)?;
+        Some(Problem::new(format!("the input is not {what}, so the options for that have no effect")))
+    }
+}
+
+impl Reader {
+    /// Examines the input. That reads all of a table, and only the start of JSON or BSON.
+    pub fn open(source: Source, name: FileName, options: &ReadOptions) -> Result<Reader, Error> {
+        let input = Input { source, packing: Packing::Plain, encoding: TextEncoding::new(&[], None) };
+        let mut reader =
+            Reader { input, content: Content::Nothing, findings: Vec::new(), warnings: Vec::new() };
+        reader.content = reader.examine(name, options)?;
+        reader.findings.extend(reader.input.packing.describe());
+        reader.warnings.splice(..0, reader.input.encoding.take_warning());
+        reader.warnings.extend(reader.content.unused(options));
+        Ok(reader)
+    }
+
+    /// What was found, such as `a table in UTF-8, ";" between cells, the header in line 1`.
+    pub fn description(&self) -> String {
+        self.findings.join(", ")
+    }
+
+    /// The columns of a table.
+    pub fn columns(&self) -> Vec<Column> {
+        match &self.content {
+            Content::Delimited { table, .. } | Content::Sheet { table, .. } => table.columns(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The doubts so far that were not taken before.
+    pub fn take_warnings(&mut self) -> Vec<Problem> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// The source, for its length and to observe the progress.
+    pub fn source(&mut self) -> &mut Source {
+        &mut self.input.source
+    }
+
+    /// Reads all records without passing them on, and fails unless they can replace other data: if the input cannot be read to its
+    /// end, if it has no record (only an empty JSON array says that this is meant), or if its last record or most records are invalid.
+    /// That is how a truncated file looks, and one of another format. If `is_strict`, every record must be valid.
+    pub fn verify(&mut self, is_strict: bool) -> Result<(), Error> {
+        let (mut valid, mut invalid, mut is_last_valid, mut fault) = (0_u64, 0_u64, true, None);
+        self.pass(&mut |Record { number, document }| {
+            is_last_valid = document.is_ok();
+            match document {
+                Ok(_) => valid += 1,
+                Err(problem) => {
+                    invalid += 1;
+                    fault = Some(Problem { text: format!("record {number}: {}", problem.text), ..problem });
+                }
+            }
+            is_last_valid || !is_strict
+        })?;
+        match (fault, &self.content) {
+            (Some(fault), _) if !is_last_valid => Err(fault.into()),
+            (Some(fault), _) if invalid > valid => {
+                Err(Problem { text: format!("most records are invalid, such as {}", fault.text), ..fault }
+                    .into())
+            }
+            (_, Content::Json(Layout::Array)) => Ok(()),
+            _ if valid == 0 => Err(Error::content("the input has no records")),
+            (_, Content::Delimited { table: Table { cut_line: Some(line), .. }, .. }) => Err(Error::content(
+                format!("line {line} lacks cells and its line end: the input seems truncated"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Passes on the records until the end, or until `take` returns false. Returns the warnings that were not taken before.
+    pub fn read(mut self, take: &mut dyn FnMut(Record) -> bool) -> Result<Vec<Problem>, Error> {
+        self.input.source.stop_keeping();
+        let rounded = self.pass(take)?;
+        self.warnings.extend(self.input.encoding.take_warning().into_iter().chain(rounded));
+        Ok(self.warnings)
+    }
+
+    fn pass(&mut self, take: Take<'_>) -> Result<Option<Problem>, Error> {
+        let input = &mut self.input;
+        match &self.content {
+            Content::Nothing => {}
+            Content::Dump => dump::read(input.packing.open(&mut input.source)?, take)?,
+            Content::Json(layout) => return json::read(input.text()?, *layout, take),
+            Content::Delimited { dialect, table } => {
+                table.read(&mut Delimited::new(input.text()?, *dialect), take)?
+            }
+            Content::Sheet { workbook, skip_lines, verbatim, table } => {
+                table.read(&mut Sheet::open(&mut input.source, workbook, *skip_lines, *verbatim)?, take)?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn examine(&mut self, mut name: FileName, options: &ReadOptions) -> Result<Content, Error> {
+        let input = &mut self.input;
+        let head = input.packing.open(&mut input.source)?.peek(zip::SIGNATURE.len())?.to_vec();
+        input.packing = Packing::of(&head);
+        if head.starts_with(zip::SIGNATURE) {
+            let entries = zip::entries(&mut input.source)?;
+            if Workbook::is_in(&entries) {
+                return self.sheet(&entries, options);
+            }
+            let entry = detect::only_file(entries)?;
+            name = FileName::of(entry.name.as_ref());
+            input.packing = Packing::Zip(entry);
+        }
+        let mut bytes = input.packing.open(&mut input.source)?;
+        let head = bytes.peek(HEAD_BYTES)?.to_vec();
+        let is_dump = match options.format {
+            Some(format) => format == Format::Bson,
+            None => dump::is_dump(&mut bytes)?,
+        };
+        drop(bytes);
+        if is_dump {
+            self.findings.push("BSON".to_owned());
+            return Ok(Content::Dump);
+        }
+        detect::refuse_signature(&head)?;
+        if options.format == Some(Format::Xlsx) {
+            return Err(Error::content("the input is not an Excel workbook"));
+        }
+        input.encoding = TextEncoding::new(&head, options.encoding);
+        self.text(name, options)
+    }
+
+    /// Tells JSON from a table. The options decide, then the content, and then the name.
+    fn text(&mut self, name: FileName, options: &ReadOptions) -> Result<Content, Error> {
+        let named = options.format.or(name.format);
+        let is_table_asked = options.format.is_some_and(Format::is_delimited) || options.delimiter.is_some();
+        let is_table_named =
+            is_table_asked || named.is_some_and(Format::is_delimited) || !options.columns.is_empty();
+        let mut text = self.input.text()?;
+        let layout = match (options.format, detect::opening(&mut text)?) {
+            (Some(Format::Csv | Format::Tsv), _) => None,
+            (Some(Format::Jsonl), _) => Some(Layout::Lines),
+            (_, Opening::Json(layout)) => Some(layout),
+            (_, Opening::Bracket(layout))
+                if name.foreign.is_none() && (!is_table_named || options.format.is_some()) =>
+            {
+                Some(layout)
+            }
+            (Some(_), _) => Some(Layout::Sequence),
+            (None, Opening::Nothing) => {
+                self.findings.push("nothing".to_owned());
+                return Ok(Content::Nothing);
+            }
+            _ => (!is_table_named && detect::has_json_line(&mut text)?).then_some(Layout::Sequence),
+        };
+        if let Some(layout) = layout {
+            drop(text);
+            let name = if layout == Layout::Array { "a JSON array" } else { "JSON documents" };
+            self.findings.push(name.to_owned());
+            self.findings
+                .extend(Some(self.input.encoding.name()).filter(|name| *name != "UTF-8").map(str::to_owned));
+            return Ok(Content::Json(layout));
+        }
+        if !is_table_asked {
+            detect::refuse_text(text.peek(HEAD_BYTES)?, name.foreign)?;
+        }
+        let trial = Trial::best(text, options, named, &mut self.warnings)?;
+        if !is_table_named && !trial.is_convincing() {
+            let text = match named {
+                Some(Format::Bson) => "the input does not begin with a valid BSON document",
+                _ => "the input is neither JSON documents nor a table with a delimiter",
+            };
+            return Err(Problem::new(text).see(Setting::Format).into());
+        }
+        self.delimited(trial, options)
+    }
+
+    fn delimited(&mut self, trial: Trial, options: &ReadOptions) -> Result<Content, Error> {
+        let Trial { mut dialect, mut sample, .. } = trial;
+        if sample.len() < 2 {
+            // The rows are too long for the trial, or the skipped lines are.
+            sample = table::sample(&mut Delimited::new(self.input.text()?, dialect))?;
+        }
+        let heading = Heading::find(&sample, options, &mut self.warnings)?;
+        dialect.skip_lines = dialect.skip_lines.max(heading.line - 1);
+        let survey = loop {
+            let mut rows = Delimited::new(self.input.text()?, dialect);
+            let survey = Survey::run(&mut rows, &heading, options);
+            match rows.quote_use.better(dialect).filter(|_| options.quotes.is_none()) {
+                Some(quotes) => dialect.quotes = quotes,
+                None => {
+                    self.warnings.extend(rows.quote_use.warnings());
+                    break survey?;
+                }
+            }
+        };
+        let table = survey.conclude(&heading, options, Some(dialect.delimiter), &mut self.warnings)?;
+        self.findings.push(format!("a table in {}", self.input.encoding.name()));
+        self.findings.push(format!("{} between cells", dialect.delimiter_name()));
+        match dialect.quotes {
+            Quotes::Doubled => {}
+            Quotes::Backslash => self.findings.push("a backslash before quotes in cells".to_owned()),
+            Quotes::Plain => self.findings.push("quotes as ordinary characters".to_owned()),
+        }
+        self.findings.push(describe(&heading));
+        Ok(Content::Delimited { dialect, table })
+    }
+
+    fn sheet(&mut self, entries: &[zip::Entry], options: &ReadOptions) -> Result<Content, Error> {
+        if options.format.is_some_and(|format| format != Format::Xlsx) {
+            return Err(Problem::new("the input is an Excel workbook, and not of the given format")
+                .see(Setting::Format)
+                .into());
+        }
+        let (source, verbatim) = (&mut self.input.source, options.verbatim);
+        let workbook = Workbook::open(source, entries, options.sheet.as_deref(), &mut self.warnings)?;
+        let skip_lines = options.skip_lines.unwrap_or_default();
+        let sample = table::sample(&mut Sheet::open(source, &workbook, skip_lines, verbatim)?)?;
+        let mut heading = Heading::find(&sample, options, &mut self.warnings)?;
+        if options.columns.is_empty() {
+            heading.widen(&sample);
+        }
+        let skip_lines = skip_lines.max(heading.line - 1);
+        let mut rows = Sheet::open(source, &workbook, skip_lines, verbatim)?;
+        let survey = Survey::run(&mut rows, &heading, options)?;
+        self.warnings.extend(rows.warning());
+        drop(rows);
+        let table = survey.conclude(&heading, options, None, &mut self.warnings)?;
+        self.findings.extend([
+            format!("the sheet {:?} of an Excel workbook", workbook.sheet_name),
+            describe(&heading),
+        ]);
+        Ok(Content::Sheet { workbook, skip_lines, verbatim, table })
+    }
+}
+
+fn describe(heading: &Heading) -> String {
+    if heading.has_header { format!("the header in line {}", heading.line) } else { "no header".to_owned() }
+}

@@ -1,0 +1,252 @@
+//! Chooses the type of each column from its profile.
+//!
+//! Always holds: a type that was not given holds every value of its column with all digits. Otherwise the column is text.
+
+use super::column::Column;
+use super::header::Heading;
+use super::profile::{Numbers, Profile, TextHint};
+use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
+use crate::problem::{Problem, Setting, Tally, excerpt};
+
+/// What holds for the whole table.
+pub(super) struct Chooser<'c> {
+    options: &'c ReadOptions,
+    delimiter: Option<u8>,
+    header_line: u64,
+    /// Whether the writer has quoted some values and not others.
+    do_quotes_mean_text: bool,
+    /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
+    evident_mark: Option<DecimalMark>,
+    evident_order: Option<DateOrder>,
+    warnings: &'c mut Vec<Problem>,
+}
+
+impl<'c> Chooser<'c> {
+    /// A workbook has no `delimiter`.
+    pub(super) fn new(
+        profiles: &[Profile],
+        options: &'c ReadOptions,
+        delimiter: Option<u8>,
+        heading: &Heading,
+        warnings: &'c mut Vec<Problem>,
+    ) -> Chooser<'c> {
+        let numeric = profiles.iter().filter(|profile| profile.given.is_some() || !profile.texts.any());
+        Chooser {
+            options,
+            delimiter,
+            header_line: heading.line,
+            do_quotes_mean_text: !heading.is_quoted && profiles.iter().any(|profile| profile.has_bare),
+            evident_mark: unanimous(numeric.filter_map(Profile::evident_mark)),
+            evident_order: unanimous(profiles.iter().filter_map(evident_order)),
+            warnings,
+        }
+    }
+
+    pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Problem> {
+        // A workbook stores numbers with a point in every country.
+        let given_mark =
+            if self.delimiter.is_some() { self.options.decimal_mark } else { Some(DecimalMark::Point) };
+        let known_mark = given_mark.or(profile.evident_mark()).or(self.evident_mark);
+        // Spreadsheets write semicolons where the comma is the decimal mark.
+        let usual_mark = if self.delimiter == Some(b';') { DecimalMark::Comma } else { DecimalMark::Point };
+        let mut column = Column {
+            name,
+            kind: ColumnType::String,
+            remark: None,
+            mark: known_mark.unwrap_or(usual_mark),
+            order: None,
+            omits_missing: false,
+            has_empty_strings: false,
+            is_unused: false,
+        };
+        column.kind = match profile.given {
+            Some(kind) => kind,
+            None => self.infer(&mut column, profile),
+        };
+        match column.kind {
+            ColumnType::String => column.has_empty_strings = self.do_quotes_mean_text,
+            ColumnType::Date => column.order = self.date_order(&column.name, profile)?,
+            ColumnType::Bool | ColumnType::ObjectId => {}
+            _ => self.explain_numbers(&mut column, profile, given_mark.is_some(), known_mark.is_some()),
+        }
+        if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
+            column.omits_missing = true;
+            self.warn(&column, format!("has no value for {}", profile.missing), Setting::Missing);
+        }
+        Ok(column)
+    }
+
+    fn infer(&mut self, column: &mut Column, profile: &Profile) -> ColumnType {
+        let classes = [
+            (&profile.numbers, ColumnType::Double),
+            (&profile.bools, ColumnType::Bool),
+            (&profile.instants, ColumnType::Date),
+            (&profile.object_ids, ColumnType::ObjectId),
+            (&profile.json, ColumnType::Auto),
+            (&profile.texts, ColumnType::String),
+        ];
+        let values: u64 = classes.iter().map(|(tally, _)| tally.count).sum();
+        // Of equal counts, the first.
+        let Some((usual, kind)) =
+            classes.into_iter().rev().max_by_key(|(tally, _)| tally.count).filter(|_| values > 0)
+        else {
+            return ColumnType::String;
+        };
+        let as_type = Setting::Type(column.name.clone(), kind);
+        let marked = profile.declared + if self.do_quotes_mean_text { profile.quoted } else { 0 };
+        if kind == ColumnType::String {
+            let remark = |what| Problem::new(format!("{} {what}", usual.first));
+            let as_type = |kind| Setting::Type(column.name.clone(), kind);
+            column.remark = match profile.first_text {
+                TextHint::Nothing => None,
+                TextHint::Date => Some(remark("looks like a date").see(as_type(ColumnType::Date))),
+                TextHint::Amount => Some(remark("looks like a number").see(as_type(ColumnType::Double))),
+                TextHint::NumberWithUnit => Some(remark("has a unit")),
+            };
+            return ColumnType::String;
+        }
+        if marked == values {
+            column.remark = Some(Problem::new("the file marks its values as text").see(as_type));
+            return ColumnType::String;
+        }
+        // An export writes the values that a cell cannot express as JSON, beside plain ones.
+        if profile.json.any() && !profile.texts.any() {
+            return ColumnType::Auto;
+        }
+        if let Some((other, _)) = classes.iter().find(|(tally, other)| tally.any() && *other != kind) {
+            // One word at the top is rather a second header, or a unit.
+            let is_at_top = other.count == 1 && other.first_line == self.header_line + 1;
+            self.warn(column, format!("is text because of {other}"), as_type);
+            if is_at_top && let Some(warning) = self.warnings.last_mut() {
+                warning.settings.push(Setting::SkipLines);
+            }
+            return ColumnType::String;
+        }
+        match kind {
+            ColumnType::Double => self.infer_number(column, profile.with(column.mark)),
+            ColumnType::Date if profile.too_precise.any() => {
+                let text =
+                    format!("is text, because a date would round {} to milliseconds", profile.too_precise);
+                self.warn(column, text, as_type);
+                ColumnType::String
+            }
+            kind => kind,
+        }
+    }
+
+    fn infer_number(&mut self, column: &mut Column, numbers: &Numbers) -> ColumnType {
+        if numbers.misfits.any() {
+            self.warn(
+                column,
+                format!("is text, because {} has another decimal mark", numbers.misfits),
+                Setting::DecimalMark,
+            );
+            return ColumnType::String;
+        }
+        let mut text_because = |tally: &Tally, reason: &str, kind| {
+            let setting = Setting::Type(column.name.clone(), kind);
+            column.remark = Some(Problem::new(format!("{} {reason}", tally.first)).see(setting));
+            ColumnType::String
+        };
+        if numbers.codes.any() {
+            let kind = if numbers.has_fractions { ColumnType::Double } else { ColumnType::Long };
+            return text_because(&numbers.codes, "would lose its first character", kind);
+        }
+        match (numbers.has_fractions, numbers.beyond_double.any()) {
+            (false, _) if numbers.doubtful.any() => {
+                text_because(&numbers.doubtful, "may be a code", ColumnType::Double)
+            }
+            (false, _) if numbers.beyond_long.any() => {
+                text_because(&numbers.beyond_long, "does not fit into 64 bits", ColumnType::Decimal)
+            }
+            (false, _) if numbers.exceeds_int => ColumnType::Long,
+            (false, _) => ColumnType::Int,
+            (true, true) if numbers.exceeds_decimal => {
+                text_because(&numbers.beyond_double, "has too many digits", ColumnType::Double)
+            }
+            (true, true) => {
+                column.remark =
+                    Some(Problem::new(format!("a double would round {}", numbers.beyond_double.first)));
+                ColumnType::Decimal
+            }
+            (true, false) => {
+                // Neither a fixed number of digits nor the fewest: the zero may mean something, as in a version.
+                if numbers.padded.any() && numbers.scales.is_some_and(|(fewest, most)| fewest < most) {
+                    let setting = Setting::Type(column.name.clone(), ColumnType::String);
+                    self.warn(
+                        column,
+                        format!("has numbers, so the last zero of {} is lost", numbers.padded),
+                        setting,
+                    );
+                }
+                ColumnType::Double
+            }
+        }
+    }
+
+    fn explain_numbers(
+        &mut self,
+        column: &mut Column,
+        profile: &Profile,
+        is_mark_given: bool,
+        is_mark_known: bool,
+    ) {
+        let numbers = profile.with(column.mark);
+        let is_comma = column.mark == DecimalMark::Comma;
+        if !numbers.marked.any() || !(is_comma || numbers.has_groups) {
+            return;
+        }
+        let reading = match is_comma {
+            true => "a decimal comma, and points between thousands",
+            false => "a decimal point, and commas between thousands",
+        };
+        let example = &numbers.marked.first;
+        // Between commas, "1,2" may be a list.
+        if !is_mark_known || (is_comma && !is_mark_given && self.delimiter == Some(b',')) {
+            self.warn(
+                column,
+                format!("is ambiguous: {example} is read with {reading}"),
+                Setting::DecimalMark,
+            );
+        } else {
+            column.remark.get_or_insert_with(|| Problem::new(format!("with {reading}")));
+        }
+    }
+
+    fn date_order(&self, name: &str, profile: &Profile) -> Result<Option<DateOrder>, Problem> {
+        let dates = &profile.dates;
+        let order = self.options.date_order.or(evident_order(profile));
+        let doubt = match (order, self.evident_order) {
+            (None, _) if dates.day_first.any() => {
+                format!(
+                    "{} has the day first, and {} the month",
+                    dates.day_first.first, dates.month_first.first
+                )
+            }
+            (None, None) if dates.ambiguous.any() => {
+                format!("{} may have the day or the month first", dates.ambiguous.first)
+            }
+            (None, others) => return Ok(others.filter(|_| dates.ambiguous.any())),
+            (order, _) => return Ok(order),
+        };
+        Err(Problem::new(format!("the column {} is ambiguous: {doubt}", excerpt(name)))
+            .see(Setting::DateOrder))
+    }
+
+    fn warn(&mut self, column: &Column, what: String, setting: Setting) {
+        self.warnings.push(Problem::new(format!("the column {} {what}", excerpt(&column.name))).see(setting));
+    }
+}
+
+fn evident_order(profile: &Profile) -> Option<DateOrder> {
+    match (profile.dates.day_first.any(), profile.dates.month_first.any()) {
+        (true, false) => Some(DateOrder::DayFirst),
+        (false, true) => Some(DateOrder::MonthFirst),
+        _ => None,
+    }
+}
+
+fn unanimous<T: PartialEq>(mut votes: impl Iterator<Item = T>) -> Option<T> {
+    let first = votes.next()?;
+    votes.all(|vote| vote == first).then_some(first)
+}

@@ -1,0 +1,144 @@
+//! Finds the syntax of delimited text: tries each usual delimiter on the first rows, and takes the one that gives the most regular table.
+
+use super::delimited::{Delimited, Dialect, FENCE};
+use super::header::table_start;
+use super::row::{self, Row};
+use crate::buffer::{Buffer, next_line};
+use crate::number;
+use crate::options::{DecimalMark, Format, Quotes, ReadOptions};
+use crate::problem::{Error, Problem, Setting};
+
+/// Number of bytes that are tried.
+const SAMPLE_BYTES: usize = 1 << 20;
+/// Of two that fit equally well the first one wins, because it is rarer in text.
+const DELIMITERS: [u8; 4] = *b"\t;|,";
+
+/// The first rows in one dialect.
+pub(crate) struct Trial {
+    pub(crate) dialect: Dialect,
+    pub(crate) sample: Vec<Row>,
+    /// The number of cells in the first row of the table.
+    columns: usize,
+    /// Up to 2 for each row that fits the first one.
+    score: usize,
+}
+
+impl Trial {
+    /// The best trial for `text`. `named` is the format that the options or the file's name give.
+    pub(crate) fn best(
+        mut text: Buffer<'_>,
+        options: &ReadOptions,
+        named: Option<Format>,
+        warnings: &mut Vec<Problem>,
+    ) -> Result<Trial, Error> {
+        let is_complete = text.peek(SAMPLE_BYTES)?.len() < SAMPLE_BYTES;
+        let head = text.window();
+        let (lead_lines, is_fenced, declared) = lead(head);
+        let run = |delimiter| {
+            let dialect = Dialect {
+                delimiter,
+                quotes: options.quotes.unwrap_or(Quotes::Doubled),
+                skip_lines: options.skip_lines.unwrap_or_default().max(lead_lines),
+                is_fenced,
+                verbatim: options.verbatim,
+            };
+            Trial::run(head, is_complete, dialect, options)
+        };
+        if let Some(delimiter) =
+            options.delimiter.or((options.format == Some(Format::Tsv)).then_some(b'\t')).or(declared)
+        {
+            return run(delimiter);
+        }
+        let mut trials = Vec::new();
+        for delimiter in DELIMITERS {
+            trials.push(run(delimiter)?);
+        }
+        trials.sort_by_key(|trial| std::cmp::Reverse((trial.columns > 1, trial.score)));
+        let mut tables = trials.iter().filter(|trial| trial.columns > 1);
+        match (tables.next(), tables.next()) {
+            (Some(best), Some(second)) if best.score == second.score => {
+                let (best, second) = (best.dialect.delimiter_name(), second.dialect.delimiter_name());
+                let text = format!("the delimiter is taken to be {best}, but {second} fits as well");
+                warnings.push(Problem::new(text).see(Setting::Delimiter));
+            }
+            (Some(_), _) => {}
+            (None, _) => return run(single_column(&trials, named, warnings)),
+        }
+        Ok(trials.swap_remove(0))
+    }
+
+    fn run(head: &[u8], is_complete: bool, dialect: Dialect, options: &ReadOptions) -> Result<Trial, Error> {
+        let mut rows = Delimited::new(Buffer::new(Box::new(head)), dialect);
+        let mut sample = row::sample(&mut rows)?;
+        let is_cut = !is_complete && sample.pop_if(|row| row.is_unterminated).is_some();
+        // The end of the sample may be inside quotes. The survey then finds the convention.
+        if let Some(quotes) = rows.quote_use.better(dialect).filter(|_| options.quotes.is_none() && !is_cut) {
+            return Trial::run(head, is_complete, Dialect { quotes, ..dialect }, options);
+        }
+        let table = sample.get(table_start(&sample, options)..).unwrap_or_default();
+        let columns = match options.columns.len() {
+            0 => table.first().map_or(0, Row::len),
+            given => given,
+        };
+        let fit = |row: &Row| match row.fault.is_none() && row.width() <= columns && row.len() > 1 {
+            true => 1 + usize::from(row.len() >= columns),
+            false => 0,
+        };
+        let score = table.iter().map(fit).sum::<usize>().saturating_sub(rows.quote_use.strays() as usize);
+        Ok(Trial { dialect, sample, columns, score })
+    }
+
+    /// Whether the text is a table beyond doubt: it has several columns, and most rows have them.
+    pub(crate) fn is_convincing(&self) -> bool {
+        self.columns > 1 && self.score > self.sample.len()
+    }
+}
+
+/// The delimiter for a header with one name.
+fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Vec<Problem>) -> u8 {
+    let rows = |delimiter| {
+        let trial = trials.iter().find(|trial| trial.dialect.delimiter == delimiter);
+        trial.and_then(|trial| trial.sample.get(1..)).unwrap_or_default()
+    };
+    let is_number =
+        |row: &Row| number::read(row.cell(0).text, DecimalMark::Comma, &mut String::new()).is_some();
+    if rows(b',').iter().any(|row| row.len() > 1)
+        && rows(b';').iter().all(|row| row.len() == 1 && is_number(row))
+    {
+        return b';';
+    }
+    let chosen = if named == Some(Format::Tsv) { b'\t' } else { b',' };
+    for trial in trials.iter().filter(|trial| trial.dialect.delimiter != chosen) {
+        let rows = rows(trial.dialect.delimiter);
+        if rows.len() > 1 && rows.iter().all(|row| row.len() > 1) {
+            let name = trial.dialect.delimiter_name();
+            let text = format!("the header has one column, but each row below it has {name}");
+            warnings.push(Problem::new(text).see(Setting::SkipLines).see(Setting::Delimiter));
+        }
+    }
+    chosen
+}
+
+/// The number of lines before the table that are syntax, whether a Markdown fence is among them, and the delimiter that Excel's
+/// `sep=;` declares.
+fn lead(head: &[u8]) -> (u64, bool, Option<u8>) {
+    let is_fenced = head.starts_with(FENCE.as_bytes());
+    let start = if is_fenced { next_line(head, 0, true).unwrap_or(head.len()) } else { 0 };
+    let line = head.get(start..).unwrap_or_default();
+    let declared = match line.strip_prefix(b"\"").unwrap_or(line) {
+        [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter @ (b'\t' | b' '..=b'~'), rest @ ..] => {
+            matches!(rest, [] | [b'\r' | b'\n' | b'"', ..]).then_some(*delimiter)
+        }
+        _ => None,
+    };
+    (u64::from(is_fenced) + u64::from(declared.is_some()), is_fenced, declared)
+}
+
+impl Dialect {
+    pub(crate) fn delimiter_name(self) -> String {
+        match self.delimiter {
+            b'\t' => "a tab".to_owned(),
+            other => format!("\"{}\"", other.escape_ascii()),
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
+
+use super::class::{Class, Scratch};
+use super::row::{Cell, Marking};
+use crate::date::WrittenDate;
+use crate::number;
+use crate::options::{ColumnType, DateOrder, DecimalMark};
+use crate::problem::Tally;
+
+/// Beyond this magnitude a double lacks some integers.
+const DOUBLE_INTEGER_MAX: u64 = 1 << 53;
+
+/// The numbers of a column if it has one particular decimal mark.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Numbers {
+    /// Numbers that have the other mark.
+    pub(super) misfits: Tally,
+    /// Numbers with a point or a comma, which mean something else with the other mark.
+    pub(super) marked: Tally,
+    pub(super) codes: Tally,
+    pub(super) doubtful: Tally,
+    pub(super) has_fractions: bool,
+    pub(super) has_groups: bool,
+    pub(super) exceeds_int: bool,
+    pub(super) beyond_long: Tally,
+    pub(super) beyond_double: Tally,
+    pub(super) exceeds_decimal: bool,
+    /// Numbers such as `1.10`.
+    pub(super) padded: Tally,
+    /// The fewest and the most digits of the fractions.
+    pub(super) scales: Option<(usize, usize)>,
+}
+
+impl Numbers {
+    fn add(&mut self, text: &str, line: u64, mark: DecimalMark, plain: &mut String) {
+        let Some(spelling) = number::read(text, mark, plain) else {
+            let tally = if number::infinity(text).is_some() { &mut self.doubtful } else { &mut self.misfits };
+            return tally.add(text, line);
+        };
+        if spelling.scale > 0 || matches!(spelling.separator, Some('.' | ',')) {
+            self.marked.add(text, line);
+        }
+        if spelling.is_code {
+            self.codes.add(text, line);
+        }
+        if spelling.is_doubtful {
+            self.doubtful.add(text, line);
+        }
+        self.has_groups |= spelling.separator.is_some();
+        self.has_fractions |= !spelling.is_integer() && !spelling.is_doubtful;
+        let fits_double = match plain.parse::<i64>() {
+            Ok(integer) => {
+                self.exceeds_int |= i32::try_from(integer).is_err();
+                integer.unsigned_abs() <= DOUBLE_INTEGER_MAX
+            }
+            Err(_) if spelling.is_integer() => {
+                self.beyond_long.add(text, line);
+                false
+            }
+            Err(_) => number::fits_double(plain),
+        };
+        if !fits_double {
+            self.beyond_double.add(text, line);
+        }
+        // A decimal has 34 digits, and exponents of four digits.
+        if !self.exceeds_decimal && (plain.len() > 34 || !fits_double) {
+            self.exceeds_decimal = plain.parse::<bson::Decimal128>().is_err();
+        }
+        if spelling.scale > 0 && !spelling.has_exponent {
+            let (fewest, most) = self.scales.unwrap_or((spelling.scale, spelling.scale));
+            self.scales = Some((fewest.min(spelling.scale), most.max(spelling.scale)));
+            if spelling.scale > 1 && plain.ends_with('0') {
+                self.padded.add(text, line);
+            }
+        }
+    }
+}
+
+/// The dates of a column that was given this type.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Dates {
+    pub(super) day_first: Tally,
+    pub(super) month_first: Tally,
+    pub(super) ambiguous: Tally,
+}
+
+/// See the module's comment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Profile {
+    /// The type that the options give.
+    pub(super) given: Option<ColumnType>,
+    pub(super) is_id: bool,
+    /// Whether a cell is not empty.
+    pub(super) is_used: bool,
+    /// Whether a cell that is not empty has no quotes.
+    pub(super) has_bare: bool,
+    /// The numbers of values that have needless quotes, and that the file declares as text.
+    pub(super) quoted: u64,
+    pub(super) declared: u64,
+    /// The cells of each class.
+    pub(super) numbers: Tally,
+    pub(super) bools: Tally,
+    pub(super) instants: Tally,
+    pub(super) object_ids: Tally,
+    pub(super) json: Tally,
+    pub(super) missing: Tally,
+    pub(super) texts: Tally,
+    /// What the first text could be, if the user says so.
+    pub(super) first_text: TextHint,
+    pub(super) with_point: Numbers,
+    pub(super) with_comma: Numbers,
+    pub(super) dates: Dates,
+    /// Dates with digits beyond milliseconds.
+    pub(super) too_precise: Tally,
+}
+
+impl Profile {
+    /// Adds a cell that is not empty. `finds_missing` is false if the options say what is missing.
+    pub(super) fn add(&mut self, cell: Cell<'_>, line: u64, finds_missing: bool, scratch: &mut Scratch) {
+        let text = cell.text;
+        self.is_used = true;
+        self.has_bare |= cell.marking == Marking::Bare;
+        let class = match self.given {
+            Some(ColumnType::String | ColumnType::Bool | ColumnType::ObjectId) => return,
+            Some(ColumnType::Date) => return self.add_date(text, line),
+            _ => Class::of(text, self.is_id, scratch),
+        };
+        if class == Class::Text && self.given.is_some_and(|given| given != ColumnType::Auto) {
+            return self.add_number(&number::undecorated(text), line, scratch);
+        }
+        let tally = match class {
+            Class::Missing if finds_missing => return self.missing.add(text, line),
+            Class::Number => {
+                self.add_number(text, line, scratch);
+                &mut self.numbers
+            }
+            Class::Instant => {
+                self.add_date(text, line);
+                &mut self.instants
+            }
+            Class::Bool => &mut self.bools,
+            Class::ObjectId => &mut self.object_ids,
+            Class::Json => &mut self.json,
+            Class::Missing | Class::Text => {
+                if !self.texts.any() {
+                    self.first_text = TextHint::of(text, scratch);
+                }
+                &mut self.texts
+            }
+        };
+        tally.add(text, line);
+        self.quoted += u64::from(cell.marking == Marking::QuotedNeedlessly);
+        self.declared += u64::from(cell.marking == Marking::Text);
+    }
+
+    fn add_number(&mut self, text: &str, line: u64, scratch: &mut Scratch) {
+        self.with_point.add(text, line, DecimalMark::Point, &mut scratch.plain);
+        self.with_comma.add(text, line, DecimalMark::Comma, &mut scratch.plain);
+    }
+
+    fn add_date(&mut self, text: &str, line: u64) {
+        let Some(date) = WrittenDate::read(text) else { return };
+        match date.required_order() {
+            Some(DateOrder::DayFirst) => self.dates.day_first.add(text, line),
+            Some(DateOrder::MonthFirst) => self.dates.month_first.add(text, line),
+            None if date.is_ambiguous() => self.dates.ambiguous.add(text, line),
+            None => {}
+        }
+        if date.is_too_precise {
+            self.too_precise.add(text, line);
+        }
+    }
+
+    pub(super) fn with(&self, mark: DecimalMark) -> &Numbers {
+        if mark == DecimalMark::Point { &self.with_point } else { &self.with_comma }
+    }
+
+    /// The mark that fits more of the numbers.
+    pub(super) fn evident_mark(&self) -> Option<DecimalMark> {
+        match self.with_point.misfits.count.cmp(&self.with_comma.misfits.count) {
+            std::cmp::Ordering::Less => Some(DecimalMark::Point),
+            std::cmp::Ordering::Equal => None,
+            std::cmp::Ordering::Greater => Some(DecimalMark::Comma),
+        }
+    }
+}
+
+/// What a text could be beside text.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum TextHint {
+    #[default]
+    Nothing,
+    Date,
+    /// Such as `$5` or `(3.50)`, which a given type accepts.
+    Amount,
+    /// Such as `12 kg` or `7%`.
+    NumberWithUnit,
+}
+
+impl TextHint {
+    fn of(text: &str, scratch: &mut Scratch) -> TextHint {
+        let mut is_number = |text: &str| Class::of(text, false, scratch) == Class::Number;
+        let before_unit = match text.rsplit_once([' ', '\u{a0}']) {
+            Some((amount, unit)) if unit.len() <= 3 && unit.chars().all(char::is_alphabetic) => amount,
+            _ => text.trim_end_matches('%').trim_end(),
+        };
+        match WrittenDate::read(text) {
+            Some(_) => TextHint::Date,
+            None if is_number(&number::undecorated(text)) => TextHint::Amount,
+            None if is_number(before_unit) => TextHint::NumberWithUnit,
+            None => TextHint::Nothing,
+        }
+    }
+}

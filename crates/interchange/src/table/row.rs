@@ -1,0 +1,147 @@
+//! One row of a table. All rows of a pass share its buffers, so a cell costs no allocation.
+
+use std::ops::Range;
+
+use crate::encoding::invalid_text;
+use crate::formula;
+use crate::problem::{Error, Problem};
+
+/// Most cells in a row.
+pub(crate) const CELLS_MAX: usize = 100_000;
+
+/// What the file says about a cell beside its text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marking {
+    /// Nothing.
+    Bare,
+    /// It has quotes, which its content explains.
+    Quoted,
+    /// It has quotes that its content does not need. Some writers mark text in this way, and others quote everything.
+    QuotedNeedlessly,
+    /// It is text: by its type in a workbook, or by the apostrophe before a formula.
+    Text,
+}
+
+impl Marking {
+    pub(super) fn has_quotes(self) -> bool {
+        matches!(self, Marking::Quoted | Marking::QuotedNeedlessly)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cell<'r> {
+    pub(crate) text: &'r str,
+    pub(crate) marking: Marking,
+}
+
+/// A pass over the rows of a table.
+pub(crate) trait Rows {
+    /// Fills `row` with the next one, or returns false at the end.
+    fn next(&mut self, row: &mut Row) -> Result<bool, Error>;
+}
+
+/// See the module's comment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Row {
+    text: String,
+    cells: Vec<(Range<usize>, Marking)>,
+    /// Its first line, starting at 1.
+    pub(crate) line: u64,
+    /// The line after its last one.
+    pub(crate) next_line: u64,
+    /// Whether the input ends in it, without a line end.
+    pub(crate) is_unterminated: bool,
+    /// Why it is invalid.
+    pub(crate) fault: Option<Problem>,
+}
+
+impl Row {
+    pub(crate) fn cell(&self, position: usize) -> Cell<'_> {
+        match self.cells.get(position) {
+            Some((range, marking)) => {
+                Cell { text: self.text.get(range.clone()).unwrap_or_default(), marking: *marking }
+            }
+            None => Cell { text: "", marking: Marking::Bare },
+        }
+    }
+
+    pub(crate) fn cells(&self) -> impl Iterator<Item = Cell<'_>> {
+        (0..self.len()).map(|position| self.cell(position))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.cells.len()
+    }
+
+    /// The number of cells up to the last one that is not empty.
+    pub(crate) fn width(&self) -> usize {
+        self.cells.iter().rposition(|(range, _)| !range.is_empty()).map_or(0, |last| last + 1)
+    }
+
+    /// The number of cells that are not empty.
+    pub(crate) fn filled(&self) -> usize {
+        self.cells.iter().filter(|(range, _)| !range.is_empty()).count()
+    }
+
+    pub(crate) fn is_blank(&self) -> bool {
+        self.fault.is_none() && self.width() == 0
+    }
+
+    /// Empties the row, and lends its buffer. The caller appends each cell's bytes, calls [`Row::end_cell`], and returns the buffer
+    /// to [`Row::finish`].
+    pub(crate) fn begin(&mut self, line: u64) -> Vec<u8> {
+        (self.line, self.next_line, self.is_unterminated, self.fault) = (line, line + 1, false, None);
+        self.cells.clear();
+        self.text.clear();
+        std::mem::take(&mut self.text).into_bytes()
+    }
+
+    pub(crate) fn end_cell(&mut self, bytes: &[u8], marking: Marking) {
+        if self.cells.len() < CELLS_MAX {
+            let start = self.cells.last().map_or(0, |(range, _)| range.end);
+            self.cells.push((start..bytes.len(), marking));
+        } else if self.fault.is_none() {
+            self.fault = Some(Problem::new(format!("line {} has more than {CELLS_MAX} cells", self.line)));
+        }
+    }
+
+    pub(crate) fn finish(&mut self, bytes: Vec<u8>) {
+        match String::from_utf8(bytes) {
+            Ok(text) if self.cells.iter().all(|(range, _)| text.is_char_boundary(range.end)) => {
+                self.text = text
+            }
+            _ => self.fault = Some(invalid_text(self.line)),
+        }
+    }
+
+    /// Removes the spaces around cells without quotes, and if `unguards`, the apostrophes before formulas.
+    pub(crate) fn tidy(&mut self, unguards: bool) {
+        for (range, marking) in &mut self.cells {
+            let mut text = self.text.get(range.clone()).unwrap_or_default();
+            let is_plain = |byte: Option<&u8>| byte.is_none_or(u8::is_ascii_graphic);
+            let is_trimmed = is_plain(text.as_bytes().first()) && is_plain(text.as_bytes().last());
+            if !is_trimmed && !marking.has_quotes() {
+                range.start += text.len() - text.trim_start().len();
+                text = text.trim();
+                range.end = range.start + text.len();
+            }
+            if unguards && let Some(rest) = formula::unguarded(text) {
+                (range.start, *marking) = (range.end - rest.len(), Marking::Text);
+            }
+        }
+    }
+}
+
+/// The first rows that are not blank, from which the layout of a table is found.
+pub(crate) fn sample(rows: &mut dyn Rows) -> Result<Vec<Row>, Error> {
+    const ROWS: usize = 200;
+    const BYTES: usize = 4 << 20;
+    let (mut sample, mut row, mut bytes) = (Vec::new(), Row::default(), 0);
+    while sample.len() < ROWS && bytes < BYTES && rows.next(&mut row)? {
+        if !row.is_blank() {
+            bytes += row.text.len() + size_of_val(row.cells.as_slice());
+            sample.push(row.clone());
+        }
+    }
+    Ok(sample)
+}

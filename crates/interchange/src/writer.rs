@@ -1,0 +1,236 @@
+//! Writes documents as JSON, delimited text or BSON, and compresses them.
+//!
+//! Delimited text is written so that a [`Reader`](crate::Reader) gets the same text back: a string that looks like another type has
+//! quotes, and one that a spreadsheet would run has an apostrophe.
+
+use std::collections::HashSet;
+use std::io::{self, BufWriter, Write};
+
+use bson::{Bson, Document};
+use flate2::write::GzEncoder;
+use protocol::literal::json::{self, Form};
+
+use crate::formula;
+use crate::name::Compression;
+use crate::options::Format;
+use crate::table::{Scratch, is_deceptive};
+
+/// How to write a file.
+#[derive(Clone, Debug)]
+pub struct WriteOptions {
+    /// Any format but a workbook.
+    pub format: Format,
+    /// The compression of the whole file.
+    pub compression: Option<Compression>,
+    /// JSON: whether every number keeps its type.
+    pub canonical: bool,
+    /// Delimited text: the dotted paths to write. If there is none, those of the first [`Writer::HEADER_DOCUMENTS`] documents.
+    pub columns: Vec<String>,
+    /// Delimited text: whether text that a spreadsheet would run as a formula gets no apostrophe.
+    pub verbatim: bool,
+}
+
+/// See the module's comment.
+pub struct Writer {
+    out: BufWriter<Sink>,
+    options: WriteOptions,
+    records: u64,
+    /// The paths that the documents have had. `None` if the options give the columns.
+    paths: Option<Paths>,
+    /// Documents that wait until the columns are known. `None` after the header.
+    waiting: Option<Vec<Document>>,
+    line: String,
+    scratch: Scratch,
+}
+
+impl Writer {
+    /// Number of documents from which the columns are determined.
+    pub const HEADER_DOCUMENTS: usize = 1000;
+
+    /// Writes to `out`, which need not be buffered.
+    pub fn new(out: Box<dyn Write>, options: WriteOptions) -> io::Result<Writer> {
+        let sink = match options.compression {
+            _ if options.format == Format::Xlsx => {
+                return Err(io::Error::other("a workbook cannot be written"));
+            }
+            None => Sink::Plain(out),
+            Some(Compression::Gzip) => Sink::Gzip(GzEncoder::new(out, flate2::Compression::default())),
+            Some(Compression::Zstd) => {
+                let mut encoder = zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                encoder.include_checksum(true)?;
+                Sink::Zstd(encoder)
+            }
+        };
+        Ok(Writer {
+            out: BufWriter::with_capacity(1 << 16, sink),
+            records: 0,
+            paths: options.columns.is_empty().then(Paths::default),
+            waiting: options.format.is_delimited().then(Vec::new),
+            options,
+            line: String::new(),
+            scratch: Scratch::default(),
+        })
+    }
+
+    /// Adds a document.
+    pub fn write(&mut self, document: Document) -> io::Result<()> {
+        let form = if self.options.canonical { Form::Canonical } else { Form::Relaxed };
+        self.records += 1;
+        match self.options.format {
+            Format::Jsonl => writeln!(self.out, "{}", json::document_line(&document, form)),
+            Format::Json => {
+                let separator = if self.records == 1 { "[\n" } else { ",\n" };
+                write!(self.out, "{separator}{}", json::document_line(&document, form))
+            }
+            Format::Bson => self.out.write_all(&document.to_vec().map_err(io::Error::other)?),
+            _ => {
+                if let Some(paths) = &mut self.paths {
+                    paths.add(&document, &mut String::new());
+                }
+                let Some(waiting) = &mut self.waiting else { return self.write_row(&document) };
+                waiting.push(document);
+                if self.paths.is_none() || waiting.len() == Writer::HEADER_DOCUMENTS {
+                    self.write_header()?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Completes the file. Returns the paths that were omitted, because only later documents have them.
+    pub fn finish(mut self) -> io::Result<Vec<String>> {
+        if self.options.format == Format::Json {
+            writeln!(self.out, "{}", if self.records == 0 { "[]" } else { "\n]" })?;
+        }
+        self.write_header()?;
+        match self.out.into_inner().map_err(io::IntoInnerError::into_error)? {
+            Sink::Plain(out) => out,
+            Sink::Gzip(encoder) => encoder.finish()?,
+            Sink::Zstd(encoder) => encoder.finish()?,
+        }
+        .flush()?;
+        Ok(self.paths.map_or_else(Vec::new, |mut paths| paths.ordered.split_off(self.options.columns.len())))
+    }
+
+    /// Writes the header and the waiting documents, unless that was done.
+    fn write_header(&mut self) -> io::Result<()> {
+        let Some(waiting) = self.waiting.take() else { return Ok(()) };
+        if let Some(paths) = &self.paths {
+            self.options.columns.clone_from(&paths.ordered);
+        }
+        if self.options.columns.is_empty() {
+            return Ok(());
+        }
+        for name in &self.options.columns {
+            push_cell(name, true, false, &self.options, &mut self.line);
+        }
+        self.end_line()?;
+        waiting.iter().try_for_each(|document| self.write_row(document))
+    }
+
+    /// Dates and ids are written without their types.
+    fn write_row(&mut self, document: &Document) -> io::Result<()> {
+        for path in &self.options.columns {
+            let text = match lookup(document, path) {
+                Some(Bson::String(text)) => {
+                    let is_deceptive = is_deceptive(text, path == "_id", &mut self.scratch);
+                    push_cell(text, true, is_deceptive, &self.options, &mut self.line);
+                    continue;
+                }
+                None | Some(Bson::Null) => String::new(),
+                Some(Bson::ObjectId(id)) => id.to_hex(),
+                Some(Bson::DateTime(when)) if let Ok(text) = when.try_to_rfc3339_string() => text,
+                Some(value) => json::line(value, Form::Relaxed),
+            };
+            push_cell(&text, false, false, &self.options, &mut self.line);
+        }
+        self.end_line()
+    }
+
+    fn end_line(&mut self) -> io::Result<()> {
+        // The delimiter after the last cell.
+        self.line.pop();
+        // Readers skip a line with nothing in it.
+        self.line.push_str(if self.line.is_empty() { "\"\"\n" } else { "\n" });
+        self.out.write_all(self.line.as_bytes())?;
+        self.line.clear();
+        Ok(())
+    }
+}
+
+/// Appends a cell and a delimiter. `is_deceptive` text would be read as another type without quotes.
+fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptions, line: &mut String) {
+    // Every usual delimiter has quotes, so that a reader finds the right one.
+    let has_quotes =
+        is_deceptive || text.trim() != text || text.contains([',', ';', '\t', '|', '"', '\n', '\r']);
+    line.extend(has_quotes.then_some('"'));
+    line.extend((is_text && !options.verbatim && formula::needs_guard(text)).then_some(formula::GUARD));
+    for part in text.split_inclusive('"') {
+        line.push_str(part);
+        line.extend(part.ends_with('"').then_some('"'));
+    }
+    line.extend(has_quotes.then_some('"'));
+    line.push(if options.format == Format::Tsv { '\t' } else { ',' });
+}
+
+fn lookup<'d>(document: &'d Document, path: &str) -> Option<&'d Bson> {
+    document.get(path).or_else(|| {
+        // A name may have dots too.
+        path.match_indices('.')
+            .find_map(|(at, _)| lookup(document.get_document(path.get(..at)?).ok()?, path.get(at + 1..)?))
+    })
+}
+
+/// Dotted paths, in the order of their first occurrence.
+#[derive(Default)]
+struct Paths {
+    ordered: Vec<String>,
+    known: HashSet<String>,
+}
+
+impl Paths {
+    fn add(&mut self, document: &Document, path: &mut String) {
+        let prefix = path.len();
+        for (name, value) in document {
+            path.push_str(name);
+            match value {
+                Bson::Document(inner) if !inner.is_empty() => {
+                    path.push('.');
+                    self.add(inner, path);
+                }
+                _ if self.known.contains(path) => {}
+                _ => {
+                    self.known.insert(path.clone());
+                    self.ordered.push(path.clone());
+                }
+            }
+            path.truncate(prefix);
+        }
+    }
+}
+
+enum Sink {
+    Plain(Box<dyn Write>),
+    Gzip(GzEncoder<Box<dyn Write>>),
+    Zstd(zstd::Encoder<'static, Box<dyn Write>>),
+}
+
+impl Sink {
+    fn out(&mut self) -> &mut dyn Write {
+        match self {
+            Sink::Plain(out) => out,
+            Sink::Gzip(encoder) => encoder,
+            Sink::Zstd(encoder) => encoder,
+        }
+    }
+}
+
+impl Write for Sink {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.out().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out().flush()
+    }
+}

@@ -1,0 +1,10 @@
+//! Files as people save them, through the public interface. No test needs a server.
+
+mod support;
+
+mod containers;
+mod json;
+mod layouts;
+mod types;
+mod workbooks;
+mod writing;

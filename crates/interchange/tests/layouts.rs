@@ -1,0 +1,131 @@
+//! Delimiters, quotes, headers and names of delimited text.
+
+use interchange::{Format, Quotes, Setting, Source};
+
+use crate::support::{csv, is_refused, options, read, read_source, read_with};
+
+const TEE: &str = "{name: 'Tee', count: 3}";
+
+#[test]
+fn ordinary_variants_give_the_documents_of_the_clean_file() {
+    for text in [
+        "name,count\nTee,3\n",
+        "name,count\r\nTee,3",
+        "name,count\rTee,3\r",
+        "\u{feff}name,count\nTee,3\n\n\n",
+        "name;count\r\nTee;3\r\n",
+        "name\tcount\nTee\t3\n",
+        "name|count\nTee|3\n",
+        "sep=;\r\nname;count\r\nTee;3\r\n",
+        "\"sep=:\"\nname:count\nTee:3\n",
+        "\"name\",\"count\"\n\"Tee\",\"3\"\n",
+        "name,count\n\"Tee\",\"3\"\n",
+        "name , count\n Tee\u{a0}, 3\n",
+        "\"name\", \"count\"\n\"Tee\" , \"3\"\n",
+        "name,count,,\r\nTee,3,,\r\n",
+        "name,count\nTee,3,,\n",
+        "\nname,count\r\n,\r\n   \r\nTee,3\r\n,\r\n",
+        "```csv\nname,count\nTee,3\n```\n",
+    ] {
+        for name in ["a.csv", "UPPER.CSV", "a.tsv", "a.txt", "-", "a.json"] {
+            read(name, text).has(TEE).is_clean();
+        }
+    }
+    read_with("-", "name^count\nTee^3\n", options!(delimiter: Some(b'^'))).has(TEE).is_clean();
+    read_with("-", "a;b\n1;2\n", options!(delimiter: Some(b','))).has("{'a;b': '1;2'}");
+    read_with("-", "a,b\n1,2\n", options!(format: Some(Format::Tsv))).has("{'a,b': 1.2}");
+}
+
+#[test]
+fn the_delimiter_is_the_one_that_gives_a_regular_table() {
+    csv("name;price, net\r\nTee;3,50\r\n")
+        .has("{name: 'Tee', 'price, net': 3.5}")
+        .warns("fits as well", Some(Setting::Delimiter));
+    csv("name,tags\nAda,a;b;c\nBob,d;e;f\n")
+        .has("{name: 'Ada', tags: 'a;b;c'}, {name: 'Bob', tags: 'd;e;f'}")
+        .is_clean();
+    csv("price\n3,50\n4\n").has("{price: 3.5}, {price: 4.0}").is_clean();
+    csv("tags\na;b\nc;d\n").has("{tags: 'a;b'}, {tags: 'c;d'}").warns("one column", Some(Setting::SkipLines));
+    csv("name\nSmith, John\nAda\n").has("{name: 'Ada'}").rejects(&[(1, "2 cells, but there are only 1")]);
+    csv("[Name],[Age]\nAda,36\n").has("{'[Name]': 'Ada', '[Age]': 36}").is_clean();
+}
+
+#[test]
+fn quotes_never_merge_rows_silently() {
+    let titles = "title\tyear\n\"Heroes\t1977\nLow\t1977\n12\" Mix\t1979\n";
+    let three =
+        r#"{title: '"Heroes', year: 1977}, {title: 'Low', year: 1977}, {title: '12" Mix', year: 1979}"#;
+    read_with("-", titles, options!(format: Some(Format::Csv), delimiter: Some(b'\t'))).has(three).is_clean();
+    read("a.tsv", titles).has(three).is_clean();
+    read_with("a.tsv", titles, options!(quotes: Some(Quotes::Doubled)))
+        .rejects(&[(1, "inside a cell of line 4")]);
+    csv(&titles.replace('\t', ",")).rejects(&[(1, "a quote of line 2")]);
+    read("a.tsv", "a\tb\n\"x\t1\ny\"\t2\n").warns("tabs and line ends", Some(Setting::Quotes));
+    read("a.tsv", "a\tb\n\"x \"\"y\"\"\"\t1\n\"cut")
+        .has(r#"{a: 'x "y"', b: 1}"#)
+        .rejects(&[(2, "never closed")]);
+    csv("a,b\n\"x,\r\n\"\"y\"\"\",5\" pipe\n").has(r#"{a: 'x,\r\n"y"', b: '5" pipe'}"#).is_clean();
+    csv("a,b\n\"say \\\"hi\\\", ok\",1\n").has(r#"{a: 'say "hi", ok', b: 1}"#).is_clean();
+    csv("a,b\n\"C:\\\",1\n").has(r"{a: 'C:\\', b: 1}").is_clean();
+    csv("a,b\n\"Heroes\" live,1\n")
+        .has(r#"{a: '"Heroes" live', b: 1}"#)
+        .warns("line 2", Some(Setting::Quotes));
+}
+
+#[test]
+fn a_stray_quote_after_the_sample_changes_the_convention_of_the_whole_file() {
+    let text = format!("a\tb\n\"x\"\t1\n{}\"Heroes\t2\nLow\t3\n", "y\t1\n".repeat(500));
+    let outcome = read_source(Source::from_bytes(text.into()), "a.tsv", &options!()).expect("readable");
+    assert_eq!((outcome.documents.len(), outcome.documents[0].get_str("a").ok()), (503, Some("\"x\"")));
+    assert!(outcome.description.contains("quotes as ordinary characters"));
+}
+
+#[test]
+fn titles_are_skipped_with_a_warning() {
+    for text in [
+        "Sales 2025,\r\nname,count\r\nTee,3\r\n",
+        "Sales, by name\n\nname;count\nTee;3\n",
+        "# exported today\n# by Ada\nname,count\nTee,3\n",
+    ] {
+        csv(text).has(TEE).warns("is skipped", Some(Setting::SkipLines));
+    }
+    csv("By,Ada,\nOn,2024-01-01,\n,,\na,b,c\nx,y,z\n").has("{a: 'x', b: 'y', c: 'z'}");
+    csv("Who,,What,\na,b,c,d\nx,y,1,2\n").has("{a: 'x', b: 'y', c: 1, d: 2}");
+    read_with("a.csv", "a,b\nname,count\nTee,3\n", options!(skip_lines: Some(1))).has(TEE).is_clean();
+    read_with("a.csv", "a,\nb,c\nd,1\n", options!(skip_lines: Some(0)))
+        .has("{a: 'b', column2: 'c'}, {a: 'd', column2: '1'}");
+    csv(",name\nx,Ada\ny,Bob\n").has("{column1: 'x', name: 'Ada'}, {column1: 'y', name: 'Bob'}").is_clean();
+    csv("a,b\nx,y,z\nu,v,w\n").has("").rejects(&[(1, "3 cells"), (2, "line 3")]);
+}
+
+#[test]
+fn a_first_row_of_values_is_not_a_header() {
+    let rows = "Tee,3\nMate,4\n";
+    csv(rows)
+        .has("{column1: 'Tee', column2: 3}, {column1: 'Mate', column2: 4}")
+        .warns("as data", Some(Setting::Header(true)));
+    read_with("a.csv", rows, options!(header: Some(true))).has("{Tee: 'Mate', 3: 4}").is_clean();
+    csv("land,2020,2021\nDE,5,6\n")
+        .has("{land: 'DE', 2020: 5, 2021: 6}")
+        .warns("as the header", Some(Setting::Header(false)));
+    let names = || vec!["name".to_owned(), "count".to_owned()];
+    read_with("-", "Tee;3\n", options!(columns: names())).has(TEE).is_clean();
+    read_with("-", "a,a\nTee,3\n", options!(columns: names(), header: Some(true))).has(TEE).is_clean();
+    is_refused("a.csv", "name,phone,phone\nAda,1,2\n", options!(), "occurs twice");
+}
+
+#[test]
+fn only_paths_are_nested() {
+    csv("No.,Weight (approx. kg),PM2.5,a.b,x,a.c.d\n1,5.1,2,3,4,5\n1,,,,,\n")
+        .has("{'No.': 1, 'Weight (approx. kg)': 5.1, 'PM2.5': 2, a: {b: 3, c: {d: 5}}, x: 4}, {'No.': 1}")
+        .is_clean();
+    csv("a,a.b\n1,\n,2\n3,4\n").has("{a: 1}, {a: {b: 2}}").rejects(&[(3, "both a value and a document")]);
+    read_with("a.csv", "a,a.b\n3,4\n", options!(flat: true)).has("{a: 3, 'a.b': 4}");
+}
+
+#[test]
+fn rows_that_may_not_be_data_get_a_warning() {
+    csv("a,b\nx,1\ny\n").has("{a: 'x', b: 1}, {a: 'y'}").warns("fewer cells", None);
+    csv("a,b\nx,1\nTotal,1\n").warns("may be a sum", None);
+    read_with("a.csv", "a,b\n x ,'=1\n", options!(verbatim: true)).has(r#"{a: ' x ', b: "'=1"}"#);
+}
