@@ -79,7 +79,7 @@ fn the_result_is_that_of_the_shells_parser() {
     let canonical = |document: &Document| json::document_line(document, json::Form::Canonical);
     for text in [
         r#"{"s": "a\"\\\/\b\f\n\r\t\u00e9\ud83d\ude00é\x41", "n": [0, -0, 1.5e3, -2147483649, 0x1F, +1, .5], "e": {}}"#,
-        r#"{a: 'it\'s', 7: [true, false, null, NaN, -Infinity,], /* c */ é: /a"[/]/i, o: new Date(5), t: MinKey}"#,
+        r#"{a: 'it\'s', 7: [true, false, null, NaN, -Infinity,], /* c */ é: /a"[/]/i, o: new Date(50), t: MinKey}"#,
         r#"{"o": {"$oid": "507f1f77bcf86cd799439011"}, "d": {"$date": {"$numberLong": "-5"}}, "x": {"$numberDouble": "-0.0"}}"#,
         r#"{"t": {"$timestamp": {"t": 1, "i": 2}}, "c": {"$code": "f", "$scope": {"i": {"$numberInt": "1"}}}, "q": {"$gt": 1}}"#,
     ] {
