@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+import threading
 import uuid
 
 import pymongo
@@ -14,6 +15,17 @@ def refusal(client, *command, **fields):
     with pytest.raises(OperationFailure) as refused:
         client.admin.command(*command, **fields)
     return refused.value
+
+
+def new_transaction():
+    """A function that sends a command in a new transaction, without a recovery token, and returns the code of its error."""
+    transaction = {"lsid": {"id": Binary.from_uuid(uuid.uuid4())}, "txnNumber": Int64(1), "autocommit": False}
+
+    def send(client, database, command):
+        # The driver's own sessions would replace the fields.
+        with client._conn_for_writes(None, "command") as connection:
+            return connection.command(database, command | transaction, check=False).get("code")
+    return send
 
 
 def test_a_health_check_initiates_a_single_node_again_and_again(single):
@@ -91,12 +103,7 @@ def test_all_nodes_name_one_primary_and_execute_all_commands(three):
 def test_another_node_learns_the_outcome_of_a_transaction_without_its_token(three, is_committed):
     first, second, name = three.direct(1), three.direct(2), f"outcome_{is_committed}"
     first.admin.command("shardCollection", f"shop.{name}", key={"_id": "hashed"}, numInitialChunks=2)
-    transaction = {"lsid": {"id": Binary.from_uuid(uuid.uuid4())}, "txnNumber": Int64(1), "autocommit": False}
-
-    def send(client, database, command):
-        # The driver's own sessions would replace the fields.
-        with client._conn_for_writes(None, "command") as connection:
-            return connection.command(database, command | transaction, check=False).get("code")
+    send = new_transaction()
     assert send(first, "shop", {"insert": name, "documents": [{"_id": n} for n in range(20)], "startTransaction": True}) is None
     if is_committed:
         assert send(first, "admin", {"commitTransaction": 1}) is None
@@ -108,3 +115,36 @@ def test_another_node_learns_the_outcome_of_a_transaction_without_its_token(thre
     first.admin.command("mergeChunks", f"shop.{name}", bounds=[chunks[0]["min"], chunks[1]["max"]])
     assert send(three.direct(3), "admin", {"commitTransaction": 1}) == outcome
     assert first.shop[name].count_documents({}) == (20 if is_committed else 0)
+
+
+def test_a_commit_is_known_after_its_anchor_was_dropped(three):
+    first, send = three.direct(1), new_transaction()
+    for name in ("kept", "anchor"):
+        first.shop.create_collection(name)
+    assert send(first, "shop", {"insert": "kept", "documents": [{}], "startTransaction": True}) is None
+    assert send(first, "shop", {"insert": "anchor", "documents": [{}]}) is None
+    assert send(first, "admin", {"commitTransaction": 1}) is None
+    first.shop.anchor.drop()
+    assert send(three.direct(2), "admin", {"commitTransaction": 1}) is None
+
+
+def test_a_stopping_primary_has_a_successor_before_its_last_command_ends(three):
+    with pymongo.MongoClient(three.uri() + "?replicaSet=rs0") as client:
+        client.shop.create_collection("queue", capped=True, size=4096).insert_one({"_id": 1})
+        primary = next(number for number in three.numbers() if three.address(number) == client.admin.command("hello")["me"])
+        three.wait()
+        cursor = client.shop.queue.find(cursor_type=pymongo.CursorType.TAILABLE_AWAIT).max_await_time_ms(60_000)
+        seen = [next(cursor)]
+        reader = threading.Thread(target=lambda: seen.append(next(cursor)))
+        reader.start()
+        while not client.admin.command("currentOp", op="getmore")["inprog"]:
+            assert reader.is_alive()
+        other = three.direct(primary % 3 + 1)
+        three.node(primary).process.terminate()
+        while other.admin.command("hello").get("primary") in (None, three.address(primary)):
+            pass
+        other.shop.queue.insert_one({"_id": 2})
+        reader.join()
+    assert seen == [{"_id": 1}, {"_id": 2}]
+    assert three.node(primary).process.wait(timeout=60) == 0
+    three.start(primary)

@@ -89,6 +89,12 @@ impl Authority {
         self.privileges.allow(target, actions) || self.is_restoring(target)
     }
 
+    /// Whether it may change the documents of any collection.
+    pub fn may_write(&self) -> bool {
+        const WRITE: ActionSet = actions("insert remove update");
+        self.privileges.allow_one_somewhere(WRITE)
+    }
+
     /// Whoever may restore a backup may do anything with the collections that a restore fills.
     fn is_restoring(&self, target: Target<'_>) -> bool {
         matches!(target, Target::Collection(_, name) if name.starts_with(base::namespace::RESTORE_PREFIX))

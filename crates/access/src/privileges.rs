@@ -86,6 +86,14 @@ impl Privileges {
         self.grants(target, |granted| !granted.is_empty())
     }
 
+    /// Whether one of `actions` is allowed on any collection.
+    pub(crate) fn allow_one_somewhere(&self, actions: ActionSet) -> bool {
+        let mut granted = [&self.anywhere, &self.everywhere]
+            .into_iter()
+            .chain(self.collections.values().flat_map(BTreeMap::values));
+        granted.any(|granted| actions.without(*granted) != actions)
+    }
+
     /// Whether any action is allowed on a database or on one of its collections.
     pub fn allow_any_within(&self, database: &str) -> bool {
         let in_it = self.collections.get(database);

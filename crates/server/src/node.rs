@@ -157,6 +157,10 @@ impl Server {
     /// store.
     pub fn stop(self) -> BoxFuture<'static, Result<(), Failure>> {
         Box::pin(async move {
+            if self.state.is_replica_set() {
+                // Drivers use no other node until it is the primary, and the last commands of this one may take seconds.
+                self.host.transfer_leadership().await;
+            }
             self.state.stop();
             self.background.iter().for_each(JoinHandle::abort);
             self.watching.abort();

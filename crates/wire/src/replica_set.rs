@@ -18,8 +18,10 @@ use router::Members;
 /// The label of a node with the name of the set.
 pub const REPLICA_SET_LABEL: &str = "psdbReplicaSet";
 
-/// The setting with the address that `replSetInitiate` has given the only node.
-const INITIATED_SETTING: &str = "replicaSet:member";
+/// The setting with the address that `replSetInitiate` has given a node while it was the only one.
+fn initiated_setting(node: NodeId) -> String {
+    format!("replicaSet:{node}")
+}
 
 /// What this node says of itself. The catalog has it only some time after the start.
 #[derive(Clone, Debug)]
@@ -53,7 +55,7 @@ impl ReplicaSet {
         let name = nodes.values().find_map(|facts| facts.labels.get(REPLICA_SET_LABEL))?.clone();
         let mut hosts: BTreeMap<NodeId, String> =
             nodes.iter().map(|(id, facts)| (*id, facts.listen.clone())).collect();
-        if let Some(Bson::String(initiated)) = settings.get(INITIATED_SETTING)
+        if let Some(Bson::String(initiated)) = settings.get(&initiated_setting(members.own))
             && hosts.len() == 1
             && !own.has_chosen_address
         {
@@ -65,8 +67,8 @@ impl ReplicaSet {
     }
 
     /// The change by which the only node gets this address.
-    pub(crate) fn initiate(host: &str) -> Result<SettingChange> {
-        SettingChange::set(INITIATED_SETTING, host)
+    pub(crate) fn initiate(&self, host: &str) -> Result<SettingChange> {
+        SettingChange::set(initiated_setting(self.own), host)
     }
 
     /// Whether this node is the primary.

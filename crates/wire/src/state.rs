@@ -177,6 +177,11 @@ impl WireState {
         self.followed.follow(self.backend.settings(), self.facts.as_ref(), &self.profiler);
     }
 
+    /// Whether the cluster looks like a replica set, whose primary is the node of the catalog's leader.
+    pub fn is_replica_set(&self) -> bool {
+        self.topology().set.is_some()
+    }
+
     /// What `hello` says of the cluster now.
     pub(crate) fn topology(&self) -> Topology {
         let Some(own) = &self.settings.node else { return Topology::default() };

@@ -360,9 +360,10 @@ impl Shard<'_> {
             if let Err(error) = split(put_prepared(self.state, &mut scratch, &changes, commit))? {
                 return Ok(Evaluation::refused(error));
             }
-            if let Some(retried) = &retried {
-                record = self.remember(&mut scratch, retried)?;
-            }
+            record = match &retried {
+                Some(retried) => self.remember(&mut scratch, retried)?,
+                None => self.remember_commit(&mut scratch, id)?,
+            };
         }
         match (PreparedRecord::Resolved { committed }).encode() {
             Ok(record) => scratch.put(key, record),
@@ -382,6 +383,24 @@ impl Shard<'_> {
             Ok(remembered) => retried.statements.iter().any(|id| remembered.outcome_of_one(*id).is_some()),
             Err(_) => true,
         })
+    }
+
+    /// Records that the anchor has committed a transaction. A client without a recovery token may ask after the anchor was dropped.
+    fn remember_commit(
+        &self,
+        scratch: &mut Scratch<'_>,
+        id: TransactionId,
+    ) -> Result<Option<(SessionId, RetryRecord, TakenRecords)>> {
+        let Ok(remembered) = self.records.load(self.state, self.reader, id.session, id.number)? else {
+            return Ok(None);
+        };
+        // It replaces the abort that this shard has recorded if it was asked before.
+        let mut record = RetryRecord::new(id.number);
+        record.add(OUTCOME, &COMMITTED);
+        for (key, page) in record.store(id.session, self.cx.commit_timestamp) {
+            scratch.put(key, page);
+        }
+        Ok(Some((id.session, record, remembered.all_taken)))
     }
 
     /// Records the outcome of a command that is executed as a transaction.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use base::{Code, Error, Result, Timestamp};
-use catalog::CollectionState;
+use catalog::{CollectionRecord, CollectionState};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{self, StreamExt};
@@ -124,30 +124,56 @@ impl ShardClient {
     ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             // The anchor had the transaction's writes before this call, so it is in the current catalog, or its successors are.
-            let catalog = self.cluster.catalog_now().await?;
-            let mut asked = Vec::new();
-            for record in catalog.active() {
-                for placement in &record.shard_map.shards {
-                    let anchor = ShardAddress {
-                        collection: record.id,
-                        hashes: placement.hashes,
-                        shard: placement.shard,
-                    };
-                    asked.push(async move { self.ask_decision(cx, id, &anchor).await }.boxed());
+            let first = self.cluster.catalog_now().await?;
+            let mut catalog = Arc::clone(&first);
+            loop {
+                // A dropped anchor answers only after it has told the others what it has committed. So those are asked after it.
+                let dropped =
+                    catalog.collections().filter(|record| record.state == CollectionState::Dropping);
+                if self.is_committed_in(cx, id, dropped.collect()).await?
+                    || self.is_committed_in(cx, id, catalog.active().collect()).await?
+                {
+                    return Ok(true);
+                }
+                let asked = std::mem::replace(&mut catalog, self.cluster.catalog_now().await?);
+                let is_active = |catalog: &catalog::Catalog, id| {
+                    catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active)
+                };
+                // Unless one that may be the anchor was dropped meanwhile.
+                if first.active().all(|record| is_active(&catalog, record.id) == is_active(&asked, record.id))
+                {
+                    return Ok(false);
                 }
             }
-            let mut answers = stream::iter(asked).buffer_unordered(ASKED_MAX);
-            let mut outcome = Ok(false);
-            while let Some(answer) = answers.next().await {
-                match answer {
-                    Ok(Some(Decision::Committed(_) | Decision::Settled)) => return Ok(true),
-                    Ok(Some(Decision::Aborted) | None) => {}
-                    // Another shard may still know that it is committed.
-                    Err(error) => outcome = Err(error),
-                }
-            }
-            outcome
         })
+    }
+
+    /// Whether a shard of these collections knows that the transaction is committed.
+    async fn is_committed_in(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        records: Vec<&Arc<CollectionRecord>>,
+    ) -> Result<bool> {
+        let mut asked = Vec::new();
+        for record in records {
+            for placement in &record.shard_map.shards {
+                let anchor =
+                    ShardAddress { collection: record.id, hashes: placement.hashes, shard: placement.shard };
+                asked.push(async move { self.ask_decision(cx, id, &anchor).await }.boxed());
+            }
+        }
+        let mut answers = stream::iter(asked).buffer_unordered(ASKED_MAX);
+        let mut outcome = Ok(false);
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Some(Decision::Committed(_) | Decision::Settled)) => return Ok(true),
+                Ok(Some(Decision::Aborted) | None) => {}
+                // Another shard may still know that it is committed.
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
     }
 
     /// Tells a shard that has prepared a transaction when it was committed. `None` if it was aborted.

@@ -84,9 +84,7 @@ async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<'_>) -> Res
     }
     let is_free = call.state.settings.node.as_ref().is_some_and(|node| !node.has_chosen_address);
     match given.as_slice() {
-        [only] if actual.len() == 1 && is_free => {
-            call.state.change_settings(vec![ReplicaSet::initiate(only)?]).await
-        }
+        [only] if actual.len() == 1 && is_free => call.state.change_settings(vec![set.initiate(only)?]).await,
         _ => Err(invalid(format!(
             "The members are {}. A node becomes a member with 'psdb start --join', and --advertise-client sets its address.",
             Vec::from_iter(set.hosts.values().map(String::as_str)).join(", ")

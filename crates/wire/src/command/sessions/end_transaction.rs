@@ -51,5 +51,8 @@ fn token(call: &Call<'_>) -> Result<Option<Document>> {
         let message = format!("{} must be run within a transaction", call.spec.name);
         return Err(Error::new(Code::COMMAND_FAILED, message));
     }
-    Ok(call.document("recoveryToken").map(|token| token.to_document()))
+    // Without a token, a commit may cost an entry in every shard. An empty one says that nothing was written.
+    let has_only_read =
+        || call.authority.as_ref().is_some_and(|authority| !authority.may_write()).then(Document::new);
+    Ok(call.document("recoveryToken").map(|token| token.to_document()).or_else(has_only_read))
 }
