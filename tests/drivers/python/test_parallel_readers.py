@@ -22,8 +22,8 @@ def refusal(function, *arguments, **options):
 def test_the_chunks_have_each_document_once_also_after_a_split_and_a_merge(db, key, has_index):
     coll, admin, config = db.things, db.client.admin, db.client.config
     admin.command("shardCollection", coll.full_name, key=key, numInitialChunks=3)
-    if has_index and "a" in key:
-        coll.create_index(list(key.items()))
+    if "a" in key:
+        coll.create_index(list(key.items()), **({} if has_index else {"partialFilterExpression": {"b": {"$lt": 9}}}))
     coll.insert_many([{"_id": n, "a": f"a{n}", "b": n} for n in range(300)], ordered=False)
     chunks = list(config.chunks.find({"uuid": config.collections.find_one({"_id": coll.full_name})["uuid"]}))
 
@@ -37,6 +37,8 @@ def test_the_chunks_have_each_document_once_also_after_a_split_and_a_merge(db, k
     if key == {"a": 1}:
         admin.command("mergeChunks", coll.full_name, bounds=[chunks[0]["min"], chunks[1]["max"]])
         admin.command("split", coll.full_name, bounds=[chunks[2]["min"], chunks[2]["max"]])
+        assert read(coll, key, {"a": "a1"}, {"a": "a2"}, filter={"b": {"$lt": 9}}) == [1]
+        coll.drop_indexes()
         assert refusal(read, coll, key, {"a": "a1"}, {"a": "a2"}).code == 51174
         assert refusal(read, coll, key, chunks[1]["max"], chunks[1]["min"]).code == 51175
     options = {"filter": {"b": {"$gte": 100}}, "sort": {"b": -1}, "skip": 2, "limit": 45}

@@ -1,20 +1,21 @@
 //! Reads of one chunk of `config.chunks`, with which connectors read a collection in parallel: a find with the chunk's bounds as `min`
 //! and `max`, and the shard key as its hint.
 //!
-//! The bounds stand for hashes, and the shard key needs no index. If it has one, the find is an ordinary scan of that index. Either
-//! way, the reads of all chunks together return each document once, also after the shards were split or merged.
+//! The bounds stand for hashes, and the shard key needs no index. If it has one with all documents, the find is an ordinary scan of that
+//! index. Either way, the reads of all chunks together return each document once, also after the shards were split or merged. That does
+//! not hold if such an index is created or dropped between them.
 
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
-use catalog::CollectionRecord;
+use catalog::{CollectionRecord, IndexSpec, IndexState};
 use document::{DocBuf, DocRef, HashRange, Value};
 
 use super::gather::Gather;
 use super::{Coordinator, FindStart};
 use crate::OperationContext;
 use crate::command::config_database::hash_of_number;
-use crate::command::{Hint, IndexRange, ReadSpec, ScanCommand};
+use crate::command::{IndexRange, ReadSpec, ScanCommand};
 
 impl Coordinator {
     /// Begins the read of a chunk. `None` if the scan is another one.
@@ -24,22 +25,27 @@ impl Coordinator {
         record: &Arc<CollectionRecord>,
         scan: &ScanCommand,
     ) -> Result<Option<FindStart>> {
-        if !names_only_shard_key(record, &scan.read) {
+        let Some(hint) = scan.read.hint.as_ref().filter(|hint| hint.is_key(&record.shown_key())) else {
+            return Ok(None);
+        };
+        let indexes = || record.indexes.iter().filter(|(spec, _)| hint.names(spec));
+        if indexes().any(has_all_documents) {
             return Ok(None);
         }
-        let hashes = hashes(record, &scan.read.index_range)?;
+        let hashes = match hashes(record, &scan.read.index_range) {
+            // They are bounds of values.
+            Err(_) if indexes().next().is_some() => return Ok(None),
+            hashes => hashes?,
+        };
         let read = ReadSpec { hint: None, index_range: IndexRange::default(), ..ReadSpec::clone(&scan.read) };
         let scan = ScanCommand { read: Box::new(read), ..scan.clone() };
         Ok(Some(FindStart::Chunk(Box::new(Gather::of_hashes(&self.client, cx, record, hashes, scan)))))
     }
 }
 
-/// Whether the hint is the shard key, and no index has that key.
-fn names_only_shard_key(record: &CollectionRecord, read: &ReadSpec) -> bool {
-    let Some(hint @ Hint::Key(_)) = &read.hint else { return false };
-    record.is_sharded()
-        && hint.is_key(&record.shown_key())
-        && !record.indexes.iter().any(|(spec, _)| hint.names(spec))
+fn has_all_documents((spec, state): &(IndexSpec, IndexState)) -> bool {
+    let options = &spec.options;
+    *state == IndexState::Ready && !(options.sparse || options.hidden || options.partial_filter.is_some())
 }
 
 /// The hashes from `min` on to before `max`.

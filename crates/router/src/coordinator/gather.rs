@@ -62,6 +62,8 @@ pub(crate) struct Gather {
     at: ReadAt,
     /// Whether any shard has returned a document.
     has_begun: bool,
+    /// Whether it reads only a range of hashes, which means nothing in another collection.
+    is_chunk: bool,
     /// The connections that were lost during the client's current request.
     losses: u32,
     /// The memory of the buffers.
@@ -188,6 +190,7 @@ impl Gather {
             reads: cx.reads.clone(),
             at: cx.at.for_cursor(),
             has_begun: false,
+            is_chunk: false,
             losses: 0,
             memory: client.cluster().memory.reservation(),
         }
@@ -202,6 +205,7 @@ impl Gather {
         scan: ScanCommand,
     ) -> Gather {
         let mut gather = Gather::new(client, cx, record, Vec::new(), scan);
+        gather.is_chunk = true;
         gather.parts =
             Part::whole((place_of(record, hashes.first), Vec::new())).relocated_range(hashes, record);
         gather
@@ -358,7 +362,7 @@ impl Gather {
     /// Called when the collection was dropped or renamed. If the read has found no documents yet, it starts again in the
     /// collection that now has the name. Otherwise it fails with `QueryPlanKilled` (175).
     fn restart(&mut self, record: Option<&Arc<CollectionRecord>>) -> Result<()> {
-        if self.has_begun {
+        if self.has_begun || self.is_chunk {
             return Err(dropped(&self.record));
         }
         self.end();
