@@ -123,7 +123,7 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
         output::grouped(loaded.documents),
         loaded.elapsed.as_secs_f64()
     ))?;
-    let mut session = Session::new(client, View { json: false, paged: false });
+    let mut session = Session::new(client, View { json: false, paged: false, bare_strings: false });
     questions(&mut session).await?;
     let measured = measure(&session.client, loaded.rate()).await?;
     output::say(format!("\nMeasurements\n{measured}"))

@@ -63,7 +63,8 @@ pub(super) async fn run(mut arguments: Arguments) -> Result<(), Failure> {
     // A missing file is reported before anything runs.
     let files = paths.map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
     let client = Client::new(arguments.target.options_for(arguments.address.as_deref())?);
-    let mut session = Session::new(client, View { json: arguments.json, paged: false });
+    let mut session =
+        Session::new(client, View { json: arguments.json, paged: false, bare_strings: arguments.quiet });
     session.keeps_going = arguments.keep_going;
     if arguments.nodb {
         session.go_offline();

@@ -38,6 +38,8 @@ pub struct View {
     pub json: bool,
     /// Whether to stop after each page of a long result until the user enters `it`.
     pub paged: bool,
+    /// Whether a result that is a string is printed without quotes, as `mongosh` does.
+    pub bare_strings: bool,
 }
 
 /// Whether the shell continues.
@@ -338,6 +340,13 @@ impl Session {
                 .into());
             }
             other => match other.into_data() {
+                Ok(text @ Bson::String(_)) if !self.view.json && !self.view.bare_strings => {
+                    output::say_verbatim(crate::literal::print::pretty(
+                        &text,
+                        output::width(),
+                        output::palette(),
+                    ))?
+                }
                 Ok(data) => output::say_verbatim(value::format(&data, self.view.json))?,
                 Err(name) => output::say(name)?,
             },
