@@ -92,7 +92,7 @@ fn significant(plain: &[u8]) -> impl Iterator<Item = &u8> {
 }
 
 /// The number of digits of `plain` without the zeros at both ends.
-pub(crate) fn precision(plain: &str) -> usize {
+fn precision(plain: &str) -> usize {
     (1..)
         .zip(significant(plain.as_bytes()))
         .filter(|(_, digit)| **digit != b'0')

@@ -168,7 +168,7 @@ pub struct ReadOptions {
     /// The order of day and month in all columns.
     pub date_order: Option<DateOrder>,
     /// The texts that stand for a missing value in every column. The default is `NA` and the like, in columns that were found to
-    /// have no text.
+    /// have no text, and `\N` without quotes in all columns.
     pub missing: Option<Vec<String>>,
     /// Whether names such as `address.city` are plain names, instead of paths.
     pub flat: bool,

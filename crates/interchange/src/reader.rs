@@ -110,11 +110,14 @@ impl Reader {
 
     /// Reads all records without passing them on, and fails unless they can replace other data: if the input cannot be read to its
     /// end, if it has no record (only an empty JSON array says that this is meant), or if its last record or most records are invalid.
-    /// That is how a truncated file looks, and one of another format. If `is_strict`, every record must be valid.
+    /// That is how a truncated file looks, and one of another format. A stray quote that joins lines fails too, because its one invalid
+    /// record may hold most of the rows. If `is_strict`, every record must be valid.
     pub fn verify(&mut self, is_strict: bool) -> Result<(), Error> {
         let (mut valid, mut invalid, mut is_last_valid, mut fault) = (0_u64, 0_u64, true, None);
         self.pass(&mut |Record { number, document }| {
             is_last_valid = document.is_ok();
+            let joins_lines =
+                document.as_ref().is_err_and(|problem| problem.settings.contains(&Setting::Quotes));
             match document {
                 Ok(_) => valid += 1,
                 Err(problem) => {
@@ -122,7 +125,7 @@ impl Reader {
                     fault = Some(Problem { text: format!("record {number}: {}", problem.text), ..problem });
                 }
             }
-            is_last_valid || !is_strict
+            is_last_valid || !(is_strict || joins_lines)
         })?;
         match (fault, &self.content) {
             (Some(fault), _) if !is_last_valid => Err(fault.into()),
@@ -205,6 +208,7 @@ impl Reader {
         let layout = match (options.format, detect::opening(&mut text)?) {
             (Some(Format::Csv | Format::Tsv), _) => None,
             (Some(Format::Jsonl), _) => Some(Layout::Lines),
+            (None, Opening::Json(_)) if is_table_asked => None,
             (_, Opening::Json(layout)) => Some(layout),
             (_, Opening::Bracket(layout))
                 if name.foreign.is_none() && (!is_table_named || options.format.is_some()) =>

@@ -3,7 +3,7 @@
 //! Delimited text is written so that a [`Reader`](crate::Reader) gets the same text back: a string that looks like another type has
 //! quotes, and one that a spreadsheet would run has an apostrophe.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::io::{self, BufWriter, Write};
 
 use bson::{Bson, Document};
@@ -13,7 +13,7 @@ use protocol::literal::json::{self, Form};
 use crate::formula;
 use crate::name::Compression;
 use crate::options::Format;
-use crate::table::{Scratch, is_deceptive};
+use crate::table::{Scratch, has_syntax, is_deceptive, is_path};
 
 /// How to write a file.
 #[derive(Clone, Debug)]
@@ -84,10 +84,10 @@ impl Writer {
             }
             Format::Bson => self.out.write_all(&document.to_vec().map_err(io::Error::other)?),
             _ => {
-                if let Some(paths) = &mut self.paths {
-                    paths.add(&document, &mut String::new());
-                }
                 let Some(waiting) = &mut self.waiting else { return self.write_row(&document) };
+                if let Some(paths) = &mut self.paths {
+                    paths.place(&document, "", &mut []);
+                }
                 waiting.push(document);
                 if self.paths.is_none() || waiting.len() == Writer::HEADER_DOCUMENTS {
                     self.write_header()?;
@@ -130,8 +130,14 @@ impl Writer {
 
     /// Dates and ids are written without their types.
     fn write_row(&mut self, document: &Document) -> io::Result<()> {
-        for path in &self.options.columns {
-            let text = match lookup(document, path) {
+        let columns = &self.options.columns;
+        let mut cells = vec![None; columns.len()];
+        match &mut self.paths {
+            Some(paths) => paths.place(document, "", &mut cells),
+            None => cells.iter_mut().zip(columns).for_each(|(cell, path)| *cell = lookup(document, path)),
+        }
+        for (path, cell) in columns.iter().zip(cells) {
+            let text = match cell {
                 Some(Bson::String(text)) => {
                     let is_deceptive = is_deceptive(text, path == "_id", &mut self.scratch);
                     push_cell(text, true, is_deceptive, &self.options, &mut self.line);
@@ -160,9 +166,7 @@ impl Writer {
 
 /// Appends a cell and a delimiter. `is_deceptive` text would be read as another type without quotes.
 fn push_cell(text: &str, is_text: bool, is_deceptive: bool, options: &WriteOptions, line: &mut String) {
-    // Every usual delimiter has quotes, so that a reader finds the right one.
-    let has_quotes =
-        is_deceptive || text.trim() != text || text.contains([',', ';', '\t', '|', '"', '\n', '\r']);
+    let has_quotes = is_deceptive || has_syntax(text);
     line.extend(has_quotes.then_some('"'));
     line.extend((is_text && !options.verbatim && formula::needs_guard(text)).then_some(formula::GUARD));
     for part in text.split_inclusive('"') {
@@ -185,28 +189,51 @@ fn lookup<'d>(document: &'d Document, path: &str) -> Option<&'d Bson> {
 #[derive(Default)]
 struct Paths {
     ordered: Vec<String>,
-    known: HashSet<String>,
+    positions: HashMap<String, usize>,
 }
 
 impl Paths {
-    fn add(&mut self, document: &Document, path: &mut String) {
-        let prefix = path.len();
+    /// Adds the paths of `document`, and puts each value into one of the `cells`, which belong to the first paths. A nested document is
+    /// one value if its names would not nest again, or if it has a cell and one of its fields has none.
+    fn place<'d>(&mut self, document: &'d Document, prefix: &str, cells: &mut [Option<&'d Bson>]) {
+        let mut path = prefix.to_owned();
         for (name, value) in document {
-            path.push_str(name);
-            match value {
-                Bson::Document(inner) if !inner.is_empty() => {
-                    path.push('.');
-                    self.add(inner, path);
-                }
-                _ if self.known.contains(path) => {}
-                _ => {
-                    self.known.insert(path.clone());
-                    self.ordered.push(path.clone());
-                }
+            path.replace_range(prefix.len().., name);
+            if let Some(inner) = nested(value, &path)
+                && (!self.has_cell(&path, cells.len()) || self.has_cells(inner, &path, cells.len()))
+            {
+                self.place(inner, &format!("{path}."), cells);
+                continue;
             }
-            path.truncate(prefix);
+            let position = self.positions.get(&path).copied().unwrap_or_else(|| {
+                self.positions.insert(path.clone(), self.ordered.len());
+                self.ordered.push(path.clone());
+                self.ordered.len() - 1
+            });
+            if let Some(cell) = cells.get_mut(position) {
+                *cell = Some(value);
+            }
         }
     }
+
+    fn has_cell(&self, path: &str, width: usize) -> bool {
+        self.positions.get(path).is_some_and(|position| *position < width)
+    }
+
+    /// Whether the first `width` paths hold all fields of the document at `path`.
+    fn has_cells(&self, document: &Document, path: &str, width: usize) -> bool {
+        document.iter().all(|(name, value)| {
+            let path = format!("{path}.{name}");
+            self.has_cell(&path, width)
+                || nested(value, &path).is_some_and(|inner| self.has_cells(inner, &path, width))
+        })
+    }
+}
+
+/// The document at `path`, if a reader would build it again from the paths of its fields.
+fn nested<'d>(value: &'d Bson, path: &str) -> Option<&'d Document> {
+    let nests = |name: &String| !name.contains('.') && is_path(&format!("{path}.{name}"));
+    value.as_document().filter(|inner| !inner.is_empty() && inner.keys().all(nests))
 }
 
 enum Sink {

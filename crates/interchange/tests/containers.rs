@@ -96,6 +96,7 @@ fn only_a_complete_input_can_replace_other_data() {
         assert!(verify(name, text, false), "{text}");
     }
     assert!(!verify("-", "{}\n{\n{}\n", true));
+    assert!(!verify("a.csv", "name,n\n\"Heroes,1\nLow,2\nLodger,3\n\"Stage\",4\nTonight,5\n", false));
     for text in ["", " \n", "[", "[{}", "{}\n{", "{}\nx\ny\nz\n{}", "a,b\n", "a,b\n1,2\n3", "a,b\n1,\"2"] {
         assert!(!verify("-", text, false) && !verify("a.csv", text, false), "{text}");
     }

@@ -68,7 +68,16 @@ fn no_digit_is_lost_silently() {
     read("-", "{\"id\": 9400111899223197428}\n{id: -9400111899223197429}\n")
         .has("{id: Decimal128('9400111899223197428')}, {id: Decimal128('-9400111899223197429')}")
         .is_clean();
-    for number in ["3.14159265358979323846", "1e999", "1e-999", "1234567890123456789012345678901234567891"] {
+    read("-", "{a: 0.30000000000000004, b: 0.10000000000000001, c: 9007199254740992.0, d: 5e-324}")
+        .is_clean();
+    for number in [
+        "99999999999999.99",
+        "9007199254740993.0",
+        "3.14159265358979323846",
+        "1e999",
+        "1e-999",
+        "1234567890123456789012345678901234567891",
+    ] {
         read("-", format!("{{}}\n{{\"v\": {number}}}")).warns(&format!("{number}\" in line 2"), None);
     }
 }
@@ -109,4 +118,13 @@ fn records_beyond_the_limits_are_refused() {
     let error = read_source(Source::from_pipe(Box::new(endless)), "-", &options!()).expect_err("refused");
     assert!(format!("{error:?}").contains("longer than"), "{error:?}");
     is_refused("a.json", "Not Found\n", options!(), "neither JSON");
+}
+
+#[test]
+fn unclosed_comments_do_not_search_the_rest_of_the_input() {
+    read("-", "{a: 1 /* in/*.json\n **/}").has("{a: 1}").is_clean();
+    for line in ["{/*\n", "/*\n"] {
+        let outcome = read("-", format!("{{}}\n{}*/\n{{a: 1}}\n", line.repeat(100)));
+        assert!(outcome.has("{}, {a: 1}").rejected.len() > 60, "{outcome:?}");
+    }
 }

@@ -129,3 +129,55 @@ fn rows_that_may_not_be_data_get_a_warning() {
     csv("a,b\nx,1\nTotal,1\n").warns("may be a sum", None);
     read_with("a.csv", "a,b\n x ,'=1\n", options!(verbatim: true)).has(r#"{a: ' x ', b: "'=1"}"#);
 }
+
+#[test]
+fn a_row_with_values_is_never_the_header_silently() {
+    csv("1,Ada,90210\n2,Bob,SW1A\n")
+        .has("{column1: 1, column2: 'Ada', column3: '90210'}, {column1: 2, column2: 'Bob', column3: 'SW1A'}")
+        .warns("as data", Some(Setting::Header(true)));
+    csv("1,5\n2,\n")
+        .has("{column1: 1, column2: 5}, {column1: 2}")
+        .warns("as data", Some(Setting::Header(true)));
+    for text in ["Ada,90210\nBob,SW1A\n", "x,7\n1,8\n", "1,Ada\n"] {
+        csv(text).warns("as the header", Some(Setting::Header(false)));
+    }
+}
+
+#[test]
+fn a_title_is_found_above_text_and_above_years() {
+    let (table, ada) = ("\"name\",\"city\"\r\n\"Ada\",\"Bonn\"\r\n", "{name: 'Ada', city: 'Bonn'}");
+    for name in ["Selected.X", "Person", "System.Tuple`1[[System.String, mscorlib]]"] {
+        read("-", format!("#TYPE {name}\r\n{table}")).has(ada).is_clean();
+    }
+    csv(&format!("# today\n{table}")).has(ada).warns("is skipped", Some(Setting::SkipLines));
+    csv("#TYPE A,b\nx,y\n").has("{'#TYPE A': 'x', b: 'y'}").is_clean();
+    for title in ["Population,,", "Population"] {
+        csv(&format!("{title}\ncountry,2020,2021\nDE,83,84\n"))
+            .has("{country: 'DE', 2020: 83, 2021: 84}")
+            .warns("is skipped", Some(Setting::SkipLines));
+    }
+    csv("Sizes,,\nkind,10,20\nA,83,84\n").warns("may be a title", Some(Setting::SkipLines));
+}
+
+#[test]
+fn the_columns_of_fields_win_over_the_json_of_their_document() {
+    csv("_id,a,a.city\n1,,\n2,\"{\"\"city\"\":\"\"Ulm\"\",\"\"n\"\":1}\",Bonn\n")
+        .has("{_id: 1}, {_id: 2, a: {city: 'Bonn', n: 1}}")
+        .is_clean();
+    csv("a,a.b\n[1],2\n").rejects(&[(1, "both a value and a document")]);
+}
+
+#[test]
+fn a_given_delimiter_means_a_table() {
+    read_with("-", "{\"a\":1};x\n{\"a\":2};y\n", options!(delimiter: Some(b';')))
+        .has("{column1: {a: 1}, column2: 'x'}, {column1: {a: 2}, column2: 'y'}");
+}
+
+#[test]
+fn short_rows_do_not_cost_as_much_as_a_wide_header() {
+    let header: String = (0..20_000).map(|number| format!(",a.c{number}")).collect();
+    let text = format!("id{header}\n{}", "1,2\n".repeat(20_000));
+    let outcome = read_source(Source::from_bytes(text.into()), "a.csv", &options!(delimiter: Some(b',')))
+        .expect("readable");
+    assert_eq!(outcome.documents, vec![bson::doc! { "id": 1, "a": { "c0": 2 } }; 20_000]);
+}

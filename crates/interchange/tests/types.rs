@@ -171,3 +171,38 @@ fn the_last_row_of_a_large_input_decides_about_the_first() {
         assert_eq!(outcome.documents[3_000].get_str("note").ok(), Some("Köln und Zoë"));
     }
 }
+
+#[test]
+fn a_missing_value_says_nothing_about_quotes() {
+    for word in ["NULL", "\\N"] {
+        for (first, value) in [("Ada", "'Ada'"), ("1", "1")] {
+            csv(&format!("a,n\n\"{first}\",\"5\"\n\"{first}\",{word}\n"))
+                .has(&format!("{{a: {value}, n: 5}}, {{a: {value}}}"))
+                .warns("has no value", Some(Setting::Missing));
+        }
+    }
+}
+
+#[test]
+fn the_null_of_a_database_is_missing_in_every_column() {
+    column(&["x", "\\N", "\"\\N\""], options!(), &["'x'", "", r"'\\N'"])
+        .warns("line 3", Some(Setting::Missing));
+    column(&["5", "\\N"], typed(ColumnType::Int), &["5", ""]).warns("line 3", Some(Setting::Missing));
+    column(&["x", "\\N"], options!(missing: Some(vec!["?".to_owned()])), &["'x'", r"'\\N'"]).is_clean();
+}
+
+#[test]
+fn a_decimal_comma_from_another_column_is_doubtful_except_between_semicolons() {
+    for delimiter in ["\t", "|"] {
+        csv(&"n;p\n12.500;3,5\n".replace(';', delimiter))
+            .has("{n: 12500, p: 3.5}")
+            .warns("\"n\" is ambiguous", Some(Setting::DecimalMark));
+    }
+}
+
+#[test]
+fn given_types_keep_microseconds_and_read_a_point_without_a_fraction() {
+    let precise = "2024-03-05T10:00:00.123456Z";
+    column(&[precise], typed(ColumnType::Auto), &[&format!("'{precise}'")]).is_clean();
+    column(&["1.", "-2.e1", "1.5."], typed(ColumnType::Double), &["1.0", "-20.0"]).rejects(&[(3, "double")]);
+}

@@ -5,9 +5,11 @@ use interchange::Setting;
 use crate::support::{is_refused, options, read, read_with, zip};
 
 const STYLES: &str = r#"<styleSheet><numFmts><numFmt numFmtId="164" formatCode="dd\.mm\.yyyy\ hh:mm"/>
-    <numFmt numFmtId="165" formatCode="00000"/><numFmt numFmtId="166" formatCode="[Red]0.0&quot; days&quot;"/></numFmts>
+    <numFmt numFmtId="165" formatCode="00000"/><numFmt numFmtId="166" formatCode="[Red]0.0&quot; days&quot;"/>
+    <numFmt numFmtId="167" formatCode="00000\-0000"/><numFmt numFmtId="168" formatCode="000-00-0000;@"/></numFmts>
     <cellStyleXfs><xf numFmtId="14"/></cellStyleXfs>
-    <cellXfs><xf numFmtId="0"/><xf numFmtId="14"/><xf numFmtId="164"/><xf numFmtId="165"/><xf numFmtId="166"/><xf numFmtId="21"/></cellXfs>
+    <cellXfs><xf numFmtId="0"/><xf numFmtId="14"/><xf numFmtId="164"/><xf numFmtId="165"/><xf numFmtId="166"/><xf numFmtId="21"/>
+    <xf numFmtId="167"/><xf numFmtId="168"/></cellXfs>
     </styleSheet>"#;
 const STRINGS: &str = r#"<sst><si><t>name</t></si><si/>
     <si><r><t xml:space="preserve">R&amp;D </t></r><r><t>K&#246;ln_x000D_2</t></r><rPh><t>reading</t></rPh></si></sst>"#;
@@ -61,6 +63,8 @@ fn cells_keep_their_types() {
         (r#"s="2"><v>45356.416666666664</v>"#, "ISODate('2024-03-05T10:00:00Z')"),
         (r#"t="d"><v>2024-03-05T10:00:00</v>"#, "ISODate('2024-03-05T10:00:00Z')"),
         (r#"s="3"><v>1234</v>"#, "'01234'"),
+        (r#"s="6"><v>12345678</v>"#, "'012345678'"),
+        (r#"s="7"><v>1234567</v>"#, "'001234567'"),
         (r#"s="4"><v>2.5</v>"#, "2.5"),
         (r#"s="5"><v>0.75</v>"#, "'18:00:00'"),
     ] {
@@ -88,4 +92,18 @@ fn a_damaged_workbook_is_refused() {
     is_refused("a.xlsx", workbook("", &[("One", "<row><c>")]), options!(), "damaged");
     let book = workbook("", &[("One", &rows("><v>1</v>"))]);
     is_refused("a.xlsx", &book[..book.len() / 2], options!(), "truncated");
+}
+
+#[test]
+fn huge_tags_and_names_are_refused() {
+    let tag = format!("<{}/>", "x".repeat(70_000));
+    is_refused("a.xlsx", workbook("", &[("One", &tag)]), options!(), "a tag is longer");
+    is_refused("a.xlsx", workbook("", &[(&"x".repeat(600), "")]), options!(), "longer than 512");
+}
+
+#[test]
+fn empty_cells_keep_their_place_and_cost_nothing() {
+    let far = r#"<row><c r="XFD1"/></row>"#.repeat(2_000);
+    let sheet = rows("><v>1</v>") + &far + "<row><c/><c><v>2</v></c></row>";
+    read("a.xlsx", workbook("", &[("One", &sheet)])).has("{v: 1}, {v: 2}").is_clean();
 }

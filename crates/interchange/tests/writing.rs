@@ -1,10 +1,10 @@
 //! What is written is read back.
 
 use bson::{Document, doc};
-use interchange::{FileName, Format, WriteOptions, Writer};
+use interchange::{FileName, Format, Problem, Setting, WriteOptions, Writer};
 use protocol::literal;
 
-use crate::support::read;
+use crate::support::{Outcome, read};
 
 fn write(name: &str, verbatim: bool, documents: &[Document]) -> Vec<u8> {
     let (name, file) = (FileName::of(name.as_ref()), tempfile::NamedTempFile::new().expect("a file"));
@@ -71,4 +71,44 @@ fn a_spreadsheet_runs_no_text_unless_that_is_asked_for() {
     let documents = [doc! { "v": "=1+1" }, doc! { "v": "@SUM(1,1)" }, doc! { "v": -5 }];
     assert_eq!(write("a.csv", false, &documents), b"v\n'=1+1\n\"'@SUM(1,1)\"\n-5\n");
     assert_eq!(write("a.csv", true, &documents), b"v\n=1+1\n\"@SUM(1,1)\"\n-5\n");
+}
+
+#[track_caller]
+fn round_trip(documents: &str, header: &str) -> Outcome {
+    let list = literal::parse(&format!("[{documents}]")).expect("literals");
+    let list: Vec<_> =
+        list.as_array().into_iter().flatten().filter_map(|it| it.as_document().cloned()).collect();
+    let bytes = write("a.csv", false, &list);
+    assert_eq!(String::from_utf8_lossy(&bytes).lines().next(), Some(header));
+    read("a.csv", bytes)
+}
+
+#[test]
+fn a_document_is_in_its_own_cell_or_in_those_of_its_fields() {
+    let documents = [doc! { "_id": 1, "a": null }, doc! { "_id": 2, "a": { "city": "Bonn" } }];
+    assert_eq!(write("a.csv", false, &documents), b"_id,a,a.city\n1,,\n2,,Bonn\n");
+    for (documents, header) in [
+        ("{_id: 1, a: 5}, {_id: 2, a: {b: {c: 1}}}, {_id: 3, a: {}}", "_id,a,a.b.c"),
+        ("{size: {'w/h': 1}, a: {'x (kg)': 1}, sales: {'2024': {'1': 5}}}", "size,a,sales.2024"),
+        ("{_id: 1, a: {'b.c': 1}, 'x (kg)': {y: 2}}, {_id: 2, a: {b: {c: 3}}}", "_id,a,x (kg),a.b.c"),
+        ("{_id: 1, a: {w: 1}}, {_id: 2, a: {w: 2, 'w/h': 3}}", "_id,a.w,a"),
+    ] {
+        round_trip(documents, header).has(documents).is_clean();
+    }
+    let late = format!("{{a: 1}}, {}{{a: {{b: 1, c: 2}}}}", "{a: {b: 1}}, ".repeat(Writer::HEADER_DOCUMENTS));
+    round_trip(&late, "a,a.b").has(&late);
+}
+
+#[test]
+fn strings_come_back_if_every_cell_has_quotes() {
+    for (documents, header, first) in [
+        ("{_id: '1', zip: '90210'}", "_id,zip", "_id"),
+        ("{a: 'true', b: 'x;y', c: '', d: '1,5'}, {a: 'false', b: 'NA', c: '', d: '2'}", "a,b,c,d", "a"),
+        ("{'a;b': '1', 'c,d': '2'}", r#""a;b","c,d""#, "a;b"),
+    ] {
+        let outcome = round_trip(documents, header);
+        let names_types =
+            |it: &Problem| matches!(it.settings.first(), Some(Setting::Type(name, _)) if name == first);
+        assert!(outcome.has(documents).warnings.iter().any(names_types), "{outcome:?}");
+    }
 }

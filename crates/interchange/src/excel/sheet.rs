@@ -8,7 +8,7 @@ use super::xml::{Tag, Xml, attribute, damaged};
 use crate::buffer::RECORD_BYTES_MAX;
 use crate::problem::{Error, Problem, Tally};
 use crate::source::Source;
-use crate::table::{Marking, Row, Rows};
+use crate::table::{CELLS_MAX, Marking, Row, Rows};
 
 /// The value of a cell's attribute `t`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl<'a> Sheet<'a> {
 
     /// Reads the rest of a `row` element.
     fn row(&mut self, row: &mut Row) -> Result<(), Error> {
-        let mut bytes = row.begin(self.line);
+        let (mut bytes, mut next_position) = (row.begin(self.line), 0);
         while let Some(tag) = self.xml.next()? {
             let (position, storage, style) = match tag {
                 Tag::Close(tag) if tag.local_name().as_ref() == b"row" => break,
@@ -75,12 +75,17 @@ impl<'a> Sheet<'a> {
                 }
                 _ => continue,
             };
-            let position = position.unwrap_or(row.len());
+            let position = position.unwrap_or(next_position);
             self.cell(storage, style)?;
-            if position < row.len() || bytes.len() > RECORD_BYTES_MAX {
+            if position < next_position || bytes.len() > RECORD_BYTES_MAX {
                 return Err(damaged(format!("the cells of row {} are out of order, or too long", self.line)));
             }
-            for _ in row.len()..position {
+            next_position = position + 1;
+            // A cell that has only a style may be thousands of columns to the right.
+            if self.text.is_empty() {
+                continue;
+            }
+            for _ in row.len()..position.min(CELLS_MAX) {
                 row.end_cell(&bytes, Marking::Bare);
             }
             bytes.extend_from_slice(self.text.as_bytes());

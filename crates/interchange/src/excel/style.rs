@@ -58,9 +58,6 @@ impl Style {
     }
 
     fn of_code(code: &str) -> Style {
-        if code.len() > 1 && code.bytes().all(|byte| byte == b'0') {
-            return u8::try_from(code.len()).map_or(Style::Number, Style::Padded);
-        }
         // Without literal text, colours and locales.
         let (mut letters, mut rest) = (String::new(), code.chars().map(|c| c.to_ascii_lowercase()));
         while let Some(character) = rest.next() {
@@ -75,6 +72,11 @@ impl Style {
                 }
                 other => letters.push(other),
             }
+        }
+        // The first section is for positive numbers. These signs are shown as they are, even without a backslash.
+        let digits = letters.split(';').next().unwrap_or_default().replace(['-', ' ', '(', ')'], "");
+        if digits.len() > 1 && digits.bytes().all(|byte| byte == b'0') {
+            return u8::try_from(digits.len()).map_or(Style::Number, Style::Padded);
         }
         match (letters.contains(['y', 'd']), letters.contains(['h', 's'])) {
             (false, true) => Style::Time,

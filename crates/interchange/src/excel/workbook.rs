@@ -12,6 +12,8 @@ const RELATIONSHIPS: &str = "xl/_rels/workbook.xml.rels";
 const STRINGS_BYTES_MAX: usize = 1 << 30;
 /// Most sheets, and most relationships.
 const PARTS_MAX: usize = 10_000;
+/// Longest name, id or path of a part, all of which stay in memory.
+const NAME_BYTES_MAX: usize = 512;
 /// Most sheets that a message names.
 const NAMED_MAX: usize = 10;
 
@@ -124,16 +126,23 @@ fn part<'e>(entries: &'e [Entry], path: &str) -> Result<&'e Entry, Error> {
     found.ok_or_else(|| damaged(format!("it lacks {}", excerpt(path))))
 }
 
+fn kept(name: &str) -> Result<String, Error> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(damaged(format!("the name {} is longer than {NAME_BYTES_MAX} bytes", excerpt(name))));
+    }
+    Ok(name.to_owned())
+}
+
 fn relationships(mut xml: Xml<'_>) -> Result<Vec<Relationship>, Error> {
     let mut links = Vec::new();
     while let Some(tag) = xml.next()?.filter(|_| links.len() < PARTS_MAX) {
         if let Tag::Open(tag) = tag
             && tag.local_name().as_ref() == b"Relationship"
         {
-            let target = attribute(&tag, b"Target");
+            let target = kept(&attribute(&tag, b"Target"))?;
             links.push(Relationship {
-                id: attribute(&tag, b"Id").into_owned(),
-                kind: attribute(&tag, b"Type").rsplit('/').next().unwrap_or_default().to_owned(),
+                id: kept(&attribute(&tag, b"Id"))?,
+                kind: kept(attribute(&tag, b"Type").rsplit('/').next().unwrap_or_default())?,
                 path: target.strip_prefix('/').map_or_else(|| format!("xl/{target}"), str::to_owned),
             });
         }
@@ -149,8 +158,8 @@ fn sheets(mut xml: Xml<'_>) -> Result<(Vec<SheetEntry>, bool), Error> {
         match tag.local_name().as_ref() {
             b"workbookPr" => is_1904 |= matches!(&*attribute(&tag, b"date1904"), "1" | "true"),
             b"sheet" => sheets.push(SheetEntry {
-                name: attribute(&tag, b"name").into_owned(),
-                relationship: attribute(&tag, b"id").into_owned(),
+                name: kept(&attribute(&tag, b"name"))?,
+                relationship: kept(&attribute(&tag, b"id"))?,
                 is_visible: matches!(&*attribute(&tag, b"state"), "" | "visible"),
             }),
             _ => {}

@@ -9,6 +9,9 @@ use quick_xml::events::{BytesStart, Event};
 use crate::buffer::RECORD_BYTES_MAX;
 use crate::problem::Error;
 
+/// Longest opening tag. The parser keeps the names of all open elements.
+const TAG_BYTES_MAX: usize = 64 << 10;
+
 /// An opening or a closing tag.
 pub(super) enum Tag<'t> {
     Open(BytesStart<'t>),
@@ -36,7 +39,10 @@ impl<'a> Xml<'a> {
         self.buffer.clear();
         self.reader.get_mut().set_limit(RECORD_BYTES_MAX as u64);
         let event = self.reader.read_event_into(&mut self.buffer).map_err(damaged)?;
-        match event {
+        match &event {
+            Event::Start(tag) if tag.len() > TAG_BYTES_MAX => {
+                return Err(damaged(format!("a tag is longer than {TAG_BYTES_MAX} bytes")));
+            }
             Event::Start(_) if self.depth >= base::limits::NESTING_MAX => {
                 return Err(damaged("it is nested too deeply"));
             }

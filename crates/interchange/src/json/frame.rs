@@ -8,6 +8,9 @@ use protocol::literal::DEPTH_MAX;
 
 use crate::buffer::next_line;
 
+/// A comment with more `/*` in it counts as not closed. Otherwise each of many broken records would search the rest of the input.
+const COMMENT_OPENINGS_MAX: usize = 32;
+
 /// The length of the spaces, commas, comments, byte order marks and Markdown fences before the next record.
 pub(crate) fn gap_length(bytes: &[u8], complete: bool) -> Option<usize> {
     let mut at = 0;
@@ -18,9 +21,10 @@ pub(crate) fn gap_length(bytes: &[u8], complete: bool) -> Option<usize> {
             [0xef, 0xbb, 0xbf, ..] => at + 3,
             [b'/', b'/', ..] | [b'`', b'`', b'`', ..] => next_line(bytes, at, complete)?,
             [b'/', b'*', ..] => match comment_end(bytes, at) {
-                Some(end) => end,
+                Extent::Closed(end) => end,
                 // An unclosed comment is an invalid record.
-                None => return complete.then_some(at),
+                Extent::Open => return complete.then_some(at),
+                Extent::Broken => return Some(at),
             },
             [] => return None,
             [b'/' | b'`' | 0xef] | [b'`' | 0xef, _] if !complete => return None,
@@ -69,7 +73,7 @@ pub(super) fn array_element(bytes: &[u8], _complete: bool) -> Option<usize> {
 }
 
 enum Extent {
-    /// The first bracket is closed after this many bytes.
+    /// The bracket or the comment is closed before this position.
     Closed(usize),
     Open,
     /// No continuation can make it valid.
@@ -87,8 +91,10 @@ fn brackets(bytes: &[u8], detects_breaks: bool) -> Extent {
                 continue;
             }
             b'/' if matches!(bytes.get(next), Some(b'/' | b'*')) => {
-                let Some(end) = comment_end(bytes, at) else { break };
-                at = end;
+                match comment_end(bytes, at) {
+                    Extent::Closed(end) => at = end,
+                    unclosed => return unclosed,
+                }
                 continue;
             }
             b'"' | b'\'' | b'/' => {
@@ -126,10 +132,20 @@ fn closing(bytes: &[u8], start: usize, quote: u8) -> Option<usize> {
     }
 }
 
-/// The position after the comment at `start`.
-fn comment_end(bytes: &[u8], start: usize) -> Option<usize> {
-    match bytes.get(start + 1..)? {
-        [b'*', rest @ ..] => Some(start + 4 + memchr::memmem::find(rest, b"*/")?),
-        _ => next_line(bytes, start, true),
+/// The extent of the comment at `start`.
+fn comment_end(bytes: &[u8], start: usize) -> Extent {
+    let Some([b'*', rest @ ..]) = bytes.get(start + 1..) else {
+        return next_line(bytes, start, true).map_or(Extent::Open, Extent::Closed);
+    };
+    let mut openings = 0;
+    for star in memchr::memchr_iter(b'*', rest) {
+        if openings > COMMENT_OPENINGS_MAX {
+            return Extent::Broken;
+        }
+        if rest.get(star + 1) == Some(&b'/') {
+            return Extent::Closed(start + star + 4);
+        }
+        openings += usize::from(rest.get(..star).is_some_and(|before| before.ends_with(b"/")));
     }
+    Extent::Open
 }

@@ -14,9 +14,6 @@ use crate::number;
 use crate::problem::Problem;
 use crate::raw::RawWriter;
 
-/// Programs print doubles with up to this many digits.
-const PRINTED_DIGITS: usize = 17;
-
 /// The buffers that all records share.
 #[derive(Default)]
 pub(crate) struct Transcoder {
@@ -244,9 +241,7 @@ impl<'p> Pass<'p> {
         {
             out.decimal(decimal)
         } else if let Ok(double) = token.parse::<f64>() {
-            let is_usual = double.is_normal()
-                && (length <= PRINTED_DIGITS || number::precision(token) <= PRINTED_DIGITS);
-            if !is_usual && !number::fits_double(token) {
+            if !number::fits_double(token) {
                 self.shared.rounded.get_or_insert_with(|| token.to_owned());
             }
             out.double(double)

@@ -13,8 +13,10 @@ pub(super) struct Chooser<'c> {
     options: &'c ReadOptions,
     delimiter: Option<u8>,
     header_line: u64,
-    /// Whether the writer has quoted some values and not others.
+    /// Whether the writer has quoted some values and not others, or may be an export that has only strings.
     do_quotes_mean_text: bool,
+    /// Whether a value has no quotes.
+    has_bare: bool,
     /// The decimal mark and the order of dates of the columns that leave no doubt, if they agree.
     evident_mark: Option<DecimalMark>,
     evident_order: Option<DateOrder>,
@@ -31,11 +33,16 @@ impl<'c> Chooser<'c> {
         warnings: &'c mut Vec<Problem>,
     ) -> Chooser<'c> {
         let numeric = profiles.iter().filter(|profile| profile.given.is_some() || !profile.texts.any());
+        let has_bare = profiles.iter().any(|profile| profile.has_bare);
+        let may_be_export = heading.has_header
+            && matches!(delimiter, Some(b',' | b'\t'))
+            && !profiles.iter().any(|profile| profile.is_foreign);
         Chooser {
             options,
             delimiter,
             header_line: heading.line,
-            do_quotes_mean_text: !heading.is_quoted && profiles.iter().any(|profile| profile.has_bare),
+            do_quotes_mean_text: !heading.is_quoted && (has_bare || may_be_export),
+            has_bare,
             evident_mark: unanimous(numeric.filter_map(Profile::evident_mark)),
             evident_order: unanimous(profiles.iter().filter_map(evident_order)),
             warnings,
@@ -56,6 +63,7 @@ impl<'c> Chooser<'c> {
             mark: known_mark.unwrap_or(usual_mark),
             order: None,
             omits_missing: false,
+            omits_nulls: profile.nulls.any(),
             has_empty_strings: false,
             is_unused: false,
         };
@@ -72,6 +80,9 @@ impl<'c> Chooser<'c> {
         if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
             column.omits_missing = true;
             self.warn(&column, format!("has no value for {}", profile.missing), Setting::Missing);
+        }
+        if column.omits_nulls {
+            self.warn(&column, format!("has no value for {}", profile.nulls), Setting::Missing);
         }
         Ok(column)
     }
@@ -105,7 +116,16 @@ impl<'c> Chooser<'c> {
             };
             return ColumnType::String;
         }
-        if marked == values {
+        // A value such as "1,5" needs its quotes, and so says nothing.
+        if marked == values || (marked > 0 && !profile.has_bare) {
+            if !self.has_bare && profile.declared == 0 {
+                self.warn(
+                    column,
+                    format!("is text, because {} has quotes and the header has none", usual.first),
+                    as_type,
+                );
+                return ColumnType::String;
+            }
             column.remark = Some(Problem::new("the file marks its values as text").see(as_type));
             return ColumnType::String;
         }
@@ -201,8 +221,14 @@ impl<'c> Chooser<'c> {
             false => "a decimal point, and commas between thousands",
         };
         let example = &numbers.marked.first;
-        // Between commas, "1,2" may be a list.
-        if !is_mark_known || (is_comma && !is_mark_given && self.delimiter == Some(b',')) {
+        let is_comma_doubtful = match self.delimiter {
+            Some(b';') => false,
+            // Between commas, "1,2" may be a list.
+            Some(b',') => true,
+            // So may the cells of the other column from which the mark is taken.
+            _ => profile.evident_mark().is_none(),
+        };
+        if !is_mark_known || (is_comma && !is_mark_given && is_comma_doubtful) {
             self.warn(
                 column,
                 format!("is ambiguous: {example} is read with {reading}"),

@@ -70,6 +70,11 @@ pub(crate) fn is_deceptive(text: &str, is_id: bool, scratch: &mut Scratch) -> bo
     }
 }
 
+/// Whether a writer quotes `text` to keep it in one piece. Every usual delimiter counts, so that a reader finds the right one.
+pub(crate) fn has_syntax(text: &str) -> bool {
+    text.trim() != text || text.contains([',', ';', '\t', '|', '"', '\n', '\r'])
+}
+
 pub(super) fn is_missing(text: &str) -> bool {
     MISSING.iter().any(|word| word.eq_ignore_ascii_case(text))
 }

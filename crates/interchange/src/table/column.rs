@@ -27,6 +27,8 @@ pub struct Column {
     pub(super) order: Option<DateOrder>,
     /// Whether it has words such as `NA`, which are omitted.
     pub(super) omits_missing: bool,
+    /// Whether it has a bare `\N`, which is omitted even among text.
+    pub(super) omits_nulls: bool,
     /// Whether `""` is an empty string, and not an empty cell.
     pub(super) has_empty_strings: bool,
     /// Whether it has neither a name nor a value.
@@ -39,7 +41,9 @@ impl Column {
         if cell.text.is_empty() {
             return !(self.has_empty_strings && cell.marking == Marking::QuotedNeedlessly);
         }
-        missing.iter().any(|word| word == cell.text) || (self.omits_missing && class::is_missing(cell.text))
+        missing.iter().any(|word| word == cell.text)
+            || (self.omits_missing && class::is_missing(cell.text))
+            || (self.omits_nulls && cell.is_null())
     }
 
     /// Writes the value of a cell in `line`.
@@ -94,12 +98,12 @@ impl Column {
         })
     }
 
-    /// The number in the form that `str::parse` accepts. A text without a decimal mark, such as `NaN`, is left to that.
+    /// The number in the form that `str::parse` accepts. A text without a fraction, such as `NaN` or `1.`, is left to that.
     fn plain<'t>(&self, text: &'t str, scratch: &'t mut Scratch) -> &'t str {
         let mut read = |text: &str| number::read(text, self.mark, &mut scratch.plain);
         match read(text).or_else(|| read(&number::undecorated(text))) {
             Some(_) => &scratch.plain,
-            None if text.contains('.') => "",
+            None if text.as_bytes().windows(2).any(|pair| matches!(pair, [b'.', b'0'..=b'9'])) => "",
             None => text,
         }
     }
@@ -109,6 +113,9 @@ impl Column {
         match Class::of(cell.text, self.name == "_id", scratch) {
             _ if cell.marking == Marking::Text => ColumnType::String,
             Class::Bool => ColumnType::Bool,
+            Class::Instant if WrittenDate::read(cell.text).is_some_and(|date| date.is_too_precise) => {
+                ColumnType::String
+            }
             Class::Instant => ColumnType::Date,
             Class::ObjectId => ColumnType::ObjectId,
             Class::Json | Class::Missing | Class::Text => ColumnType::String,

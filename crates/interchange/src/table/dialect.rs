@@ -122,16 +122,33 @@ fn single_column(trials: &[Trial], named: Option<Format>, warnings: &mut Vec<Pro
 /// The number of lines before the table that are syntax, whether a Markdown fence is among them, and the delimiter that Excel's
 /// `sep=;` declares.
 fn lead(head: &[u8]) -> (u64, bool, Option<u8>) {
+    fn rest(text: &[u8], skips_line: bool) -> &[u8] {
+        if skips_line {
+            next_line(text, 0, true).and_then(|start| text.get(start..)).unwrap_or_default()
+        } else {
+            text
+        }
+    }
     let is_fenced = head.starts_with(FENCE.as_bytes());
-    let start = if is_fenced { next_line(head, 0, true).unwrap_or(head.len()) } else { 0 };
-    let line = head.get(start..).unwrap_or_default();
+    let line = rest(head, is_fenced);
+    let has_type = is_type_line(line);
+    let line = rest(line, has_type);
     let declared = match line.strip_prefix(b"\"").unwrap_or(line) {
         [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', delimiter @ (b'\t' | b' '..=b'~'), rest @ ..] => {
             matches!(rest, [] | [b'\r' | b'\n' | b'"', ..]).then_some(*delimiter)
         }
         _ => None,
     };
-    (u64::from(is_fenced) + u64::from(declared.is_some()), is_fenced, declared)
+    (u64::from(is_fenced) + u64::from(has_type) + u64::from(declared.is_some()), is_fenced, declared)
+}
+
+/// Whether `text` begins with a line such as `#TYPE System.IO.FileInfo`, which PowerShell writes above the header.
+fn is_type_line(text: &[u8]) -> bool {
+    let Some(name) = text.strip_prefix(b"#TYPE ") else { return false };
+    matches!(
+        name.iter().find(|byte| !byte.is_ascii_alphanumeric() && **byte != b'_'),
+        Some(b'.' | b'\r' | b'\n')
+    )
 }
 
 impl Dialect {

@@ -20,14 +20,15 @@ use crate::problem::{Error, Problem, Setting, Tally, excerpt};
 use crate::raw::RawWriter;
 use crate::record::{Record, Take};
 use choice::Chooser;
-pub(crate) use class::{Scratch, is_deceptive};
+pub(crate) use class::{Scratch, has_syntax, is_deceptive};
 pub use column::Column;
 pub(crate) use delimited::{Delimited, Dialect};
 pub(crate) use dialect::Trial;
 pub(crate) use header::Heading;
 use profile::Profile;
-pub(crate) use row::{Marking, Row, Rows, sample};
+pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;
+pub(crate) use shape::is_path;
 
 /// What a row with sums begins with, in lower case.
 const TOTALS: [&str; 7] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "subtotal"];

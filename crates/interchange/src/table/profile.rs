@@ -1,6 +1,6 @@
 //! What all cells of one column look like, in constant memory. `choice` derives the column's type from it.
 
-use super::class::{Class, Scratch};
+use super::class::{Class, Scratch, has_syntax, is_deceptive, is_missing};
 use super::row::{Cell, Marking};
 use crate::date::WrittenDate;
 use crate::number;
@@ -92,8 +92,12 @@ pub(super) struct Profile {
     pub(super) is_id: bool,
     /// Whether a cell is not empty.
     pub(super) is_used: bool,
-    /// Whether a cell that is not empty has no quotes.
+    /// Whether a value has no quotes. A word such as `NULL` is no value.
     pub(super) has_bare: bool,
+    /// Whether a cell before the first bare value has or lacks quotes unlike those of a [`Writer`](crate::Writer).
+    pub(super) is_foreign: bool,
+    /// Cells with a bare `\N`, which belong to no class.
+    pub(super) nulls: Tally,
     /// The numbers of values that have needless quotes, and that the file declares as text.
     pub(super) quoted: u64,
     pub(super) declared: u64,
@@ -119,7 +123,18 @@ impl Profile {
     pub(super) fn add(&mut self, cell: Cell<'_>, line: u64, finds_missing: bool, scratch: &mut Scratch) {
         let text = cell.text;
         self.is_used = true;
-        self.has_bare |= cell.marking == Marking::Bare;
+        match cell.marking {
+            _ if self.has_bare => {}
+            Marking::Bare if is_missing(text) => self.is_foreign = true,
+            Marking::Bare => self.has_bare = true,
+            Marking::QuotedNeedlessly if !self.is_foreign => {
+                self.is_foreign = !has_syntax(text) && !is_deceptive(text, self.is_id, scratch);
+            }
+            _ => {}
+        }
+        if finds_missing && cell.is_null() {
+            return self.nulls.add(text, line);
+        }
         let class = match self.given {
             Some(ColumnType::String | ColumnType::Bool | ColumnType::ObjectId) => return,
             Some(ColumnType::Date) => return self.add_date(text, line),

@@ -34,6 +34,13 @@ pub(crate) struct Cell<'r> {
     pub(crate) marking: Marking,
 }
 
+impl Cell<'_> {
+    /// Whether it is the null of PostgreSQL's and MySQL's text files.
+    pub(super) fn is_null(self) -> bool {
+        self.marking == Marking::Bare && self.text == "\\N"
+    }
+}
+
 /// A pass over the rows of a table.
 pub(crate) trait Rows {
     /// Fills `row` with the next one, or returns false at the end.
@@ -110,7 +117,7 @@ impl Row {
             Ok(text) if self.cells.iter().all(|(range, _)| text.is_char_boundary(range.end)) => {
                 self.text = text
             }
-            _ => self.fault = Some(invalid_text(self.line)),
+            _ => self.fault = self.fault.take().or_else(|| Some(invalid_text(self.line))),
         }
     }
 

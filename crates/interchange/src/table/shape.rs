@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use bson::RawDocumentBuf;
 use bson::spec::ElementType;
+use bson::{Bson, Document, RawDocument, RawDocumentBuf};
 
 use super::class::Scratch;
 use super::column::Column;
@@ -16,7 +16,9 @@ use crate::raw::RawWriter;
 struct Field {
     name: String,
     column: Option<usize>,
-    /// Positions in [`Shape::fields`].
+    /// The first column that belongs to it or to a field in it.
+    first_column: usize,
+    /// Positions in [`Shape::fields`], in the order of their first columns.
     children: Vec<usize>,
 }
 
@@ -30,7 +32,7 @@ pub(super) struct Shape {
 }
 
 /// Whether `name` is a path such as `address.city`, and not prose such as `No.`, `Weight (approx. kg)` or `PM2.5`.
-fn is_path(name: &str) -> bool {
+pub(crate) fn is_path(name: &str) -> bool {
     let is_word = |part: &str| {
         !part.is_empty()
             && part.trim() == part
@@ -54,7 +56,7 @@ impl Shape {
                 current = *known.entry((current, name)).or_insert_with(|| {
                     let new = fields.len();
                     fields[current].children.push(new);
-                    fields.push(Field { name: name.to_owned(), ..Field::default() });
+                    fields.push(Field { name: name.to_owned(), first_column: position, ..Field::default() });
                     new
                 });
             }
@@ -84,20 +86,22 @@ impl Shape {
         scratch: &mut Scratch,
     ) -> Result<bool, Problem> {
         let start = out.open();
-        for field in parent.children.iter().map(|child| &self.fields[*child]) {
+        let children = parent.children.iter().map(|child| &self.fields[*child]);
+        // A short row must not cost as much as the header.
+        for field in children.take_while(|field| field.first_column < row.len()) {
             let own = field.column.map(|position| (&self.columns[position], row.cell(position)));
             let own = own.filter(|(column, cell)| !column.omits(*cell, &self.missing));
             let element = out.name(field.name.as_bytes());
             let value = out.position();
             let is_nested = !field.children.is_empty() && self.write_fields(field, row, out, scratch)?;
             match own {
-                Some((column, _)) if is_nested => {
-                    let text = format!(
-                        "{} is both a value and a document in line {}",
-                        excerpt(&column.name),
-                        row.line
-                    );
-                    return Err(Problem::new(text).see(Setting::Flat));
+                Some((column, cell)) if is_nested => {
+                    let kind = merge_cell(cell.text, value, out, scratch).ok_or_else(|| {
+                        let (name, line) = (excerpt(&column.name), row.line);
+                        Problem::new(format!("{name} is both a value and a document in line {line}"))
+                            .see(Setting::Flat)
+                    })?;
+                    out.set_type(element, kind);
                 }
                 Some((column, cell)) => {
                     out.truncate(value);
@@ -111,5 +115,25 @@ impl Shape {
         let has_fields = out.position() > start + 4;
         out.close(start);
         Ok(has_fields)
+    }
+}
+
+/// Adds the fields of the JSON document `text` to the document that was written from `start`, whose own fields win. `None` if `text` is
+/// something else.
+fn merge_cell(text: &str, start: usize, out: &mut RawWriter, scratch: &mut Scratch) -> Option<ElementType> {
+    let decode = |bytes: &[u8]| Document::try_from(RawDocument::from_bytes(bytes).ok()?).ok();
+    let (ElementType::EmbeddedDocument, bytes) = scratch.json.value(text)? else { return None };
+    let mut whole = decode(bytes)?;
+    merge(&mut whole, decode(out.written(start..out.position()))?);
+    out.truncate(start);
+    out.value(whole.into())
+}
+
+fn merge(whole: &mut Document, parts: Document) {
+    for (name, part) in parts {
+        match (whole.get_mut(&name), part) {
+            (Some(Bson::Document(inner)), Bson::Document(parts)) => merge(inner, parts),
+            (_, part) => drop(whole.insert(name, part)),
+        }
     }
 }
