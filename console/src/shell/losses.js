@@ -99,6 +99,8 @@ export function lossesOf(db, given) {
     case "dropIndexes":
     case "deleteIndexes":
       return [loss("indexes", { which: command.get("index") })];
+    case "dropSearchIndex":
+      return [loss("indexes", { which: command.get("name") ?? command.get("id") })];
     case "dropUser":
       return [{ kind: "access", db, which: `The user ${collection}` }];
     case "dropRole":

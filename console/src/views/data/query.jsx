@@ -37,9 +37,12 @@ function documentsOf(reply, field) {
   return [reply.get(field)].flat().map((value) => (isDocument(value) ? value : doc({ [field]: value })));
 }
 
+/** Whether it is a command of this name. Others may have a field with that name, as `split` has `find`. */
+const is = (command, name) => command.keys().next().value === name;
+
 async function execute({ db, command, field, format }, outage, signal) {
   const limit = command.get("limit");
-  if (command.has("find") && !command.has("batchSize"))
+  if (is(command, "find") && !command.has("batchSize"))
     command.set("batchSize", limit > 0 ? Math.min(limit, FIRST_BATCH_MAX) : 100);
   const started = performance.now();
   const sent = outage && !mayWrite(command) ? new Map([...command, ...doc(FROM_ANY_COPY)]) : command;
@@ -49,9 +52,9 @@ async function execute({ db, command, field, format }, outage, signal) {
 }
 
 function mayWrite(command) {
-  if (command.has("aggregate"))
+  if (is(command, "aggregate"))
     return [command.get("pipeline")].flat().some((stage) => stage?.has?.("$out") || stage?.has?.("$merge"));
-  return !["find", "count", "distinct", "explain"].some((name) => command.has(name));
+  return !["find", "count", "distinct", "explain"].some((name) => is(command, name));
 }
 
 /**
@@ -100,7 +103,8 @@ function useStatements({ db, collection, outage, onFind, onChange }) {
     setQuestion();
     if (consents) task.start((signal) => show(question.request, signal));
   }
-  const repeatFind = () => !task.busy && result?.command?.has("find") && task.start((signal) => show(result, signal));
+  const repeatFind = () =>
+    !task.busy && result?.command && is(result.command, "find") && task.start((signal) => show(result, signal));
   const loadMore = () => task.busy || task.start(more);
   /** Without `saved`, the document is removed. */
   const replace = (old, ...saved) =>
