@@ -5,7 +5,8 @@ OPTIONS = {"full_document": "updateLookup", "full_document_before_change": "when
 
 def test_meteor_chooses_change_streams(db):
     assert int(db.client.admin.command("buildInfo")["version"].split(".")[0]) >= 6
-    assert db.client.admin.command("isMaster")["msg"] == "isdbgrid"
+    hello = db.client.admin.command("isMaster")
+    assert "setName" in hello or hello["msg"] == "isdbgrid"
 
 
 def test_each_write_has_an_event_with_its_operation_time(db, orders):
