@@ -44,7 +44,8 @@ impl AddressArguments {
     ) -> Result<Address, Failure> {
         let has_parts = self.host.is_some() || self.port.is_some();
         let is_database = |word: &&str| {
-            !word.contains(['.', ':', '/', ',', '@', '?'])
+            !word.is_empty()
+                && !word.contains(['.', ':', '/', ',', '@', '?'])
                 && (has_parts || self.uri.is_some() || !is_host(word))
         };
         let database = argument.filter(is_database);
@@ -53,6 +54,8 @@ impl AddressArguments {
             Some(_) if has_parts => Err(Failure::usage(
                 "the server is named twice: give either its address, or --host and --port",
             )),
+            // Probably a variable of a script that is not set. The default server may be the wrong one.
+            Some("") => Err(Failure::usage("the address of the server is empty")),
             Some(uri) => Ok(Address { uri: uri.to_owned(), database: database.map(str::to_owned) }),
             None => Ok(Address { uri: self.assemble(database.unwrap_or_default())?, database: None }),
         }

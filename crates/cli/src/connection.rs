@@ -60,8 +60,17 @@ impl Target {
 
     /// The same with the argument of the shell, which is an address or a database.
     pub fn options_for(&self, argument: Option<&str>) -> Result<ConnectionString, Failure> {
-        let variable = std::env::var(URI_VARIABLE).ok().filter(|uri| !uri.is_empty());
-        let is_host = |word: &str| (word, 0).to_socket_addrs().is_ok();
+        let variable = std::env::var(URI_VARIABLE).ok();
+        let is_host = |word: &str| {
+            let resolves = (word, 0).to_socket_addrs().is_ok();
+            // If it was meant as a host, the statements are about to run on another server.
+            if !resolves && !matches!(word, "admin" | "test") {
+                crate::output::warn(format!(
+                    "psdb: no host is called {word:?}, so it is taken for a database"
+                ));
+            }
+            resolves
+        };
         let address = self.address.resolve(argument, variable.as_deref(), &is_host)?;
         let mut options = self.user.sign_in_to(&self.tls.add_to(&address.uri))?;
         options.database = address.database.or(options.database);

@@ -65,3 +65,12 @@ fn long_expressions_are_computed_and_deep_ones_are_refused() {
         assert!(end.code == 1 && end.stderr.contains("levels deep"), "{}", end.stderr);
     }
 }
+
+#[test]
+fn an_empty_address_is_not_the_default_one() {
+    for end in
+        [run(&["shell", "", "--eval", "1"], ""), run_with(&[("PSDB_URI", "")], &["shell", "--eval", "1"])]
+    {
+        assert!(end.code == 2 && end.stderr.contains("is empty"), "{}", end.stderr);
+    }
+}

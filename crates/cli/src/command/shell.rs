@@ -103,10 +103,9 @@ async fn run_scripts(
 
 /// Whether the first argument names a script. A single word never does, so that a file cannot take the place of a database.
 fn is_script(argument: &str) -> bool {
-    let has_extension = [".js", ".mongodb"].iter().any(|extension| argument.ends_with(extension));
     let is_path =
         argument.starts_with(['/', '.']) || (argument.contains(['.', '/']) && Path::new(argument).is_file());
-    !argument.contains("://") && (has_extension || is_path)
+    !argument.contains("://") && (argument.ends_with(".js") || is_path)
 }
 
 fn read(path: &Path) -> Result<(String, String), Failure> {

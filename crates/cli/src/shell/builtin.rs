@@ -103,6 +103,9 @@ fn is_deeper(value: &Bson, levels: usize) -> bool {
     match value {
         Bson::Document(fields) => levels == 0 || fields.values().any(|value| is_deeper(value, levels - 1)),
         Bson::Array(values) => levels == 0 || values.iter().any(|value| is_deeper(value, levels - 1)),
+        Bson::JavaScriptCodeWithScope(code) => {
+            levels == 0 || code.scope.values().any(|value| is_deeper(value, levels - 1))
+        }
         _ => false,
     }
 }

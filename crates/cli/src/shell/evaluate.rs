@@ -90,6 +90,10 @@ impl Evaluator<'_> {
     pub(super) async fn data(&mut self, expression: Expression) -> Result<Bson, Stop> {
         let at = expression.at;
         let value = self.unsettled(expression).await?;
+        self.data_of(at, value).await
+    }
+
+    async fn data_of(&mut self, at: usize, value: Value) -> Result<Bson, Stop> {
         let data = self.read(value).await?.into_data();
         Ok(data
             .map_err(|name| ParseError::new(at, format!("{name} is not a value; call one of its methods")))?)
@@ -100,7 +104,19 @@ impl Evaluator<'_> {
         if let ExpressionKind::Constant(value) = expression.kind {
             return Ok(value);
         }
-        Ok(Some(self.data(expression).await?).filter(|value| *value != Bson::Undefined).unwrap_or(Bson::Null))
+        let at = expression.at;
+        let value = self.value(expression).await?;
+        // As the list of `$nin`, its documents would equal no value, and so every document would match.
+        if matches!(value, Value::Cursor(_)) {
+            return Err(ParseError::new(
+                at,
+                "a cursor is not a value; use toArray() for its documents, or distinct() for values",
+            )
+            .into());
+        }
+        Ok(Some(self.data_of(at, value).await?)
+            .filter(|value| *value != Bson::Undefined)
+            .unwrap_or(Bson::Null))
     }
 
     async fn arguments(&mut self, expressions: Vec<Expression>) -> Result<Vec<Bson>, Stop> {
@@ -214,7 +230,15 @@ impl Evaluator<'_> {
                 database.clone_into(&mut self.scope.database);
             }
             ("passwordPrompt", _) => return Ok(Value::Data(password(at)?.into())),
-            _ => return builtin::call(&name, arguments).map(Value::Data).map_err(fault(at)),
+            ("ISODate" | "ObjectId" | "UUID", _) => {
+                return builtin::call(&name, arguments).map(Value::Data).map_err(fault(at));
+            }
+            // JavaScript converts nearly anything here, so no `catch` expects the failure.
+            _ => {
+                return Ok(Value::Data(
+                    builtin::call(&name, arguments).map_err(|message| ParseError::new(at, message))?,
+                ));
+            }
         }
         Ok(Value::UNDEFINED)
     }
@@ -299,6 +323,12 @@ impl Evaluator<'_> {
                     format!("a cursor has no field {name}; use findOne(..).{name} for one document");
                 Err(ParseError::new(at, message).into())
             }
+            // A variable has it too, and would be left with a cursor at its end.
+            (Value::Cursor(cursor), _) if Arc::strong_count(&cursor) > 1 => Err(ParseError::new(
+                at,
+                format!("a cursor has no field {name}; keep its toArray() in the variable"),
+            )
+            .into()),
             (value, _) => {
                 let data = self.read(value).await?.into_data().unwrap_or(Bson::Undefined);
                 builtin::property(data, &name).map(Value::Data).map_err(fault(at))

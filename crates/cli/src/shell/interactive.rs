@@ -49,13 +49,16 @@ pub async fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure>
         if session.is_online() {
             let _ = tokio::time::timeout(NAMES_TIME_MAX, refresh(session, &names)).await;
         }
+        editor = editor.with_validator(Box::new(BalanceValidator { variables: session.variable_names() }));
         let prompt = DatabasePrompt { database: printable(&session.scope.database) };
         let line = match editor.read_line(&prompt)? {
             Signal::Success(line) => line,
             Signal::CtrlD => return Ok(Flow::Exit(0)),
             _ => continue,
         };
-        if let Some(saved) = saved.as_mut().filter(|_| !SECRET_MARKS.iter().any(|mark| line.contains(mark))) {
+        let packed: String = line.split_whitespace().collect();
+        if let Some(saved) = saved.as_mut().filter(|_| !SECRET_MARKS.iter().any(|mark| packed.contains(mark)))
+        {
             // The shell also works without a history.
             let _ = saved.save(HistoryItem::from_command_line(&line));
             let _ = saved.sync();
@@ -99,7 +102,6 @@ fn editor(names: Arc<Mutex<Names>>, saved: Option<&FileBackedHistory>) -> Reedli
     let editor = Reedline::create()
         .with_completer(Box::new(StatementCompleter { names }))
         .with_highlighter(Box::new(StatementHighlighter))
-        .with_validator(Box::new(BalanceValidator))
         .with_hinter(Box::new(DefaultHinter::default()))
         .with_menu(ReedlineMenu::EngineCompleter(Box::new(menu)))
         .with_quick_completions(true)
@@ -144,12 +146,18 @@ async fn field_names(session: &Session, collection: &str) -> Option<BTreeSet<Str
     Some(documents.into_iter().flatten().map(|(name, _)| name).collect())
 }
 
-struct BalanceValidator;
+struct BalanceValidator {
+    variables: BTreeSet<String>,
+}
 
 impl Validator for BalanceValidator {
     fn validate(&self, text: &str) -> ValidationResult {
         match balance(text) {
             Balance::Open => ValidationResult::Incomplete,
+            // The next line would run without the condition on this one.
+            Balance::Closed if super::statement::is_unfinished(text, self.variables.clone()) => {
+                ValidationResult::Incomplete
+            }
             Balance::Closed => ValidationResult::Complete,
         }
     }

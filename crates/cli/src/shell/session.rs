@@ -167,7 +167,9 @@ impl Session {
             let line = line?;
             is_empty &= line.trim().is_empty();
             pending.push_str(&line);
-            if brackets.read(&line) == Balance::Open || self.is_unfinished(&pending) {
+            if brackets.read(&line) == Balance::Open
+                || statement::is_unfinished(&pending, self.variable_names())
+            {
                 pending.push('\n');
                 continue;
             }
@@ -187,13 +189,9 @@ impl Session {
         Ok(Flow::Continue)
     }
 
-    /// Whether a text lacks what follows an operator, `if (..)` or `try {..}`.
-    fn is_unfinished(&self, text: &str) -> bool {
-        let may_be = ["if", "try"].iter().any(|word| text.trim_start().starts_with(word))
-            || text.trim_end().ends_with(['+', '-', '*', '&', '|', '=', '?', ':', '.', ',']);
-        let mut declared =
-            self.scope.variables.keys().filter(|name| self.declared.contains(*name)).cloned().collect();
-        may_be && statement::parse(text, &mut declared).is_err_and(|error| error.offset == text.len())
+    /// The names that the next statement may use.
+    pub(super) fn variable_names(&self) -> BTreeSet<String> {
+        self.scope.variables.keys().filter(|name| self.declared.contains(*name)).cloned().collect()
     }
 
     /// Prints the result that [`Session::is_silent`] has held back last.
@@ -290,6 +288,12 @@ impl Session {
                         );
                     }
                     (value, false) => drop(self.scope.variables.insert(name, value)),
+                }
+                return Ok(());
+            }
+            StatementKind::Declare(name) => {
+                if name != "db" {
+                    self.scope.variables.entry(name).or_insert(Value::UNDEFINED);
                 }
                 return Ok(());
             }

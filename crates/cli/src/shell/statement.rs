@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use bson::{Bson, Document, doc};
+use bson::{Document, doc};
 
 use super::expression::Source;
-use super::syntax::{Expression, Statement, StatementKind, unsupported};
+use super::syntax::{Statement, StatementKind, unsupported};
 use super::words;
 use crate::literal::ParseError;
 use crate::request::{self, Answer, Request};
@@ -157,6 +157,18 @@ fn bare_word(source: &mut Source<'_>) -> Result<Option<String>, ParseError> {
     Ok(Some(word.to_owned()))
 }
 
+/// Whether a text lacks what follows an operator, `if (..)` or `try {..}`. Plain words that lack an argument are a mistake instead.
+pub(super) fn is_unfinished(text: &str, mut declared: BTreeSet<String>) -> bool {
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric());
+    let last_line = text.rsplit('\n').next().unwrap_or_default();
+    let ends_with_operator =
+        |code: &str| code.trim_end().ends_with(['+', '-', '*', '&', '|', '=', '?', ':', '.', ',']);
+    let may_be = words.any(|word| matches!(word, "if" | "try"))
+        || last_line.split("//").any(ends_with_operator)
+        || ends_with_operator(text);
+    may_be && parse(text, &mut declared).is_err_and(|error| error.offset == text.len())
+}
+
 /// Parses `a = 1, b` after `const`, `let` or `var`.
 fn declarations(
     source: &mut Source<'_>,
@@ -165,12 +177,12 @@ fn declarations(
 ) -> Result<(), ParseError> {
     loop {
         let (at, name) = (source.at()?, variable_name(source)?);
-        let value = match source.tokens.eat('=')? {
-            true => source.expression()?,
-            false => Expression::constant(at, Bson::Undefined),
+        let kind = match source.tokens.eat('=')? {
+            true => StatementKind::Assign(name.clone(), source.expression()?),
+            false => StatementKind::Declare(name.clone()),
         };
         declare(source, at, &name, locals)?;
-        parsed.push(Statement { at, kind: StatementKind::Assign(name, value) });
+        parsed.push(Statement { at, kind });
         if !source.tokens.eat(',')? {
             return Ok(());
         }

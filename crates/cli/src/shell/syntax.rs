@@ -35,6 +35,8 @@ pub enum StatementKind {
     Expression(Expression),
     /// `const NAME = VALUE`, or an assignment.
     Assign(String, Expression),
+    /// `var NAME`, which keeps the value that it has.
+    Declare(String),
     /// `if (CONDITION) {..} else {..}`.
     If(Expression, Vec<Statement>, Vec<Statement>),
     /// `try {..} catch (NAME) {..}`.

@@ -91,7 +91,9 @@ pub(super) fn find_one_and_modify(call: &mut Arguments) -> Built {
     if call.method == "findOneAndDelete" {
         command.insert("remove", true);
     } else {
-        command.insert("update", call.value("update")?);
+        let update = call.value("update")?;
+        check_update(call, &update, call.method == "findOneAndReplace")?;
+        command.insert("update", update);
     }
     let known = [&UPDATE_OPTIONS[..], &["projection", "returnDocument", "returnNewDocument"]].concat();
     let (mut own, of_command) = options(call, &known)?;
@@ -108,8 +110,9 @@ pub(super) fn find_one_and_modify(call: &mut Arguments) -> Built {
 
 pub(super) fn find_and_modify(call: &mut Arguments) -> Built {
     let fields = call.document("options")?;
-    if !fields.contains_key("query") {
-        return Err(call.error("needs the field query"));
+    // The server takes null for no filter at all.
+    if fields.get_document("query").is_err() {
+        return Err(call.error("needs the field query, as a document"));
     }
     send_with(Request::new(doc! { "findAndModify": call.collection() }, Answer::Field("value")), fields)
 }
