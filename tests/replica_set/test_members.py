@@ -93,10 +93,10 @@ def test_all_nodes_name_one_primary_and_execute_all_commands(three):
         # The command line stays with the node that it was given.
         words = [three.program, "shell", "--uri", address, "--eval", "db.runCommand({hello: 1})"]
         assert re.search(r"me: .([0-9.:]+)", subprocess.run(words, capture_output=True, check=True, text=True).stdout)[1] == address
-    with pymongo.MongoClient(f"mongodb://{addresses[0]}/?replicaSet=rs0&readPreference=secondary&maxStalenessSeconds=90") as client:
-        with client.start_session() as session:
-            client.shop.members.insert_one({"_id": 4}, session=session)
-            assert client.shop.members.count_documents({}, session=session) == 4
+    uri = f"mongodb://{addresses[0]}/?replicaSet=rs0&readPreference=secondary&maxStalenessSeconds=90"
+    with pymongo.MongoClient(uri) as client, client.start_session() as session:
+        client.shop.members.insert_one({"_id": 4}, session=session)
+        assert client.shop.members.count_documents({}, session=session) == 4
 
 
 @pytest.mark.parametrize("is_committed", [True, False])
