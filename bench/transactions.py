@@ -23,7 +23,7 @@ from pymongo import MongoClient, UpdateOne
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "tests", "faults"))
 
-from cluster import Cluster, await_complete, connect
+from cluster import Cluster, await_complete, connect, primary_of
 
 # The 8.0 and 8.3 servers of this channel are debug builds.
 INSTALL_MONGODB = "micromamba create --prefix DIRECTORY --channel conda-forge mongodb=7.0.34"
@@ -59,11 +59,16 @@ class Servers:
         if self.has_shards:
             await_complete(self.client, len(self.pids))
 
+    def primary_uri(self, namespace):
+        """Of the node that leads the collection's first shard."""
+        hosts = self.uri.removeprefix("mongodb://").rstrip("/").split(",")
+        return f"mongodb://{hosts[primary_of(self.client, namespace) - 1]}/" if self.has_shards else self.uri
+
 
 @contextlib.contextmanager
-def psdb(options, directory, nodes):
+def psdb(options, directory, nodes, cache_bytes=None):
     version = subprocess.check_output([options.psdb, "--version"], text=True).split()[1]
-    cluster = Cluster(options.psdb, directory, nodes, first_port=options.port)
+    cluster = Cluster(options.psdb, directory, nodes, first_port=options.port, cache_bytes=cache_bytes)
     try:
         cluster.start_all()
         with connect(cluster.uri([1]), w="majority", journal=True) as client:
@@ -74,12 +79,13 @@ def psdb(options, directory, nodes):
 
 
 @contextlib.contextmanager
-def mongodb(options, directory, nodes):
+def mongodb(options, directory, nodes, cache_bytes=None):
     ports, processes = range(options.port, options.port + nodes), []
     try:
         for port in ports:
             words = [options.mongod, "--replSet", "bench", "--port", str(port), "--nounixsocket"]
             words += ["--dbpath", tempfile.mkdtemp(dir=directory)]
+            words += ["--wiredTigerCacheSizeGB", str(cache_bytes / 2**30)] if cache_bytes else []
             processes.append(subprocess.Popen(words, stdout=subprocess.DEVNULL))
         hosts = [f"127.0.0.1:{port}" for port in ports]
         for host in hosts:

@@ -33,11 +33,12 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, program, directory, count, network=None, disks=None, routers=0, first_port=27501, secure=False):
+    def __init__(self, program, directory, count, network=None, disks=None, routers=0, first_port=27501, secure=False, cache_bytes=None):
         """The last `routers` of the `count` nodes store no data. The ports of two clusters on loopback must differ by at least
         200."""
         self.program, self.directory, self.network, self.disks = program, directory, network, disks
         self.first_port, self.storing = first_port, count - routers
+        self.cache_bytes = cache_bytes or CACHE_BYTES
         self.authorities = os.path.join(directory, "authorities.pem")
         self.secret_file = os.path.join(directory, "secret")
         self.password = secrets.token_hex(16) if secure else None
@@ -61,7 +62,7 @@ class Cluster:
         lines = ["insecure = true"]
         if self.password:
             lines = ["auth = true", 'tls = "require"', f'cluster_secret_file = "{self.secret_file}"']
-        lines += [f"disk_reserve_bytes = {DISK_RESERVE_BYTES}", f"cache_bytes = {CACHE_BYTES}", "[cluster]"]
+        lines += [f"disk_reserve_bytes = {DISK_RESERVE_BYTES}", f"cache_bytes = {self.cache_bytes}", "[cluster]"]
         lines += ['name = "faults"', f"replication_factor = {min(self.storing, REPLICAS_MAX)}"]
         for node in self.nodes:
             lines += ["[[nodes]]", f'name = "{node.name}"', f'listen = "{node.host}:{node.port}"']
@@ -102,7 +103,7 @@ class Cluster:
         words = [self.program, "start", "--name", node.name, "--data", node.directory]
         words += ["--auth", "--tls", "require", "--cluster-secret-file", self.secret_file] if self.password else ["--insecure"]
         words += ["--listen", f"{node.host}:{node.port}", "--peer-listen", f"{node.host}:{node.peer_port}"]
-        words += ["--disk-reserve-bytes", str(DISK_RESERVE_BYTES), "--cache-bytes", str(CACHE_BYTES)]
+        words += ["--disk-reserve-bytes", str(DISK_RESERVE_BYTES), "--cache-bytes", str(self.cache_bytes)]
         for other in self.nodes:
             if other is not node:
                 words += ["--join", f"{other.host}:{other.peer_port}"]

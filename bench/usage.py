@@ -1,0 +1,49 @@
+"""Reads what a process uses from /proc, and the space that a directory takes on its disk."""
+
+import collections
+import contextlib
+import os
+from pathlib import Path
+
+MIB = 1 << 20
+
+
+def counter(pid: int, file: str, name: str) -> int:
+    lines = Path(f"/proc/{pid}/{file}").read_text().splitlines()
+    for line in lines:
+        if line.startswith(f"{name}:"):
+            return int(line.split()[1])
+    raise ProcessLookupError(f"Process {pid} has ended.")
+
+
+def peak_memory_mib(pid: int) -> float:
+    """The most resident memory since the process began, with mapped files."""
+    return counter(pid, "status", "VmHWM") / 1024
+
+
+def written_bytes(pid: int) -> int:
+    """What the process and its ended children have written to files on a disk, also to files that they have removed since."""
+    return counter(pid, "io", "write_bytes")
+
+
+def open_files(pid: int) -> int:
+    return len(os.listdir(f"/proc/{pid}/fd"))
+
+
+def space_by_folder(directory: Path, depth: int) -> collections.Counter[str]:
+    """The allocated bytes under each folder at this depth. A file with several names counts once."""
+    sizes: collections.Counter[str] = collections.Counter()
+    seen: set[int] = set()
+    for folder, _, names in os.walk(directory):
+        group = "/".join(Path(folder).relative_to(directory).parts[:depth])
+        for name in names:
+            # The server removes files meanwhile.
+            with contextlib.suppress(FileNotFoundError):
+                facts = os.lstat(os.path.join(folder, name))
+                sizes[group] += 0 if facts.st_ino in seen else facts.st_blocks * 512
+                seen.add(facts.st_ino)
+    return sizes
+
+
+def space_bytes(directory: Path) -> int:
+    return space_by_folder(directory, 0).total()
