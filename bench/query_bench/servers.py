@@ -109,6 +109,13 @@ def refuse_used_port(port: int) -> None:
             sys.exit(f"Cannot use port {port}: {error.strerror}. Choose other ports with --port.")
 
 
+def refuse_used_ports(first: int, nodes: int) -> None:
+    """Those of a cluster of `bench.transactions`: for clients, and 100 higher for other nodes."""
+    for port in range(first, first + nodes):
+        refuse_used_port(port)
+        refuse_used_port(port + 100)
+
+
 def await_port(setup: Setup, process: subprocess.Popen[bytes], log: Path) -> None:
     deadline = time.monotonic() + START_TIMEOUT_S
     while process.poll() is None and time.monotonic() < deadline:

@@ -65,7 +65,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--no-peers", action="store_true", help="measure only PSDB")
     parser.add_argument("--scale", type=float, default=1, help="multiplies sizes and waits, but not the cache (default: %(default)s)")
     parser.add_argument("--directory", type=Path, default=tempfile.gettempdir(), help="for the servers' temporary data (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=29100, help="the first of 103 free ports (default: %(default)s)")
+    parser.add_argument("--port", type=int, default=29100, help="the first of 113 free ports (default: %(default)s)")
     options = parser.parse_args()
     options.parts = [name for name in PARTS if name in (options.only or PARTS)]
     if {"load", "deletes"} <= set(options.parts):

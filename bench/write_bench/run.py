@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench import transactions
-from bench.query_bench.servers import refuse_used_port
+from bench.query_bench.servers import refuse_used_ports
 
 from . import postgres
 from .server import CACHE_BYTES, Server
@@ -18,7 +18,6 @@ Figure = TypeVar("Figure")
 Started = contextlib.AbstractContextManager[Server]
 
 # PSDB takes three ports from the first, and three from the first plus 100. The peers' are between them, so all can run at once.
-PSDB_PORTS = (0, 100)
 MONGODB_PORT = 10
 POSTGRES_PORT = 20
 
@@ -37,10 +36,9 @@ class Run:
 
     @contextlib.contextmanager
     def wire_server(self, is_psdb: bool, nodes: int) -> Iterator[WireServer]:
-        start, offsets = (transactions.psdb, PSDB_PORTS) if is_psdb else (transactions.mongodb, (MONGODB_PORT,))
-        for port in (self.options.port + offset + node for offset in offsets for node in range(nodes)):
-            refuse_used_port(port)
-        options = argparse.Namespace(psdb=self.options.psdb, mongod=self.options.mongod, port=self.options.port + offsets[0])
+        start, port = (transactions.psdb, self.options.port) if is_psdb else (transactions.mongodb, self.options.port + MONGODB_PORT)
+        refuse_used_ports(port, nodes)
+        options = argparse.Namespace(psdb=self.options.psdb, mongod=self.options.mongod, port=port)
         with self.directory() as directory, start(options, str(directory), nodes, CACHE_BYTES) as servers:
             transactions.refuse_debug_build(servers)
             yield WireServer(servers, directory, self.options.psdb)
