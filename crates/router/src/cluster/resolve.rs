@@ -122,7 +122,7 @@ impl Place {
 
     /// The fields of the collection's text index, for `$text`.
     pub(crate) fn text_fields(&self) -> Option<Arc<TextFields>> {
-        self.record.indexes.iter().find_map(|(index, _)| index.options.text.clone())
+        live_indexes(&self.record).find_map(|index| index.options.text.clone())
     }
 
     /// The fields with locations that the collection has an index for.

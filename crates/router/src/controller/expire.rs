@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use super::Controller;
 use super::expiry_clock::ExpiryClock;
 use crate::OperationContext;
-use crate::cluster::resolve::{Place, all_places};
+use crate::cluster::resolve::{Place, all_places, live_indexes};
 
 /// How often the settings are read, and whether a round is due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -159,8 +159,7 @@ impl Controller {
         for record in catalog.active().filter(|record| record.options.expire_after_s.is_some()) {
             let Some(series) = &record.options.time_series else { continue };
             let is_led = all_places(record).iter().any(|place| self.cluster.leads(place));
-            let is_indexed =
-                record.indexes.iter().any(|(spec, _)| spec.is_shown() && is_by_time(spec, series));
+            let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
                 let index = IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false);
                 if let Err(error) = self.add_indexes(&cx, record.id, &[index]).await {

@@ -12,7 +12,7 @@ use query::plan::IndexableFields;
 
 use super::Coordinator;
 use crate::OperationContext;
-use crate::cluster::resolve::Place;
+use crate::cluster::resolve::{Place, live_indexes};
 use crate::command::{ExplainCommand, ReadSpec, Verbosity};
 use crate::peer::{Operation, OperationReply};
 
@@ -173,7 +173,7 @@ fn missing_index(
     let sort = read.sort.as_ref().map(DocBuf::to_document).unwrap_or_default();
     let fields = IndexableFields::of(&read.parse_filter(&read.parse_variables()).ok()?, &sort);
     let key = fields.key();
-    let is_needless = record.indexes.iter().any(|(index, _)| {
+    let is_needless = live_indexes(record).any(|index| {
         let finds_one = (index.options.unique || index.id == base::IndexId(0))
             && index.key.iter().all(|(path, _)| fields.equal.contains(path));
         finds_one || index.key_document().iter().take(key.len()).eq(&key)

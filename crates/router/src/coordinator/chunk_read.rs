@@ -28,7 +28,7 @@ impl Coordinator {
         let Some(hint) = scan.read.hint.as_ref().filter(|hint| hint.is_key(&record.shown_key())) else {
             return Ok(None);
         };
-        let indexes = || record.indexes.iter().filter(|(spec, _)| hint.names(spec));
+        let indexes = || record.indexes.iter().filter(|(spec, state)| state.is_live() && hint.names(spec));
         if indexes().any(has_all_documents) {
             return Ok(None);
         }
