@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use base::limits::{CURSOR_IDLE_MS_MAX, SESSION_IDLE_MS_MAX};
 use base::{
-    Code, Entropy, Error, Interrupt, InterruptReason, MonoTime, Namespace, Result, SessionId, UserId,
+    Code, CollectionId, Entropy, Error, Interrupt, InterruptReason, MonoTime, Namespace, Result, SessionId,
+    UserId,
 };
 use parking_lot::Mutex;
 
@@ -24,6 +25,8 @@ use crate::command::{CursorId, OperationContext, Watch};
 /// An open cursor, and what is checked before it is used.
 pub(crate) struct OpenCursor<C> {
     pub(crate) namespace: String,
+    /// The collection whose read view it has. Another one may get its name.
+    pub(crate) collection: Option<CollectionId>,
     /// The connection that opened it.
     pub(crate) connection: u64,
     pub(crate) session: Option<SessionId>,
@@ -53,6 +56,7 @@ enum Slot<C> {
 /// A cursor in use by a `getMore`.
 struct Use {
     namespace: String,
+    collection: Option<CollectionId>,
     connection: u64,
     session: Option<SessionId>,
     user: Option<UserId>,
@@ -222,6 +226,7 @@ impl<C> Registry<C> {
         }
         let in_use = Use {
             namespace: namespace.to_owned(),
+            collection: slot.collection(),
             connection: slot.connection(),
             session: cx.session,
             user: slot.user(),
@@ -319,6 +324,7 @@ impl<C> Registry<C> {
                     );
                     let by = OpenCursor {
                         namespace,
+                        collection: None,
                         connection: *connection,
                         session: *session,
                         user: *user,
@@ -343,9 +349,9 @@ impl<C> Registry<C> {
         self.close(|slot| slot.session().is_some_and(|session| ended(session, slot.user())));
     }
 
-    /// Closes the cursors of the namespaces that `dropped` selects. A cursor in use is closed after its use.
-    pub(crate) fn kill_namespaces(&self, dropped: impl Fn(&str) -> bool) {
-        self.close(|slot| dropped(slot.namespace()));
+    /// Closes the cursors of a collection. A cursor in use is closed after its use.
+    pub(crate) fn kill_collection(&self, dropped: CollectionId) {
+        self.close(|slot| slot.collection() == Some(dropped));
     }
 
     fn close(&self, concerns: impl Fn(&Slot<C>) -> bool) {
@@ -413,6 +419,14 @@ impl<C> Slot<C> {
             Slot::Idle { open, .. } => &open.namespace,
             Slot::InUse(used) => &used.namespace,
             Slot::Ended { by, .. } => &by.namespace,
+        }
+    }
+
+    fn collection(&self) -> Option<CollectionId> {
+        match self {
+            Slot::Idle { open, .. } => open.collection,
+            Slot::InUse(used) => used.collection,
+            Slot::Ended { by, .. } => by.collection,
         }
     }
 
@@ -495,6 +509,7 @@ mod tests {
     fn opened_by(connection: u64) -> OpenCursor<()> {
         OpenCursor {
             namespace: "a.b".into(),
+            collection: Some(CollectionId(1)),
             connection,
             session: OWN,
             user: None,
@@ -567,19 +582,19 @@ mod tests {
     }
 
     #[test]
-    fn dropping_a_namespace_closes_only_its_cursors() {
+    fn dropping_a_collection_spares_the_cursors_of_a_new_one_with_its_name() {
         let (registry, entropy) = (Registry::new(usize::MAX, PER_CONNECTION_MAX), Count(0.into()));
         let insert = |open| registry.insert(open, &entropy, MonoTime::default()).expect("registered");
         let (idle, used) = (insert(open()), insert(open()));
-        let other = insert(OpenCursor { namespace: "a.c".into(), ..open() });
+        let other = insert(OpenCursor { collection: Some(CollectionId(2)), ..open() });
         let taken = registry.take(used, "a.b", &of(OWN)).expect("idle");
-        registry.kill_namespaces(|namespace| namespace == "a.b");
+        registry.kill_collection(CollectionId(1));
         assert_eq!(
             registry.take(idle, "a.b", &of(OWN)).err().map(|error| error.code),
             Some(Code::CURSOR_NOT_FOUND)
         );
         assert!(!registry.put_back(used, taken, MonoTime::default()));
-        assert!(registry.take(other, "a.c", &of(OWN)).is_ok());
+        assert!(registry.take(other, "a.b", &of(OWN)).is_ok());
     }
 
     #[test]

@@ -201,7 +201,7 @@ impl Controller {
             for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
                 // Open cursors have views that would keep the collection's files on the disk until the cursors
                 // expire.
-                self.shards.close_cursors(&record.namespace);
+                self.shards.close_cursors(record.id);
                 if self.keeps_for_log(record, placement, &mut pending).await? {
                     continue;
                 }

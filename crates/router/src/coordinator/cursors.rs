@@ -58,7 +58,8 @@ impl Cursors {
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
         let (connection, session, user) = (cx.connection, cx.session, cx.user);
         let (inputs, plans) = (cx.inputs.clone(), cx.offload.plan_statistics());
-        let open = OpenCursor { namespace, connection, session, user, inputs, plans, cursor };
+        let open =
+            OpenCursor { namespace, collection: None, connection, session, user, inputs, plans, cursor };
         let id = self.registry.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())?;
         watch.into_iter().for_each(|watch| self.registry.add_watch(id, watch));
         if cx.keeps_cursor {

@@ -43,7 +43,7 @@ pub(crate) mod write;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, LogIndex, Namespace, NodeId, Result};
+use base::{Code, Error, Interrupt, LogIndex, NodeId, Result};
 use catalog::CollectionState;
 use document::validate::is_deeper_than;
 use futures::FutureExt;
@@ -100,9 +100,8 @@ impl ShardService {
     }
 
     /// Closes the cursors of a dropped collection. Their read views would keep its files on the disk.
-    pub(crate) fn close_cursors(&self, namespace: &Namespace) {
-        let name = namespace.to_string();
-        self.cursors.kill_namespaces(|namespace| namespace == name);
+    pub(crate) fn close_cursors(&self, collection: base::CollectionId) {
+        self.cursors.kill_collection(collection);
     }
 
     /// The cursors of routers.

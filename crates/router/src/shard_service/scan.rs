@@ -62,9 +62,17 @@ impl ShardService {
         if command.keep && !reply.is_done {
             self.note_replicas(&mut scan.members);
             let (connection, session, user) = (cx.connection, cx.session, cx.user);
-            let namespace = command.namespace.full_name();
-            let open =
-                OpenCursor { namespace, connection, session, user, inputs: None, plans: None, cursor: *scan };
+            let (namespace, collection) = (command.namespace.full_name(), place.map(|place| place.record.id));
+            let open = OpenCursor {
+                namespace,
+                collection,
+                connection,
+                session,
+                user,
+                inputs: None,
+                plans: None,
+                cursor: *scan,
+            };
             let now = self.cluster.clock.monotonic();
             reply.cursor = Some(self.cursors.insert(open, self.cluster.entropy.as_ref(), now)?);
         }
