@@ -52,7 +52,7 @@ const ENTRY_VERSION: u8 = 1;
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// Size on disk, in bytes, from which old files are removed and [`RaftLog::usage`] names the replicas that pin
-    /// them.
+    /// them. During a burst of writes, it is twice as much.
     pub purge_threshold_bytes: u64,
     /// Size of one file.
     pub file_bytes: u64,
@@ -62,7 +62,7 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> LogOptions {
-        LogOptions { purge_threshold_bytes: 512 << 20, file_bytes: 64 << 20, progress: Arc::default() }
+        LogOptions { purge_threshold_bytes: 256 << 20, file_bytes: 32 << 20, progress: Arc::default() }
     }
 }
 
@@ -75,6 +75,9 @@ pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
     id: u64,
     /// Locked while a batch is checked and written.
     writing: Mutex<()>,
+    purge_threshold_bytes: u64,
+    /// The size on disk after the last call of [`RaftLog::usage`].
+    used_bytes: AtomicU64,
     /// Replicas whose logs have fewer entries than their state requires.
     damaged: Mutex<BTreeMap<ReplicaId, Fault>>,
 }
@@ -128,7 +131,15 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
         };
         let (_recording, files) = open().map_err(|fault: Fault| fault.context(context()))?;
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let log = EngineRaftLog { _recording, files, id, writing: Mutex::new(()), damaged: Mutex::default() };
+        let log = EngineRaftLog {
+            _recording,
+            files,
+            id,
+            writing: Mutex::new(()),
+            purge_threshold_bytes: options.purge_threshold_bytes,
+            used_bytes: 0.into(),
+            damaged: Mutex::default(),
+        };
         log.ensure_eviction_entry()
             .and_then(|()| log.find_damage())
             .map_err(|fault| fault.context(context()))?;
@@ -304,9 +315,14 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
     /// Also removes old files and may rewrite their live entries. Call it every few seconds, from a thread that may
     /// block.
     fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
-        let behind = self.files.purge()?;
+        let used = || self.files.engine.get_used_size() as u64;
+        // In a burst, the entries that are still needed fill much of the log. A purge would copy them.
+        let grown = used().saturating_sub(self.used_bytes.load(Ordering::Relaxed));
+        let is_early = grown >= self.purge_threshold_bytes / 16 && used() < 2 * self.purge_threshold_bytes;
+        let behind = if is_early { Vec::new() } else { self.files.purge()? };
+        self.used_bytes.store(used(), Ordering::Relaxed);
         let replicas = behind.into_iter().filter(|region| !matches!(*region, NODE_REGION | EVICTION_REGION));
-        Ok((self.files.engine.get_used_size() as u64, replicas.map(ReplicaId).collect()))
+        Ok((used(), replicas.map(ReplicaId).collect()))
     }
 
     fn verify(&self, bytes_max: u64) -> Result<bool> {

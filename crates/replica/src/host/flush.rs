@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::ReplicaId;
 use storage::fault::FaultKind;
 use storage::{Fault, KeyspaceName};
 
@@ -17,6 +16,9 @@ use crate::clock_bound;
 use crate::host_context::HostContext;
 use crate::metrics::count;
 use crate::shared::Shared;
+
+/// For so many rounds after the last write, the Raft log removes files that the owner loops have freed meanwhile.
+const IDLE_PURGES: u32 = 3;
 
 /// What the task needs of a replica, of any state machine.
 pub(crate) trait Flushed: Send + Sync {
@@ -50,6 +52,7 @@ impl<S: Send + Sync> Flushed for Shared<S> {
 
     fn want_compaction(&self) {
         self.compaction_wanted.store(true, Ordering::SeqCst);
+        self.owner.notify_one();
     }
 
     fn wake_all(&self) {
@@ -73,13 +76,14 @@ pub(crate) async fn run(
 ) {
     let serve = async {
         let interval = Duration::from_millis(context.options.compaction.flush_interval_ms);
+        let mut idle_rounds = 0;
         loop {
             tokio::select! {
                 biased;
                 () = context.flush_wanted.notified() => {}
                 () = tokio::time::sleep(interval) => {}
             }
-            if let Err(fault) = flush(&context, &replicas).await {
+            if let Err(fault) = flush(&context, &replicas, &mut idle_rounds).await {
                 context.latch.set(fault.context("flushing the store"));
             }
         }
@@ -107,14 +111,31 @@ pub(crate) fn report_damaged(context: &HostContext, replicas: impl FnOnce() -> V
     }
 }
 
-async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Result<()> {
+async fn flush(
+    context: &Arc<HostContext>,
+    replicas: &Replicas,
+    idle_rounds: &mut u32,
+) -> storage::Result<()> {
     let bytes_applied = context.unflushed_bytes.swap(0, Ordering::SeqCst);
     context.read_times.expire(context.options.clock.monotonic(), bytes_applied);
     report_damaged(context, replicas);
     let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();
-    if unflushed.is_empty() {
-        return Ok(());
+    *idle_rounds = if unflushed.is_empty() { idle_rounds.saturating_add(1) } else { 0 };
+    if !unflushed.is_empty() {
+        make_durable(context, &unflushed).await?;
     }
+    if *idle_rounds <= IDLE_PURGES {
+        let log = context.options.raft_log.clone();
+        let (_, pinning) = context.blocking(move |_| log.usage()).await?;
+        if !pinning.is_empty() {
+            let is_pinning = |replica: &&Arc<dyn Flushed>| pinning.contains(&replica.name().replica);
+            replicas().iter().filter(is_pinning).for_each(|replica| replica.want_compaction());
+        }
+    }
+    Ok(())
+}
+
+async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]) -> storage::Result<()> {
     let names: Vec<_> = unflushed.iter().map(|replica| replica.name()).collect();
     let durable = context
         .blocking(move |store| {
@@ -131,18 +152,10 @@ async fn flush(context: &Arc<HostContext>, replicas: &Replicas) -> storage::Resu
         })
         .await?;
     count(&context.metrics.flushes, 1);
-    let (_, pinning) = context.options.raft_log.usage()?;
     for (replica, index) in unflushed.iter().zip(durable) {
-        if pins(&pinning, replica.name().replica) {
-            replica.want_compaction();
-        }
         if let Some(index) = index {
             replica.note_durable(index);
         }
     }
     Ok(())
-}
-
-fn pins(pinning: &[ReplicaId], replica: ReplicaId) -> bool {
-    pinning.contains(&replica)
 }
