@@ -15,7 +15,9 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::fjall_store::{self, FjallStore};
 use crate::lsm::LsmStore;
-use crate::{Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View};
+use crate::{
+    CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
+};
 
 pub use self::migration::MigrationLimits;
 
@@ -163,6 +165,17 @@ impl Store for DiskStore {
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
         self.read(|store| store.size_bytes(name))
+    }
+
+    fn unused_bytes(&self, name: KeyspaceName) -> Result<u64> {
+        self.read(|store| store.unused_bytes(name))
+    }
+
+    fn compact(&self, name: KeyspaceName, done: CompactionDone) {
+        match self.current.get() {
+            Some(store) => store.compact(name, done),
+            None => done(Ok(())),
+        }
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {

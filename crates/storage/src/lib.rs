@@ -46,6 +46,6 @@ pub use kv::{Direction, KeyRange, KvBatch, KvOp};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
-pub use store::{KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
+pub use store::{CompactionDone, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

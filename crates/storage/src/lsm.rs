@@ -5,7 +5,8 @@
 //! 2. A flush writes memtables to `table`s, which are sequences of checksummed `block`s. The small tables of many
 //!    keyspaces share a `file`.
 //! 3. The `manifest` then names the new tables and the applied indexes, in one commit.
-//! 4. Compactions `merge` the runs of tables that the `policy` chooses. Flushes and compactions are `job`s.
+//! 4. A `compaction` will `merge` the `runs` of tables that the `policy` chooses, or in which a `survey` finds much that is no
+//!    longer needed. Flushes and compactions are `job`s.
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened.
 //!
 //! Invariants: opening changes no file of an existing store, and reads only the manifest. Every byte that is read has passed a
@@ -14,6 +15,7 @@
 
 mod background;
 mod block;
+mod compaction;
 mod file;
 mod filter;
 mod job;
@@ -24,7 +26,9 @@ mod memtable;
 mod merge;
 mod policy;
 mod run_cursor;
+mod runs;
 mod sample;
+mod survey;
 mod table;
 mod verify;
 mod view;
@@ -48,10 +52,12 @@ use self::table::{Run, Table, TableFacts};
 use self::view::LsmView;
 use crate::files::{create_folder, io, list_folder};
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
-use crate::{Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View};
+use crate::{
+    CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
+};
 
-/// Writers of a keyspace with more runs wait for compactions.
-const RUNS_MAX: usize = 32;
+/// Writers of a keyspace with more layers wait for compactions.
+const LAYERS_MAX: usize = 32;
 
 /// The [`Store`] of data directory format 2. Dropping it flushes it. Views may outlive it.
 pub(crate) struct LsmStore {
@@ -134,7 +140,7 @@ impl LsmStore {
             cache_bytes,
             cache_bytes_max,
             memtable_bytes: shared.memtable_bytes.load(Ordering::Relaxed),
-            table_bytes: shared.all().iter().map(|keyspace| table_bytes(keyspace)).sum(),
+            table_bytes: shared.all().iter().map(|keyspace| keyspace.version().table_bytes()).sum(),
             journals: 0,
             compactions_active: shared.compactions_active.load(Ordering::Relaxed),
             compactions: shared.compactions.load(Ordering::Relaxed),
@@ -210,10 +216,11 @@ impl Store for LsmStore {
         drop(writing);
         shared.memtable_bytes.fetch_sub(keyspace.unsealed_bytes(), Ordering::AcqRel);
         // A keyspace without tables frees nothing on disk. Its drop can wait for the next flush.
-        if keyspace.runs_len() > 0 || keyspace.unsealed_bytes() >= shared.options.small_table_bytes() {
+        if keyspace.layers_len() > 0 || keyspace.unsealed_bytes() >= shared.options.small_table_bytes() {
             shared.flush_wanted.raise();
         }
         keyspace.change(|version| version.memtables[0] = Arc::default());
+        keyspace.upkeep.lock().waiting.clear();
         Ok(())
     }
 
@@ -261,9 +268,22 @@ impl Store for LsmStore {
     }
 
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64> {
+        let version = self.shared.get(name)?.version();
+        Ok(version.table_bytes() + version.memtables.iter().map(|memtable| memtable.bytes()).sum::<u64>())
+    }
+
+    fn unused_bytes(&self, name: KeyspaceName) -> Result<u64> {
         let keyspace = self.shared.get(name)?;
-        Ok(table_bytes(&keyspace)
-            + keyspace.version().memtables.iter().map(|memtable| memtable.bytes()).sum::<u64>())
+        let parts = runs::parts(&keyspace.version().runs);
+        parts.iter().map(|part| survey::hidden_bytes(part).map_err(|fault| keyspace.note(fault))).sum()
+    }
+
+    fn compact(&self, name: KeyspaceName, done: CompactionDone) {
+        match self.shared.check_poison().and_then(|()| self.shared.get(name)) {
+            Ok(keyspace) => keyspace.upkeep.lock().waiting.push(done),
+            Err(fault) => done(Err(fault)),
+        }
+        self.shared.changed.raise();
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
@@ -288,7 +308,7 @@ impl Shared {
     fn wait_for_room(&self, keyspace: &Keyspace) -> Result<()> {
         let is_behind = || {
             self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
-                || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.runs_len() > RUNS_MAX
+                || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX
         };
         while is_behind() {
             let seen = self.changed.count();
@@ -333,7 +353,10 @@ fn restore(
     record: KeyspaceRecord,
     file_of: &mut impl FnMut(FileNumber) -> Arc<TableFile>,
 ) -> Arc<Keyspace> {
-    let mut table = |facts: TableFacts| Arc::new(Table { file: file_of(facts.file), facts });
+    let mut table = |facts: TableFacts| {
+        let file = file_of(facts.file);
+        Table::new(facts, file)
+    };
     let runs: Vec<Run> =
         record.runs.into_iter().map(|run| Run(run.into_iter().map(&mut table).collect())).collect();
     runs.iter().for_each(job::hold);
@@ -344,8 +367,4 @@ fn restore(
         keyspace.note(Fault::corruption(format!("{} is missing or truncated", table.file.path().display())));
     }
     Arc::new(keyspace)
-}
-
-fn table_bytes(keyspace: &Keyspace) -> u64 {
-    keyspace.version().runs.iter().map(Run::bytes).sum()
 }

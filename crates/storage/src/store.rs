@@ -28,6 +28,9 @@ impl fmt::Display for KeyspaceName {
 /// An iterator over keys and values in order. It owns its read view, so it may outlive the [`View`] it came from.
 pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
 
+/// Gets the outcome of [`Store::compact`].
+pub type CompactionDone = Box<dyn FnOnce(Result<()>) + Send>;
+
 /// Documents and index entries of all replicas of a node.
 ///
 /// The contract:
@@ -73,6 +76,18 @@ pub trait Store: Send + Sync + 'static {
 
     /// Approximate size of a keyspace on disk, in bytes.
     fn size_bytes(&self, name: KeyspaceName) -> Result<u64>;
+
+    /// About the bytes of old versions and deleted keys that [`Store::compact`] would free. Blocks on disk.
+    fn unused_bytes(&self, _name: KeyspaceName) -> Result<u64> {
+        Ok(0)
+    }
+
+    /// Frees the space of what was replaced or deleted before the last flush, in the background, as far as no view reads it. A
+    /// fault that `done` gets concerns only this request. It is dropped without a call if the keyspace is, or the store. A store
+    /// that cannot hurry its compactions calls it at once.
+    fn compact(&self, _name: KeyspaceName, done: CompactionDone) {
+        done(Ok(()));
+    }
 
     /// The keyspaces in which the store has found damage. Their reads may fail, and they can be dropped.
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)>;

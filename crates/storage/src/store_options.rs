@@ -1,6 +1,7 @@
 //! The settings and statistics of the store on disk, which both of its engines share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::Progress;
 
@@ -15,6 +16,8 @@ pub struct StoreOptions {
     pub block_bytes: usize,
     /// Size from which a table ends.
     pub table_bytes: u64,
+    /// A keyspace counts as under load for this long after a large flush.
+    pub calm_after: Duration,
     /// Number of files of tables that stay open.
     pub open_tables_max: usize,
     /// Where opening reports what it does.
@@ -28,6 +31,7 @@ impl Default for StoreOptions {
             memtable_bytes_max: 96 << 20,
             block_bytes: 16 << 10,
             table_bytes: 32 << 20,
+            calm_after: Duration::from_secs(10),
             open_tables_max: 900,
             progress: Arc::default(),
         }
@@ -38,6 +42,11 @@ impl StoreOptions {
     /// Smaller tables share their files.
     pub(crate) fn small_table_bytes(&self) -> u64 {
         self.table_bytes / 32
+    }
+
+    /// Whether a keyspace of this size keeps its kinds of keys in separate tables.
+    pub(crate) fn divides(&self, keyspace_bytes: u64) -> bool {
+        keyspace_bytes >= self.table_bytes / 4
     }
 }
 

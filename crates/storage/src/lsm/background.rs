@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::Shared;
 use super::job::{self, Job};
+use super::{Shared, compaction};
 use crate::{Fault, Result};
 
 /// With two, small runs are merged while a large compaction takes its time.
@@ -39,6 +40,23 @@ impl Signal {
         self.changed.wait_while(&mut raised, |raised| *raised == seen);
         *raised
     }
+
+    /// The same, but for no longer than `limit`.
+    fn wait_at_most(&self, seen: u64, limit: Duration) -> u64 {
+        let mut raised = self.raised.lock();
+        self.changed.wait_while_for(&mut raised, |raised| *raised == seen, limit);
+        *raised
+    }
+}
+
+/// What a thread does next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Work,
+    /// It looks again after a signal, or when a keyspace may have become calm.
+    Look,
+    /// Nothing before a signal.
+    Sleep,
 }
 
 pub(super) fn start(shared: &Arc<Shared>, threads: &mut Vec<JoinHandle<()>>) -> Result<()> {
@@ -54,14 +72,20 @@ fn spawn(
     shared: &Arc<Shared>,
     name: &str,
     signal: fn(&Shared) -> &Signal,
-    work: fn(&Shared) -> Result<bool>,
+    work: fn(&Shared) -> Result<Next>,
 ) -> Result<JoinHandle<()>> {
     let shared = shared.clone();
     let run = move || {
-        let mut seen = 0;
+        let (mut seen, mut next) = (0, Next::Sleep);
         while !shared.is_stopping() && shared.check_poison().is_ok() {
-            seen = signal(&shared).wait(seen);
-            while !shared.is_stopping() && shared.poison_on_fault(caught(|| work(&shared))) == Ok(true) {}
+            seen = match next {
+                Next::Work => signal(&shared).count(),
+                Next::Look => signal(&shared).wait_at_most(seen, shared.options.calm_after),
+                Next::Sleep => signal(&shared).wait(seen),
+            };
+            if !shared.is_stopping() {
+                next = shared.poison_on_fault(caught(|| work(&shared))).unwrap_or(Next::Sleep);
+            }
         }
     };
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
@@ -69,13 +93,13 @@ fn spawn(
 }
 
 /// Turns a panic into a fault. Writers may be waiting for the thread, so it must not end without one.
-fn caught(work: impl FnOnce() -> Result<bool>) -> Result<bool> {
+fn caught(work: impl FnOnce() -> Result<Next>) -> Result<Next> {
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
     result.unwrap_or_else(|_| Err(Fault::io("a thread of the store panicked")))
 }
 
 /// Writes the largest memtables, until the others have an eighth of the limit. Also makes drops durable, which frees their space.
-fn flush_largest(shared: &Shared) -> Result<bool> {
+fn flush_largest(shared: &Shared) -> Result<Next> {
     let _flushing = shared.flushing.lock();
     let mut keyspaces: Vec<_> =
         shared.all().into_iter().map(|keyspace| (keyspace.unsealed_bytes(), keyspace)).collect();
@@ -89,29 +113,30 @@ fn flush_largest(shared: &Shared) -> Result<bool> {
         jobs.extend(Job::flush(shared, keyspace));
     }
     drop(keyspaces);
-    let has_worked = !jobs.is_empty();
+    let next = if jobs.is_empty() { Next::Sleep } else { Next::Work };
     job::execute(shared, jobs)?;
-    Ok(has_worked)
+    Ok(next)
 }
 
-/// Does one large compaction, or many small ones. Returns whether there was one.
-fn compact(shared: &Shared) -> Result<bool> {
+/// Does one large compaction, or many small ones.
+fn compact(shared: &Shared) -> Result<Next> {
     let mut keyspaces = shared.all();
-    keyspaces.sort_by_cached_key(|keyspace| std::cmp::Reverse(keyspace.runs_len()));
+    keyspaces.sort_by_cached_key(|keyspace| std::cmp::Reverse(keyspace.layers_len()));
     // Flushes and the Raft log must still find space.
     let free = crate::directory::free_bytes(&shared.files.folder)?;
     let room = free.saturating_sub(2 * shared.options.memtable_bytes_max) / COMPACTION_THREADS as u64;
-    let (mut jobs, mut bytes) = (Vec::new(), 0);
+    let (mut jobs, mut bytes, mut is_pending) = (Vec::new(), 0, false);
     for keyspace in keyspaces {
         if bytes < shared.options.table_bytes
-            && let Some(job) = Job::compaction(&keyspace, room.saturating_sub(bytes))
+            && let Some(job) = compaction::next(&keyspace, &shared.options, room.saturating_sub(bytes))?
         {
             bytes += job.bytes();
             jobs.push(job);
         }
+        is_pending = is_pending || compaction::is_pending(&keyspace, &shared.options);
     }
     if jobs.is_empty() {
-        return Ok(false);
+        return Ok(if is_pending { Next::Look } else { Next::Sleep });
     }
     let count = jobs.len() as u64;
     shared.compactions_active.fetch_add(1, Ordering::AcqRel);
@@ -119,5 +144,5 @@ fn compact(shared: &Shared) -> Result<bool> {
     shared.compactions_active.fetch_sub(1, Ordering::AcqRel);
     shared.compactions.fetch_add(count, Ordering::Relaxed);
     shared.changed.raise();
-    result.map(|()| true)
+    result.map(|()| Next::Work)
 }

@@ -1,32 +1,32 @@
-//! Flushes and compactions. Both are jobs: a sealed memtable, if there is one, and some neighbouring runs of a keyspace become
-//! one run.
+//! Flushes and compactions. Both are jobs: a sealed memtable, if there is one, and some neighbouring runs of a keyspace, or of
+//! a part of it, become one run.
 //!
 //! Many jobs are done together. Their small results share files, and one commit of the manifest makes them all durable.
 //! So a flush takes four fsyncs, however many keyspaces have changed a little.
 //!
-//! Invariants: a run belongs to at most one job. Only one flush runs at a time, so its result is the newest run.
+//! Invariants: a table belongs to at most one job. Only one flush runs at a time, so its result is the newest run.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use base::LogIndex;
 use bytes::Bytes;
 
-use super::Shared;
 use super::block::Entry;
-use super::keyspace::Keyspace;
+use super::keyspace::{Keyspace, Upkeep};
 use super::manifest::KeyspaceRecord;
 use super::memtable::{Memtable, Sequence};
 use super::merge::Merge;
-use super::policy::{self, RunSize};
 use super::table::{Run, Table};
 use super::writer::{FileWriter, TableWriter};
+use super::{Shared, runs};
 use crate::files::{remove_if_present, sync_folder};
-use crate::{Direction, FaultKind, KeyRange, Result};
+use crate::{CompactionDone, Direction, FaultKind, KeyRange, Result, StoreOptions};
 
-/// A file with less unused space than this is not worth a job.
-const UNUSED_BYTES_MIN: u64 = 16 << 10;
+/// Neighbours that need no merge are still joined if they are smaller than this share of their keyspace, and far from full. Each
+/// commit of the manifest lists all tables of a keyspace.
+const KEPT_SHARE: u64 = 256;
 
 pub(super) struct Job {
     keyspace: Arc<Keyspace>,
@@ -36,6 +36,12 @@ pub(super) struct Job {
     runs: Vec<Run>,
     /// Whether no run is older. Tombstones hide nothing then, and are left out.
     is_oldest: bool,
+    /// Whether each table of the result has one kind of keys.
+    divides: bool,
+    /// The size from which a table can stay as it is.
+    kept_bytes_min: u64,
+    /// Who waits for it.
+    pub(super) waiting: Vec<CompactionDone>,
 }
 
 /// Writes the results of jobs.
@@ -43,6 +49,8 @@ struct Output<'a> {
     shared: &'a Shared,
     /// The file that small results share.
     common: Option<FileWriter>,
+    /// The file of a large result. Small tables do not end it.
+    own: Option<FileWriter>,
 }
 
 impl Job {
@@ -50,39 +58,55 @@ impl Job {
     /// keyspace never needs a compaction.
     pub(super) fn flush(shared: &Shared, keyspace: Arc<Keyspace>) -> Option<Job> {
         let sealed = keyspace.seal()?;
-        let mut busy = keyspace.busy.lock();
+        let upkeep = keyspace.upkeep.lock();
         let (version, mut bytes) = (keyspace.version(), sealed.0.bytes());
         let can_merge = bytes > 0 && keyspace.damage().is_none();
         let small = version.runs.iter().take_while(|run| {
             let fits = run.bytes() <= bytes.max(shared.options.block_bytes as u64);
             bytes += run.bytes();
-            can_merge && fits && bytes < shared.options.small_table_bytes() && !contains(&busy, run)
+            can_merge && fits && bytes < shared.options.small_table_bytes() && !run.is_busy()
         });
         let runs: Vec<Run> = small.cloned().collect();
-        busy.extend(runs.iter().cloned());
-        drop(busy);
-        Some(Job { is_oldest: runs.len() == version.runs.len(), keyspace, sealed: Some(sealed), runs })
+        let is_oldest = runs.len() == version.runs.len();
+        let mut job = Job::compaction(&keyspace, &upkeep, &shared.options, runs, is_oldest);
+        job.divides = shared.options.divides(version.table_bytes() + sealed.0.bytes());
+        job.sealed = Some(sealed);
+        Some(job)
     }
 
-    /// The next compaction of a keyspace, if it needs one whose runs have at most `bytes_max`.
-    pub(super) fn compaction(keyspace: &Arc<Keyspace>, bytes_max: u64) -> Option<Job> {
-        if keyspace.damage().is_some() {
-            return None;
+    /// The merge of runs that are not busy. The locked upkeep keeps other jobs from taking them.
+    pub(super) fn compaction(
+        keyspace: &Arc<Keyspace>,
+        _locked: &Upkeep,
+        options: &StoreOptions,
+        runs: Vec<Run>,
+        is_oldest: bool,
+    ) -> Job {
+        runs.iter().for_each(|run| run.set_busy(true));
+        let bytes = keyspace.version().table_bytes();
+        Job {
+            keyspace: keyspace.clone(),
+            sealed: None,
+            runs,
+            is_oldest,
+            divides: options.divides(bytes),
+            kept_bytes_min: (bytes / KEPT_SHARE).clamp(options.small_table_bytes(), options.table_bytes / 4),
+            waiting: Vec::new(),
         }
-        let mut busy = keyspace.busy.lock();
-        let version = keyspace.version();
-        let free = version.runs.iter().take_while(|run| !contains(&busy, run));
-        let sizes: Vec<RunSize> = free.map(size_of).collect();
-        let fits = |chosen: &Range<usize>| {
-            sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>() <= bytes_max
-        };
-        // If all runs do not fit, the newer ones may.
-        let chosen = policy::choose(&sizes, sizes.len() == version.runs.len()).filter(fits);
-        let chosen = chosen.or_else(|| policy::choose(&sizes, false).filter(fits))?;
-        let is_oldest = chosen.end == version.runs.len();
-        let runs = version.runs[chosen].to_vec();
-        busy.extend(runs.iter().cloned());
-        Some(Job { keyspace: keyspace.clone(), sealed: None, runs, is_oldest })
+    }
+
+    pub(super) fn runs(&self) -> &[Run] {
+        &self.runs
+    }
+
+    /// Tells those who wait how the job has ended.
+    pub(super) fn answer(&mut self, result: Result<()>) {
+        self.waiting.drain(..).for_each(|done| done(result.clone()));
+    }
+
+    /// The bytes of the tables that cannot stay as they are.
+    pub(super) fn rewritten_bytes(&self) -> u64 {
+        self.bytes() - self.unchanged_tables().iter().map(|table| table.facts.bytes()).sum::<u64>()
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -94,31 +118,18 @@ impl Job {
     }
 
     fn release_runs(&mut self) {
-        self.keyspace.busy.lock().retain(|run| !contains(&self.runs, run));
-        self.runs.clear();
-    }
-
-    /// The runs of the keyspace with the result in place of the job's runs.
-    fn replace(&self, runs: &[Run], result: &Run) -> Vec<Run> {
-        let start = runs.iter().position(|run| contains(&self.runs, run)).unwrap_or(0);
-        let mut runs = runs.to_vec();
-        runs.splice(start..start + self.runs.len(), Some(result.clone()).filter(|run| !run.0.is_empty()));
-        runs
+        self.runs.drain(..).for_each(|run| run.set_busy(false));
     }
 
     /// Large tables that need no merge: nothing else in the job has keys in their range.
-    fn unchanged_tables(&self, small_bytes: u64) -> Vec<Arc<Table>> {
-        let overlaps = |run: &Run, table: &Table| {
-            let next = run.0.get(run.0.partition_point(|other| other.facts.last < table.facts.first));
-            next.is_some_and(|other| other.facts.first <= table.facts.last)
-        };
+    fn unchanged_tables(&self) -> Vec<Arc<Table>> {
         let mut tables = Vec::new();
         for run in self.runs.iter().filter(|_| self.sealed.is_none()) {
             let is_unchanged = |table: &&Arc<Table>| {
-                table.facts.bytes() >= small_bytes
-                    && !pins_file(table)
+                table.facts.bytes() >= self.kept_bytes_min
+                    && !table.needs_rewrite(self.divides)
                     && !(self.is_oldest && table.facts.tombstones > 0)
-                    && self.runs.iter().all(|other| other.is(run) || !overlaps(other, table))
+                    && self.runs.iter().all(|other| other.is(run) || !table.overlaps_any(&other.0))
             };
             tables.extend(run.0.iter().filter(is_unchanged).cloned());
         }
@@ -136,13 +147,19 @@ impl Drop for Job {
 /// Does jobs of different keyspaces, and makes them durable together with the drops of keyspaces.
 pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
     let memtable_bytes = jobs.iter().map(Job::memtable_bytes).sum();
-    let mut output = Output { shared, common: None };
+    let options = &shared.options;
+    for job in jobs.iter().filter(|_| memtable_bytes >= options.memtable_bytes_max / 4) {
+        if job.memtable_bytes() >= options.small_table_bytes() {
+            job.keyspace.upkeep.lock().loaded = Some(Instant::now());
+        }
+    }
+    let mut output = Output { shared, common: None, own: None };
     let mut done = Vec::new();
     for mut job in jobs {
         let result = match output.write(&job) {
             // The changes of a damaged keyspace are still written. Its runs stay as they are.
             Err(fault) if fault.kind == FaultKind::Corruption => {
-                job.keyspace.note(fault);
+                job.answer(Err(job.keyspace.note(fault)));
                 job.release_runs();
                 job.is_oldest = false;
                 output.write(&job)
@@ -156,7 +173,10 @@ pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
         sync_folder(&shared.files.folder)?;
     }
     commit(shared, &done)?;
+    let waiting: Vec<_> = done.iter_mut().flat_map(|(job, _)| std::mem::take(&mut job.waiting)).collect();
+    // This removes the files that were replaced.
     drop(done);
+    waiting.into_iter().for_each(|done| done(Ok(())));
     shared.release_memtable_bytes(memtable_bytes);
     Ok(())
 }
@@ -175,7 +195,7 @@ fn commit(shared: &Shared, done: &[(Job, Run)]) -> Result<()> {
     for (job, result) in done {
         let durable = LogIndex(job.keyspace.durable.load(Ordering::Acquire));
         let applied = job.sealed.as_ref().map_or(durable, |(_, applied)| *applied);
-        let runs = job.replace(&job.keyspace.version().runs, result);
+        let runs = runs::replace(&job.keyspace.version().runs, &job.runs, result);
         let facts = runs.iter().map(|run| run.0.iter().map(|table| table.facts.clone()).collect()).collect();
         changes.push((job.keyspace.name, Some(KeyspaceRecord { applied, runs: facts })));
         // From here on the manifest may name the files, even if the commit fails.
@@ -187,11 +207,14 @@ fn commit(shared: &Shared, done: &[(Job, Run)]) -> Result<()> {
     }
     shared.poison_on_fault(manifest.commit(&changes))?;
     for (job, applied, runs) in results {
+        let layers = runs::layers(&runs);
         job.keyspace.change(|version| {
-            version.runs = runs;
+            (version.runs, version.layers) = (runs, layers);
             version.memtables.truncate(if job.sealed.is_some() { 1 } else { usize::MAX });
         });
         job.keyspace.durable.store(applied.get(), Ordering::Release);
+        // This also waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
+        job.keyspace.upkeep.lock().is_settled = false;
         job.runs.iter().for_each(release);
     }
     dropped.iter().for_each(|keyspace| keyspace.version().runs.iter().for_each(release));
@@ -217,16 +240,19 @@ fn release(run: &Run) {
 impl Output<'_> {
     /// The result of a job. `None` if a compaction was given up.
     fn write(&mut self, job: &Job) -> Result<Option<Run>> {
+        // A job that has met damage may have left one.
+        self.own = None;
         if job.sealed.is_none() && job.runs.is_empty() {
             return Ok(None);
         }
         let (mut tables, mut start) = (Vec::new(), Bytes::new());
-        for table in job.unchanged_tables(self.shared.options.small_table_bytes()) {
+        for table in job.unchanged_tables() {
             self.merge(job, &KeyRange::new(start, table.facts.first.clone()), &mut tables)?;
             start = [&table.facts.last[..], &[0]].concat().into();
             tables.push(table);
         }
         self.merge(job, &KeyRange { start, end: None }, &mut tables)?;
+        self.own.take().map(FileWriter::finish).transpose()?;
         Ok((!self.is_given_up(job)).then(|| Run(tables.into())))
     }
 
@@ -246,8 +272,10 @@ impl Output<'_> {
         let is_small = job.bytes() < options.small_table_bytes();
         let mut pending = next()?;
         while let Some(first) = pending.filter(|_| !self.is_given_up(job)) {
-            let mut own = None;
-            let place = if is_small { &mut self.common } else { &mut own };
+            let (place, bytes_max) = match is_small {
+                true => (&mut self.common, options.table_bytes),
+                false => (&mut self.own, options.small_table_bytes()),
+            };
             let file = match place {
                 Some(file) => file,
                 None => place.insert(FileWriter::create(files)?),
@@ -255,12 +283,12 @@ impl Output<'_> {
             let mut table = TableWriter::begin(file, options, first)?;
             pending = loop {
                 match next()? {
-                    Some(entry) if !table.ends_before(&entry.0) => table.push(entry)?,
+                    Some(entry) if !table.ends_before(&entry, job.divides) => table.push(entry)?,
                     other => break other,
                 }
             };
             tables.push(table.finish()?);
-            let full = place.take_if(|file| !is_small || file.bytes() >= options.table_bytes);
+            let full = place.take_if(|file| file.bytes() >= bytes_max);
             full.map(FileWriter::finish).transpose()?;
         }
         Ok(())
@@ -269,22 +297,4 @@ impl Output<'_> {
     fn is_given_up(&self, job: &Job) -> bool {
         job.sealed.is_none() && (self.shared.is_stopping() || job.keyspace.is_dropped.load(Ordering::Acquire))
     }
-}
-
-fn contains(runs: &[Run], run: &Run) -> bool {
-    runs.iter().any(|other| other.is(run))
-}
-
-fn size_of(run: &Run) -> RunSize {
-    RunSize {
-        bytes: run.bytes(),
-        entries: run.0.iter().map(|table| table.facts.entries).sum(),
-        tombstones: run.0.iter().map(|table| table.facts.tombstones).sum(),
-        pins_file: run.0.iter().any(|table| pins_file(table)),
-    }
-}
-
-fn pins_file(table: &Table) -> bool {
-    let live = table.file.live_bytes.load(Ordering::Relaxed);
-    table.file.bytes.load(Ordering::Relaxed).saturating_sub(live) > live.max(UNUSED_BYTES_MIN)
 }

@@ -5,13 +5,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
 use super::memtable::{Memtable, Sequence};
+use super::runs;
 use super::table::Run;
-use crate::{Fault, FaultKind, KeyspaceName, KvBatch};
+use crate::{CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch};
 
 pub(super) struct Keyspace {
     pub(super) name: KeyspaceName,
@@ -23,9 +25,22 @@ pub(super) struct Keyspace {
     /// Whether it has changed since its memtable was last sealed.
     pub(super) is_dirty: AtomicBool,
     pub(super) is_dropped: AtomicBool,
-    /// The runs that flushes and compactions are replacing.
-    pub(super) busy: Mutex<Vec<Run>>,
+    /// Locked while a job takes its tables.
+    pub(super) upkeep: Mutex<Upkeep>,
     damage: Mutex<Option<Fault>>,
+}
+
+/// What the choice of compactions depends on, besides the runs.
+#[derive(Default)]
+pub(super) struct Upkeep {
+    /// When it last had a good share of a large flush.
+    pub(super) loaded: Option<Instant>,
+    /// When its hidden bytes were last estimated.
+    pub(super) surveyed: Option<Instant>,
+    /// Whether that was without load, and its runs are still the same.
+    pub(super) is_settled: bool,
+    /// The callers of `Store::compact` whose job has not begun.
+    pub(super) waiting: Vec<CompactionDone>,
 }
 
 /// What a view that is opened now reads.
@@ -37,15 +52,25 @@ pub(super) struct Current {
 }
 
 /// Where the entries of a keyspace are, newest first.
+#[derive(Clone)]
 pub(super) struct Version {
     /// The one that gets new batches, and the sealed one while it is written to a run.
     pub(super) memtables: Vec<Arc<Memtable>>,
+    /// Its tables by their age, and the same ones as they are read (`runs`).
     pub(super) runs: Vec<Run>,
+    pub(super) layers: Vec<Run>,
+}
+
+impl Version {
+    pub(super) fn table_bytes(&self) -> u64 {
+        self.runs.iter().map(Run::bytes).sum()
+    }
 }
 
 impl Keyspace {
     pub(super) fn new(name: KeyspaceName, applied: LogIndex, runs: Vec<Run>) -> Keyspace {
-        let version = Arc::new(Version { memtables: vec![Arc::default()], runs });
+        let version =
+            Arc::new(Version { memtables: vec![Arc::default()], layers: runs::layers(&runs), runs });
         Keyspace {
             name,
             writing: Mutex::new(()),
@@ -53,7 +78,7 @@ impl Keyspace {
             durable: applied.get().into(),
             is_dirty: false.into(),
             is_dropped: false.into(),
-            busy: Mutex::default(),
+            upkeep: Mutex::default(),
             damage: Mutex::new(None),
         }
     }
@@ -66,8 +91,8 @@ impl Keyspace {
         self.current.read().applied
     }
 
-    pub(super) fn runs_len(&self) -> usize {
-        self.current.read().version.runs.len()
+    pub(super) fn layers_len(&self) -> usize {
+        self.current.read().version.layers.len()
     }
 
     /// The bytes of the memtable that gets new batches.
@@ -100,8 +125,7 @@ impl Keyspace {
     /// Replaces the version by a changed copy.
     pub(super) fn change(&self, change: impl FnOnce(&mut Version)) {
         let mut current = self.current.write();
-        let mut version =
-            Version { memtables: current.version.memtables.clone(), runs: current.version.runs.clone() };
+        let mut version = Version::clone(&current.version);
         change(&mut version);
         let earlier = std::mem::replace(&mut current.version, Arc::new(version));
         drop(current);

@@ -102,7 +102,11 @@ impl Memtable {
 
     /// The value of a key, which is `None` for a tombstone. `None` if the memtable has no entry of the key.
     pub(super) fn get(&self, key: &[u8], sequence: Sequence) -> Option<Option<Bytes>> {
-        self.keys.read().get(key)?.at(sequence).cloned()
+        let (keys, head) = (self.keys.read(), KeyHead::of(key));
+        // This search compares only heads, and mostly no other key has the same one.
+        let first = keys.range(Key { head, bytes: Bytes::new() }..).next();
+        let (first, versions) = first.filter(|(first, _)| first.head == head)?;
+        if first.bytes == key { versions } else { keys.get(key)? }.at(sequence).cloned()
     }
 
     /// `None` if the memtable is empty.

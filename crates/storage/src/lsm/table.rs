@@ -3,7 +3,9 @@
 //! A table is a sequence of blocks, then an index of the blocks, then a Bloom filter. The manifest has its place and its
 //! first and last key, so opening a store reads no table. A run is a sequence of tables whose keys do not overlap.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, Bytes};
 
@@ -11,6 +13,9 @@ use super::block::Block;
 use super::file::{Extent, FileNumber, TableFile};
 use super::filter::{self, KeyHash};
 use crate::{KeyRange, Result};
+
+/// A file with less unused space than this is not worth a job.
+const UNUSED_BYTES_MIN: u64 = 16 << 10;
 
 /// What the manifest says about a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +35,8 @@ pub(super) struct TableFacts {
 pub(super) struct Table {
     pub(super) facts: TableFacts,
     pub(super) file: Arc<TableFile>,
+    /// Whether a job is replacing it. It is set while the upkeep of its keyspace is locked.
+    is_busy: AtomicBool,
 }
 
 /// Tables in the order of their keys.
@@ -48,6 +55,29 @@ impl TableFacts {
 }
 
 impl Table {
+    pub(super) fn new(facts: TableFacts, file: Arc<TableFile>) -> Arc<Table> {
+        Arc::new(Table { facts, file, is_busy: false.into() })
+    }
+
+    /// The first bytes of its keys.
+    pub(super) fn kinds(&self) -> RangeInclusive<u8> {
+        let kind = |key: &Bytes| key.first().copied().unwrap_or_default();
+        kind(&self.facts.first)..=kind(&self.facts.last)
+    }
+
+    /// Whether most of its file is unused, or whether it has several kinds of keys although its keyspace `divides` them.
+    pub(super) fn needs_rewrite(&self, divides: bool) -> bool {
+        let live = self.file.live_bytes.load(Ordering::Relaxed);
+        self.file.bytes.load(Ordering::Relaxed).saturating_sub(live) > live.max(UNUSED_BYTES_MIN)
+            || divides && self.kinds().len() > 1
+    }
+
+    /// Whether its range of keys meets that of one of the tables of a run.
+    pub(super) fn overlaps_any(&self, run: &[Arc<Table>]) -> bool {
+        let next = run.get(run.partition_point(|other| other.facts.last < self.facts.first));
+        next.is_some_and(|other| other.facts.first <= self.facts.last)
+    }
+
     /// The place of the block at a position of the index.
     pub(super) fn extent(&self, index: &Block, position: usize) -> Result<Extent> {
         let decode = |value: &[u8]| {
@@ -103,6 +133,14 @@ impl Run {
 
     pub(super) fn is(&self, other: &Run) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.0.iter().any(|table| table.is_busy.load(Ordering::Acquire))
+    }
+
+    pub(super) fn set_busy(&self, is_busy: bool) {
+        self.0.iter().for_each(|table| table.is_busy.store(is_busy, Ordering::Release));
     }
 
     /// The value of a key, which is `None` for a tombstone. `None` if the run has no entry of the key.

@@ -36,7 +36,7 @@ impl LsmView {
 
     fn merge(&self) -> Merge {
         let Current { version, sequence, .. } = &self.current;
-        Merge::new(&version.memtables, &version.runs, *sequence, true)
+        Merge::new(&version.memtables, &version.layers, *sequence, true)
     }
 
     /// The value of a key, which is `None` for a tombstone. `None` if no memtable has an entry of the key.
@@ -52,7 +52,7 @@ impl View for LsmView {
             return Ok(value);
         }
         let hash = KeyHash::of(key);
-        for run in &self.current.version.runs {
+        for run in &self.current.version.layers {
             if let Some(value) = run.get(key, hash).map_err(|fault| self.keyspace.note(fault))? {
                 return Ok(value);
             }
@@ -83,7 +83,7 @@ impl View for LsmView {
 
     fn size_bytes(&self, range: &KeyRange) -> Result<u64> {
         let version = &self.current.version;
-        let tables = version.runs.iter().flat_map(|run| run.0.iter()).filter(|table| table.overlaps(range));
+        let tables = version.layers.iter().flat_map(|run| run.0.iter()).filter(|table| table.overlaps(range));
         let stored: Result<u64> = tables.map(|table| table.bytes_in(range)).sum();
         let in_memory: u64 = version.memtables.iter().map(|memtable| memtable.bytes_in(range)).sum();
         Ok(stored.map_err(|fault| self.keyspace.note(fault))? + in_memory)
@@ -101,7 +101,7 @@ impl View for LsmView {
     ) -> Result<Option<Vec<Bytes>>> {
         let Current { version, sequence, .. } = &self.current;
         let population =
-            Population { memtables: &version.memtables, runs: &version.runs, sequence: *sequence, range };
+            Population { memtables: &version.memtables, runs: &version.layers, sequence: *sequence, range };
         population.sample(count, random).map_err(|fault| self.keyspace.note(fault))
     }
 }
@@ -133,7 +133,7 @@ impl Cursor for LsmCursor {
         if let Some(value) = self.view.in_memory(key) {
             return Ok(value);
         }
-        let (runs, hash) = (&self.view.current.version.runs, KeyHash::of(key));
+        let (runs, hash) = (&self.view.current.version.layers, KeyHash::of(key));
         self.lookups.resize_with(runs.len(), RunLookup::default);
         for (number, (run, lookup)) in runs.iter().zip(&mut self.lookups).enumerate() {
             let hash = (number + 1 < runs.len()).then_some(hash);

@@ -21,6 +21,8 @@ use crate::{Result, StoreOptions};
 const TABLE_ENTRIES_MAX: usize = 1 << 17;
 const INDEX_BYTES_MAX: usize = 256 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
+/// The most blocks that are stored without a try to compress them, because the ones before did not shrink.
+const UNTRIED_BLOCKS_MAX: u32 = 32;
 
 /// A file that is being written.
 pub(super) struct FileWriter {
@@ -42,6 +44,9 @@ pub(super) struct TableWriter<'a> {
     tombstones: u64,
     first: Bytes,
     last: Bytes,
+    /// How many blocks are not compressed from now on, and how many after the next one that does not shrink.
+    untried: u32,
+    untried_next: u32,
 }
 
 impl FileWriter {
@@ -93,6 +98,8 @@ impl<'a> TableWriter<'a> {
             // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
             first: Bytes::copy_from_slice(&first.0),
             last: Bytes::new(),
+            untried: 0,
+            untried_next: 0,
         };
         writer.push(first)?;
         Ok(writer)
@@ -115,16 +122,17 @@ impl<'a> TableWriter<'a> {
         Ok(())
     }
 
-    /// Whether this key should begin another table.
+    /// Whether this entry should begin another table.
     ///
-    /// The first byte of a key says what kind it is. A kind that fills a good part of a table ends it. Documents with
-    /// ascending ids then form tables that overlap no others, which compactions keep as they are.
-    pub(super) fn ends_before(&self, key: &[u8]) -> bool {
-        let bytes = self.out.bytes() - self.start;
-        bytes >= self.options.table_bytes
+    /// In a keyspace that `divides` its kinds of keys, a table has one kind. Documents with ascending ids then form tables that
+    /// overlap no others, which compactions keep as they are. For the same reason, the tombstones of the oldest entries of a log
+    /// do not share a table with its newest ones.
+    pub(super) fn ends_before(&self, (key, value): &Entry, divides: bool) -> bool {
+        let ends_tombstones = value.is_some() && self.tombstones == self.hashes.len() as u64;
+        self.out.bytes() - self.start >= self.options.table_bytes
             || self.hashes.len() >= TABLE_ENTRIES_MAX
             || self.index.size_bytes() >= INDEX_BYTES_MAX
-            || bytes >= self.options.small_table_bytes() && key.first() != self.last.first()
+            || divides && (ends_tombstones || key.first() != self.last.first())
     }
 
     pub(super) fn finish(mut self) -> Result<Arc<Table>> {
@@ -141,12 +149,19 @@ impl<'a> TableWriter<'a> {
             first: self.first,
             last: Bytes::copy_from_slice(&self.last),
         };
-        Ok(Arc::new(Table { facts, file: self.out.table_file.clone() }))
+        Ok(Table::new(facts, self.out.table_file.clone()))
     }
 
     fn end_block(&mut self) -> Result<()> {
         if self.block.size_bytes() > 0 {
-            let extent = self.block.finish(|plain| self.out.append(plain, true))?;
+            let (plain_bytes, tries) = (self.block.size_bytes(), self.untried == 0);
+            let extent = self.block.finish(|plain| self.out.append(plain, tries))?;
+            // A try takes as long as everything else that a flush or a compaction does with the block.
+            (self.untried, self.untried_next) = match tries {
+                false => (self.untried - 1, self.untried_next),
+                true if (extent.bytes as usize) < plain_bytes => (0, 0),
+                true => (self.untried_next, (2 * self.untried_next).clamp(1, UNTRIED_BLOCKS_MAX)),
+            };
             self.index.push(&self.last, Some(&index_value(extent)));
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::LogIndex;
 use bytes::Bytes;
@@ -14,7 +15,11 @@ use crate::support::{chooser, contents_of, copy_directory, damage, files_in, key
 pub(crate) type Map = BTreeMap<Bytes, Bytes>;
 
 fn open(path: &Path) -> DiskStore {
-    DiskStore::open(path, StoreOptions { memtable_bytes_max: 128 << 10, ..small_store() }).expect("it opens")
+    DiskStore::open(
+        path,
+        StoreOptions { memtable_bytes_max: 128 << 10, calm_after: Duration::from_millis(2), ..small_store() },
+    )
+    .expect("it opens")
 }
 
 /// Ascending keys of one kind, as of documents, and random ones of another, as of index entries. Some are deleted.
@@ -129,7 +134,7 @@ fn a_sample_favours_neither_large_values_nor_old_versions_nor_the_memtable() {
     assert_eq!(view.sample(&range, 1, &mut || None), Ok(None));
 }
 
-fn table_bytes(path: &Path) -> u64 {
+pub(crate) fn table_bytes(path: &Path) -> u64 {
     let files = files_in(path).unwrap_or_default().into_iter();
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "tables"));
     tables.filter_map(|path| path.metadata().ok()).map(|metadata| metadata.len()).sum()
@@ -163,6 +168,7 @@ fn reads_agree_with_a_model_while_flushes_and_compactions_run() {
                     drop(store);
                     store = open(directory.path());
                 }
+                26 => store.compact(keyspace(number), Box::new(|outcome| assert_eq!(outcome, Ok(())))),
                 _ => {}
             }
         }

@@ -1,6 +1,7 @@
 //! Tests of the storage engines: scripts and a model that both implementations must pass, directories as they are after
 //! crashes, and injected faults.
 
+mod compactions;
 mod crash_log;
 mod crash_store;
 mod damaged_log;

@@ -1,0 +1,144 @@
+//! Chooses the next compaction of a keyspace: the one that a caller waits for, one of the `policy`, or one that returns space.
+//!
+//! Invariant: a compaction begins only if its result is expected to fit on the disk.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::job::Job;
+use super::keyspace::Keyspace;
+use super::policy::{Policy, RunSize};
+use super::table::Run;
+use super::{runs, survey};
+use crate::{Fault, FaultKind, Result, StoreOptions};
+
+/// Without load, a keyspace is surveyed this many times less often.
+const CALM_SURVEY_FACTOR: u32 = 6;
+/// A tiny part with fewer runs is not worth a job.
+const TRIVIAL_RUNS_MAX: usize = 4;
+
+/// The next compaction of a keyspace that writes at most `room` bytes.
+pub(super) fn next(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: u64) -> Result<Option<Job>> {
+    let is_under_load = keyspace.upkeep.lock().loaded.is_some_and(|at| at.elapsed() < options.calm_after);
+    let policy = Policy { is_under_load, table_bytes: options.table_bytes };
+    let chosen = if !keyspace.upkeep.lock().waiting.is_empty() {
+        requested(keyspace, options, room)
+    } else if keyspace.damage().is_some() {
+        Ok(None)
+    } else {
+        by_policy(keyspace, options, policy, room)
+            .map_or_else(|| by_survey(keyspace, options, policy, room), |job| Ok(Some(job)))
+    };
+    match chosen.map_err(|fault| keyspace.note(fault)) {
+        Err(fault) if fault.kind == FaultKind::Corruption => Ok(None),
+        chosen => chosen,
+    }
+}
+
+/// Whether time alone may bring a compaction.
+pub(super) fn is_pending(keyspace: &Keyspace, options: &StoreOptions) -> bool {
+    !keyspace.upkeep.lock().is_settled
+        && keyspace.damage().is_none()
+        && keyspace.version().table_bytes() >= options.small_table_bytes()
+}
+
+/// The merge of all runs for the callers of `Store::compact`, once no other job has one of them.
+fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: u64) -> Result<Option<Job>> {
+    let mut upkeep = keyspace.upkeep.lock();
+    let runs = keyspace.version().runs.clone();
+    if runs.is_empty() {
+        upkeep.waiting.drain(..).for_each(|done| done(Ok(())));
+    }
+    if upkeep.waiting.is_empty() || runs.iter().any(Run::is_busy) {
+        return Ok(None);
+    }
+    let mut job = Job::compaction(keyspace, &upkeep, options, runs, true);
+    job.waiting = std::mem::take(&mut upkeep.waiting);
+    drop(upkeep);
+    let hidden = keyspace.damage().map_or_else(|| survey::hidden_bytes(job.runs()), Err);
+    let needed = hidden
+        .map(|hidden| needed_bytes(&job, hidden))
+        .inspect_err(|fault| job.answer(Err(fault.clone())))?;
+    if needed > room {
+        let message =
+            format!("the disk has too little free space to rewrite {} MiB", needed.div_ceil(1 << 20));
+        job.answer(Err(Fault::io(message)));
+        return Ok(None);
+    }
+    Ok(Some(job))
+}
+
+fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, room: u64) -> Option<Job> {
+    let upkeep = keyspace.upkeep.lock();
+    let version = keyspace.version();
+    let divides = options.divides(version.table_bytes());
+    let mut parts = runs::parts(&version.runs);
+    // A large keyspace has kinds with a few keys that each flush changes.
+    let is_trivial = |part: &[Run]| {
+        part.len() < TRIVIAL_RUNS_MAX
+            && part.iter().map(Run::bytes).sum::<u64>() < options.small_table_bytes() / 16
+    };
+    let is_divided = parts.len() > 1;
+    parts.retain(|part| {
+        !is_divided || !is_trivial(part) || part.iter().any(|run| size_of(run, divides).needs_rewrite)
+    });
+    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+    parts.into_iter().find_map(|part| {
+        let free = part.iter().take_while(|run| !run.is_busy());
+        let sizes: Vec<RunSize> = free.map(|run| size_of(run, divides)).collect();
+        // If all runs do not fit, the newer ones may.
+        let mut choices =
+            [sizes.len() == part.len(), false].into_iter().filter_map(|all| policy.choose(&sizes, all));
+        let chosen =
+            choices.find(|chosen| sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>() <= room)?;
+        let is_oldest = chosen.end == part.len();
+        Some(Job::compaction(keyspace, &upkeep, options, part[chosen].to_vec(), is_oldest))
+    })
+}
+
+/// The merge of a part in which much is hidden, if a survey is due.
+fn by_survey(
+    keyspace: &Arc<Keyspace>,
+    options: &StoreOptions,
+    policy: Policy,
+    room: u64,
+) -> Result<Option<Job>> {
+    let interval = options.calm_after * if policy.is_under_load { 1 } else { CALM_SURVEY_FACTOR };
+    let mut upkeep = keyspace.upkeep.lock();
+    if upkeep.is_settled || upkeep.surveyed.is_some_and(|at| at.elapsed() < interval) {
+        return Ok(None);
+    }
+    let mut parts = runs::parts(&keyspace.version().runs);
+    // The end of the job that has a busy part unsettles the keyspace.
+    parts.retain(|part| {
+        let bytes: u64 = part.iter().map(Run::bytes).sum();
+        part.len() > 1 && bytes >= options.small_table_bytes() && !part.iter().any(Run::is_busy)
+    });
+    let jobs: Vec<_> =
+        parts.into_iter().map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).collect();
+    (upkeep.surveyed, upkeep.is_settled) = (Some(Instant::now()), !policy.is_under_load);
+    drop(upkeep);
+    for job in jobs {
+        let hidden = survey::hidden_bytes(job.runs())?;
+        if policy.reclaims(hidden, job.rewritten_bytes(), job.bytes()) && needed_bytes(&job, hidden) <= room {
+            // The other parts are next.
+            keyspace.upkeep.lock().surveyed = None;
+            return Ok(Some(job));
+        }
+    }
+    Ok(None)
+}
+
+/// What a job writes at most, if the estimate of the hidden bytes is a fifth too high.
+fn needed_bytes(job: &Job, hidden: u64) -> u64 {
+    job.rewritten_bytes().saturating_sub(hidden - hidden / 5)
+}
+
+fn size_of(run: &Run, divides: bool) -> RunSize {
+    RunSize {
+        bytes: run.bytes(),
+        entries: run.0.iter().map(|table| table.facts.entries).sum(),
+        tombstones: run.0.iter().map(|table| table.facts.tombstones).sum(),
+        needs_rewrite: run.0.iter().any(|table| table.needs_rewrite(divides)),
+    }
+}
