@@ -14,7 +14,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: BACKUPS };
+pub const SUPPORTED: Versions = Versions { min: 1, max: COMPACT };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -71,6 +71,12 @@ pub const CHANGE_LOG: u32 = 6;
 
 /// From this version on, change logs obey the holds of backups, and have time series and the collations of views.
 pub const BACKUPS: u32 = 7;
+
+/// From this version on, the events in a Raft entry quote its documents.
+pub const QUOTES: u32 = 8;
+
+/// From this version on, nodes compact their replicas on request.
+pub const COMPACT: u32 = 8;
 
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,17 +6,25 @@
 //! An entry that is too large for a message between nodes is compressed. Only index entries make one so large, and they repeat the
 //! values of their document.
 
+mod quotes;
+
 use std::io::Read;
+use std::ops::Range;
 
 use base::Timestamp;
 use base::limits::{PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX};
 use bytes::Bytes;
 use storage::{Fault, KvBatch, KvOp};
 
+use self::quotes::Sources;
+
 /// The version that [`EntryBuilder`] writes.
 pub const VERSION: u8 = 1;
 /// The version of an entry whose changes are compressed. Nodes read it from the cluster version `SELF_REPAIR` on.
 const COMPRESSED: u8 = 2;
+/// The version of an entry with `quotes`, which ends with the size that it would have without them. Nodes read it from the cluster
+/// version `QUOTES` on.
+const QUOTING: u8 = 3;
 /// Largest entry that can be sent. The rest of its message is left to the others in its frame.
 pub const SENDABLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 4 * PEER_FRAME_BYTES;
 /// Most bytes of changes in a compressed entry.
@@ -26,6 +34,7 @@ const HEADER_BYTES: usize = 1 + 4 + 8;
 const CHECKSUM_END: usize = 1 + 4;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
+const PUT_WITH_QUOTES: u8 = 3;
 
 /// A decoded entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +49,11 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct EntryBuilder {
     bytes: Vec<u8>,
+    /// Tells the keys whose values may repeat earlier ones.
+    repeats: Option<fn(&[u8]) -> bool>,
+    sources: Sources,
+    /// What quotes have saved.
+    saved_bytes: usize,
 }
 
 /// Room for one small document with its retry record, so that such an entry is allocated once.
@@ -49,21 +63,24 @@ impl Default for EntryBuilder {
     fn default() -> EntryBuilder {
         let mut bytes = Vec::with_capacity(SMALL_ENTRY_BYTES);
         bytes.resize(HEADER_BYTES, 0);
-        EntryBuilder { bytes }
+        EntryBuilder { bytes, repeats: None, sources: Sources::default(), saved_bytes: 0 }
     }
 }
 
 impl EntryBuilder {
+    /// A builder in which the values of some keys quote what they repeat of earlier values.
+    pub(crate) fn quoting(repeats: fn(&[u8]) -> bool) -> EntryBuilder {
+        EntryBuilder { repeats: Some(repeats), ..EntryBuilder::default() }
+    }
+
     /// Adds the changes of one command.
     pub fn push(&mut self, batch: &KvBatch) {
-        self.bytes.reserve(batch.size_bytes() + batch.ops.len() * 8);
+        // A spare capacity would stay in memory for as long as the entry's keys.
+        let plain = batch.ops.iter().filter(|op| !self.repeats.is_some_and(|repeats| repeats(op.key())));
+        self.bytes.reserve(plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum());
         for op in &batch.ops {
             match op {
-                KvOp::Put { key, value } => {
-                    self.bytes.push(PUT);
-                    self.push_slice(key);
-                    self.push_slice(value);
-                }
+                KvOp::Put { key, value } => self.put(key, value),
                 KvOp::Delete { key } => {
                     self.bytes.push(DELETE);
                     self.push_slice(key);
@@ -72,30 +89,56 @@ impl EntryBuilder {
         }
     }
 
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        let repeats = self.repeats.map(|repeats| repeats(key));
+        let first = repeats.filter(|repeats| *repeats).and_then(|_| self.sources.find(&self.bytes, value));
+        self.bytes.push(if first.is_some() { PUT_WITH_QUOTES } else { PUT });
+        self.push_slice(key);
+        let start = self.bytes.len();
+        if let Some(first) = first {
+            self.sources.write(&mut self.bytes, value, first);
+            self.saved_bytes += value.len() - (self.bytes.len() - start);
+            return;
+        }
+        self.push_slice(value);
+        if repeats == Some(false) {
+            self.sources.add(self.bytes.len() - value.len()..self.bytes.len());
+        }
+    }
+
     /// Whether no change was added.
     pub fn is_empty(&self) -> bool {
         self.bytes.len() == HEADER_BYTES
     }
 
-    /// Bytes of the entry so far.
+    /// Bytes of the entry so far, when it is decoded.
     pub fn len_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.saved_bytes
     }
 
     /// The finished entry.
-    pub fn finish(self, timestamp: Timestamp) -> Vec<u8> {
-        seal(self.bytes, VERSION, timestamp)
+    pub fn finish(mut self, timestamp: Timestamp) -> Vec<u8> {
+        if self.saved_bytes == 0 {
+            return seal(self.bytes, VERSION, timestamp);
+        }
+        let expanded = u32::try_from(self.len_bytes()).unwrap_or(u32::MAX);
+        self.bytes.extend_from_slice(&expanded.to_le_bytes());
+        self.bytes.shrink_to_fit();
+        seal(self.bytes, QUOTING, timestamp)
     }
 
     fn push_slice(&mut self, slice: &[u8]) {
-        let mut rest = slice.len();
-        while rest >= 0x80 {
-            self.bytes.push((rest & 0x7F) as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.bytes.push(rest as u8);
+        push_length(&mut self.bytes, slice.len());
         self.bytes.extend_from_slice(slice);
     }
+}
+
+fn push_length(bytes: &mut Vec<u8>, mut length: usize) {
+    while length >= 0x80 {
+        bytes.push((length & 0x7F) as u8 | 0x80);
+        length >>= 7;
+    }
+    bytes.push(length as u8);
 }
 
 /// Fills in the header of an entry.
@@ -110,6 +153,13 @@ fn seal(mut bytes: Vec<u8>, version: u8, timestamp: Timestamp) -> Vec<u8> {
 
 /// The same entry with compressed changes. `None` if that cannot be sent either, or if the entry is damaged.
 pub(crate) fn compress(data: &[u8]) -> Option<Vec<u8>> {
+    if data.first() == Some(&QUOTING) {
+        let (Entry { timestamp, batch }, mut plain) =
+            (decode(&Bytes::copy_from_slice(data)).ok()?, EntryBuilder::default());
+        plain.push(&batch);
+        drop(batch);
+        return compress(&plain.finish(timestamp));
+    }
     let timestamp = check_header(data).ok().filter(|_| data.first() == Some(&VERSION))?;
     let changes = data.get(HEADER_BYTES..).filter(|changes| changes.len() <= EXPANDED_BYTES_MAX)?;
     let mut bytes = vec![0; HEADER_BYTES];
@@ -126,7 +176,14 @@ fn compressed_changes(data: &[u8]) -> Option<(usize, &[u8])> {
 
 /// The bytes of an entry when it is decoded, unchecked.
 pub(crate) fn expanded_bytes(data: &[u8]) -> usize {
-    compressed_changes(data).map_or(data.len(), |(declared, _)| HEADER_BYTES + declared)
+    let compressed = compressed_changes(data).map(|(declared, _)| HEADER_BYTES + declared);
+    compressed.or_else(|| quoting_size(data)).unwrap_or(data.len())
+}
+
+/// The size that an entry with quotes declares, as far as it is possible. `None` for other entries.
+fn quoting_size(data: &[u8]) -> Option<usize> {
+    let declared = data.last_chunk::<4>().filter(|_| data.first() == Some(&QUOTING))?;
+    Some((u32::from_le_bytes(*declared) as usize).min(2 * data.len()))
 }
 
 fn expand(data: &[u8]) -> Option<Bytes> {
@@ -144,12 +201,16 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let expanded =
         (data.first() == Some(&COMPRESSED)).then(|| expand(data).ok_or_else(structure)).transpose()?;
     let (data, at) = expanded.as_ref().map_or((data, HEADER_BYTES), |changes| (changes, 0));
-    let mut reader = Reader { data, at };
+    let mut quoting = quoting_size(data).filter(|_| expanded.is_none());
+    let mut reader = Reader { data, at, end: data.len() - quoting.map_or(0, |_| 4) };
     let mut batch = KvBatch::default();
-    while reader.at < data.len() {
+    while reader.at < reader.end {
         let op = match reader.byte()? {
             PUT => KvOp::Put { key: reader.slice()?, value: reader.slice()? },
             DELETE => KvOp::Delete { key: reader.slice()? },
+            PUT_WITH_QUOTES if let Some(bytes_left) = &mut quoting => {
+                KvOp::Put { key: reader.slice()?, value: quotes::read(&mut reader, bytes_left)? }
+            }
             tag => return Err(Fault::corruption(format!("a Raft entry has a change of unknown kind {tag}"))),
         };
         batch.ops.push(op);
@@ -167,9 +228,9 @@ pub(crate) fn time_of(data: &[u8]) -> Option<Timestamp> {
 pub fn check_header(data: &[u8]) -> storage::Result<Timestamp> {
     let cut = || Fault::corruption(format!("a Raft entry is cut short at {} bytes", data.len()));
     let (version, rest) = data.split_first().ok_or_else(cut)?;
-    if !matches!(*version, VERSION | COMPRESSED) {
+    if !matches!(*version, VERSION | COMPRESSED | QUOTING) {
         return Err(Fault::corruption(format!(
-            "a Raft entry has version {version}; this build reads {VERSION} and {COMPRESSED}"
+            "a Raft entry has version {version}; this build reads {VERSION} to {QUOTING}"
         )));
     }
     let (checksum, checked) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -183,29 +244,38 @@ pub fn check_header(data: &[u8]) -> storage::Result<Timestamp> {
 struct Reader<'a> {
     data: &'a Bytes,
     at: usize,
+    /// Where the changes end.
+    end: usize,
 }
 
 impl Reader<'_> {
     fn byte(&mut self) -> storage::Result<u8> {
-        let byte = self.data.get(self.at).copied().ok_or_else(structure)?;
+        let byte = self.data.get(self.at).copied().filter(|_| self.at < self.end).ok_or_else(structure)?;
         self.at += 1;
         Ok(byte)
     }
 
-    fn slice(&mut self) -> storage::Result<Bytes> {
-        let mut len = 0usize;
+    fn length(&mut self) -> storage::Result<usize> {
+        let mut length = 0;
         for shift in (0..=28).step_by(7) {
             let byte = self.byte()?;
-            len |= usize::from(byte & 0x7F) << shift;
+            length |= usize::from(byte & 0x7F) << shift;
             if byte < 0x80 {
-                let end =
-                    self.at.checked_add(len).filter(|&end| end <= self.data.len()).ok_or_else(structure)?;
-                let slice = self.data.slice(self.at..end);
-                self.at = end;
-                return Ok(slice);
+                return Ok(length);
             }
         }
         Err(structure())
+    }
+
+    /// The place of the bytes that follow their length.
+    fn range(&mut self) -> storage::Result<Range<usize>> {
+        let length = self.length()?;
+        let end = self.at.checked_add(length).filter(|&end| end <= self.end).ok_or_else(structure)?;
+        Ok(std::mem::replace(&mut self.at, end)..end)
+    }
+
+    fn slice(&mut self) -> storage::Result<Bytes> {
+        Ok(self.data.slice(self.range()?))
     }
 }
 
@@ -227,7 +297,58 @@ mod tests {
         ]
     }
 
+    /// An entry in which the value of `e` has some of the documents before it, each after a gap.
+    fn with_events(documents: &[(Vec<u8>, Option<usize>)]) -> (KvBatch, EntryBuilder) {
+        let (mut batch, mut events) = (KvBatch::default(), Vec::new());
+        for (document, gap) in documents {
+            batch.put("d", [b"its header...", &document[..]].concat());
+            events.extend(gap.iter().flat_map(|gap| [&vec![7; *gap][..], document].concat()));
+        }
+        batch.put("e", events.clone());
+        batch.put("e", events);
+        let mut builder = EntryBuilder::quoting(|key| key == b"e");
+        builder.push(&batch);
+        (batch, builder)
+    }
+
+    fn documents() -> impl Strategy<Value = Vec<(Vec<u8>, Option<usize>)>> {
+        let document = prop_oneof![prop::collection::vec(any::<u8>(), 0..400), Just(vec![7; 300])];
+        prop::collection::vec((document, prop::option::weighted(0.8, 0..300_usize)), 1..12)
+    }
+
+    #[test]
+    fn the_events_of_inserts_do_not_repeat_their_documents() {
+        let documents: Vec<_> =
+            (0..100).map(|n| (vec![100 + n; 1_000], (n % 10 != 0).then_some(40))).collect();
+        let (batch, builder) = with_events(&documents);
+        assert!(builder.len_bytes() >= batch.size_bytes());
+        // The second value of `e` has nothing left to quote.
+        assert!(builder.finish(Timestamp::default()).len() < batch.size_bytes() - 88_000);
+    }
+
     proptest! {
+        #[test]
+        fn an_entry_with_quotes_reads_back_as_written(documents in documents()) {
+            let (batch, builder) = with_events(&documents);
+            let (bytes, data) = (builder.len_bytes(), builder.finish(Timestamp::default()));
+            prop_assert_eq!(expanded_bytes(&data), bytes);
+            prop_assert_eq!(&decode(&compress(&data).expect("is small").into()).expect("just written").batch, &batch);
+            prop_assert_eq!(decode(&data.into()).expect("just written").batch, batch);
+        }
+
+        #[test]
+        fn no_entry_with_a_valid_checksum_grows_beyond_three_times_its_size(
+            documents in documents(), changes: Vec<(prop::sample::Index, u8)>,
+        ) {
+            let mut data = with_events(&documents).1.finish(Timestamp::default());
+            for (at, byte) in changes.into_iter().take(3) {
+                *at.get_mut(&mut data) = byte;
+            }
+            let data = seal(data, QUOTING, Timestamp::default());
+            let bytes_max = 3 * data.len();
+            prop_assert!(decode(&data.into()).map_or(0, |entry| entry.batch.size_bytes()) <= bytes_max);
+        }
+
         #[test]
         fn an_entry_reads_back_as_written(ops in prop::collection::vec(op(), 0..20), stamp: u64) {
             let batch = KvBatch { ops };

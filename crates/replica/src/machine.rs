@@ -96,6 +96,11 @@ pub trait StateMachine: Sized + Send + 'static {
         true
     }
 
+    /// Whether the value of this key may contain those of other keys of its entry, in their order. The entry has them only once.
+    fn repeats_values(_key: &[u8]) -> bool {
+        false
+    }
+
     /// Whether this is the key of a retry record. Used only by injected bugs that lose these records.
     fn is_retry_record(_key: &[u8]) -> bool {
         false

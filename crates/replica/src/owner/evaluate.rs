@@ -37,14 +37,8 @@ struct Draft<R> {
 }
 
 impl<R> Draft<R> {
-    fn new(time: Timestamp) -> Draft<R> {
-        Draft {
-            time,
-            entry: EntryBuilder::default(),
-            commands: 0,
-            answers: Vec::new(),
-            awaiting_proof: Vec::new(),
-        }
+    fn new(time: Timestamp, entry: EntryBuilder) -> Draft<R> {
+        Draft { time, entry, commands: 0, answers: Vec::new(), awaiting_proof: Vec::new() }
     }
 }
 
@@ -118,10 +112,16 @@ impl<M: StateMachine> Owner<M> {
 
     fn begin_draft(&self) -> Draft<M::Reply> {
         let (activity, clock) = (&self.context.activity, &self.context.options.clock);
-        Draft::new(match self.context.has_bug(Bug::ClosedOverProposed) {
+        let time = match self.context.has_bug(Bug::ClosedOverProposed) {
             true => clock.tick(),
             false => activity.begin_entry(&self.slot, self.group.last_index().next(), clock),
-        })
+        };
+        let quotes =
+            self.context.cluster_version.load(std::sync::atomic::Ordering::Relaxed) >= base::versions::QUOTES;
+        Draft::new(
+            time,
+            if quotes { EntryBuilder::quoting(M::repeats_values) } else { EntryBuilder::default() },
+        )
     }
 
     fn ends_entry(&self) -> bool {
@@ -199,6 +199,7 @@ impl<M: StateMachine> Owner<M> {
             return Ok(());
         }
         self.wake();
+        let expanded_bytes = entry.len_bytes();
         let data = entry.finish(timestamp);
         let bytes = data.len();
         let data = if bytes <= SENDABLE_BYTES_MAX { Some(data) } else { self.context.compress(&data) };
@@ -214,7 +215,7 @@ impl<M: StateMachine> Owner<M> {
         };
         self.trace(|| Event::Proposed { index, commands, bytes, timestamp });
         if let Some(leader) = self.role.leader_mut() {
-            leader.note_proposed(index, bytes);
+            leader.note_proposed(index, expanded_bytes);
         }
         let metrics = &self.context.metrics;
         count(&metrics.entries_proposed, 1);

@@ -6,7 +6,7 @@
 
 use base::Timestamp;
 use bytes::Bytes;
-use query::encoding::{STATE_KEY, TAG_RETRY, check_value};
+use query::encoding::{STATE_KEY, TAG_EVENT, TAG_RETRY, check_value};
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::state::ShardState;
 use replica::bugs::Bug;
@@ -96,6 +96,10 @@ impl StateMachine for ShardMachine {
     /// Each founder of a shard encodes the first state itself, and founders may run different releases.
     fn is_compared(key: &[u8]) -> bool {
         key != STATE_KEY
+    }
+
+    fn repeats_values(key: &[u8]) -> bool {
+        key.first() == Some(&TAG_EVENT)
     }
 
     fn is_retry_record(key: &[u8]) -> bool {
