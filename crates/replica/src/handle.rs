@@ -4,6 +4,7 @@
 //! entries, a read costs a few atomic loads and a view of the store. Clones of a handle are cheap. After the end of the
 //! replica they return errors.
 
+mod compact;
 mod read_at;
 
 use std::collections::BTreeMap;

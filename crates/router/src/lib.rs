@@ -47,6 +47,7 @@ pub use context::plan_statistics::PlanStatistics;
 pub use context::{OperationContext, offload, read_time, transaction};
 pub use controller::ExpiryMetrics;
 pub use controller::administer::NodeProgress;
+pub use controller::compact::Compacted;
 pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
 pub use controller::sharding::{self, ShardRequest, ShardSelector};

@@ -12,7 +12,8 @@ use crate::command::{
     RenameCommand, ViewChange,
 };
 use crate::context::read_time::ReadAt;
-use crate::{ClientRequest, Router, SearchIndexChange};
+use crate::peer::CompactCommand;
+use crate::{ClientRequest, Compacted, Router, SearchIndexChange};
 
 /// The part of [`Backend`](super::Backend) for definitions.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -47,6 +48,12 @@ pub trait DefinitionBackend: Send + Sync + 'static {
         namespace: &'a Namespace,
         change: &'a OptionsChange<'a>,
     ) -> BoxFuture<'a, Result<()>>;
+    fn compact<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+        command: CompactCommand,
+    ) -> BoxFuture<'a, Result<Compacted>>;
     fn convert_to_capped<'a>(
         &'a self,
         cx: &'a OperationContext,
@@ -168,6 +175,15 @@ impl DefinitionBackend for Router {
         change: &'a OptionsChange<'a>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.controller.change_options(cx, namespace, change))
+    }
+
+    fn compact<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+        command: CompactCommand,
+    ) -> BoxFuture<'a, Result<Compacted>> {
+        Box::pin(async move { self.controller.compact(cx, &namespace, command).await })
     }
 
     fn convert_to_capped<'a>(

@@ -17,6 +17,7 @@ mod balancer_settings;
 mod balancing;
 mod change_index;
 mod change_logs;
+pub(crate) mod compact;
 mod copies;
 pub(crate) mod copy_shard;
 mod definition;

@@ -67,6 +67,14 @@ impl Router {
                 PeerRequest::ReadLogs(reads) => {
                     self.shards.serve_log_reads(reads, &interrupt).await.map(PeerReply::LogPages)
                 }
+                PeerRequest::Compact(request) => {
+                    let failed = |error| PeerFailure::Refused { error, primary: None };
+                    self.controller
+                        .compact_here(request, &interrupt)
+                        .await
+                        .map(PeerReply::Freed)
+                        .map_err(failed)
+                }
                 PeerRequest::Loads => Ok(PeerReply::Status(self.controller.loads_here().await)),
                 PeerRequest::ClientOperations(request) => {
                     Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))

@@ -6,6 +6,7 @@
 
 mod changes;
 mod clients;
+mod compaction;
 mod copies;
 mod health;
 
@@ -20,6 +21,7 @@ use query::transaction::{Decision, TransactionStep};
 
 pub use self::changes::{LogPages, ReportReply, ReportRequest, ShardRead, ShardReads};
 pub use self::clients::{ClientRequest, SessionSelection};
+pub use self::compaction::{CompactCommand, CompactRequest};
 pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use self::health::{NodeReport, PrimaryReport};
 use crate::PlanStatistics;
@@ -114,6 +116,9 @@ pub enum PeerRequest {
     /// Reads change logs of the node's replicas. Since the cluster's version 6.
     #[n(14)]
     ReadLogs(#[n(0)] ShardReads),
+    /// Compacts the node's replicas of a collection. Since the cluster's version 8.
+    #[n(20)]
+    Compact(#[n(0)] CompactRequest),
 }
 
 /// An operation with its context.
@@ -309,6 +314,9 @@ pub enum PeerReply {
     /// To `ReadLogs`.
     #[n(9)]
     LogPages(#[n(0)] LogPages),
+    /// To `Compact`: bytes.
+    #[n(20)]
+    Freed(#[n(0)] u64),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -435,6 +435,11 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     };
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
+    let command = router::peer::CompactCommand { is_dry_run: true, unused_bytes_min: u64::MAX };
+    requests.push(PeerRequest::Compact(router::peer::CompactRequest {
+        collection: base::CollectionId(7),
+        command,
+    }));
     let history = ClientRequest::ListHistory { age_ms: 1, step_ms: 2_000, points: 300 };
     let log =
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
@@ -637,6 +642,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Index(LogIndex(COUNTER_MAX))),
         Ok(PeerReply::Status(everything())),
         Ok(PeerReply::Opened(true)),
+        Ok(PeerReply::Freed(u64::MAX)),
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),

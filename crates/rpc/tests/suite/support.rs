@@ -134,6 +134,7 @@ impl Service for Recorder {
                 | PeerRequest::Report(_)
                 | PeerRequest::ReadLogs(_)
                 | PeerRequest::Copies(_)
+                | PeerRequest::Compact(_)
                 | PeerRequest::OpenReadTime(_)
                 | PeerRequest::CloseShard { .. } => {
                     panic!("a request that this service cannot do")

@@ -70,6 +70,18 @@ impl DefinitionBackend for Recorder {
         })
     }
 
+    fn compact<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: Namespace,
+        command: router::peer::CompactCommand,
+    ) -> BoxFuture<'a, Result<router::Compacted>> {
+        Box::pin(async move {
+            self.record(cx, format!("compact {namespace} {command:?}"))?;
+            Ok(router::Compacted { bytes: 4_096, skipped: Vec::new() })
+        })
+    }
+
     fn convert_to_capped<'a>(
         &'a self,
         cx: &'a OperationContext,
