@@ -73,6 +73,8 @@ struct Shared {
     keyspaces: RwLock<BTreeMap<KeyspaceName, Arc<Keyspace>>>,
     /// Locked during a flush, before the manifest.
     flushing: Mutex<()>,
+    /// Locked while a thread looks for a large compaction, and during one.
+    large_merge: Mutex<()>,
     /// Locked during a commit. The runs of keyspaces change only then.
     manifest: Mutex<Manifest>,
     /// Dropped keyspaces that the manifest may still have.
@@ -117,6 +119,7 @@ impl LsmStore {
             files,
             keyspaces,
             flushing: Mutex::new(()),
+            large_merge: Mutex::new(()),
             manifest: Mutex::new(manifest),
             dropped: Mutex::default(),
             leftovers: Mutex::new(leftovers.map(|(_, (_, path))| path).collect()),
@@ -279,10 +282,11 @@ impl Store for LsmStore {
     }
 
     fn compact(&self, name: KeyspaceName, done: CompactionDone) {
-        match self.shared.check_poison().and_then(|()| self.shared.get(name)) {
+        match self.shared.get(name) {
             Ok(keyspace) => keyspace.upkeep.lock().waiting.push(done),
             Err(fault) => done(Err(fault)),
         }
+        self.shared.refuse_waiting();
         self.shared.changed.raise();
     }
 
@@ -327,6 +331,14 @@ impl Shared {
             self.flush_wanted.raise();
         }
         self.changed.raise();
+    }
+
+    /// After a fault, no thread compacts any more.
+    fn refuse_waiting(&self) {
+        let Err(fault) = self.check_poison() else { return };
+        let waiting =
+            self.all().into_iter().flat_map(|keyspace| std::mem::take(&mut keyspace.upkeep.lock().waiting));
+        waiting.for_each(|done| done(Err(fault.clone())));
     }
 
     fn is_stopping(&self) -> bool {

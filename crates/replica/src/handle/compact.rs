@@ -34,7 +34,10 @@ impl<M: StateMachine> ReplicaHandle<M> {
             Err(fault) => return self.nothing_or_error(fault),
         };
         match told.await {
-            Ok(Ok(())) => Ok(before.saturating_sub(self.size_bytes()?)),
+            Ok(Ok(())) => match self.context.options.store.size_bytes(name) {
+                Ok(after) => Ok(before.saturating_sub(after)),
+                Err(fault) => self.nothing_or_error(fault),
+            },
             Ok(Err(fault)) if fault.kind == FaultKind::Io => {
                 Err(Error::new(Code::OUT_OF_DISK_SPACE, fault.to_string()))
             }

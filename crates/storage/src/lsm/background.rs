@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::compaction::Room;
 use super::job::{self, Job};
 use super::{Shared, compaction};
 use crate::{Fault, Result};
 
 /// With two, small runs are merged while a large compaction takes its time.
 const COMPACTION_THREADS: usize = 2;
+/// Only one thread at a time merges more than so many full tables.
+const SMALL_MERGE_TABLES_MAX: u64 = 16;
 
 /// Wakes threads.
 #[derive(Default)]
@@ -87,6 +90,7 @@ fn spawn(
                 next = shared.poison_on_fault(caught(|| work(&shared))).unwrap_or(Next::Sleep);
             }
         }
+        shared.refuse_waiting();
     };
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
     thread.map_err(|error| Fault::io(format!("starting a thread of the store failed: {error}")))
@@ -125,10 +129,17 @@ fn compact(shared: &Shared) -> Result<Next> {
     // Flushes and the Raft log must still find space.
     let free = crate::directory::free_bytes(&shared.files.folder)?;
     let room = free.saturating_sub(2 * shared.options.memtable_bytes_max) / COMPACTION_THREADS as u64;
+    let (turn, small_bytes) =
+        (shared.large_merge.try_lock(), SMALL_MERGE_TABLES_MAX * shared.options.table_bytes);
+    let merged_bytes = if turn.is_some() { u64::MAX } else { small_bytes };
     let (mut jobs, mut bytes, mut is_pending) = (Vec::new(), 0, false);
     for keyspace in keyspaces {
         if bytes < shared.options.table_bytes
-            && let Some(job) = compaction::next(&keyspace, &shared.options, room.saturating_sub(bytes))?
+            && let Some(job) = compaction::next(
+                &keyspace,
+                &shared.options,
+                Room { disk_bytes: room.saturating_sub(bytes), merged_bytes },
+            )?
         {
             bytes += job.bytes();
             jobs.push(job);
@@ -138,11 +149,13 @@ fn compact(shared: &Shared) -> Result<Next> {
     if jobs.is_empty() {
         return Ok(if is_pending { Next::Look } else { Next::Sleep });
     }
+    let turn = turn.filter(|_| bytes > small_bytes);
     let count = jobs.len() as u64;
     shared.compactions_active.fetch_add(1, Ordering::AcqRel);
     let result = job::execute(shared, jobs);
     shared.compactions_active.fetch_sub(1, Ordering::AcqRel);
     shared.compactions.fetch_add(count, Ordering::Relaxed);
+    drop(turn);
     shared.changed.raise();
     result.map(|()| Next::Work)
 }

@@ -1,6 +1,6 @@
 //! Chooses the next compaction of a keyspace: the one that a caller waits for, one of the `policy`, or one that returns space.
 //!
-//! Invariant: a compaction begins only if its result is expected to fit on the disk.
+//! Invariant: a compaction begins only if its result is expected to fit on the disk, and is given up if it does not.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,25 +9,36 @@ use super::job::Job;
 use super::keyspace::Keyspace;
 use super::policy::{Policy, RunSize};
 use super::table::Run;
-use super::{runs, survey};
-use crate::{Fault, FaultKind, Result, StoreOptions};
+use super::{LAYERS_MAX, runs, survey};
+use crate::{FaultKind, Result, StoreOptions};
 
 /// Without load, a keyspace is surveyed this many times less often.
 const CALM_SURVEY_FACTOR: u32 = 6;
 /// A tiny part with fewer runs is not worth a job.
 const TRIVIAL_RUNS_MAX: usize = 4;
 
-/// The next compaction of a keyspace that writes at most `room` bytes.
-pub(super) fn next(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: u64) -> Result<Option<Job>> {
+/// The limits of a compaction.
+#[derive(Clone, Copy)]
+pub(super) struct Room {
+    /// What it may write.
+    pub(super) disk_bytes: u64,
+    /// What it may read. Another thread may be busy with a large one, and this one must then stay free for the results of flushes.
+    pub(super) merged_bytes: u64,
+}
+
+/// The next compaction of a keyspace.
+pub(super) fn next(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Result<Option<Job>> {
     let is_under_load = keyspace.upkeep.lock().loaded.is_some_and(|at| at.elapsed() < options.calm_after);
     let policy = Policy { is_under_load, table_bytes: options.table_bytes };
-    let chosen = if !keyspace.upkeep.lock().waiting.is_empty() {
-        requested(keyspace, options, room)
-    } else if keyspace.damage().is_some() {
-        Ok(None)
-    } else {
-        by_policy(keyspace, options, policy, room)
-            .map_or_else(|| by_survey(keyspace, options, policy, room), |job| Ok(Some(job)))
+    let is_requested = !keyspace.upkeep.lock().waiting.is_empty();
+    // A request waits until no run is busy, but writers must not stall for that.
+    let follows_policy =
+        keyspace.damage().is_none() && (!is_requested || keyspace.layers_len() > LAYERS_MAX / 2);
+    let chosen = match follows_policy.then(|| by_policy(keyspace, options, policy, room)).flatten() {
+        Some(job) => Ok(Some(job)),
+        None if is_requested => requested(keyspace, options, room),
+        None if follows_policy => by_survey(keyspace, options, policy, room),
+        None => Ok(None),
     };
     match chosen.map_err(|fault| keyspace.note(fault)) {
         Err(fault) if fault.kind == FaultKind::Corruption => Ok(None),
@@ -43,13 +54,14 @@ pub(super) fn is_pending(keyspace: &Keyspace, options: &StoreOptions) -> bool {
 }
 
 /// The merge of all runs for the callers of `Store::compact`, once no other job has one of them.
-fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: u64) -> Result<Option<Job>> {
+fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Result<Option<Job>> {
     let mut upkeep = keyspace.upkeep.lock();
     let runs = keyspace.version().runs.clone();
     if runs.is_empty() {
         upkeep.waiting.drain(..).for_each(|done| done(Ok(())));
     }
-    if upkeep.waiting.is_empty() || runs.iter().any(Run::is_busy) {
+    let is_too_large = runs.iter().map(Run::bytes).sum::<u64>() > room.merged_bytes;
+    if upkeep.waiting.is_empty() || is_too_large || runs.iter().any(Run::is_busy) {
         return Ok(None);
     }
     let mut job = Job::compaction(keyspace, &upkeep, options, runs, true);
@@ -59,16 +71,15 @@ fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: u64) -> Res
     let needed = hidden
         .map(|hidden| needed_bytes(&job, hidden))
         .inspect_err(|fault| job.answer(Err(fault.clone())))?;
-    if needed > room {
-        let message =
-            format!("the disk has too little free space to rewrite {} MiB", needed.div_ceil(1 << 20));
-        job.answer(Err(Fault::io(message)));
+    if needed > room.disk_bytes {
+        job.refuse_for_space();
         return Ok(None);
     }
+    job.written_bytes_max = room.disk_bytes;
     Ok(Some(job))
 }
 
-fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, room: u64) -> Option<Job> {
+fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, room: Room) -> Option<Job> {
     let upkeep = keyspace.upkeep.lock();
     let version = keyspace.version();
     let divides = options.divides(version.table_bytes());
@@ -89,8 +100,10 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
         // If all runs do not fit, the newer ones may.
         let mut choices =
             [sizes.len() == part.len(), false].into_iter().filter_map(|all| policy.choose(&sizes, all));
-        let chosen =
-            choices.find(|chosen| sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>() <= room)?;
+        let chosen = choices.find(|chosen| {
+            sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>()
+                <= room.disk_bytes.min(room.merged_bytes)
+        })?;
         let is_oldest = chosen.end == part.len();
         Some(Job::compaction(keyspace, &upkeep, options, part[chosen].to_vec(), is_oldest))
     })
@@ -101,7 +114,7 @@ fn by_survey(
     keyspace: &Arc<Keyspace>,
     options: &StoreOptions,
     policy: Policy,
-    room: u64,
+    room: Room,
 ) -> Result<Option<Job>> {
     let interval = options.calm_after * if policy.is_under_load { 1 } else { CALM_SURVEY_FACTOR };
     let mut upkeep = keyspace.upkeep.lock();
@@ -118,11 +131,16 @@ fn by_survey(
         parts.into_iter().map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).collect();
     (upkeep.surveyed, upkeep.is_settled) = (Some(Instant::now()), !policy.is_under_load);
     drop(upkeep);
-    for job in jobs {
+    for mut job in jobs {
         let hidden = survey::hidden_bytes(job.runs())?;
-        if policy.reclaims(hidden, job.rewritten_bytes(), job.bytes()) && needed_bytes(&job, hidden) <= room {
+        if !policy.reclaims(hidden, job.rewritten_bytes(), job.bytes()) {
+            continue;
+        }
+        keyspace.upkeep.lock().is_settled = false;
+        if needed_bytes(&job, hidden) <= room.disk_bytes && job.bytes() <= room.merged_bytes {
             // The other parts are next.
             keyspace.upkeep.lock().surveyed = None;
+            job.written_bytes_max = room.disk_bytes;
             return Ok(Some(job));
         }
     }

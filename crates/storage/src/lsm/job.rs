@@ -22,7 +22,7 @@ use super::table::{Run, Table};
 use super::writer::{FileWriter, TableWriter};
 use super::{Shared, runs};
 use crate::files::{remove_if_present, sync_folder};
-use crate::{CompactionDone, Direction, FaultKind, KeyRange, Result, StoreOptions};
+use crate::{CompactionDone, Direction, Fault, FaultKind, KeyRange, Result, StoreOptions};
 
 /// Neighbours that need no merge are still joined if they are smaller than this share of their keyspace, and far from full. Each
 /// commit of the manifest lists all tables of a keyspace.
@@ -40,6 +40,8 @@ pub(super) struct Job {
     divides: bool,
     /// The size from which a table can stay as it is.
     kept_bytes_min: u64,
+    /// A compaction that writes more is given up.
+    pub(super) written_bytes_max: u64,
     /// Who waits for it.
     pub(super) waiting: Vec<CompactionDone>,
 }
@@ -51,6 +53,8 @@ struct Output<'a> {
     common: Option<FileWriter>,
     /// The file of a large result. Small tables do not end it.
     own: Option<FileWriter>,
+    /// The bytes of the current job's new tables.
+    written_bytes: u64,
 }
 
 impl Job {
@@ -91,6 +95,7 @@ impl Job {
             is_oldest,
             divides: options.divides(bytes),
             kept_bytes_min: (bytes / KEPT_SHARE).clamp(options.small_table_bytes(), options.table_bytes / 4),
+            written_bytes_max: u64::MAX,
             waiting: Vec::new(),
         }
     }
@@ -102,6 +107,15 @@ impl Job {
     /// Tells those who wait how the job has ended.
     pub(super) fn answer(&mut self, result: Result<()>) {
         self.waiting.drain(..).for_each(|done| done(result.clone()));
+    }
+
+    /// Ends a job whose result does not fit on the disk. No survey begins it again at once.
+    pub(super) fn refuse_for_space(&mut self) {
+        self.keyspace.upkeep.lock().surveyed = Some(Instant::now());
+        let mebibytes = self.rewritten_bytes().div_ceil(1 << 20);
+        self.answer(Err(Fault::io(format!(
+            "the disk has too little free space to rewrite what stays of {mebibytes} MiB"
+        ))));
     }
 
     /// The bytes of the tables that cannot stay as they are.
@@ -153,7 +167,7 @@ pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
             job.keyspace.upkeep.lock().loaded = Some(Instant::now());
         }
     }
-    let mut output = Output { shared, common: None, own: None };
+    let mut output = Output { shared, common: None, own: None, written_bytes: 0 };
     let mut done = Vec::new();
     for mut job in jobs {
         let result = match output.write(&job) {
@@ -166,6 +180,9 @@ pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
             }
             result => result,
         };
+        if output.written_bytes > job.written_bytes_max {
+            job.refuse_for_space();
+        }
         done.extend(result?.map(|run| (job, run)));
     }
     output.common.map(FileWriter::finish).transpose()?;
@@ -174,8 +191,12 @@ pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
     }
     commit(shared, &done)?;
     let waiting: Vec<_> = done.iter_mut().flat_map(|(job, _)| std::mem::take(&mut job.waiting)).collect();
-    // This removes the files that were replaced.
-    drop(done);
+    for (job, _) in done {
+        let keyspace = job.keyspace.clone();
+        // This removes the files that were replaced, and lets a survey have the tables that were kept.
+        drop(job);
+        keyspace.upkeep.lock().is_settled = false;
+    }
     waiting.into_iter().for_each(|done| done(Ok(())));
     shared.release_memtable_bytes(memtable_bytes);
     Ok(())
@@ -213,8 +234,8 @@ fn commit(shared: &Shared, done: &[(Job, Run)]) -> Result<()> {
             version.memtables.truncate(if job.sealed.is_some() { 1 } else { usize::MAX });
         });
         job.keyspace.durable.store(applied.get(), Ordering::Release);
-        // This also waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
-        job.keyspace.upkeep.lock().is_settled = false;
+        // Waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
+        drop(job.keyspace.upkeep.lock());
         job.runs.iter().for_each(release);
     }
     dropped.iter().for_each(|keyspace| keyspace.version().runs.iter().for_each(release));
@@ -241,7 +262,7 @@ impl Output<'_> {
     /// The result of a job. `None` if a compaction was given up.
     fn write(&mut self, job: &Job) -> Result<Option<Run>> {
         // A job that has met damage may have left one.
-        self.own = None;
+        (self.own, self.written_bytes) = (None, 0);
         if job.sealed.is_none() && job.runs.is_empty() {
             return Ok(None);
         }
@@ -287,7 +308,9 @@ impl Output<'_> {
                     other => break other,
                 }
             };
-            tables.push(table.finish()?);
+            let table = table.finish()?;
+            self.written_bytes += table.facts.bytes();
+            tables.push(table);
             let full = place.take_if(|file| file.bytes() >= bytes_max);
             full.map(FileWriter::finish).transpose()?;
         }
@@ -295,6 +318,7 @@ impl Output<'_> {
     }
 
     fn is_given_up(&self, job: &Job) -> bool {
-        job.sealed.is_none() && (self.shared.is_stopping() || job.keyspace.is_dropped.load(Ordering::Acquire))
+        let is_useless = self.shared.is_stopping() || job.keyspace.is_dropped.load(Ordering::Acquire);
+        job.sealed.is_none() && (is_useless || self.written_bytes > job.written_bytes_max)
     }
 }

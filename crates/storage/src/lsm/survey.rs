@@ -1,7 +1,7 @@
 //! Estimates how many bytes of some runs are hidden by newer ones: old versions, and what was deleted.
 //!
 //! Counts of entries cannot tell that. A load only adds keys, and one small tombstone can hide megabytes. So blocks are drawn by
-//! their bytes, and their last keys, which the tables' indexes have, are looked up in the newer runs.
+//! their bytes, and a key of each is looked up in the newer runs.
 
 use super::filter::KeyHash;
 use super::table::{Run, Table};
@@ -30,7 +30,7 @@ pub(super) fn hidden_bytes(runs: &[Run]) -> Result<u64> {
     Ok(hidden)
 }
 
-/// Whether a newer run has the last key of the block at an offset of the table.
+/// Whether a newer run has a key of the block at an offset of the table.
 fn is_hidden(table: &Table, offset: u64, newer: &[Run]) -> Result<bool> {
     let index = table.block(table.facts.index, false)?;
     let (mut low, mut high) = (0, index.len());
@@ -41,7 +41,10 @@ fn is_hidden(table: &Table, offset: u64, newer: &[Run]) -> Result<bool> {
             false => high = middle,
         }
     }
-    let Some((key, _)) = index.entry(low) else { return Ok(false) };
+    let block = table.block(table.extent(&index, low)?, false)?;
+    // Not by a fixed rule: documents of equal size, of which every fourth was deleted, would fool it.
+    let drawn = xxhash_rust::xxh3::xxh3_64_with_seed(&offset.to_le_bytes(), table.facts.file.0) as usize;
+    let Some((key, _)) = block.entry(drawn % block.len().max(1)) else { return Ok(false) };
     let hash = KeyHash::of(&key);
     newer.iter().find_map(|run| run.get(&key, hash).transpose()).transpose().map(|found| found.is_some())
 }

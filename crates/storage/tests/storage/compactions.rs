@@ -78,6 +78,19 @@ fn a_request_frees_what_is_too_little_for_the_store_itself_and_views_keep_theirs
 }
 
 #[test]
+fn the_estimate_is_not_fooled_by_deletes_at_the_pace_of_the_blocks() {
+    for deleted in 0..4 {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store = open(directory.path(), Duration::from_secs(3_600));
+        // Four fill a block. Every eighth is too little for the store to free by itself.
+        write(&store, (0..4_000).map(|n| (format!("d{n:04}"), Some(60))));
+        write(&store, (0..500).map(|n| (format!("d{:04}", 8 * n + deleted), None)));
+        let share = store.unused_bytes(keyspace(0)).expect("readable") * 100 / table_bytes(directory.path());
+        assert!((1..20).contains(&share), "{share}%");
+    }
+}
+
+#[test]
 fn the_middle_of_a_log_is_not_rewritten_while_its_ends_and_other_kinds_change() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let store = open(directory.path(), Duration::from_millis(1));

@@ -8,7 +8,7 @@ use storage::fault::FaultKind;
 use storage::{EngineRaftLog, LogBatch, LogOptions, RaftLog, ReplicaWrites};
 
 use crate::faulty_files::FaultyFiles;
-use crate::support::{append, chooser, entry, small_log, state, writes};
+use crate::support::{append, chooser, entry, purge, small_log, state, writes};
 
 fn open(path: &Path, files: &Arc<FaultyFiles>, options: &LogOptions) -> EngineRaftLog<FaultyFiles> {
     EngineRaftLog::open_with_file_system(path, options, files.clone()).expect("a new or intact log")
@@ -78,7 +78,7 @@ fn a_power_failure_after_files_were_recycled_loses_nothing_synced() {
             log.write(batch(round * 50 + 1, 50)).expect("synced");
             if round % 4 == 3 {
                 compact(&log, round * 50);
-                log.usage().expect("old files are removed");
+                purge(&log);
             }
         }
         let (used, _) = log.usage().expect("a number");

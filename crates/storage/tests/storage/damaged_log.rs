@@ -7,7 +7,7 @@ use storage::{EngineRaftLog, FaultKind, RaftLog, ReplicaWrites};
 
 use crate::crash_log::{batch, check, compact};
 use crate::support::{
-    chooser, contents_of, copy_directory, damage, entry, flip_bit, small_log, state, writes,
+    chooser, contents_of, copy_directory, damage, entry, flip_bit, purge, small_log, state, writes,
 };
 
 /// A replica that is written once, so that its only state is rewritten.
@@ -27,7 +27,7 @@ pub(crate) fn aged_log(path: &Path, is_recorded: bool) -> EngineRaftLog {
         log.write(batch(round * 25 + 1, 25)).expect("synced");
         if round % 4 == 3 {
             compact(&log, round * 25);
-            log.usage().expect("old files are removed");
+            purge(&log);
         }
     }
     log

@@ -268,7 +268,7 @@ fn the_log_repeats_such_a_read() {
     let read = |from| log.entries(ReplicaId(IDLE), LogIndex(from), LogIndex(3), usize::MAX);
     let purge = || {
         compact(&log, 1_999);
-        log.usage().expect("purged");
+        crate::support::purge(&log);
     };
     let pause = Mutex::new(None);
     let read_twice = || {

@@ -87,6 +87,11 @@ pub(crate) fn small_log() -> LogOptions {
     LogOptions { purge_threshold_bytes: 256 << 10, file_bytes: 64 << 10, ..LogOptions::default() }
 }
 
+/// Removes old files. The first call may take the writes before it for a burst.
+pub(crate) fn purge(log: &dyn RaftLog) {
+    log.usage().and_then(|_| log.usage()).expect("old files are removed");
+}
+
 /// A store that can be closed and opened again.
 pub(crate) enum AnyStore {
     Memory(MemoryDisk, Box<dyn Store>),
