@@ -69,7 +69,8 @@ def test_drivers_follow_each_failover(three, tmp_path):
         killed, elections = set(), []
         while len(killed) < 3:
             await_rounds()
-            hello = db.client.admin.command("hello")
+            while not (hello := db.client.admin.command("hello"))["isWritablePrimary"]:
+                await_rounds()
             elections.append(hello["electionId"])
             primary = next(number for number in three.numbers() if three.address(number) == hello["me"])
             # Two nodes may take turns for long.
