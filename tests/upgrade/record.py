@@ -97,6 +97,8 @@ def main():
         with node(options.program, directory, signal.SIGKILL) as db:
             db.orders.insert_many(orders(range(20, 30)))
             db.orders.delete_one({"_id": 0})
+            # Long enough for its event to quote it.
+            db.orders.insert_one({**orders([40])[0], "note": "a long note " * 30})
             reads = [{"command": each, "documents": db.command(dict(each))["cursor"]["firstBatch"]} for each in commands]
         assert all(read["documents"] for read in reads), reads
         options.output.write_bytes(gzip.compress(bson.encode({"files": list(files(directory / "data")), "reads": reads})))
