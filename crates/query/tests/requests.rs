@@ -338,8 +338,18 @@ fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
     shard.write(request((0..100).map(|id| insert_op(&doc! { "_id": id })).collect()));
     let update = doc! { "$set": { "text": "x".repeat(1 << 20) } };
     let op = shard.update_op(&doc! {}, &update, true, None, ReturnDocument::None).expect("valid");
+    let cx = context_apart();
+    let command = ShardCommand::Write(request(vec![op]));
+    let (batch, reply) =
+        query::evaluate::evaluate_apart(&cx, &shard.view(), shard.state(), &command).expect("no fault");
+    assert!(batch.ops.len() < 20, "{} keys were changed", batch.ops.len());
+    let Ok(ShardReply::Write(mut results)) = reply else { panic!("a write has results") };
+    assert_eq!(results.remove(0).outcome.map_err(|error| error.code), Err(Code(257)));
+}
+
+fn context_apart() -> query::evaluate::WriteContext {
     let time = base::Timestamp::from_millis(1_800_000_000_000);
-    let cx = query::evaluate::WriteContext {
+    query::evaluate::WriteContext {
         shard: base::ShardId(2),
         now: bson::DateTime::from_millis(time.millis()),
         commit_timestamp: time,
@@ -349,11 +359,17 @@ fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
         moves_documents: true,
         allows_rich_entries: true,
         cluster_version: base::versions::SUPPORTED.max,
-    };
-    let command = ShardCommand::Write(request(vec![op]));
-    let (batch, reply) =
-        query::evaluate::evaluate_apart(&cx, &shard.view(), shard.state(), &command).expect("no fault");
-    assert!(batch.ops.len() < 20, "{} keys were changed", batch.ops.len());
-    let Ok(ShardReply::Write(mut results)) = reply else { panic!("a write has results") };
-    assert_eq!(results.remove(0).outcome.map_err(|error| error.code), Err(Code(257)));
+    }
+}
+
+#[test]
+fn a_statement_of_a_transaction_during_a_reshard_changes_only_keys_that_other_nodes_accept() {
+    let mut shard = Shard::new();
+    shard.run(&ShardCommand::Configure(ConfigChange::Note(ReshardId(1)))).reply.expect("it notes changes");
+    let command = ShardCommand::Write(request(vec![insert_op(&doc! { "_id": 1 })]));
+    let (batch, _) =
+        query::evaluate::evaluate_apart(&context_apart(), &shard.view(), shard.state(), &command)
+            .expect("no fault");
+    let kinds: Vec<_> = batch.ops.iter().map(|op| char::from(op.key()[0])).collect();
+    assert_eq!(kinds, ['d', 'm']);
 }

@@ -103,6 +103,8 @@ pub fn evaluate_apart(
     }
     let (mut changes, reply) = evaluator.evaluate(cx, view, command)?;
     evaluator.complete(&mut changes);
+    // The source of a reshard notes these keys when they are committed.
+    changes.ops.retain(|op| op.key().first() != Some(&encoding::TAG_CHANGE));
     Ok((changes, reply))
 }
 
