@@ -179,7 +179,7 @@ async fn the_only_copy_of_a_shard_is_damaged_and_keeps_the_documents_that_can_be
     let node = NodeProcess::start(&[]);
     let index = doc! { "key": { "n": 1 }, "name": "n" };
     ask(&node, doc! { "createIndexes": "orders", "indexes": [index] }).await.expect("built");
-    // Text that does not compress, so that the documents take most of the largest file.
+    // Text that does not compress, so that the documents take half of the largest file. Their events take the other half.
     let word = |id: i32, at: i32| format!("{:016x}", document::key::hash(&(id * 64 + at).to_be_bytes()));
     let padding = |id| (0..64).map(|at| word(id, at)).collect::<String>();
     let orders: Vec<Document> =
@@ -193,8 +193,8 @@ async fn the_only_copy_of_a_shard_is_damaged_and_keeps_the_documents_that_can_be
     let tables = tables.map(|file| file.expect("listed").path());
     let largest = tables.max_by_key(|path| path.metadata().expect("a file").len()).expect("a table");
     let mut bytes = std::fs::read(&largest).expect("read");
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
+    let among_documents = bytes.len() / 4;
+    bytes[among_documents] ^= 1;
     std::fs::write(&largest, bytes).expect("written");
 
     let recovered = recover(&files, &["--yes"]);
