@@ -258,8 +258,9 @@ def test_refusals_users_and_repairs(processes):
     stored.update_one({"_id": "shop.orders"}, {"$set": {"entry": bson.encode(entry)}})
     migration.start(*left_out)
     migration.await_current()
-    assert "shop.orders differs in 3 documents" in processes.log("migrate")
     migration.cut_over()
+    # Only now: a command that runs prints its messages a moment after their cause.
+    assert "shop.orders differs in 3 documents" in processes.log("migrate")
     for mechanism in ("SCRAM-SHA-1", "SCRAM-SHA-256"):
         ann = pymongo.MongoClient(new.address, username="ann", password="her password", authSource="shop", authMechanism=mechanism).shop
         assert list(ann.orders.find(sort=[("_id", 1)])) == [{"_id": n} for n in range(10)]
