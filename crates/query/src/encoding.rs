@@ -33,6 +33,8 @@ pub const TAG_ARCHIVED: u8 = b'a';
 
 /// Tag of transactions that were prepared.
 pub const TAG_PREPARED: u8 = b'x';
+/// Tag of what large transactions have staged.
+pub const TAG_STAGED: u8 = b's';
 
 /// Key of the shard's state.
 pub const STATE_KEY: &[u8] = b"mstate";
@@ -46,7 +48,7 @@ pub(crate) const DISPLACED_PREFIX: &[u8] = b"mdisplaced";
 /// The only format version so far.
 const FORMAT_VERSION: u8 = 1;
 /// Bytes before a document's BSON: version, checksum, commit timestamp.
-const DOCUMENT_HEADER_BYTES: usize = 13;
+pub const DOCUMENT_HEADER_BYTES: usize = 13;
 /// Bytes of the key of a shard's own retry record: tag and session.
 const RETRY_KEY_BYTES: usize = 17;
 /// After `TAG_ORDER`: a place in the order, with the key of its document.

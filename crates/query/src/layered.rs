@@ -1,15 +1,25 @@
 //! A view of a shard with changes on top that are not in the store: those of a transaction.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use base::LogIndex;
 use bytes::Bytes;
-use storage::{Direction, KeyRange, Result, Scan, View};
+use storage::{Direction, KeyRange, KvBatch, KvOp, Result, Scan, View};
+
+use crate::encoding::{COUNT_KEY, Count};
 
 /// New values of keys. `None` for keys that are deleted.
 pub type Changes = BTreeMap<Bytes, Option<Bytes>>;
+
+/// Changed keys in order, with their new values.
+pub(crate) type ChangeScan = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>)>> + Send>;
+
+/// Only in changes: what they add to the counters below them, modulo 2^64.
+const COUNT_CHANGE_KEY: &[u8] = b"mcounted";
 
 /// See the module's comment.
 pub struct LayeredView {
@@ -43,6 +53,11 @@ impl View for EmptyView {
 
 impl View for LayeredView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if key == COUNT_KEY
+            && let Some(change) = self.changes.get(COUNT_CHANGE_KEY)
+        {
+            return combine_counts(change.as_deref(), self.below.as_ref(), u64::wrapping_add).map(Some);
+        }
         match self.changes.get(key) {
             Some(value) => Ok(value.clone()),
             None => self.below.get(key),
@@ -53,15 +68,19 @@ impl View for LayeredView {
         if range.is_empty() {
             return Box::new(std::iter::empty());
         }
-        let start = Bound::Included(range.start.clone());
-        let end = range.end.clone().map_or(Bound::Unbounded, Bound::Excluded);
-        Box::new(Merge {
-            below: self.below.scan(range, direction),
-            next_below: Next::Unread,
-            changes: Arc::clone(&self.changes),
-            rest: (start, end),
-            direction,
-        })
+        let mut start = Bound::Included(range.start.clone());
+        let mut end = range.end.clone().map_or(Bound::Unbounded, Bound::Excluded);
+        let changes = Arc::clone(&self.changes);
+        let changes = std::iter::from_fn(move || {
+            let mut rest = changes.range::<Bytes, _>((start.as_ref(), end.as_ref()));
+            let ((key, value), passed) = match direction {
+                Direction::Forward => (rest.next()?, &mut start),
+                Direction::Reverse => (rest.next_back()?, &mut end),
+            };
+            *passed = Bound::Excluded(key.clone());
+            Some(Ok((key.clone(), value.clone())))
+        });
+        merge(self.below.scan(range, direction), Box::new(changes), direction)
     }
 
     fn applied_index(&self) -> Result<LogIndex> {
@@ -69,49 +88,31 @@ impl View for LayeredView {
     }
 }
 
-/// The next pair of the view below.
-enum Next {
-    Unread,
-    Pair(Bytes, Bytes),
-    End,
+/// Replaces the counters in a statement's changes by their difference from those of its snapshot. The next statement may see the
+/// same snapshot with other counters, because it has to wait for other prepared transactions.
+pub fn count_relative_to(snapshot: &dyn View, batch: &mut KvBatch) -> Result<()> {
+    if let Some(op) = batch.ops.iter_mut().rfind(|op| op.key() == COUNT_KEY) {
+        let value = combine_counts(op.value().map(|value| &value[..]), snapshot, u64::wrapping_sub)?;
+        *op = KvOp::Put { key: Bytes::from_static(COUNT_CHANGE_KEY), value };
+    }
+    Ok(())
 }
 
-/// Merges the pairs of both. If both have a key, the changed value is valid.
+fn combine_counts(count: Option<&[u8]>, view: &dyn View, combine: fn(u64, u64) -> u64) -> Result<Bytes> {
+    let (own, other) = (Count::decode(count)?, Count::decode(view.get(COUNT_KEY)?.as_deref())?);
+    Ok(Count { documents: combine(own.documents, other.documents), bytes: combine(own.bytes, other.bytes) }
+        .encode())
+}
+
+/// The pairs of a scan after these changes, which have the same direction.
+pub(crate) fn merge(below: Scan, changes: ChangeScan, direction: Direction) -> Scan {
+    Box::new(Merge { below: below.peekable(), changes: changes.peekable(), direction })
+}
+
 struct Merge {
-    below: Scan,
-    next_below: Next,
-    changes: Arc<Changes>,
-    /// The range of the changes that were not returned yet.
-    rest: (Bound<Bytes>, Bound<Bytes>),
+    below: Peekable<Scan>,
+    changes: Peekable<ChangeScan>,
     direction: Direction,
-}
-
-impl Merge {
-    fn next_change(&self) -> Option<(Bytes, Option<Bytes>)> {
-        let mut rest = self.changes.range(self.rest.clone());
-        let next = match self.direction {
-            Direction::Forward => rest.next(),
-            Direction::Reverse => rest.next_back(),
-        };
-        next.map(|(key, value)| (key.clone(), value.clone()))
-    }
-
-    /// The changes up to this key, one of them, were returned.
-    fn pass(&mut self, key: Bytes) {
-        match self.direction {
-            Direction::Forward => self.rest.0 = Bound::Excluded(key),
-            Direction::Reverse => self.rest.1 = Bound::Excluded(key),
-        }
-    }
-
-    /// Whether the view's next pair comes before a change, and whether it has the same key.
-    fn compare(&self, change: &Bytes) -> std::cmp::Ordering {
-        match (&self.next_below, self.direction) {
-            (Next::Pair(key, _), Direction::Forward) => key.cmp(change),
-            (Next::Pair(key, _), Direction::Reverse) => change.cmp(key),
-            _ => std::cmp::Ordering::Greater,
-        }
-    }
 }
 
 impl Iterator for Merge {
@@ -119,31 +120,24 @@ impl Iterator for Merge {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if matches!(self.next_below, Next::Unread) {
-                self.next_below = match self.below.next() {
-                    Some(Ok((key, value))) => Next::Pair(key, value),
-                    Some(Err(fault)) => return Some(Err(fault)),
-                    None => Next::End,
-                };
-            }
-            let change = self.next_change();
-            let order = change.as_ref().map_or(std::cmp::Ordering::Less, |(key, _)| self.compare(key));
+            let order = match (self.below.peek(), self.changes.peek()) {
+                (Some(Ok((key, _))), Some(Ok((change, _)))) => match self.direction {
+                    Direction::Forward => key.cmp(change),
+                    Direction::Reverse => change.cmp(key),
+                },
+                (Some(Err(_)), _) | (_, None) => Ordering::Less,
+                (_, Some(_)) => Ordering::Greater,
+            };
             if order.is_lt() {
-                return match std::mem::replace(&mut self.next_below, Next::Unread) {
-                    Next::Pair(key, value) => Some(Ok((key, value))),
-                    Next::Unread | Next::End => {
-                        self.next_below = Next::End;
-                        None
-                    }
-                };
+                return self.below.next();
             }
-            let (key, value) = change?;
             if order.is_eq() {
-                self.next_below = Next::Unread;
+                self.below.next();
             }
-            self.pass(key.clone());
-            if let Some(value) = value {
-                return Some(Ok((key, value)));
+            match self.changes.next()? {
+                Ok((key, Some(value))) => return Some(Ok((key, value))),
+                Ok((_, None)) => {}
+                Err(fault) => return Some(Err(fault)),
             }
         }
     }

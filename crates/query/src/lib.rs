@@ -16,6 +16,7 @@ pub mod layered;
 pub mod index;
 pub mod change_log;
 pub mod transaction;
+pub mod staged;
 pub mod state;
 pub mod union;
 

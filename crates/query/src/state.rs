@@ -16,8 +16,9 @@ use document::{HashRange, ShardKey};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use self::stored::{serde_key, serde_list};
-use crate::transaction::{Committed, Prepared};
+use self::stored::{serde_areas, serde_key, serde_list};
+use crate::staged::{Area, Layer, Phase};
+use crate::transaction::{Committed, Prepared, TransactionId};
 
 /// The replicated state of one shard. Its copies share the long lists, because each commit on several shards makes some.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +53,9 @@ pub struct ShardState {
     /// written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub committed: Vec<Committed>,
+    /// The areas of large transactions. A shard that has one stores its transactions apart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "serde_areas")]
+    pub staged: Vec<Area>,
     /// Whether `prepared` and `committed` are stored in a record of their own.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub transactions_apart: bool,
@@ -193,6 +197,16 @@ impl ShardIndex {
         facts(self) == facts(other) && self.multikey == other.multikey
     }
 
+    /// Adds the arrays and the cut keys that were met in another copy of the index.
+    pub(crate) fn add_novelties(&mut self, other: &ShardIndex) {
+        for (components, more) in self.multikey.iter_mut().zip(&other.multikey) {
+            components.extend(more);
+            components.sort_unstable();
+            components.dedup();
+        }
+        self.has_cut_keys |= other.has_cut_keys;
+    }
+
     /// Whether writes maintain its entries.
     pub fn is_maintained(&self) -> bool {
         self.state != IndexState::Dropping
@@ -218,6 +232,7 @@ impl ShardState {
             origins: Arc::default(),
             prepared: Vec::new(),
             committed: Vec::new(),
+            staged: Vec::new(),
             transactions_apart: false,
             has_rich_entries: false,
             log_switch: LogSwitch::default(),
@@ -236,9 +251,38 @@ impl ShardState {
         self.sealed && self.noting.is_none()
     }
 
-    /// Whether the shard takes part in transactions on several shards whose outcome some shard does not know yet.
+    /// Whether the shard takes part in transactions whose outcome some shard does not know, or has not written yet.
     pub fn has_open_transactions(&self) -> bool {
-        !self.prepared.is_empty() || !self.committed.is_empty()
+        !self.prepared.is_empty()
+            || !self.committed.is_empty()
+            || self.staged.iter().any(|area| area.committed().is_some())
+    }
+
+    /// Whether reads need not care about transactions.
+    #[inline]
+    pub fn is_settled(&self) -> bool {
+        self.prepared.is_empty() && self.staged.is_empty()
+    }
+
+    /// The area of a prepared transaction, if it has one.
+    pub fn prepared_area(&self, id: TransactionId) -> Option<&Area> {
+        self.staged.iter().find(|area| area.owner.id == id && area.phase == Phase::Prepared)
+    }
+
+    /// The area of these pieces, unless it was discarded.
+    pub fn area(&self, layer: &Layer) -> Option<&Area> {
+        self.staged.iter().find(|area| area.layer.area == layer.area && area.phase != Phase::Discarded)
+    }
+
+    /// Adds the arrays and the cut keys that another state of the shard has met in the same indexes.
+    pub fn add_novelties(&mut self, other: &ShardState) {
+        for theirs in other.indexes.iter() {
+            if self.index(theirs.spec.id).is_some_and(|ours| ours != theirs)
+                && let Some(ours) = self.index_mut(theirs.spec.id)
+            {
+                ours.add_novelties(theirs);
+            }
+        }
     }
 
     /// The same state without open transactions.
@@ -246,6 +290,7 @@ impl ShardState {
         ShardState {
             prepared: Vec::new(),
             committed: Vec::new(),
+            staged: Vec::new(),
             shard_key: self.shard_key.clone(),
             receiving: self.receiving.clone(),
             origins: Arc::clone(&self.origins),

@@ -17,12 +17,12 @@ use crate::encoding;
 use crate::reader::Reader;
 pub use crate::transaction_id::TransactionId;
 
-/// Most bytes that a transaction can write: keys and values of its documents and index entries.
+/// Most bytes that a transaction can write without staging them (`crate::staged`): keys and values of its documents and index entries.
 const TRANSACTION_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
-/// Most documents and index entries that a transaction can write. The shard's other writes wait while it is committed.
+/// Most documents and index entries that it can write. The shard's other writes wait while it is committed.
 const TRANSACTION_KEYS_MAX: usize = 50_000;
 
-/// Fails with `TransactionTooLarge` (257) if a transaction cannot write this much.
+/// Fails with `TransactionTooLarge` (257) if a transaction cannot write this much in one entry.
 pub fn check_size(keys: usize, bytes: usize) -> base::Result<()> {
     if keys > TRANSACTION_KEYS_MAX || bytes > TRANSACTION_BYTES_MAX {
         let message = format!(
@@ -78,6 +78,11 @@ pub(crate) struct Waiting {
 }
 
 impl Prepared {
+    /// The documents that the transaction will write, in the order of their keys. Empty if it has staged them.
+    pub fn changes(&self, view: &dyn View) -> Result<Vec<DocumentChange>> {
+        Ok(self.waiting(&|key| view.get(key))?.changes)
+    }
+
     /// What the transaction will write. Returns a fault if the shard does not have it.
     pub(crate) fn waiting(&self, read: &Read<'_>) -> Result<Waiting> {
         let key = encoding::prepared_key(self.since, self.id);
@@ -140,6 +145,12 @@ pub enum TransactionStep {
     /// To the anchor: all other shards know that it has committed the transaction.
     #[n(4)]
     Forget,
+    /// To any shard, also between statements: stages what the router has kept for it. From cluster version 9 on.
+    #[n(5)]
+    Stage,
+    /// To a shard that has staged a committed transaction: waits until others can write its documents. From cluster version 9 on.
+    #[n(6)]
+    Finish,
 }
 
 /// A document that a transaction has changed.

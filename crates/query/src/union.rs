@@ -73,12 +73,7 @@ pub fn hash_of(key: &[u8]) -> Option<u64> {
 fn common(ours: &ShardIndex, theirs: &ShardIndex) -> Option<ShardIndex> {
     let is_ready = |index: &ShardIndex| index.state == IndexState::Ready && index.has_known_keys();
     let mut both = Some(ours).filter(|ours| is_ready(ours) && is_ready(theirs))?.clone();
-    for (components, more) in both.multikey.iter_mut().zip(&theirs.multikey) {
-        components.extend(more);
-        components.sort_unstable();
-        components.dedup();
-    }
-    both.has_cut_keys |= theirs.has_cut_keys;
+    both.add_novelties(theirs);
     Some(both)
 }
 

@@ -333,7 +333,7 @@ fn a_request_that_changes_very_much_leaves_the_rest_to_the_next_one() {
 }
 
 #[test]
-fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
+fn a_statement_of_a_transaction_pauses_as_soon_as_it_has_written_enough() {
     let mut shard = Shard::new();
     shard.write(request((0..100).map(|id| insert_op(&doc! { "_id": id })).collect()));
     let update = doc! { "$set": { "text": "x".repeat(1 << 20) } };
@@ -341,10 +341,10 @@ fn a_statement_of_a_transaction_ends_as_soon_as_it_has_written_too_much() {
     let cx = context_apart();
     let command = ShardCommand::Write(request(vec![op]));
     let (batch, reply) =
-        query::evaluate::evaluate_apart(&cx, &shard.view(), shard.state(), &command).expect("no fault");
+        query::evaluate::evaluate_apart(&cx, &shard.view(), shard.state(), None, &command).expect("no fault");
     assert!(batch.ops.len() < 20, "{} keys were changed", batch.ops.len());
     let Ok(ShardReply::Write(mut results)) = reply else { panic!("a write has results") };
-    assert_eq!(results.remove(0).outcome.map_err(|error| error.code), Err(Code(257)));
+    assert_eq!(results.remove(0).paused_at, Some(4));
 }
 
 fn context_apart() -> query::evaluate::WriteContext {
@@ -368,7 +368,7 @@ fn a_statement_of_a_transaction_during_a_reshard_changes_only_keys_that_other_no
     shard.run(&ShardCommand::Configure(ConfigChange::Note(ReshardId(1)))).reply.expect("it notes changes");
     let command = ShardCommand::Write(request(vec![insert_op(&doc! { "_id": 1 })]));
     let (batch, _) =
-        query::evaluate::evaluate_apart(&context_apart(), &shard.view(), shard.state(), &command)
+        query::evaluate::evaluate_apart(&context_apart(), &shard.view(), shard.state(), None, &command)
             .expect("no fault");
     let kinds: Vec<_> = batch.ops.iter().map(|op| char::from(op.key()[0])).collect();
     assert_eq!(kinds, ['d', 'm']);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base::{NodeId, ReplicaId, Timestamp};
 use bytes::Bytes;
 use query::encoding::{self, COUNT_KEY, Count, StoredDocument};
+use query::staged::with_committed;
 use query::state::ShardState;
 use replica::offline::{self, NewGroup};
 use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
@@ -42,7 +43,8 @@ impl Plan {
             };
             match shard.copy.as_ref().is_some_and(|copy| copy.damage.is_some()) {
                 true => filler.salvage(view.as_ref(), &shard.state)?,
-                false => filler.copy(view.as_ref(), &shard.state)?,
+                // The counters must include a large transaction that was committed and is not copied yet.
+                false => filler.copy(with_committed(view, &shard.state.staged).as_ref(), &shard.state)?,
             }
             filler.batch.put(COUNT_KEY, filler.count.encode());
             Ok(filler.batch)

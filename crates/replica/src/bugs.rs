@@ -159,11 +159,15 @@ pub enum Bug {
     DatabaseDroppedInSteps,
     /// The age of a prepared transaction is measured by the hybrid clock.
     AgeByHybridClock,
+    /// A read does not wait for a prepared transaction that only removes documents from its result.
+    OldVersionNotMet,
+    /// Reads do not see a committed transaction before all that it has staged is copied.
+    CommittedAreaNotRead,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 70] = [
+    pub const ALL: [(&'static str, Bug); 72] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -234,6 +238,8 @@ impl Bug {
         ("write-after-drop-shown", Bug::WriteAfterDropShown),
         ("database-dropped-in-steps", Bug::DatabaseDroppedInSteps),
         ("age-by-hybrid-clock", Bug::AgeByHybridClock),
+        ("old-version-not-met", Bug::OldVersionNotMet),
+        ("committed-area-not-read", Bug::CommittedAreaNotRead),
     ];
 
     /// Whether it takes a scenario to find it.

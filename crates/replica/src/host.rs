@@ -339,6 +339,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.read_times.renew_open(time, self.clock().monotonic())
     }
 
+    /// Keeps the read time of a large transaction open, however much was applied since. It has staged much of that itself.
+    pub fn hold_read_time(&self, time: Timestamp) {
+        self.inner.context.read_times.hold(time, self.clock().monotonic());
+    }
+
     /// The standings of this node's replicas.
     pub fn activity(&self) -> &crate::activity::Activity {
         &self.inner.context.activity

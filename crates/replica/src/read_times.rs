@@ -75,6 +75,13 @@ impl ReadTimes {
         open.get_mut(&time).map(|open| open.used = now).is_some()
     }
 
+    /// Lets the limits of an open read time begin again.
+    pub(crate) fn hold(&self, time: Timestamp, now: MonoTime) {
+        if let Some(open) = self.open.lock().get_mut(&time) {
+            (open.used, open.bytes_applied) = (now, 0);
+        }
+    }
+
     /// Whether there may be an open read time at or after `applied`, the time of a replica's last applied entry. False
     /// while there are no snapshot reads.
     pub(crate) fn may_follow(&self, applied: Timestamp) -> bool {

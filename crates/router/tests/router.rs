@@ -18,6 +18,8 @@ mod entries;
 mod indexes;
 #[path = "router/large_keys.rs"]
 mod large_keys;
+#[path = "router/large_transactions.rs"]
+mod large_transactions;
 #[path = "router/measurements.rs"]
 mod measurements;
 #[path = "router/memory.rs"]

@@ -108,7 +108,7 @@ async fn introduce(router: &Router, host: &Host, node: NodeId) {
 
 /// Creates the router of a process.
 pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<dyn Spawner>) -> Arc<Router> {
-    Router::new(RouterOptions {
+    let router = Router::new(RouterOptions {
         node,
         host: Arc::new(host),
         peers: Arc::new(PeerConnections { world: world.clone(), from: node }),
@@ -117,7 +117,11 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
         spawner,
         memory: MemoryBudget::default(),
         spill: None,
-    })
+    });
+    if let Some(bytes) = world.options.staging_threshold() {
+        router.set_staging_threshold(bytes);
+    }
+    router
 }
 
 /// A quarter of the clusters of each kind have the previous version, until their first node is upgraded.

@@ -75,12 +75,23 @@ pub(crate) const STREAM_BUGS: [Bug; 19] = [
     Bug::AgeByHybridClock,
 ];
 
+/// The bugs that only the scenarios of prepared and staged writes find.
+pub(crate) const AREA_BUGS: [Bug; 2] = [Bug::OldVersionNotMet, Bug::CommittedAreaNotRead];
+
 impl Options {
+    /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
+    pub(crate) fn staging_threshold(&self) -> Option<usize> {
+        let is_staged = self.seed.is_multiple_of(3) && self.bug.0.is_none();
+        is_staged.then(|| [0, 0, 600, 2_000][(self.seed / 3 % 4) as usize])
+    }
+
     /// The kind of run. A bug is injected into the kind that can detect it.
     pub(crate) fn kind(&self) -> Kind {
         if let Some(bug) = self.bug.0 {
             return match bug {
-                _ if bug.is_of_scenarios() || STREAM_BUGS.contains(&bug) => Kind::Scenario,
+                _ if bug.is_of_scenarios() || STREAM_BUGS.contains(&bug) || AREA_BUGS.contains(&bug) => {
+                    Kind::Scenario
+                }
                 _ if bug.is_of_clusters() => Kind::Cluster,
                 _ => Kind::Groups,
             };

@@ -65,7 +65,7 @@ fn most_snapshot_reads_and_transactions_succeed() {
 
 #[test]
 fn no_scenario_has_a_violation() {
-    for seed in 0..49 {
+    for seed in 0..53 {
         let report = run(Options { kind: Some(Kind::Scenario), ..Options::new(seed) });
         assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
     }

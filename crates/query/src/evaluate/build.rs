@@ -10,6 +10,7 @@ use storage::{Fault, KvBatch};
 
 use super::ascending::AscendingLookup;
 use super::configure::no_index;
+use super::locks::busy;
 use super::scratch::{Scratch, Staged};
 use super::{Derived, Evaluation, Reader, ShardReply};
 use crate::encoding::{self, INDEX_PREFIX_BYTES};
@@ -51,6 +52,9 @@ pub(super) fn add_entries(
     let Some(index) = state.index(piece.index).filter(|index| index.is_maintained()) else {
         return Ok(Evaluation::refused(no_index(piece.index)));
     };
+    if derived.locks.has_staged() {
+        return Ok(Evaluation::refused(busy()));
+    }
     let (is_watched, is_global, locks) =
         (watches.has(&piece.changed), state.is_global(&index.spec), derived.locks);
     let (mut scratch, mut staged, mut left_out) =
@@ -63,15 +67,11 @@ pub(super) fn add_entries(
         if index.spec.options.unique {
             let unique_key = &key[..INDEX_PREFIX_BYTES + entry.fields.len()];
             let is_repeated = previous.replace(unique_key) == Some(unique_key);
-            is_safe = is_safe
-                && !is_repeated
-                && locks.check_unique(unique_key).is_ok()
-                && !stored.has(unique_key)?;
+            is_safe =
+                is_safe && !is_repeated && !locks.holds_unique(unique_key) && !stored.has(unique_key)?;
             // A transaction may have given the document's key to one in another shard.
-            let is_only_here = || {
-                locks.check_document(&entry.document_key()).is_ok()
-                    && derived.new_keys.add(unique_key.to_vec())
-            };
+            let is_only_here =
+                || !locks.holds_document(&entry.document_key()) && derived.new_keys.add(unique_key.to_vec());
             is_safe = is_safe && (!is_global || is_only_here());
         }
         match is_safe {

@@ -15,6 +15,7 @@ use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding;
+use crate::staged::Area;
 use crate::state::{ShardIndex, ShardState};
 
 pub(super) fn change(state: &ShardState, change: &ConfigChange) -> Evaluation {
@@ -30,7 +31,7 @@ fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
         ConfigChange::AddIndex(spec) => {
             if state.index(spec.id).is_none() {
                 // The prepared documents were not checked against this index.
-                if !state.prepared.is_empty() {
+                if !state.prepared.is_empty() || state.staged.iter().any(Area::is_locking) {
                     return Err(busy());
                 }
                 let indexes = Arc::make_mut(&mut state.indexes);
@@ -94,6 +95,10 @@ pub(super) fn backfill(
     let Some(index) = state.index(index).filter(|index| index.is_maintained()) else {
         return Ok(Evaluation::refused(no_index(index)));
     };
+    // A large transaction has staged the entries that the index needs as it is now.
+    if derived.locks.has_staged() {
+        return Ok(Evaluation::refused(busy()));
+    }
     // The commit timestamp is only used for documents, and a backfill writes none.
     let maintainer = Maintainer {
         state,
@@ -125,7 +130,7 @@ fn fill_all(
         documents += 1;
         if is_global {
             // A transaction may have given the document's keys to one in another shard.
-            maintainer.locks.check_document(key)?;
+            maintainer.locks.check_document(scratch.reader(), key)?;
         }
         let Some(value) = scratch.get(key)? else { continue };
         let document = encoding::decode_document(key, &value)?.document;

@@ -137,6 +137,11 @@ impl Evaluator {
         &self.state
     }
 
+    /// Refuses what the prepared transactions of another state of the same view keep others from writing.
+    pub(super) fn respect(&mut self, undecided: &ShardState, reader: &dyn Reader) -> Result<()> {
+        self.locks.update(undecided, &|key| reader.get(key))
+    }
+
     /// Accepts the reservation of another evaluator of the same view, which nobody can change.
     pub(super) fn adopt(&mut self, reservation: &Arc<KeyReservation>) {
         self.records.reservations.add(reservation);

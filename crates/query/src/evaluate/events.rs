@@ -18,6 +18,8 @@ const DIFF_OVERHEAD_BYTES: usize = 15;
 const DERIVED_IMAGES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Derived events have numbers from this one on, which no router gives to an event.
 const DERIVED_NUMBERS: u64 = 1 << 63;
+/// The bits of a number from this one on tell whether its event was derived, and whether that is an insert.
+pub(super) const KIND_SHIFT: u32 = 62;
 
 /// Where the events of a command are in the order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,7 +68,7 @@ impl Events {
         }
     }
 
-    fn push(&mut self, number: u64, event: Event) {
+    pub(super) fn push(&mut self, number: u64, event: Event) {
         self.bytes += event.size_bytes();
         self.list.push((number, event));
     }
@@ -89,7 +91,7 @@ impl Events {
         }
         self.transaction = pending.and_then(|pending| pending.transaction);
         let Some(pending) = pending.filter(|pending| !pending.events.is_empty()) else {
-            return self.derive((state, shard), changes, stored);
+            return self.derive((state, shard), 0, changes, stored);
         };
         for (number, event) in &pending.events {
             let event = match event {
@@ -106,14 +108,16 @@ impl Events {
     }
 
     /// One event for each changed document. The transaction began before the log, or its statements had too many events.
-    fn derive(
+    /// `first` is the number of its documents before these.
+    pub(super) fn derive(
         &mut self,
         (state, shard): (&ShardState, ShardId),
+        first: u32,
         changes: &[DocumentChange],
         stored: impl Fn(&DocumentChange) -> Result<Option<DocBuf>>,
     ) -> Result<()> {
         let mut images_bytes = 0;
-        for (count, change) in (0..).zip(changes) {
+        for (count, change) in (u64::from(first)..).zip(changes) {
             let mut event = match (stored(change)?, &change.document) {
                 (None, Some(new)) => inserted(state, new),
                 (Some(old), Some(new)) if old != *new => updated(state, &old, new, &Reach::Computed),
@@ -124,7 +128,10 @@ impl Events {
             event.before = event.before.filter(|_| images_bytes <= DERIVED_IMAGES_BYTES_MAX);
             // A document that has moved to another shard is deleted before it is inserted.
             let is_insert = u64::from(matches!(event.change, Change::Insert(_)));
-            self.push(DERIVED_NUMBERS | is_insert << 62 | (shard.get() & 0x3FFF_FFFF) << 32 | count, event);
+            self.push(
+                DERIVED_NUMBERS | is_insert << KIND_SHIFT | (shard.get() & 0x3FFF_FFFF) << 32 | count,
+                event,
+            );
         }
         self.list.sort_by_key(|(number, _)| *number);
         Ok(())

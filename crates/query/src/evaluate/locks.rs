@@ -1,25 +1,29 @@
 //! What nobody else may write while a prepared transaction waits for its decision.
 //!
-//! Always holds: the locks are those of the transactions in `ShardState::prepared`. So a new leader has them too.
+//! Always holds: the locks are those of the transactions in `ShardState::prepared` and `ShardState::staged`. So a new leader has them too.
 
 use std::collections::BTreeSet;
 
 use base::{Code, Error};
 use bytes::Bytes;
-use storage::Result;
+use storage::{Direction, KeyRange, Result};
 
 use super::maintain::unique_key;
+use super::{Reader, Stop};
 use crate::index;
+use crate::staged::Layer;
 use crate::state::ShardState;
 use crate::transaction::{DocumentChange, Prepared, Read, TransactionId};
 
 /// The locks of a shard without prepared transactions.
-pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new() };
+pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new(), staged: Vec::new() };
 
 /// See the module's comment.
 #[derive(Default)]
 pub(super) struct Locks {
     held: Vec<(TransactionId, Held)>,
+    /// The locks of large transactions are the keys of their areas, so they take no memory.
+    staged: Vec<Layer>,
 }
 
 /// The locks of one transaction.
@@ -62,30 +66,55 @@ impl Locks {
                 None => (prepared.id, Held::read(state, prepared, read)?),
             });
         }
+        self.staged =
+            state.staged.iter().filter(|area| area.is_locking()).map(|area| area.layer.clone()).collect();
         Ok(())
     }
 
-    /// Fails with `LockBusy` (46) if a prepared transaction writes the document.
-    #[inline]
-    pub(super) fn check_document(&self, key: &[u8]) -> base::Result<()> {
-        match self.held.iter().any(|(_, held)| held.documents.contains(key)) {
-            true => Err(busy()),
-            false => Ok(()),
-        }
+    /// Whether a large transaction has locks.
+    pub(super) fn has_staged(&self) -> bool {
+        !self.staged.is_empty()
     }
 
-    /// Fails with `LockBusy` (46) if a document that a prepared transaction writes will have this key in a unique index.
+    /// Whether a transaction without an area writes the document.
     #[inline]
-    pub(super) fn check_unique(&self, entry: &[u8]) -> base::Result<()> {
-        match self.held.iter().any(|(_, held)| held.unique.contains(entry)) {
-            true => Err(busy()),
-            false => Ok(()),
+    pub(super) fn holds_document(&self, key: &[u8]) -> bool {
+        self.held.iter().any(|(_, held)| held.documents.contains(key))
+    }
+
+    /// Whether a document of a transaction without an area will have this key in a unique index.
+    #[inline]
+    pub(super) fn holds_unique(&self, entry: &[u8]) -> bool {
+        self.held.iter().any(|(_, held)| held.unique.contains(entry))
+    }
+
+    /// Fails with `LockBusy` (46) if a transaction that is being committed writes the document.
+    #[inline]
+    pub(super) fn check_document(&self, reader: &dyn Reader, key: &[u8]) -> std::result::Result<(), Stop> {
+        for layer in &self.staged {
+            if layer.get(reader, key)?.is_some() {
+                return Err(busy().into());
+            }
         }
+        if self.holds_document(key) { Err(busy().into()) } else { Ok(()) }
+    }
+
+    /// Fails with `LockBusy` (46) if a document of such a transaction will have this key in a unique index.
+    #[inline]
+    pub(super) fn check_unique(&self, reader: &dyn Reader, entry: &[u8]) -> std::result::Result<(), Stop> {
+        for layer in &self.staged {
+            for pair in reader.scan(layer.range_of(&KeyRange::prefix(entry.to_vec())), Direction::Forward) {
+                if let Some((_, Some(_))) = layer.change(reader, pair?)? {
+                    return Err(busy().into());
+                }
+            }
+        }
+        if self.holds_unique(entry) { Err(busy().into()) } else { Ok(()) }
     }
 }
 
 /// The error of a write that must wait until a transaction is decided.
 #[cold]
 pub(super) fn busy() -> Error {
-    Error::new(Code::LOCK_BUSY, "a transaction on several shards is being committed")
+    Error::new(Code::LOCK_BUSY, "a transaction is being committed")
 }

@@ -6,7 +6,7 @@
 use base::{EventPosition, ShardId, Timestamp};
 use storage::{KvBatch, Result};
 
-use super::events::{Events, Origin};
+use super::events::{Events, KIND_SHIFT, Origin};
 use super::{Reader, WriteContext};
 use crate::change_log::{LogHead, LogId, LogTrim, Record, StoredEvent};
 use crate::encoding;
@@ -68,6 +68,13 @@ impl LogWriter {
         let command = if events.origin == Origin::Command { self.commands } else { ANCHOR_COMMAND };
         self.commands += 1;
         for (number, event) in events.list {
+            // The next entry of a large transaction may have events between two kinds, and records must not overlap.
+            let is_other_kind = |last: &StoredEvent| last.number >> KIND_SHIFT != number >> KIND_SHIFT;
+            if matches!(events.origin, Origin::Other(..))
+                && open.record.events.last().is_some_and(is_other_kind)
+            {
+                self.store(&mut open, batch);
+            }
             open.bytes += event.size_bytes();
             open.record.events.push(StoredEvent { command, number, event, transaction: events.transaction });
             if open.bytes >= RECORD_BYTES {

@@ -47,7 +47,7 @@ impl Maintainer<'_> {
         document: &DocBuf,
     ) -> Result<(), Stop> {
         check_key_length(document_key.len(), KEY_BYTES_MAX)?;
-        self.locks.check_document(document_key)?;
+        self.locks.check_document(scratch.reader(), document_key)?;
         if self.unique.is_some() && scratch.get(document_key)?.is_some() {
             return Err(self.duplicate_id(document_key, document));
         }
@@ -232,7 +232,7 @@ impl Maintainer<'_> {
                 && let Some(new_keys) = self.unique
             {
                 self.check_unique(scratch, &index.spec, fields, document_key, document)?;
-                if self.may_be_elsewhere(&index.spec, document)
+                if may_be_elsewhere(self.state, &index.spec, document)
                     && !new_keys.add(unique_key(&index.spec, fields))
                 {
                     return Err(self.duplicate_in(&index.spec, fields, document).into());
@@ -260,13 +260,6 @@ impl Maintainer<'_> {
         )
     }
 
-    /// Whether another shard may have a key of the document in a unique index.
-    fn may_be_elsewhere(&self, spec: &IndexSpec, document: &DocBuf) -> bool {
-        let has_equals = |id: document::Value<'_>| spec.options.collation().affects(&id.to_bson());
-        self.state.is_global(spec)
-            && (!spec.is_collated_id_index() || document.as_doc().get("_id").is_some_and(has_equals))
-    }
-
     fn check_unique(
         &self,
         scratch: &Scratch<'_>,
@@ -276,7 +269,7 @@ impl Maintainer<'_> {
         document: &DocBuf,
     ) -> Result<(), Stop> {
         let prefix = unique_key(spec, fields);
-        self.locks.check_unique(&prefix)?;
+        self.locks.check_unique(scratch.reader(), &prefix)?;
         let mut owner = Vec::new();
         let taken = scratch.find_entry(prefix, &mut |key, value| {
             let entry = encoding::decode_index_entry(key, value)?;
@@ -287,7 +280,7 @@ impl Maintainer<'_> {
             return Ok(());
         }
         // The owner may be about to lose the value.
-        self.locks.check_document(&owner)?;
+        self.locks.check_document(scratch.reader(), &owner)?;
         Err(Stop::Duplicate { error: self.duplicate_in(spec, fields, document), document_key: owner })
     }
 
@@ -313,6 +306,13 @@ impl Maintainer<'_> {
         let details = DocBuf::encode(&details).map(|details| details.bytes().to_vec()).unwrap_or_default();
         Error::new(Code::DUPLICATE_KEY, message).with_details(details)
     }
+}
+
+/// Whether another shard may have a key of the document in a unique index.
+pub(super) fn may_be_elsewhere(state: &ShardState, spec: &IndexSpec, document: &DocBuf) -> bool {
+    let has_equals = |id: document::Value<'_>| spec.options.collation().affects(&id.to_bson());
+    state.is_global(spec)
+        && (!spec.is_collated_id_index() || document.as_doc().get("_id").is_some_and(has_equals))
 }
 
 /// What all entries of an index with these fields begin with.

@@ -24,9 +24,11 @@ mod receive;
 mod retry;
 mod retry_record;
 mod scratch;
+mod staging;
 mod transaction;
 mod unique;
 mod validation;
+mod verify;
 mod write;
 
 use std::sync::Arc;
@@ -48,6 +50,7 @@ use self::unique::NewKeys;
 use crate::change_log::{ArchiveBatch, LogTrim, PendingEvent};
 use crate::encoding::{Count, CountChange};
 use crate::index::{ChangedDocuments, RunPiece};
+use crate::staged::Staging;
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
 
@@ -57,9 +60,11 @@ pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::{BATCH_TOO_LARGE, Batch};
 pub use retry::sum as sum_outcomes;
+pub use staging::{AreaCommand, Item, Piece, Target};
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
 pub use validation::{DocumentCheck, ScopedCheck};
+pub use verify::{Verified, Verifier};
 
 /// A command to a shard.
 #[derive(Clone, Debug)]
@@ -68,6 +73,8 @@ pub enum ShardCommand {
     Write(WriteRequest),
     /// A step at the end of a transaction.
     Transaction(Box<TransactionCommand>),
+    /// Changes the area of a large transaction.
+    Area(Box<AreaCommand>),
     /// A command that was answered with [`ShardReply::Reserved`], after the other shards were asked.
     Reserved(Box<ReservedCommand>),
     /// Another shard's question for keys of global unique indexes.
@@ -314,7 +321,9 @@ pub enum ShardReply {
     Write(Vec<StatementResult>),
     /// To `Transaction`, for the steps `Commit` and `Decide`.
     Decided(Decision),
-    /// To `Transaction`, for the other steps, and to `Watch`, `TrimLogs` and `Archive`.
+    /// To `Area` with a piece: the area with that piece, and the number of items that it has taken.
+    Staged(Box<Staging>, usize),
+    /// To `Transaction` and `Area`, for the other steps, and to `Watch`, `TrimLogs` and `Archive`.
     Done,
     /// To any command that adds keys to a global unique index. Nothing was written yet.
     Reserved(Box<ReservedCommand>),
@@ -371,7 +380,7 @@ pub struct StatementResult {
     /// several requests includes the counts of the earlier ones.
     pub repeated: bool,
     /// The position of the first candidate that a `multi` statement has left to the next request, because this one has
-    /// changed enough. The caller sends the statement again, and the shard continues there.
+    /// changed enough. The caller sends the statement again, and the shard continues there. In a transaction, it sends the rest.
     pub paused_at: Option<usize>,
     /// Documents that the statement has removed because they belong to other shards now.
     pub moved: Vec<DocBuf>,
@@ -442,6 +451,7 @@ fn evaluate(
         ShardCommand::Transaction(command) => {
             transaction::evaluate(state, records, derived, cx, reader, command)
         }
+        ShardCommand::Area(command) => staging::evaluate(state, cx, reader, command),
         ShardCommand::Reserved(_) => unreachable!("the evaluator unwraps it"),
         ShardCommand::TrimLogs(_) => unreachable!("the evaluator has the log"),
         ShardCommand::Archive(batch) => Ok(Evaluation::new(batch.evaluate(reader)?, Ok(ShardReply::Done))),

@@ -23,7 +23,7 @@ use crate::transaction::PreparedRecord;
 const EXPIRE_MAX: usize = 10_000;
 
 /// How long the decisions of prepared transactions are kept, from the time of their snapshots.
-const DECISION_MS_MAX: u64 = 10 * 60 * 1000;
+const DECISION_MS_MAX: u64 = 20 * 60 * 1000;
 
 /// Removes the retry records of transactions whose last write was in an entry of the time `until` or an earlier one.
 /// When no record from another shard is left, the list of these shards is cleared.

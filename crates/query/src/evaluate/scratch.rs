@@ -121,6 +121,17 @@ impl<'r> Scratch<'r> {
         }
     }
 
+    /// The shard without the batch.
+    pub(super) fn reader(&self) -> &'r dyn Reader {
+        self.reader
+    }
+
+    /// Counts documents and bytes that are not in the batch.
+    pub(super) fn count(&mut self, (documents, bytes): (i64, i64)) {
+        self.documents += documents;
+        self.bytes += bytes;
+    }
+
     /// The change of the shard's counters so far.
     pub(super) fn counted(&self) -> CountChange {
         CountChange { documents: self.documents, bytes: self.bytes }
@@ -234,14 +245,6 @@ impl<'r> Scratch<'r> {
     /// Whether the request has changed so much that the rest of it must wait for the next one.
     pub(super) fn is_full(&self) -> bool {
         self.size + self.events.bytes >= CHANGES_BYTES_MAX
-    }
-
-    /// Fails with `TransactionTooLarge` (257) if these changes alone are too many for a transaction.
-    pub(super) fn check_transaction_size(&self) -> base::Result<()> {
-        crate::transaction::check_size(
-            self.batch.ops.len(),
-            self.size.saturating_sub(self.batch.ops.len() * KEY_COST_BYTES),
-        )
     }
 
     /// The changes so far, in order.

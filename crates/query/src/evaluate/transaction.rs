@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use base::versions::LARGE_TRANSACTIONS;
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionOptions;
@@ -23,13 +24,15 @@ use super::maintain::Maintainer;
 use super::retry_record::RetryRecord;
 use super::scratch::Scratch;
 use super::unique::NewKeys;
-use super::write::check_route;
+use super::write::{check_route, check_serves};
 use super::{
     Derived, Evaluation, Evaluator, Outcome, Reader, ShardCommand, ShardReply, Stop, TakenRecords,
     WriteContext, split,
 };
 use crate::change_log::TransactionEvents;
 use crate::encoding::{self, Count};
+use crate::layered::LayeredView;
+use crate::staged::Phase;
 use crate::state::ShardState;
 use crate::transaction::{
     Committed, Decision, DocumentChange, Prepared, PreparedRecord, Retried, RetriedOutcome, ShardAddress,
@@ -44,7 +47,9 @@ const COMMITTED: Outcome = Outcome::Inserted;
 const ABORTED: Outcome = Outcome::Deleted { deleted: 0, document: None };
 /// Age of a snapshot from which on nothing is committed, in milliseconds. Outcomes are remembered for longer, so a delayed
 /// commit cannot contradict one.
-const SNAPSHOT_AGE_MS_MAX: i64 = 5 * 60 * 1000;
+const SNAPSHOT_AGE_MS_MAX: i64 = 15 * 60 * 1000;
+/// The same before cluster version 9, whose programs remember less.
+const FORMER_SNAPSHOT_AGE_MS_MAX: i64 = 5 * 60 * 1000;
 
 /// Most bytes that a commit changes. A prepared transaction cannot be refused later, so its entry must be sure to fit.
 const CHANGES_BYTES_MAX: usize = 6 * base::limits::ENTRY_BYTES_MAX;
@@ -90,14 +95,18 @@ pub fn conflict() -> Error {
 }
 
 /// Evaluates a command on a view that is not the shard's current one, and that has this state. Returns the changes of the view,
-/// and the reply.
+/// and the reply. The prepared transactions of `undecided` are missing in the view, and what meets one fails with `LockBusy` (46).
 pub fn evaluate_apart(
     cx: &WriteContext,
     view: &Arc<dyn View>,
     state: &ShardState,
+    undecided: Option<&ShardState>,
     command: &ShardCommand,
 ) -> Result<(KvBatch, Checked<ShardReply>)> {
     let mut evaluator = Evaluator::new(state.clone(), view)?;
+    if let Some(undecided) = undecided {
+        evaluator.respect(undecided, view)?;
+    }
     if let ShardCommand::Reserved(reserved) = command {
         evaluator.adopt(&reserved.reservation);
     }
@@ -108,24 +117,76 @@ pub fn evaluate_apart(
     Ok((changes, reply))
 }
 
-/// What a view of the past lacks: the documents of transactions that were only prepared in it, but `committed` at these times.
-/// Returns the changes of the view, and its state without open transactions.
+/// Adds what a view lacks: the documents of transactions that were only prepared in it, but `committed` at these times. Returns
+/// the new view, and its state without open transactions.
 pub fn resolve_apart(
     view: &Arc<dyn View>,
     state: &ShardState,
     committed: &[(Prepared, Timestamp)],
-) -> Result<Checked<(KvBatch, ShardState)>> {
-    let (state, mut scratch) = (state.without_transactions(), scratch(state, view));
+) -> Result<Checked<(Arc<dyn View>, ShardState)>> {
+    let (mut resolved, mut scratch, settled) =
+        (Arc::clone(view), scratch(state, view), state.without_transactions());
+    if committed.is_empty() {
+        return Ok(Ok((resolved, settled)));
+    }
     for (prepared, commit) in committed {
-        let changes = prepared.waiting(&|key| Reader::get(view, key))?.changes;
-        if let Err(error) = split(put_prepared(&state, &mut scratch, &changes, *commit))? {
+        if let Some(area) = state.prepared_area(prepared.id) {
+            resolved = area.layer.over(resolved, Arc::clone(view), Some(*commit));
+            scratch.count(area.counted);
+        } else if let Err(error) =
+            split(put_prepared(state, &mut scratch, &prepared.changes(view.as_ref())?, *commit))?
+        {
             return Ok(Err(error));
         }
     }
-    let Evaluation { mut batch, new_state, counted, .. } = scratch.finish(&state, ShardReply::Done);
+    let Evaluation { mut batch, new_state, counted, .. } = scratch.finish(&settled, ShardReply::Done);
     let count = Count::decode(Reader::get(view, encoding::COUNT_KEY)?.as_deref())?;
     batch.put(encoding::COUNT_KEY, count.moved(counted)?.encode());
-    Ok(Ok((batch, new_state.map_or(state, |new| *new))))
+    let changes = batch.ops.into_iter().map(|op| (op.key().clone(), op.value().cloned()));
+    let resolved = Arc::new(LayeredView::new(resolved, Arc::new(changes.collect())));
+    Ok(Ok((resolved, new_state.map_or(settled, |new| *new))))
+}
+
+/// Fails if the shard does not serve a transaction any more, or has other options than those by which it was validated.
+pub(super) fn check_committable(
+    state: &ShardState,
+    cx: &WriteContext,
+    (namespace, epoch): (&Namespace, Epoch),
+    (since, options): (Timestamp, &CollectionOptions),
+) -> Checked<()> {
+    check_route(state, namespace, epoch)?;
+    if *options != state.options {
+        let message = format!("The options of {namespace} were changed during the transaction. Try again.");
+        return Err(Error::new(Code::WRITE_CONFLICT, message));
+    }
+    check_age(cx, since)
+}
+
+fn check_age(cx: &WriteContext, since: Timestamp) -> Checked<()> {
+    let age_ms_max = if cx.cluster_version >= LARGE_TRANSACTIONS {
+        SNAPSHOT_AGE_MS_MAX
+    } else {
+        FORMER_SNAPSHOT_AGE_MS_MAX
+    };
+    if cx.commit_timestamp.millis() - since.millis() > age_ms_max {
+        return Err(Error::new(
+            Code::NO_SUCH_TRANSACTION,
+            "The transaction has taken too long and was aborted",
+        ));
+    }
+    Ok(())
+}
+
+/// The error of a transaction that has met the write of another one.
+pub(super) fn as_conflict(stop: Stop) -> Stop {
+    match stop {
+        // The value was free in the transaction's view, so another write has taken it since.
+        Stop::Duplicate { .. } => conflict().into(),
+        Stop::Error(error) if matches!(error.code, Code::LOCK_BUSY | Code::DUPLICATE_KEY) => {
+            conflict().into()
+        }
+        other => other,
+    }
 }
 
 pub(super) fn evaluate(
@@ -146,6 +207,9 @@ pub(super) fn evaluate(
             let mut new = state.clone();
             new.committed.retain(|known| known.id != command.id);
             Ok(with_state(state, new, KvBatch::default(), ShardReply::Done))
+        }
+        TransactionStep::Stage | TransactionStep::Finish => {
+            unreachable!("they consist of commands for an area")
         }
     }?;
     if let Some(new) = &mut evaluation.new_state {
@@ -169,7 +233,7 @@ impl Shard<'_> {
         scratch(self.state, self.reader)
     }
 
-    /// Commits the transaction if its changes came with the command, and aborts it otherwise. Does nothing if it was decided
+    /// Commits the transaction if its changes came with the command or are prepared here, and aborts it otherwise. Does nothing if it was decided
     /// before.
     fn decide(
         &self,
@@ -196,6 +260,26 @@ impl Shard<'_> {
             return decided(if is_committed { Decision::Settled } else { Decision::Aborted });
         }
         let mut scratch = self.scratch();
+        let staged = self.state.prepared_area(id).and(self.state.prepared.iter().find(|open| open.id == id));
+        if let Some((others, prepared)) = others.zip(staged) {
+            // The source of a reshard waits for what it has prepared, so only a drop is in the way.
+            let serves = if self.state.is_closed() { check_serves(self.state) } else { Ok(()) };
+            let time = self.cx.commit_timestamp;
+            let ended = serves.and_then(|()| check_age(self.cx, prepared.since));
+            let mut new = match ended.and_then(|()| self.end_prepared(&mut scratch, prepared, Some(time))) {
+                Ok(new) => new,
+                Err(error) => return Ok(Evaluation::refused(error)),
+            };
+            new.committed.extend((!others.is_empty()).then(|| Committed {
+                id,
+                time,
+                others: others.clone(),
+            }));
+            scratch.events.origin = Origin::Anchor;
+            let record = self.remember_commit(&mut scratch, id)?;
+            let reply = ShardReply::Decided(Decision::Committed(time));
+            return Ok(Evaluation { record, ..scratch.finish_with(self.state, new, reply) });
+        }
         let commits = others.zip(command.changes.as_ref());
         if let Some((_, changes)) = commits {
             let written = self.check(command, changes).map_err(Stop::Error);
@@ -232,21 +316,13 @@ impl Shard<'_> {
         Ok(Evaluation { record, ..evaluation })
     }
 
-    /// Fails if the shard does not serve the transaction any more, or has other options now.
     fn check(&self, command: &TransactionCommand, changes: &TransactionChanges) -> Checked<()> {
-        check_route(self.state, &command.namespace, command.epoch)?;
-        if changes.options != self.state.options {
-            let message = format!(
-                "The options of {} were changed during the transaction. Try again.",
-                command.namespace
-            );
-            return Err(Error::new(Code::WRITE_CONFLICT, message));
-        }
-        if self.cx.commit_timestamp.millis() - changes.since.millis() > SNAPSHOT_AGE_MS_MAX {
-            let message = "The transaction has taken too long and was aborted";
-            return Err(Error::new(Code::NO_SUCH_TRANSACTION, message));
-        }
-        Ok(())
+        check_committable(
+            self.state,
+            self.cx,
+            (&command.namespace, command.epoch),
+            (changes.since, &changes.options),
+        )
     }
 
     /// Writes the transaction's documents, if none of them was changed since its snapshot.
@@ -269,7 +345,7 @@ impl Shard<'_> {
         }
         for change in changes.iter() {
             // Another transaction may write the document, or it was written since the snapshot.
-            self.locks.check_document(&change.key).map_err(|_| conflict())?;
+            self.locks.check_document(self.reader, &change.key).map_err(as_conflict)?;
             if change.version.is_none() && change.document.is_some() {
                 // Its insert fails if the document exists.
                 continue;
@@ -281,14 +357,7 @@ impl Shard<'_> {
             }
         }
         scratch.events = self.events(scratch, changes, events.as_deref())?;
-        put(&maintainer, scratch, changes).map_err(|stop| match stop {
-            // The value was free in the transaction's view, so another write has taken it since.
-            Stop::Duplicate { .. } => conflict().into(),
-            Stop::Error(error) if matches!(error.code, Code::LOCK_BUSY | Code::DUPLICATE_KEY) => {
-                conflict().into()
-            }
-            other => other,
-        })
+        put(&maintainer, scratch, changes).map_err(as_conflict)
     }
 
     /// The events of changes that are about to be written.
@@ -351,9 +420,11 @@ impl Shard<'_> {
         committed: Option<Timestamp>,
     ) -> std::result::Result<Evaluation, Fault> {
         let Some(prepared) = self.state.prepared.iter().find(|prepared| prepared.id == id) else {
-            return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)));
+            let mut new = self.state.clone();
+            let unprepared = new.staged.iter_mut().filter(|area| area.owner.id == id && area.is_unprepared());
+            unprepared.for_each(|area| area.enter(Phase::Discarded));
+            return Ok(with_state(self.state, new, KvBatch::default(), ShardReply::Done));
         };
-        let key = encoding::prepared_key(prepared.since, id);
         let Waiting { changes, retried, events } = prepared.waiting(&|key| self.reader.get(key))?;
         let (mut scratch, mut record) = (self.scratch(), None);
         if let Some(commit) = committed {
@@ -367,13 +438,30 @@ impl Shard<'_> {
                 None => self.remember_commit(&mut scratch, id)?,
             };
         }
-        match (PreparedRecord::Resolved { committed }).encode() {
-            Ok(record) => scratch.put(key, record),
-            Err(error) => return Ok(Evaluation::refused(error)),
-        }
+        Ok(match self.end_prepared(&mut scratch, prepared, committed) {
+            Ok(new) => Evaluation { record, ..scratch.finish_with(self.state, new, ShardReply::Done) },
+            Err(error) => Evaluation::refused(error),
+        })
+    }
+
+    /// Records the outcome of a prepared transaction, which makes its area a part of the shard. Returns the new state.
+    fn end_prepared(
+        &self,
+        scratch: &mut Scratch<'_>,
+        &Prepared { id, since, anchor, .. }: &Prepared,
+        committed: Option<Timestamp>,
+    ) -> Checked<ShardState> {
+        scratch.put(encoding::prepared_key(since, id), PreparedRecord::Resolved { committed }.encode()?);
         let mut new = scratch.state_with_novelties(self.state);
         new.prepared.retain(|prepared| prepared.id != id);
-        Ok(Evaluation { record, ..scratch.finish_with(self.state, new, ShardReply::Done) })
+        for area in new.staged.iter_mut().filter(|area| area.owner.id == id && area.phase == Phase::Prepared)
+        {
+            area.enter(committed.map_or(Phase::Discarded, |time| Phase::Logging(time, anchor.shard)));
+            if committed.is_some() {
+                scratch.count(area.counted);
+            }
+        }
+        Ok(new)
     }
 
     /// Whether the transaction executes a command that an earlier attempt has executed, or that is no longer its session's latest.

@@ -24,6 +24,7 @@ use super::locks::{Locks, busy};
 use super::write::check_serves;
 use super::{Evaluation, Reader, ShardCommand, ShardReply, Stop, WriteContext, split};
 use crate::encoding;
+use crate::staged::{self, Layer};
 use crate::state::ShardState;
 
 /// Keys that a command is about to add. The reservation ends when its last reference is dropped.
@@ -71,6 +72,9 @@ pub struct KeyCheck {
     /// Entries of this shard that do not count, because the transaction that asks removes them. Sorted.
     #[cbor(n(2), encode_with = "base::cbor::bytes::encode", decode_with = "crate::cbor::decode_index_keys")]
     pub removed: Vec<Bytes>,
+    /// What that transaction has staged in this shard. From cluster version 9 on.
+    #[n(3)]
+    pub staged: Option<Layer>,
 }
 
 impl PartialEq for ReservedCommand {
@@ -86,9 +90,9 @@ impl KeyReservation {
         &self.keys
     }
 
-    /// The question to another shard.
-    pub fn check(&self, removed: Vec<Bytes>) -> KeyCheck {
-        KeyCheck { age: self.age, keys: self.keys.iter().cloned().collect(), removed }
+    /// Its age.
+    pub fn age(&self) -> ReservationAge {
+        self.age
     }
 
     /// A context in which times and random numbers are those of the first evaluation, so that the keys are the same again.
@@ -176,14 +180,17 @@ pub(super) fn check(
 ) -> Result<Evaluation, Fault> {
     let mut find = || -> Result<ShardReply, Stop> {
         check_serves(state)?;
+        if check.staged.as_ref().is_some_and(|layer| state.area(layer).is_none()) {
+            return Err(staged::discarded().into());
+        }
         reservations.yield_to(check)?;
         let (mut taken, mut lookup) = (Vec::new(), lookup_for(reader, &check.keys));
         for key in &check.keys {
             if let Some(lookup) = &mut lookup
                 && !lookup.has(key)?
             {
-                locks.check_unique(key)?;
-            } else if is_taken(state, locks, reader, key, &check.removed)? {
+                locks.check_unique(reader, key)?;
+            } else if is_taken(state, locks, reader, key, check)? {
                 taken.push(key.clone());
             }
         }
@@ -204,14 +211,15 @@ fn is_taken(
     locks: &Locks,
     reader: &dyn Reader,
     key: &Bytes,
-    removed: &[Bytes],
+    check: &KeyCheck,
 ) -> Result<bool, Stop> {
-    locks.check_unique(key)?;
+    locks.check_unique(reader, key)?;
     for pair in reader.scan(KeyRange::prefix(key.clone()), Direction::Forward) {
         let (entry, value) = pair?;
-        if removed.binary_search(&entry).is_err() {
+        let staged = check.staged.as_ref().map(|layer| layer.get(reader, &entry)).transpose()?.flatten();
+        if check.removed.binary_search(&entry).is_err() && staged != Some(None) {
             // The owner may be about to lose the key.
-            locks.check_document(&encoding::decode_index_entry(&entry, &value)?.document_key())?;
+            locks.check_document(reader, &encoding::decode_index_entry(&entry, &value)?.document_key())?;
             // Entries of an index that is being dropped may be out of date.
             let mut maintained = state.indexes.iter().filter(|index| index.is_maintained());
             return Ok(maintained.any(|index| key.starts_with(&encoding::index_prefix(index.spec.id))));

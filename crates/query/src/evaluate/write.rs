@@ -157,7 +157,7 @@ fn run_all(
             results.push(StatementResult { repeated: true, time, ..result });
             continue;
         }
-        let can_pause = remembered.is_some();
+        let can_pause = remembered.is_some() || writer.moves_documents;
         let mut walk = Walk { after, elsewhere, reached: None, can_pause, paused_at: None };
         writer.eval.variables.collation = statement.op.collation();
         let earlier_events = scratch.events.list.len();
@@ -216,7 +216,7 @@ struct Walk<'a> {
     elsewhere: Vec<(&'a Origin, Option<Bytes>)>,
     /// The last candidate that this request has processed, and the outcome up to there.
     reached: Option<(Bytes, Outcome)>,
-    /// Whether the next request can continue the statement: its progress is recorded.
+    /// Whether the next request can continue the statement: its progress is recorded, or it is in a transaction.
     can_pause: bool,
     /// The position of the first candidate that is left to the next request.
     paused_at: Option<usize>,
@@ -343,8 +343,7 @@ impl Writer<'_> {
             if walk.as_mut().is_some_and(|walk| walk.pauses(position, scratch)) {
                 break;
             }
-            self.check_growth(scratch)?;
-            self.maintainer.locks.check_document(key)?;
+            self.maintainer.locks.check_document(scratch.reader(), key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
             if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
                 continue;
@@ -381,16 +380,6 @@ impl Writer<'_> {
             walk.reached = Some((key.clone(), outcome));
         }
         Ok(Outcome::Updated { matched, modified, upserted: None, document: returned })
-    }
-
-    /// A statement of a transaction cannot leave documents to the next request. If it changes much, it counts as long work, and
-    /// ends at the limit of a transaction.
-    fn check_growth(&self, scratch: &Scratch<'_>) -> base::Result<()> {
-        if self.moves_documents && scratch.is_full() {
-            self.eval.steps.take(OWNER_STEPS_MAX)?;
-            scratch.check_transaction_size()?;
-        }
-        Ok(())
     }
 
     fn prepared_effect(&self, position: usize, version: Timestamp) -> Option<&base::Result<Effect>> {
@@ -500,8 +489,7 @@ impl Writer<'_> {
             if walk.as_mut().is_some_and(|walk| walk.pauses(position, scratch)) {
                 break;
             }
-            self.check_growth(scratch)?;
-            self.maintainer.locks.check_document(key)?;
+            self.maintainer.locks.check_document(scratch.reader(), key)?;
             let Some(StoredDocument { document: old, commit }) = read(scratch, key)? else { continue };
             if walk.as_ref().is_some_and(|walk| walk.has_passed(key, &old)) {
                 continue;

@@ -364,6 +364,11 @@ impl FindExecutor {
         (keys_examined - keys, docs_examined - documents)
     }
 
+    /// What is read.
+    pub fn request(&self) -> &ReadRequest {
+        &self.request
+    }
+
     /// The plan of the read.
     pub fn plan(&self) -> &Plan {
         &self.plan

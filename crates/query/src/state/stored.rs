@@ -14,6 +14,7 @@ use storage::{Fault, KvBatch, Result};
 
 use super::ShardState;
 use crate::encoding::{self, STATE_KEY, TRANSACTIONS_KEY};
+use crate::staged::Area;
 use crate::transaction::{Committed, Prepared};
 
 /// The value of [`TRANSACTIONS_KEY`].
@@ -24,6 +25,9 @@ struct OpenTransactions<'a> {
     prepared: Cow<'a, [Prepared]>,
     #[n(1)]
     committed: Cow<'a, [Committed]>,
+    /// `None` if there is none, as before cluster version 9.
+    #[n(2)]
+    staged: Option<Cow<'a, [Area]>>,
 }
 
 impl OpenTransactions<'_> {
@@ -65,6 +69,7 @@ impl ShardState {
             Some(transactions) => state.read_transactions(transactions?)?,
             None if state.transactions_apart => {
                 (state.prepared, state.committed) = (self.prepared.clone(), self.committed.clone());
+                state.staged.clone_from(&self.staged);
             }
             None => {}
         }
@@ -103,19 +108,24 @@ impl ShardState {
         if self.without_transactions() != stored.without_transactions() {
             batch.put(STATE_KEY, self.to_record());
         }
-        if self.prepared != stored.prepared || self.committed != stored.committed {
+        if self.prepared != stored.prepared
+            || self.committed != stored.committed
+            || self.staged != stored.staged
+        {
             self.write_transactions(batch);
         }
     }
 
     fn write_transactions(&self, batch: &mut KvBatch) {
         let (prepared, committed) = (self.prepared.as_slice().into(), self.committed.as_slice().into());
-        batch.put(TRANSACTIONS_KEY, OpenTransactions { prepared, committed }.to_record());
+        let staged = (!self.staged.is_empty()).then(|| self.staged.as_slice().into());
+        batch.put(TRANSACTIONS_KEY, OpenTransactions { prepared, committed, staged }.to_record());
     }
 
     fn read_transactions(&mut self, value: &[u8]) -> Result<()> {
-        let OpenTransactions { prepared, committed } = OpenTransactions::from_record(value)?;
+        let OpenTransactions { prepared, committed, staged } = OpenTransactions::from_record(value)?;
         (self.prepared, self.committed) = (prepared.into_owned(), committed.into_owned());
+        self.staged = staged.unwrap_or_default().into_owned();
         Ok(())
     }
 
@@ -149,6 +159,22 @@ pub(super) mod serde_key {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
         bson::Binary::deserialize(deserializer).map(|binary| binary.bytes.into())
+    }
+}
+
+pub(super) mod serde_areas {
+    //! Areas as BSON binary with their CBOR. Only the reports of a recovery have them in this form.
+
+    use serde::{Deserializer, Serializer, de, ser};
+
+    use crate::staged::Area;
+
+    pub(crate) fn serialize<S: Serializer>(areas: &[Area], serializer: S) -> Result<S::Ok, S::Error> {
+        super::serde_key::serialize(&minicbor::to_vec(areas).map_err(ser::Error::custom)?.into(), serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Area>, D::Error> {
+        minicbor::decode(&super::serde_key::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod client_operations;
 pub(crate) mod collation;
 mod fault_injection;
 mod first_use;
+pub(crate) mod large_transactions;
 pub(crate) mod leadership;
 pub(crate) mod members;
 mod query_threads;
@@ -56,6 +57,7 @@ pub(crate) struct Cluster {
     pub(crate) spill: Option<&'static dyn SpillArea>,
     /// The operations of this node's clients, while it serves any.
     pub(crate) clients: OnceLock<Weak<dyn ClientOperations>>,
+    pub(crate) large_transactions: large_transactions::LargeTransactions,
     /// Decides whether a new cluster may be used.
     pub(crate) use_check: OnceLock<first_use::UseCheck>,
     pub(crate) boot: BootId,

@@ -8,6 +8,7 @@ use base::Timestamp;
 use bytes::Bytes;
 use query::encoding::{STATE_KEY, TAG_EVENT, TAG_RETRY, check_value};
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
+use query::staged::Area;
 use query::state::ShardState;
 use replica::bugs::Bug;
 use replica::overlay::OverlayReader;
@@ -64,9 +65,11 @@ impl StateMachine for ShardMachine {
         self.evaluator.ends_entry()
     }
 
-    /// The events of a prepared transaction get the time of its commit, which is later than that of its entry here.
+    /// The events of a prepared transaction get the time of its commit, which is later than that of its entry here. Those of
+    /// a large one are written after its commit.
     fn held_open(state: &ShardState) -> Option<Timestamp> {
-        state.prepared.iter().map(|prepared| prepared.time).min()
+        let unlogged = state.staged.iter().filter_map(Area::unlogged);
+        state.prepared.iter().map(|prepared| prepared.time).chain(unlogged).min()
     }
 
     fn upkeep(idle_until: Timestamp) -> Option<ShardCommand> {

@@ -1,244 +1,164 @@
 //! What a transaction has written, until it is committed.
 //!
 //! The coordinator keeps it. Each operation comes to a shard's node with what the transaction has written there, which the node
-//! lays over the snapshot. So the shards hold nothing for open transactions.
+//! lays over the snapshot. So the shards hold nothing for small transactions. When there is too much for a shard, it is staged
+//! there (`query::staged`), and the buffer only names it.
+//!
+//! Always holds: what the buffer keeps for a shard is newer than what is staged there. It has all events that are not staged, or
+//! none. Without any, the shards derive one for each changed document.
 
+mod claims;
 mod events;
+mod message;
+mod shard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use base::{CollectionId, Epoch, HybridClock, MonoTime, Reservation, Result, ShardId};
+use base::{Code, CollectionId, Epoch, Error, Reservation, Result, ShardId};
 use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
-use minicbor::{Decode, Encode};
 use parking_lot::Mutex;
 use query::change_log::{PendingEvent, TransactionEvents};
-use query::encoding::{TAG_DOCUMENT, index_prefix};
-use query::evaluate::conflict;
+use query::encoding::{TAG_DOCUMENT, TAG_META};
+use query::evaluate::{Item, Target};
 use query::layered::Changes;
+use query::staged::{Owner, Size, Staging};
 use query::transaction::{Retried, ShardAddress, TransactionId, check_size};
 use storage::KvBatch;
 
-use self::events::EventBuffer;
+use self::claims::Claimed;
+pub(crate) use self::claims::Claims;
+use self::events::EventNumbers;
+pub use self::events::Lane;
+pub use self::message::{Large, UniqueEntries, Written};
+use self::shard::{KEY_OVERHEAD_BYTES, SavepointNumber, ShardWrites};
 
-/// The memory of a key in the map of changes, without the bytes of the key and its value.
-const KEY_OVERHEAD_BYTES: usize = 128;
+/// Most bytes of the events of a transaction that cannot be staged. They are in its entries, with its documents and index entries.
+const EVENT_BYTES_MAX: usize = 20 * 1024 * 1024;
+/// Most bytes of its events in one reply of another node, which has the changes of its statements too.
+const REPLY_EVENT_BYTES_MAX: usize = 2 * EVENT_BYTES_MAX;
+/// Changes are also staged when statements have carried this many times their limit to another node. That costs about as much.
+const CARRIED_FACTOR: usize = 4;
 
-/// What a transaction has written to a shard, in messages between nodes.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-#[cbor(map)]
-pub struct Written {
-    /// The shard. `None` if the transaction has not written to it.
-    #[n(0)]
-    pub shard: Option<ShardAddress>,
-    /// The changed keys of the shard with their new values. `None` for keys that are deleted.
-    #[cbor(
-        n(1),
-        encode_with = "base::cbor::bytes::encode",
-        decode_with = "query::cbor::decode_written_pairs"
-    )]
-    pub pairs: Vec<(Bytes, Option<Bytes>)>,
-    /// Whether the collection was created after the transaction's snapshot. Then the shard was empty.
-    #[cbor(n(2), default)]
-    pub is_new: bool,
-    /// Documents that the shard has removed because they belong to other shards now.
-    #[cbor(n(3), default)]
-    pub moved: Vec<DocBuf>,
-    /// For a command that is executed as a transaction of its own: how to recognise a retry of it.
-    #[n(4)]
-    pub retried: Option<Retried>,
-    /// What it has written to global unique indexes in the other shards of the collection.
-    #[cbor(n(5), default)]
-    pub unique: Vec<UniqueEntries>,
-    /// In a reply: the events of the statements, each with the id of its statement. At the end of the transaction: all its events
-    /// in the shard. Since the cluster's version 6.
-    #[n(6)]
-    pub events: Option<TransactionEvents>,
-}
-
-/// What a transaction has written to global unique indexes in one shard.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-#[cbor(map)]
-pub struct UniqueEntries {
-    /// The shard.
-    #[n(0)]
-    pub shard: ShardId,
-    /// The keys of new index entries, sorted.
-    #[cbor(n(1), with = "base::cbor::bytes")]
-    pub added: Vec<Bytes>,
-    /// The keys of removed index entries, sorted.
-    #[cbor(n(2), with = "base::cbor::bytes")]
-    pub removed: Vec<Bytes>,
-}
-
-impl UniqueEntries {
-    fn new(record: &CollectionRecord, writes: &ShardWrites) -> UniqueEntries {
-        let (mut added, mut removed) = (Vec::new(), Vec::new());
-        for index in record.global_indexes() {
-            let prefix = Bytes::from(index_prefix(index.id));
-            let entries =
-                writes.changes.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
-            for (key, value) in entries {
-                if value.is_some() { &mut added } else { &mut removed }.push(key.clone());
-            }
-        }
-        UniqueEntries { shard: writes.address.shard, added, removed }
-    }
-
-    /// Whether a new entry has this index and these fields.
-    pub(crate) fn adds(&self, key: &Bytes) -> bool {
-        let next = self.added.get(self.added.partition_point(|entry| entry < key));
-        next.is_some_and(|entry| entry.starts_with(key))
-    }
-}
-
-/// How long a transaction without statements keeps others from writing its documents. Then the first one that commits wins.
-const CLAIM_IDLE_MAX: Duration = Duration::from_secs(5);
-
-/// The documents that the open transactions of this node's clients have written. So a transaction learns early that it cannot be
-/// committed. Only the commit decides, because transactions of other nodes' clients are not here.
-pub(crate) struct Claims {
-    clock: Arc<HybridClock>,
-    documents: Mutex<BTreeMap<Claim, Arc<Claimant>>>,
-}
-
-/// A document that a transaction has written: its shard and its key.
-type Claim = (ShardId, Bytes);
-
-/// A transaction: the time of its last statement.
-type Claimant = Mutex<MonoTime>;
-
-/// The documents that one transaction has claimed.
-struct Claimed {
-    claims: Arc<Claims>,
-    claimant: Arc<Claimant>,
-    own: Mutex<BTreeSet<Claim>>,
-}
-
-impl Claims {
-    pub(crate) fn new(clock: Arc<HybridClock>) -> Claims {
-        Claims { clock, documents: Mutex::default() }
-    }
-}
-
-impl Claimed {
-    fn note_use(&self) {
-        *self.claimant.lock() = self.claims.clock.monotonic();
-    }
-
-    /// Fails with `WriteConflict` (112) if another open transaction has written the document.
-    fn add(&self, shard: ShardId, key: &Bytes) -> Result<()> {
-        let (claim, now) = ((shard, key.clone()), self.claims.clock.monotonic());
-        let mut documents = self.claims.documents.lock();
-        let is_taken = |other: &Arc<Claimant>| {
-            !Arc::ptr_eq(other, &self.claimant) && now.since(*other.lock()) < CLAIM_IDLE_MAX
-        };
-        if documents.get(&claim).is_some_and(is_taken) {
-            return Err(conflict());
-        }
-        documents.insert(claim.clone(), Arc::clone(&self.claimant));
-        self.own.lock().insert(claim);
-        Ok(())
-    }
-}
-
-impl Drop for Claimed {
-    fn drop(&mut self) {
-        let mut documents = self.claims.documents.lock();
-        for claim in self.own.get_mut().iter() {
-            if documents.get(claim).is_some_and(|claimant| Arc::ptr_eq(claimant, &self.claimant)) {
-                documents.remove(claim);
-            }
-        }
-    }
-}
+type Pairs = Vec<(Bytes, Option<Bytes>)>;
 
 /// See the module's comment.
 pub struct WriteBuffer {
     state: Mutex<Buffered>,
-    claimed: Option<Claimed>,
     /// For an ordered insert: the revision of its collection, whose name and options its documents were validated by.
     inserts_revision: Option<Epoch>,
+    /// The transaction, if it may be staged: it is a client's, and the cluster's version allows that.
+    owner: Option<Owner>,
+    /// The transaction as its client calls it.
+    shown: Option<TransactionId>,
 }
 
-#[derive(Debug)]
+#[derive(Default)]
 struct Buffered {
     shards: BTreeMap<ShardId, ShardWrites>,
+    claimed: Option<Claimed>,
     /// The collections that were created after the transaction's snapshot, usually by the transaction.
     new: BTreeSet<CollectionId>,
     /// Whether the only collection that this node knows of is such a collection.
     is_new_here: bool,
-    keys: usize,
-    bytes: usize,
     /// Whether `cursor_bytes` includes a copy of the current changes.
     is_copy_reserved: bool,
     /// The memory that cursors may keep: copies of the map of changes, and values that were replaced since. Zero without cursors.
     cursor_bytes: usize,
-    /// What was written since the buffer was received from another node, which gets it with the reply.
-    latest: Option<Written>,
+    /// If the buffer was received from another node: what that gets with the reply.
+    reply: Option<Box<Reply>>,
     moved: Vec<DocBuf>,
     retried: Option<Retried>,
     /// What another node has sent about the shards that are not in `shards`.
     unique: Vec<UniqueEntries>,
-    events: EventBuffer,
-    /// What the current statement has changed, in order. `None` before its first savepoint.
-    undo: Option<Vec<Undo>>,
+    numbers: EventNumbers,
+    /// Whether it has given up its events, because they are too many.
+    has_lost_events: bool,
+    /// The latest savepoint of the current statement.
+    savepoint: SavepointNumber,
+    /// Whether the current statement is being repeated, perhaps because a node lacked the changes to stage it.
+    sends_all: bool,
     memory: Reservation,
 }
 
-impl Buffered {
-    fn memory_bytes(&self) -> usize {
-        self.bytes + self.keys * KEY_OVERHEAD_BYTES + self.cursor_bytes + self.events.size_bytes()
-    }
+/// What was written since a buffer was received, and is not staged.
+#[derive(Default)]
+struct Reply {
+    keys: BTreeSet<Bytes>,
+    /// Each with the id of its statement.
+    events: Vec<(u64, PendingEvent)>,
+    event_bytes: usize,
+    /// As it was received.
+    large: Option<Box<Large>>,
+    has_staged: bool,
 }
 
-/// A key of a shard that a statement has written, and the change that it had before, if any.
-type Undo = (ShardId, Bytes, Option<Option<Bytes>>);
+impl Buffered {
+    fn sum(&self, of: impl Fn(&shard::Content) -> usize) -> usize {
+        self.shards.values().map(|writes| of(&writes.content)).sum()
+    }
+
+    fn reply_bytes(&self) -> usize {
+        self.reply.as_ref().map_or(0, |reply| reply.event_bytes + reply.events.len() * KEY_OVERHEAD_BYTES)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let claimed = self.claimed.as_ref().map_or(0, Claimed::memory_bytes);
+        self.sum(shard::Content::memory_bytes) + self.cursor_bytes + self.reply_bytes() + claimed
+    }
+
+    /// The least and the most that was written. A change in the buffer may replace one that is staged.
+    fn size_bounds(&self) -> (Size, Size) {
+        self.shards.values().fold(
+            Default::default(),
+            |(least, most): (Size, Size), ShardWrites { content, .. }| {
+                let staged = content.staging.as_ref().map(|staging| staging.size);
+                let known = staged.map_or(content.size, |staged| match content.keys {
+                    0 => staged,
+                    // Its documents may have become smaller.
+                    _ => Size { document_bytes: 0, ..staged },
+                });
+                (least.plus(known), most.plus(content.size).plus(staged.unwrap_or_default()))
+            },
+        )
+    }
+
+    fn writes_mut(&mut self, shard: ShardAddress) -> &mut ShardWrites {
+        self.shards.entry(shard.shard).or_insert_with(|| ShardWrites::new(shard))
+    }
+
+    fn replace_by(&mut self, shard: ShardAddress, staging: Staging, with_events: bool) {
+        let (savepoint, is_shared) = (self.savepoint, self.cursor_bytes > 0);
+        let writes = self.writes_mut(shard);
+        let shared = is_shared && Arc::strong_count(&writes.content.changes) > 1;
+        let kept_bytes = if shared { writes.content.size.bytes as usize } else { 0 };
+        writes.replace_by(savepoint, staging, with_events);
+        self.cursor_bytes += kept_bytes;
+        self.memory.set_allocated(self.memory_bytes());
+    }
+}
 
 /// A state of a [`WriteBuffer`] during the current statement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Savepoint {
-    changes: usize,
+    number: SavepointNumber,
     moved: usize,
-    events: usize,
-}
-
-#[derive(Clone, Debug)]
-struct ShardWrites {
-    address: ShardAddress,
-    changes: Arc<Changes>,
 }
 
 impl fmt::Debug for WriteBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("WriteBuffer").field(&self.state).finish()
+        f.debug_struct("WriteBuffer").field("shards", &self.shards()).field("size", &self.size()).finish()
     }
 }
 
 impl WriteBuffer {
     /// An empty buffer.
     pub(crate) fn new(memory: Reservation) -> WriteBuffer {
-        let empty = Buffered {
-            shards: BTreeMap::new(),
-            new: BTreeSet::new(),
-            is_new_here: false,
-            keys: 0,
-            bytes: 0,
-            is_copy_reserved: false,
-            cursor_bytes: 0,
-            latest: None,
-            moved: Vec::new(),
-            retried: None,
-            unique: Vec::new(),
-            events: EventBuffer::default(),
-            undo: None,
-            memory,
-        };
-        WriteBuffer { state: Mutex::new(empty), claimed: None, inserts_revision: None }
+        let state = Mutex::new(Buffered { memory, ..Buffered::default() });
+        WriteBuffer { state, inserts_revision: None, owner: None, shown: None }
     }
 
     /// An empty buffer for a transaction that only inserts into this collection. It sees the shards as empty and without
@@ -260,114 +180,106 @@ impl WriteBuffer {
         self.inserts_revision.is_some_and(|revision| revision != record.revision.since)
     }
 
-    /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document.
-    pub(crate) fn of_client(mut self, id: TransactionId, claims: &Arc<Claims>) -> WriteBuffer {
-        self.state.get_mut().events.transaction = Some(id);
-        let claimant = Arc::new(Mutex::new(claims.clock.monotonic()));
-        self.claimed = Some(Claimed { claims: Arc::clone(claims), claimant, own: Mutex::default() });
-        self
+    /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document. With an
+    /// `owner`, it may be staged.
+    pub(crate) fn of_client(
+        mut self,
+        shown: TransactionId,
+        owner: Option<Owner>,
+        claims: &Arc<Claims>,
+    ) -> WriteBuffer {
+        self.state.get_mut().claimed = Some(Claimed::new(claims));
+        WriteBuffer { shown: Some(shown), owner, ..self }
     }
 
-    /// Notes that a statement of the transaction begins.
+    /// The transaction, if it may be staged.
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        self.owner
+    }
+
+    /// The transaction as its events show it.
+    pub(crate) fn shown(&self) -> Option<TransactionId> {
+        self.shown
+    }
+
+    /// Notes that a statement of the transaction begins, or has ended.
     pub(crate) fn note_statement(&self) {
-        self.claimed.iter().for_each(Claimed::note_use);
         let mut state = self.state.lock();
-        state.undo = None;
-        state.events.begin_command();
+        state.claimed.iter().for_each(Claimed::note_use);
+        state.shards.values_mut().for_each(ShardWrites::forget_savepoints);
+        (state.savepoint, state.sends_all) = (0, false);
+        state.numbers.begin_command();
     }
 
-    /// The current state, to which [`WriteBuffer::roll_back`] can return until the next statement begins.
+    /// The current state, to which [`WriteBuffer::roll_back`] can return until the statement ends.
     pub(crate) fn savepoint(&self) -> Savepoint {
         let mut state = self.state.lock();
-        Savepoint {
-            changes: state.undo.get_or_insert_default().len(),
-            moved: state.moved.len(),
-            events: state.events.len(),
-        }
+        state.savepoint += 1;
+        Savepoint { number: state.savepoint, moved: state.moved.len() }
     }
 
     /// Discards what was written after a savepoint. Its documents stay claimed.
     pub(crate) fn roll_back(&self, savepoint: Savepoint) {
         let state = &mut *self.state.lock();
         state.moved.truncate(savepoint.moved);
-        state.events.truncate(savepoint.events);
-        let undone = state.undo.as_mut().map(|undo| undo.split_off(savepoint.changes));
-        for (shard, key, before) in undone.into_iter().flatten().rev() {
-            let writes = state.shards.get_mut(&shard).expect("the statement has written to the shard");
-            let changes = Arc::make_mut(&mut writes.changes);
-            state.bytes -= pair_bytes(&key, &changes.remove(&key).flatten());
-            match before {
-                Some(value) => {
-                    state.bytes += pair_bytes(&key, &value);
-                    changes.insert(key, value);
-                }
-                None => state.keys -= 1,
-            }
-        }
+        state.shards.values_mut().for_each(|writes| writes.roll_back(savepoint.number));
+        state.shards.retain(|_, writes| !writes.is_empty());
+        state.sends_all = true;
         state.memory.set_allocated(state.memory_bytes());
-        state.shards.retain(|_, writes| !writes.changes.is_empty());
     }
 
     /// The buffer of another node's transaction.
     pub(crate) fn received(written: Written, memory: Reservation) -> Result<WriteBuffer> {
-        let buffer = WriteBuffer::new(memory);
-        if let Some(shard) = written.shard {
-            buffer.add(shard, written.pairs)?;
-        }
-        {
-            let mut state = buffer.state.lock();
-            state.latest = Some(Written::default());
-            state.is_new_here = written.is_new;
-            state.retried = written.retried;
-            state.unique = written.unique;
-            if let Some((shard, events)) = written.shard.zip(written.events) {
-                state.events = EventBuffer::received(shard.shard, events);
-                state.memory.set(state.memory_bytes())?;
+        let Written { shard, pairs, is_new, retried, unique, events, large, .. } = written;
+        let (owner, shown) =
+            (large.as_ref().map(|large| large.owner), events.as_ref().and_then(|events| events.transaction));
+        let mut buffer = WriteBuffer { owner, shown, ..WriteBuffer::new(memory) };
+        if let Some(shard) = shard {
+            buffer.add(shard, pairs)?;
+            let writes = buffer.state.get_mut().writes_mut(shard);
+            writes.content.staging = large.as_ref().and_then(|large| large.staging.clone());
+            for (number, event) in events.into_iter().flat_map(|events| events.events) {
+                writes.add_event(0, number, event);
             }
         }
+        let state = buffer.state.get_mut();
+        state.shards.retain(|_, writes| !writes.is_empty());
+        state.numbers.first_slot = large.as_ref().map_or(0, |large| large.slot);
+        (state.is_new_here, state.retried, state.unique) = (is_new, retried, unique);
+        state.reply = Some(Box::new(Reply { large, ..Reply::default() }));
+        state.memory.set(state.memory_bytes())?;
         Ok(buffer)
     }
 
-    /// A buffer with the same changes that does not get later ones, for a cursor.
+    /// A buffer with the same changes that does not get later ones, for a cursor. It shares the memory of this one.
     pub(crate) fn frozen(&self) -> WriteBuffer {
         let state = self.state.lock();
         let frozen = Buffered {
-            shards: state.shards.clone(),
+            shards: state.shards.iter().map(|(shard, writes)| (*shard, writes.frozen())).collect(),
             new: state.new.clone(),
             is_new_here: state.is_new_here,
-            keys: state.keys,
-            bytes: state.bytes,
-            is_copy_reserved: false,
-            cursor_bytes: 0,
-            latest: None,
-            moved: Vec::new(),
-            retried: None,
-            unique: Vec::new(),
-            events: EventBuffer::default(),
-            undo: None,
-            // The cursor shares the memory of the transaction's changes.
-            memory: Reservation::default(),
+            ..Buffered::default()
         };
-        WriteBuffer { state: Mutex::new(frozen), claimed: None, inserts_revision: None }
+        WriteBuffer { state: Mutex::new(frozen), inserts_revision: None, owner: self.owner, shown: None }
     }
 
     /// Reserves the memory of a cursor that stays open: the next write copies the map of changes that it shares.
     pub(crate) fn reserve_for_cursor(&self) -> Result<()> {
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         if !std::mem::replace(&mut state.is_copy_reserved, true) {
-            state.cursor_bytes += state.keys * KEY_OVERHEAD_BYTES;
+            state.cursor_bytes += state.sum(|content| content.keys) * KEY_OVERHEAD_BYTES;
         }
         state.memory.set(state.memory_bytes())
     }
 
-    /// The number of documents that a client's transaction has written.
-    pub(crate) fn claimed_documents(&self) -> u64 {
-        self.claimed.as_ref().map_or(0, |claimed| claimed.own.lock().len() as u64)
+    /// About how much was written.
+    pub(crate) fn size(&self) -> Size {
+        self.state.lock().size_bounds().1
     }
 
-    /// Bytes of everything that was written.
-    pub(crate) fn size_bytes(&self) -> u64 {
-        self.state.lock().bytes as u64
+    /// Fails with `TransactionTooLarge` (257) if too much was written. It is exact for shards that have staged all or nothing.
+    pub(crate) fn check_size(&self) -> Result<()> {
+        self.state.lock().size_bounds().0.check()
     }
 
     /// The shards that the transaction has written to. All transactions that write to the same shards have them in the same
@@ -376,9 +288,91 @@ impl WriteBuffer {
         self.state.lock().shards.values().map(|writes| writes.address).collect()
     }
 
-    /// The changes of a shard. `None` if there are none.
+    /// The changes of a shard that are not staged. `None` if nothing was written to it.
     pub(crate) fn changes_of(&self, shard: ShardId) -> Option<Arc<Changes>> {
-        self.state.lock().shards.get(&shard).map(|writes| Arc::clone(&writes.changes))
+        self.state.lock().shards.get(&shard).map(|writes| Arc::clone(&writes.content.changes))
+    }
+
+    /// What a shard has staged.
+    pub(crate) fn staging_of(&self, shard: ShardId) -> Option<Staging> {
+        self.state.lock().shards.get(&shard)?.content.staging.clone()
+    }
+
+    /// Whether any shard has staged something.
+    pub(crate) fn has_staged(&self) -> bool {
+        self.state.lock().shards.values().any(|writes| writes.content.staging.is_some())
+    }
+
+    /// The shards that should stage what the buffer keeps for them, between two statements or `at_end`. `is_over` tells
+    /// whether some memory is too much for a shard of a collection.
+    pub(crate) fn due(
+        &self,
+        at_end: bool,
+        is_over: &dyn Fn(CollectionId, usize) -> bool,
+    ) -> Vec<ShardAddress> {
+        let state = self.state.lock();
+        let is_exact = at_end || state.size_bounds().1.check().is_err();
+        let is_due = |ShardWrites { address, content, carried_bytes, .. }: &&ShardWrites| {
+            let (bytes, carried) = (content.memory_bytes(), if at_end { 0 } else { *carried_bytes });
+            bytes > 0
+                && (is_exact && content.staging.is_some()
+                    || is_over(address.collection, bytes.max(carried / CARRIED_FACTOR)))
+        };
+        state
+            .shards
+            .values()
+            .filter(|_| self.owner.is_some())
+            .filter(is_due)
+            .map(|writes| writes.address)
+            .collect()
+    }
+
+    /// The memory of what is kept for a shard.
+    pub(crate) fn kept_bytes(&self, shard: ShardId) -> usize {
+        let state = self.state.lock();
+        state.shards.get(&shard).map_or(0, |writes| writes.content.memory_bytes()) + state.reply_bytes()
+    }
+
+    /// What a shard must stage, and what that follows. Fails as stale if the router has not sent all changes: it repeats the
+    /// statement with all.
+    pub(crate) fn unstaged(&self, shard: ShardId) -> Result<(Target, Vec<Item>)> {
+        let Buffered { shards, reply, numbers, .. } = &mut *self.state.lock();
+        let Some(ShardWrites { content, .. }) = shards.get(&shard) else {
+            return Ok((Target::New, Vec::new()));
+        };
+        let mut events = content.events.clone();
+        if let Some(Reply { large: Some(large), events: own, .. }) = reply.as_deref() {
+            if large.is_partial {
+                return Err(Error::new(
+                    Code::STALE_CONFIG,
+                    "a large statement needs all writes of its transaction",
+                ));
+            }
+            for (statement, event) in own {
+                events.push((
+                    numbers.next(*statement, Some(large.lane)).ok_or_else(too_many_events)?,
+                    event.clone(),
+                ));
+            }
+        }
+        let changes = content.changes.iter().filter(|(key, _)| key.first() != Some(&TAG_META));
+        let mut items = Vec::from_iter(changes.map(|(key, value)| Item::Change(key.clone(), value.clone())));
+        items.extend(events.into_iter().filter_map(|(number, event)| match event {
+            PendingEvent::Made(event) => Some(Item::Event(number, event)),
+            // Only ordered inserts have these, and they are never staged.
+            PendingEvent::Insert(_) => None,
+        }));
+        Ok((content.staging.clone().map_or(Target::New, Target::After), items))
+    }
+
+    /// Notes that a shard has staged all that [`WriteBuffer::unstaged`] has returned.
+    pub(crate) fn set_staged(&self, shard: ShardAddress, staging: Staging) {
+        let mut state = self.state.lock();
+        if let Some(reply) = &mut state.reply {
+            reply.keys.retain(|key| key.first() == Some(&TAG_META));
+            (reply.events, reply.event_bytes, reply.has_staged) = (Vec::new(), 0, true);
+        }
+        state.replace_by(shard, staging, true);
     }
 
     /// Notes that a collection was created after the transaction's snapshot.
@@ -398,77 +392,130 @@ impl WriteBuffer {
         let is_other = |address: ShardAddress| address.collection == record.id && address.shard != except;
         let others = state.shards.values().filter(|writes| is_other(writes.address));
         let all = others.map(|writes| UniqueEntries::new(record, writes)).chain(state.unique.iter().cloned());
-        all.filter(|entries| !entries.added.is_empty() || !entries.removed.is_empty()).collect()
+        all.filter(|entries| !entries.is_empty()).collect()
     }
 
-    /// What an operation on another node needs of what was written to a shard. `needed` selects from its changes.
+    /// What an operation on another node needs of what was written to a shard. `needed` selects from its changes, unless it needs
+    /// all. Only a step of the transaction's end `has_events`.
     pub(crate) fn message_for(
         &self,
         record: &CollectionRecord,
         shard: ShardId,
-        needed: impl FnOnce(&Changes) -> Vec<(Bytes, Option<Bytes>)>,
+        has_events: bool,
+        needed: impl FnOnce(&Changes) -> Option<Pairs>,
     ) -> Written {
         let unique = self.unique_entries(record, shard);
-        let state = self.state.lock();
-        let is_new = state.new.contains(&record.id);
-        match state.shards.get(&shard) {
-            Some(writes) => {
-                let (pairs, retried) = (needed(&writes.changes), state.retried.clone());
-                Written {
-                    shard: Some(writes.address),
-                    pairs,
-                    is_new,
-                    moved: Vec::new(),
-                    retried,
-                    unique,
-                    events: None,
-                }
-            }
-            None => Written { is_new, unique, ..Written::default() },
+        let events = has_events.then(|| self.events_for(record, shard)).flatten();
+        let state = &mut *self.state.lock();
+        let mut written =
+            Written { is_new: state.new.contains(&record.id), unique, events, ..Written::default() };
+        let (mut staging, mut is_partial) = (None, false);
+        if let Some(ShardWrites { address, content, carried_bytes, .. }) = state.shards.get_mut(&shard) {
+            let all = || content.changes.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+            written.pairs = if state.sends_all { None } else { needed(&content.changes) }.unwrap_or_else(all);
+            (written.shard, written.retried) = (Some(*address), state.retried.clone());
+            (staging, is_partial) = (content.staging.clone(), written.pairs.len() < content.changes.len());
+            let bytes = |(key, value): &(Bytes, Option<Bytes>)| {
+                KEY_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len)
+            };
+            *carried_bytes += written.pairs.iter().map(bytes).sum::<usize>();
         }
+        written.large = self.owner.map(|owner| {
+            let shards = &record.shard_map.shards;
+            let position = shards.iter().position(|placement| placement.shard == shard).unwrap_or_default();
+            let lane = Lane { first: position as u32, step: shards.len() as u32 };
+            Box::new(Large { owner, staging, is_partial, has_events, slot: state.numbers.first_slot, lane })
+        });
+        written
     }
 
     /// What was written since the buffer was received.
-    pub(crate) fn take_latest(&self) -> Option<Written> {
-        let latest = std::mem::take(self.state.lock().latest.as_mut()?);
-        (!latest.pairs.is_empty()).then_some(latest)
+    pub(crate) fn take_reply(&self) -> Option<Written> {
+        let state = &mut *self.state.lock();
+        let Reply { keys, events, large, has_staged, .. } = *state.reply.take()?;
+        let ShardWrites { address, content, .. } =
+            state.shards.values().next().filter(|_| has_staged || !keys.is_empty())?;
+        let change = |key: Bytes| content.changes.get(&key).cloned().map(|value| (key, value));
+        let staged = |large: Box<Large>| Large {
+            staging: content.staging.clone(),
+            slot: state.numbers.next_slot,
+            ..*large
+        };
+        Some(Written {
+            shard: Some(*address),
+            pairs: keys.into_iter().filter_map(change).collect(),
+            events: (!events.is_empty()).then_some(TransactionEvents { transaction: None, events }),
+            large: large.filter(|_| has_staged).map(staged).map(Box::new),
+            moved: std::mem::take(&mut state.moved),
+            ..Written::default()
+        })
+    }
+
+    /// Adds what an operation has written on another node.
+    pub(crate) fn add_reply(&self, written: Written) -> Result<()> {
+        let Written { shard: Some(shard), pairs, moved, events, large, .. } = written else { return Ok(()) };
+        if let Some(Large { staging: Some(staging), has_events, slot, .. }) = large.map(|large| *large) {
+            let mut state = self.state.lock();
+            state.numbers.next_slot = state.numbers.next_slot.max(slot);
+            state.replace_by(shard, staging, has_events);
+        }
+        self.add_moved(moved);
+        self.add(shard, pairs)?;
+        self.add_events(shard.shard, events.map(|made| made.events).unwrap_or_default())
     }
 
     /// Adds documents that a statement has removed from their shard, because they belong to others now.
     pub(crate) fn add_moved(&self, documents: Vec<DocBuf>) {
-        let mut state = self.state.lock();
-        match &mut state.latest {
-            Some(latest) => latest.moved.extend(documents),
-            None => state.moved.extend(documents),
-        }
+        self.state.lock().moved.extend(documents);
     }
 
     /// The documents that the coordinator must insert where they belong now.
     pub(crate) fn take_moved(&self) -> Vec<DocBuf> {
         let mut state = self.state.lock();
-        // Their inserts follow their deletes.
-        state.events.begin_command();
+        if !state.moved.is_empty() {
+            // Their inserts follow their deletes.
+            state.numbers.begin_command();
+        }
         std::mem::take(&mut state.moved)
     }
 
-    /// Adds the events of statements in a shard, each with the id of its statement.
+    /// Adds the events of statements whose changes in a shard were added, each with the id of its statement.
     pub(crate) fn add_events(&self, shard: ShardId, events: Vec<(u64, PendingEvent)>) -> Result<()> {
         let state = &mut *self.state.lock();
-        match &mut state.latest {
-            _ if events.is_empty() => return Ok(()),
-            Some(latest) => {
-                let made = &mut latest.events.get_or_insert_default().events;
-                made.extend(events);
-                return events::check_sendable(made);
+        let Some(writes) =
+            state.shards.get_mut(&shard).filter(|_| !events.is_empty() && !state.has_lost_events)
+        else {
+            return Ok(());
+        };
+        if let Some(reply) = &mut state.reply {
+            reply.event_bytes += events.iter().map(|(_, event)| event.size_bytes()).sum::<usize>();
+            reply.events.extend(events);
+            if self.owner.is_none() && reply.event_bytes > REPLY_EVENT_BYTES_MAX {
+                return Err(too_many_events());
             }
-            None => state.events.add(shard, events),
+            return state.memory.set(state.memory_bytes());
+        }
+        for (statement, event) in events {
+            match state.numbers.next(statement, None) {
+                Some(number) => writes.add_event(state.savepoint, number, event),
+                None if self.owner.is_some() => return Err(too_many_events()),
+                None => state.has_lost_events = true,
+            }
+        }
+        if self.owner.is_none()
+            && (state.has_lost_events || state.sum(|content| content.event_bytes) > EVENT_BYTES_MAX)
+        {
+            state.has_lost_events = true;
+            state.shards.values_mut().for_each(|writes| writes.content.clear_events());
         }
         state.memory.set(state.memory_bytes())
     }
 
     /// The events for the commit in a shard. `None` if the collection has never had a log, so that older nodes get none.
     pub(crate) fn events_for(&self, record: &CollectionRecord, shard: ShardId) -> Option<TransactionEvents> {
-        (!record.log.switch.is_unused()).then(|| self.state.lock().events.of(shard))
+        let events = self.state.lock().shards.get(&shard).map(|writes| writes.content.events.clone());
+        let events = TransactionEvents { transaction: self.shown, events: events.unwrap_or_default() };
+        (!record.log.switch.is_unused() || !events.events.is_empty()).then_some(events)
     }
 
     /// Says which command the transaction executes.
@@ -481,55 +528,48 @@ impl WriteBuffer {
         self.state.lock().retried.clone()
     }
 
-    /// Adds the changes of a statement. Fails with `TransactionTooLarge` (257).
+    /// Adds the changes of a statement. Fails with `TransactionTooLarge` (257) if they are too many, and cannot be staged.
     pub(crate) fn add_batch(&self, shard: ShardAddress, batch: KvBatch) -> Result<()> {
         self.add(shard, batch.ops.into_iter().map(|op| (op.key().clone(), op.value().cloned())).collect())
     }
 
-    /// Like [`WriteBuffer::add_batch`], for the changes that another node has sent.
-    pub(crate) fn add(&self, shard: ShardAddress, pairs: Vec<(Bytes, Option<Bytes>)>) -> Result<()> {
+    fn add(&self, shard: ShardAddress, pairs: Pairs) -> Result<()> {
         if pairs.is_empty() {
             return Ok(());
         }
-        if let Some(claimed) = &self.claimed {
+        let state = &mut *self.state.lock();
+        if let Some(claimed) = &mut state.claimed {
             let mut documents = pairs.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
             documents.try_for_each(|(key, _)| claimed.add(shard.shard, key))?;
         }
-        let state = &mut *self.state.lock();
-        let added: usize = pairs.iter().map(|(key, value)| pair_bytes(key, value)).sum();
+        let added: usize =
+            pairs.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
         state.memory.grow(added + pairs.len() * KEY_OVERHEAD_BYTES)?;
-        state.bytes += added;
-        state.keys += pairs.len();
         state.is_copy_reserved = false;
-        if let Some(latest) = &mut state.latest {
-            latest.shard = Some(shard);
-            latest.pairs.extend(pairs.iter().cloned());
+        if let Some(reply) = &mut state.reply {
+            reply.keys.extend(pairs.iter().map(|(key, _)| key.clone()));
         }
-        let writes = state
-            .shards
-            .entry(shard.shard)
-            .or_insert_with(|| ShardWrites { address: shard, changes: Arc::default() });
-        let changes = Arc::make_mut(&mut writes.changes);
-        for (key, value) in pairs {
-            let before = changes.insert(key.clone(), value);
-            if let Some(replaced) = &before {
-                state.keys -= 1;
-                state.bytes -= pair_bytes(&key, replaced);
-                if state.cursor_bytes > 0 {
-                    state.cursor_bytes += pair_bytes(&key, replaced);
-                }
-            }
-            if let Some(undo) = &mut state.undo {
-                undo.push((shard.shard, key, before));
-            }
+        let savepoint = state.savepoint;
+        let writes = state.writes_mut(shard);
+        let replaced: usize = pairs.into_iter().map(|(key, value)| writes.add(savepoint, key, value)).sum();
+        if state.cursor_bytes > 0 {
+            state.cursor_bytes += replaced;
         }
         state.memory.set_allocated(state.memory_bytes());
-        check_size(state.keys, state.bytes)
+        match self.owner {
+            Some(_) => Ok(()),
+            None => check_size(
+                state.sum(|content| content.keys),
+                state.sum(|content| content.size.bytes as usize),
+            ),
+        }
     }
 }
 
-fn pair_bytes(key: &Bytes, value: &Option<Bytes>) -> usize {
-    key.len() + value.as_ref().map_or(0, Bytes::len)
+fn too_many_events() -> Error {
+    let message =
+        "One command of a transaction has more change events than the transaction can keep. Divide it.";
+    Error::new(Code::TRANSACTION_TOO_LARGE, message)
 }
 
 #[cfg(test)]
@@ -562,7 +602,7 @@ mod tests {
         let buffer = WriteBuffer::new(Reservation::default());
         write(&buffer, 1, "changed", Some("first"));
         write(&buffer, 1, "deleted", None);
-        let state = || (buffer.shards(), buffer.changes_of(ShardId(1)), buffer.size_bytes());
+        let state = || (buffer.shards(), buffer.changes_of(ShardId(1)), buffer.size());
         let (before, savepoint) = (state(), buffer.savepoint());
         write(&buffer, 1, "changed", Some("the second"));
         write(&buffer, 1, "changed", None);

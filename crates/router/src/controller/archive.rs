@@ -11,6 +11,7 @@ use base::{Code, CollectionId, Error, Result};
 use catalog::{CollectionRecord, Command, ShardPlacement};
 use query::Failure;
 use query::change_log::{self, ArchiveBatch, LogHead, LogId};
+use query::staged::Area;
 use replica::bugs::Bug;
 use storage::View;
 
@@ -64,8 +65,10 @@ impl Controller {
         // Nobody can ask the shard for an outcome afterwards, and the events of what it has prepared are not in its log yet.
         if state.has_open_transactions() && !is_skipped {
             self.settle(collection, replica, &state).await?;
+            let is_unlogged = |area: &Area| area.unlogged().is_some();
+            self.shards.advance_areas(replica, &is_unlogged).await?;
             (view, state) = replica.read_internal().await?;
-            if !state.prepared.is_empty() {
+            if !state.prepared.is_empty() || state.staged.iter().any(is_unlogged) {
                 return Err(Error::new(Code::LOCK_BUSY, "the shard has not resolved its transactions"));
             }
         }

@@ -193,13 +193,18 @@ impl<'a> Copier<'a> {
             let piece = self.controller.cluster.step(self.source.shard(), piece)?;
             self.send_at_pace(piece).await?;
         }
+        // The seal would abort the large transactions that have begun. Later ones do not delay it.
+        let awaited = self.source.state();
         loop {
             let more = self.follow().await?;
+            let is_awaited =
+                awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
             match self.phase() {
                 None => return Ok(()),
                 Some(ReshardPhase::Sealing) if more <= TAIL_NOTES_MAX => break,
                 Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
                 Some(_) if more > TAIL_NOTES_MAX => {}
+                Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Some(_) => {
                     self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
                     let replica = self.controller.cluster.catalog_replica();

@@ -4,7 +4,7 @@
 //! defined by entries of the catalog. Each node reconciles its replicas with the catalog (`reconcile`) whenever the
 //! catalog or a leader changes: it creates and drops replicas, changes the membership of the groups that it leads
 //! (`group_steps`), builds indexes (`index_build`), copies shards that are being resharded (`copy_shard`), deletes
-//! expired documents (`expire`), and completes transactions whose router was lost (`transactions`). A crash interrupts this work,
+//! expired documents (`expire`), and completes transactions whose router was lost (`transactions`, `areas`). A crash interrupts this work,
 //! and the next leader continues it. On the node of the catalog's leader, the balancer watches all nodes and acts (`balancing`).
 //! It also switches and trims change logs (`change_logs`), and keeps those of ended shards (`archive`).
 //! Each node looks for damage in its own replicas (`scrub`), and has damaged ones replaced (`repair`).
@@ -12,6 +12,7 @@
 mod abandoned_outputs;
 pub(crate) mod administer;
 mod archive;
+mod areas;
 mod background;
 mod balancer_settings;
 mod balancing;
@@ -67,6 +68,9 @@ pub(crate) struct Controller {
     copies: background::Running<ShardId>,
     /// The shards whose transactions are being completed.
     settling: background::Running<ShardId>,
+    /// The shards whose open areas are being checked, and those whose other areas are being copied or removed.
+    watching: background::Running<ShardId>,
+    advancing: background::Running<ShardId>,
     /// Whether change logs are being switched.
     switching: background::Running<()>,
     log_sizes: change_logs::LogSizes,
@@ -98,6 +102,8 @@ impl Controller {
             runs: Arc::new(tokio::sync::Semaphore::new(index_build::RUNS_MAX)),
             copies: background::Running::default(),
             settling: background::Running::default(),
+            watching: background::Running::default(),
+            advancing: background::Running::default(),
             switching: background::Running::default(),
             log_sizes: change_logs::LogSizes::default(),
             copy_pace: Pace::new(copy_shard::COPY_BYTES_PER_S),

@@ -116,6 +116,7 @@ impl Controller {
                 };
                 let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
+                self.tend_areas(&replica);
                 self.shards.adopt_revision(record, &replica).await?;
                 self.lead_indexes(record, &replica).await?;
                 self.lead_reshard(record, &replica).await?;

@@ -83,6 +83,7 @@ impl Controller {
                 catalog.placement(replica.shard()).map(|(record, _)| record.namespace.to_string());
             let mut status = replica_status(&replica, collection).await;
             status.insert("preparedTransactions", number(replica.state().prepared.len() as u64));
+            status.insert("stagedTransactions", number(replica.state().staged.len() as u64));
             if let Some(held) = held(&replica).await {
                 status.extend(held);
             }

@@ -65,6 +65,12 @@ impl Controller {
         for Prepared { id, anchor, .. } in
             state.prepared.iter().filter(|open| earlier.prepared.contains(open))
         {
+            // Other shards may take long to verify their parts of a large transaction.
+            if let Some(area) = state.prepared_area(*id)
+                && self.cluster.hold_transaction(area.owner).await
+            {
+                continue;
+            }
             let decision = match self.cluster.has_bug(Bug::AbortPreparedAlone) {
                 true => None,
                 false => self.client.ask_decision(&OperationContext::default(), *id, anchor).await?,

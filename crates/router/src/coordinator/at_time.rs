@@ -196,6 +196,7 @@ impl Coordinator {
             {
                 Ok(reply) => {
                     self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
+                    self.transactions.between_statements(&chosen).await?;
                     return Ok((chosen, reply));
                 }
                 Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,

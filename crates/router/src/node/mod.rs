@@ -65,6 +65,7 @@ impl Router {
             memory,
             spill,
             clients: std::sync::OnceLock::new(),
+            large_transactions: Default::default(),
             use_check: std::sync::OnceLock::new(),
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),
@@ -102,6 +103,11 @@ impl Router {
     /// Says how large this node's disk is, of which the change logs may take a part.
     pub fn set_disk_size(&self, bytes: u64) {
         self.controller.set_disk_size(bytes);
+    }
+
+    /// Sets how much memory a transaction keeps for a shard before the shard stages it. Tests make it small.
+    pub fn set_staging_threshold(&self, bytes: usize) {
+        self.cluster.set_staging_threshold(bytes);
     }
 
     /// Sets where the operations of this node's clients are found. Call it before clients are served.

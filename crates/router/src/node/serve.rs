@@ -56,6 +56,7 @@ impl Router {
                 PeerRequest::CloseShard { shard, at } => {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
+                PeerRequest::HoldTransaction(owner) => Ok(PeerReply::Running(self.cluster.hold_here(owner))),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.health_report().await)),
                 PeerRequest::Copies(request) => {

@@ -119,6 +119,9 @@ pub enum PeerRequest {
     /// Compacts the node's replicas of a collection. Since the cluster's version 8.
     #[n(20)]
     Compact(#[n(0)] CompactRequest),
+    /// Keeps the snapshot of a large transaction, and asks whether the node runs it. Since the cluster's version 9.
+    #[n(15)]
+    HoldTransaction(#[n(0)] query::staged::Owner),
 }
 
 /// An operation with its context.
@@ -317,6 +320,9 @@ pub enum PeerReply {
     /// To `Compact`: bytes.
     #[n(20)]
     Freed(#[n(0)] u64),
+    /// To `HoldTransaction`.
+    #[n(10)]
+    Running(#[n(0)] bool),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -24,7 +24,6 @@ use crate::cluster::resolve::Place;
 use crate::cluster::retry::graver;
 use crate::command::CursorId;
 use crate::command::ReadMode;
-use crate::context::transaction::Written;
 use crate::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
@@ -223,14 +222,10 @@ impl ShardClient {
     ) -> RemoteOperation {
         let revision = place.revision();
         let written = cx.at.writes().map(|writes| {
-            let written = writes.message_for(&place.record, place.shard, |changes| {
-                needed::pairs(changes, &place.record, &operation)
-            });
             let ends = matches!(operation, Operation::Transaction(_));
-            Written {
-                events: ends.then(|| writes.events_for(&place.record, place.shard)).flatten(),
-                ..written
-            }
+            writes.message_for(&place.record, place.shard, ends, |changes| {
+                needed::pairs(changes, &place.record, &operation)
+            })
         });
         RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
     }
@@ -380,13 +375,8 @@ impl ShardClient {
             cx.offload.record(|plans| plans.add(part));
         }
         cx.offload.note_event(executed.event_time);
-        if let (Some(writes), Some(Written { shard: Some(shard), pairs, moved, events, .. })) =
-            (cx.at.writes(), executed.written)
-        {
-            writes.add_moved(moved);
-            let events = events.map(|made| made.events).unwrap_or_default();
-            let added = writes.add(shard, pairs).and_then(|()| writes.add_events(shard.shard, events));
-            added.map_err(|error| PeerFailure::Refused { error, primary: None })?;
+        if let Some((writes, written)) = cx.at.writes().zip(executed.written) {
+            writes.add_reply(written).map_err(|error| PeerFailure::Refused { error, primary: None })?;
         }
         Ok(executed.reply)
     }

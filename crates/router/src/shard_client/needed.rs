@@ -16,23 +16,21 @@ use crate::peer::Operation;
 /// Up to this many changed keys, it is cheaper to send all of them.
 const FEW_KEYS: usize = 16;
 
-/// The changes of a shard that an operation may read, in any order.
+/// The changes of a shard that an operation may read, in any order. `None` if it needs all.
 pub(super) fn pairs(
     changes: &Changes,
     record: &CollectionRecord,
     operation: &Operation,
-) -> Vec<(Bytes, Option<Bytes>)> {
+) -> Option<Vec<(Bytes, Option<Bytes>)>> {
     let owned = |(key, value): (&Bytes, &Option<Bytes>)| (key.clone(), value.clone());
-    let Some(documents) = (changes.len() > FEW_KEYS).then(|| named_documents(operation)).flatten() else {
-        return changes.iter().map(owned).collect();
-    };
+    let documents = (changes.len() > FEW_KEYS).then(|| named_documents(operation))??;
     let unique =
         record.indexes.iter().filter(|(spec, _)| operation.is_write() && spec.options.refuses_duplicates());
     let prefixes = unique.map(|(spec, _)| index_prefix(spec.id)).chain([vec![TAG_META]]).map(Bytes::from);
     let with_prefix =
         |prefix: Bytes| changes.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix));
     let documents = documents.iter().filter_map(|key| changes.get_key_value(key));
-    prefixes.flat_map(with_prefix).chain(documents).map(owned).collect()
+    Some(prefixes.flat_map(with_prefix).chain(documents).map(owned).collect())
 }
 
 /// The keys of the only documents that an operation reads. `None` if it may search for others.

@@ -35,7 +35,7 @@ impl ShardService {
         // With an identity, the shard can spread the deletes over several entries.
         let cx =
             OperationContext { identity: Some(self.cluster.next_request()), ..OperationContext::default() };
-        let (view, state) = self.cluster.shard_of(place)?.read_internal().await?;
+        let (view, state) = self.with_committed(self.cluster.shard_of(place)?.read_internal().await?);
         // The index on `_id` is not in the list of indexes.
         let of_ids = ShardIndex::new(IndexSpec::id_index(), IndexState::Ready);
         let index = match index {

@@ -12,6 +12,7 @@ use query::read::ReadRequest;
 use query::tree::{PlanTree, ShardStages};
 
 use super::ShardService;
+use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, sole_place};
 use crate::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
@@ -96,7 +97,10 @@ impl ShardService {
     ) -> Result<Document> {
         self.cluster.offload(cx).await;
         let shard = match place {
-            Some(place) => self.view(cx, place).await?.map(|(view, state)| (place.shard, view, state)),
+            Some(place) => self
+                .view(cx, place, Footprint::Read(&request))
+                .await?
+                .map(|(view, state)| (place.shard, view, state)),
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));

@@ -7,6 +7,7 @@ use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
 
 use super::ShardService;
+use super::undecided::Footprint;
 use crate::cluster::resolve::Place;
 use crate::{OperationContext, ShardHandle};
 
@@ -50,7 +51,9 @@ impl ShardService {
         index: IndexId,
     ) -> Result<Vec<Bson>> {
         self.cluster.offload(cx).await;
-        let Some((view, _)) = self.view(cx, place).await? else { return Ok(Vec::new()) };
+        let Some((view, _)) = self.view(cx, place, Footprint::Everything).await? else {
+            return Ok(Vec::new());
+        };
         let steps = StepCounter::new(cx.interrupt.clone());
         self.cluster.step(place.shard, query::execute::duplicates(view.as_ref(), index, &steps))
     }

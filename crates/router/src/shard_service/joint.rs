@@ -13,6 +13,7 @@ use query::execute::{Progress, Slice};
 use super::ShardService;
 use super::members::Members;
 use super::search::gone;
+use super::undecided::Footprint;
 use super::write::REQUEST_BYTES_MAX;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
@@ -105,7 +106,15 @@ impl ShardService {
         members: &mut Members,
         targets: &[(i32, ReadSpec)],
     ) -> Result<Vec<Match>> {
-        let (view, state) = self.view_of(cx, members).await?.ok_or_else(|| gone(&members.first))?;
+        let first = members.first.clone();
+        let parse = || {
+            targets
+                .iter()
+                .map(|(_, target)| Ok(*self.cluster.parse_read(cx, Some(&first), target)?))
+                .collect()
+        };
+        let (view, state) =
+            self.view_of(cx, members, Footprint::Reads(&parse)).await?.ok_or_else(|| gone(&members.first))?;
         let (mut matches, mut found, memory) = (Vec::new(), Vec::new(), self.cluster.memory.reservation());
         for (_, target) in targets {
             let request = self.cluster.parse_read(cx, Some(&members.first), target)?;

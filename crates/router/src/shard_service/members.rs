@@ -15,6 +15,7 @@ use query::union::Union;
 use replica::ReadView;
 
 use super::ShardService;
+use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 
@@ -78,12 +79,13 @@ impl ShardService {
         &self,
         cx: &OperationContext,
         members: &mut Members,
+        footprint: Footprint<'_>,
     ) -> Result<Option<ReadView<ShardState>>> {
-        let Some(first) = self.view(cx, &members.first).await? else { return Ok(None) };
+        let Some(first) = self.view(cx, &members.first, footprint).await? else { return Ok(None) };
         if members.others.is_empty() {
             return Ok(Some(first));
         }
-        self.view_with_others(cx, members, first).boxed().await.map(Some)
+        self.view_with_others(cx, members, first, footprint).boxed().await.map(Some)
     }
 
     async fn view_with_others(
@@ -91,6 +93,7 @@ impl ShardService {
         cx: &OperationContext,
         members: &mut Members,
         first: ReadView<ShardState>,
+        footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
         let mut views = Vec::with_capacity(members.others.len() + 1);
         views.push(first);
@@ -99,7 +102,7 @@ impl ShardService {
         for (shard, since) in &members.others {
             let place =
                 later.find(|place| place.shard == *shard).ok_or_else(not_together)?.seen_with(Some(*since));
-            let (view, state) = self.view(cx, &place).await?.ok_or_else(not_together)?;
+            let (view, state) = self.view(cx, &place, footprint).await?.ok_or_else(not_together)?;
             members
                 .applied
                 .push((*shard, self.cluster.step(*shard, view.applied_index().map_err(Failure::from))?));

@@ -8,8 +8,11 @@
 //!   (`search`). It then goes to the owner loop of the shard with these candidates. If a candidate no longer matches,
 //!   the search is repeated. An expensive statement is evaluated outside of the owner loop (`prepare`). New keys of
 //!   global unique indexes are looked up in the other shards (`unique`).
-//! - A read (`scan`, `read`) runs on a read view. What does not fit into a batch waits in a cursor.
+//! - A read (`scan`, `read`) runs on a read view. What does not fit into a batch waits in a cursor. It waits only for the
+//!   prepared transactions that can change its result (`undecided`).
+//! - A statement of a transaction is evaluated on its snapshot (`transaction`). A large one stages its changes (`areas`).
 
+mod areas;
 pub(crate) mod change_logs;
 mod copies;
 mod definition;
@@ -37,6 +40,7 @@ mod tail;
 mod target;
 mod time_series;
 mod transaction;
+pub(crate) mod undecided;
 pub(crate) mod unique;
 pub(crate) mod write;
 
@@ -77,6 +81,7 @@ pub(crate) struct ShardService {
     low_disk_space: ArcSwapOption<disk_space::LowDiskSpace>,
     index_uses: index_uses::IndexUses,
     unions: members::Unions,
+    prepared_documents: undecided::PreparedDocuments,
     /// The work of the operations on this node's replicas.
     pub(crate) counters: metrics::QueryCounters,
 }
@@ -95,6 +100,7 @@ impl ShardService {
             low_disk_space,
             index_uses,
             unions: Default::default(),
+            prepared_documents: Default::default(),
             counters,
         }
     }
@@ -287,7 +293,7 @@ impl ShardService {
         match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
             Ok(reply) => {
                 let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
-                let written = cx.at.writes().and_then(|writes| writes.take_latest());
+                let written = cx.at.writes().and_then(|writes| writes.take_reply());
                 let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
                 Ok(Executed { reply, applied, written, plans, event_time })
             }

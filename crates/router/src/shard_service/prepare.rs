@@ -15,6 +15,7 @@ use query::evaluate::{
 };
 
 use super::ShardService;
+use super::undecided::Footprint;
 use crate::shard_service::write::{PutOff, WriteContext, candidates_mut};
 
 /// Limit of the bytes of prepared documents in one request.
@@ -90,7 +91,7 @@ impl ShardService {
     /// What the documents of the collection must fulfil, and the context to evaluate it.
     async fn conditions(&self, context: &WriteContext<'_>) -> Result<(DocumentCheck, EvalContext)> {
         let place = context.place.ok_or_else(gone)?;
-        let (_, state) = self.view(context.cx, place).await?.ok_or_else(gone)?;
+        let (_, state) = self.view(context.cx, place, Footprint::OWN).await?.ok_or_else(gone)?;
         let eval = self.cluster.eval_context(context.cx, context.variables.clone());
         Ok((DocumentCheck::new(&state.options), eval))
     }
@@ -103,7 +104,8 @@ impl ShardService {
         keys: &[Bytes],
     ) -> Result<PreparedChanges> {
         let place = context.place.ok_or_else(gone)?;
-        let (view, state) = self.view(context.cx, place).await?.ok_or_else(gone)?;
+        let (view, state) =
+            self.view(context.cx, place, Footprint::Documents(keys)).await?.ok_or_else(gone)?;
         let conditions = DocumentCheck::new(&state.options);
         let check = conditions.for_request(context.namespace, context.cx.bypasses_validator);
         let variables = context.variables.clone().with_collation(op.collation());

@@ -9,6 +9,7 @@ use query::execute::{Distinct, Progress, Slice, collection_count};
 
 use super::ShardService;
 use super::members::Members;
+use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CountCommand, DistinctCommand};
@@ -36,7 +37,9 @@ impl ShardService {
             self.cluster.parse_read(cx, members.as_ref().map(|members| &members.first), &command.read)?;
         request.demand = Demand::Number;
         let Some(members) = members else { return Ok(0) };
-        let Some((view, state)) = self.view_of(cx, members).await? else { return Ok(0) };
+        let Some((view, state)) = self.view_of(cx, members, Footprint::Read(&request)).await? else {
+            return Ok(0);
+        };
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
             cx.offload.record(|plans| plans.add_stage(PlanStage::StoredCount));
             let all = self.step_of(members, collection_count(view.as_ref()))?.documents;
@@ -84,7 +87,9 @@ impl ShardService {
         let Some(members) = members else { return Ok(Vec::new()) };
         let context = request.context.clone();
         let memory = self.cluster.memory.reservation();
-        let Some((view, state)) = self.view_of(cx, members).await? else { return Ok(Vec::new()) };
+        let Some((view, state)) = self.view_of(cx, members, Footprint::Read(&request)).await? else {
+            return Ok(Vec::new());
+        };
         let mut executor = self.start_on(cx, members, view, &state, request)?;
         let mut documents = Vec::new();
         loop {

@@ -17,6 +17,7 @@ use query::demand::Demand;
 use query::execute::{FindExecutor, Progress, Slice};
 use query::plan::Access;
 use query::position::Position;
+use query::read::ReadRequest;
 use query::state::ShardState;
 use query::tree::ShardStages;
 use replica::ReadView;
@@ -24,6 +25,7 @@ use replica::ReadView;
 use super::ShardService;
 use super::members::Members;
 use super::output::Output;
+use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
@@ -43,6 +45,14 @@ pub(crate) struct ScanCursor {
     source: ReadSource,
     /// The time that the view shows. `None` if it may be replaced by a newer one.
     read_time: Option<Timestamp>,
+}
+
+/// The read of a scan, and what becomes of its documents.
+struct ParsedScan {
+    request: Box<ReadRequest>,
+    projection: Option<Projection>,
+    part: ShardStages,
+    is_annotated: bool,
 }
 
 impl ShardService {
@@ -91,8 +101,9 @@ impl ShardService {
         }
         let view_since = self.cluster.clock.monotonic();
         let mut members = place.map(|place| Members::new(place, command.others.as_deref()));
+        let parse = || Ok(vec![*self.parse_scan(cx, place, command)?.request]);
         let view = match &mut members {
-            Some(members) => self.view_of(cx, members).await?,
+            Some(members) => self.view_of(cx, members, Footprint::Reads(&parse)).await?,
             None => None,
         };
         let for_pieces = view.as_ref().filter(|_| command.stages.is_some()).cloned();
@@ -112,15 +123,12 @@ impl ShardService {
         Ok(Some(scan))
     }
 
-    /// Parses a scan and plans it on a read view of its shard. `None` without a view, if it is valid.
-    fn plan_scan(
+    fn parse_scan(
         &self,
         cx: &OperationContext,
         place: Option<&Place>,
         command: &ScanCommand,
-        shard: Option<(Members, ReadView<ShardState>)>,
-        view_since: MonoTime,
-    ) -> Result<Option<Box<ScanCursor>>> {
+    ) -> Result<ParsedScan> {
         let mut request = self.cluster.parse_read(cx, place, &command.read)?;
         if let Some(after) = &command.after {
             request.after = Position::decode(after)?;
@@ -148,6 +156,20 @@ impl ShardService {
         if projection.is_some() && !command.read.return_key {
             request.need_only(projection.as_ref(), None);
         }
+        Ok(ParsedScan { request, projection, part, is_annotated })
+    }
+
+    /// Parses a scan and plans it on a read view of its shard. `None` without a view, if it is valid.
+    fn plan_scan(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        command: &ScanCommand,
+        shard: Option<(Members, ReadView<ShardState>)>,
+        view_since: MonoTime,
+    ) -> Result<Option<Box<ScanCursor>>> {
+        let ParsedScan { request, projection, mut part, is_annotated } =
+            self.parse_scan(cx, place, command)?;
         let Some((members, (view, state))) = shard else { return Ok(None) };
         let is_search = request.filter.is_search();
         let transforms = projection.is_some()
@@ -239,8 +261,9 @@ impl ShardService {
         scan.executor.release_view();
         if !scan.executor.is_ready() {
             let cx = &OperationContext { source: scan.source, ..cx.clone() };
-            let (view, _) =
-                self.view_of(cx, &mut scan.members).await?.ok_or_else(|| dropped(&scan.members.first))?;
+            let request = Box::new(scan.executor.request().clone());
+            let view = self.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
+            let (view, _) = view.ok_or_else(|| dropped(&scan.members.first))?;
             scan.executor.resume(view);
             scan.view_since = now;
         }

@@ -8,17 +8,17 @@ use bytes::Bytes;
 use catalog::ShardPlacement;
 use futures::FutureExt;
 use query::Failure;
-use query::execute::{FindExecutor, Progress, Slice};
+use query::execute::{FindExecutor, Located, Progress, Slice};
 use query::layered::{Changes, EmptyView, LayeredView};
 use query::plan::plan;
 use query::read::ReadRequest;
 use query::state::ShardState;
 use replica::ReadView;
-use replica::bugs::Bug;
 use storage::View;
 
 use super::ShardService;
 use super::members::Members;
+use super::undecided::{Footprint, Snapshot};
 use crate::cluster::resolve::{Place, shard_key};
 use crate::cluster::retry::is_stale;
 use crate::command::ReadSource;
@@ -50,7 +50,7 @@ impl ShardService {
             self.counters.count_slice(context.cx, &mut executor);
             let progress = self.cluster.step(place.shard, outcome)?;
             context.found.grow(found.iter().map(|located| size_of::<Bytes>() + located.key.len()).sum())?;
-            keys.extend(found.drain(..).map(|located| located.key));
+            take_keys(&mut found, &mut keys);
             if progress == Progress::Done {
                 return Ok(keys);
             }
@@ -65,7 +65,9 @@ impl ShardService {
         place: &Place,
         request: Box<ReadRequest>,
     ) -> Result<Option<Box<FindExecutor>>> {
-        let Some((view, state)) = self.view(cx, place).await? else { return Ok(None) };
+        let Some((view, state)) = self.view(cx, place, Footprint::Read(&request)).await? else {
+            return Ok(None);
+        };
         self.start_on(cx, &Members::new(place, None), view, &state, request).map(Some)
     }
 
@@ -87,15 +89,16 @@ impl ShardService {
         Ok(executor)
     }
 
-    /// A new read view of a shard. `None` if the collection was dropped meanwhile. Fails as stale if this node's
+    /// A new read view of a shard, for the documents of a footprint. `None` if the collection was dropped meanwhile. Fails as stale if this node's
     /// replica does not lead.
     pub(crate) async fn view(
         &self,
         cx: &OperationContext,
         place: &Place,
+        footprint: Footprint<'_>,
     ) -> Result<Option<(Arc<dyn View>, Arc<ShardState>)>> {
         if let Some(at) = cx.at.chosen() {
-            return self.view_at(cx, place, at).boxed().await.map(Some);
+            return self.view_at(cx, place, at, footprint).boxed().await.map(Some);
         }
         let read = match (self.cluster.shard_of(place), cx.source) {
             (Ok(shard), ReadSource::Primary) => shard.read().await,
@@ -110,13 +113,8 @@ impl ShardService {
                 self.dropped_or(place, not_serving(place)).boxed().await
             }
             Ok((_, state)) if !is_routed(&state, place, cx.source) => Err(revised(place)),
-            // A transaction that the client knows to be committed may not have written its documents here yet.
-            Ok((_, state))
-                if !state.prepared.is_empty() && !self.cluster.has_bug(Bug::ReadWithoutPrepared) =>
-            {
-                self.view_after_decisions(cx, place, &state).boxed().await
-            }
-            Ok(pair) => Ok(Some(pair)),
+            Ok(read) if read.1.is_settled() => Ok(Some(read)),
+            Ok(read) => self.view_beside_transactions(cx, place, read, footprint).boxed().await.map(Some),
             Err(error) if is_stale(&error) => self.dropped_or(place, error).boxed().await,
             Err(error) => Err(error),
         }
@@ -129,11 +127,25 @@ impl ShardService {
         cx: &OperationContext,
         place: &Place,
         at: &ReadTime,
+        footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
-        let (view, state) = self.snapshot(cx, place, at).await?;
+        let Snapshot { view, state, .. } = self.snapshot(cx, place, at, footprint).await?;
+        self.with_writes(place, at, (view, state)).await
+    }
+
+    /// Lays what a transaction has written over its snapshot.
+    pub(super) async fn with_writes(
+        &self,
+        place: &Place,
+        at: &ReadTime,
+        (mut view, state): ReadView<ShardState>,
+    ) -> Result<ReadView<ShardState>> {
         let Some(written) = at.writes.as_ref().and_then(|writes| writes.changes_of(place.shard)) else {
             return Ok((view, state));
         };
+        if let Some(staging) = at.writes.as_ref().and_then(|writes| writes.staging_of(place.shard)) {
+            view = self.with_staged(place, view, &staging.layer).boxed().await?;
+        }
         let state = self.state_with(place, state, &written)?;
         Ok((Arc::new(LayeredView::new(view, written)), state))
     }
@@ -146,7 +158,12 @@ impl ShardService {
         written: &Changes,
     ) -> Result<Arc<ShardState>> {
         let changed = state.after(|key| written.get(key).map(Option::as_ref));
-        Ok(self.cluster.step(place.shard, changed.map_err(Failure::from))?.map_or(state, Arc::new))
+        let Some(mut changed) = self.cluster.step(place.shard, changed.map_err(Failure::from))? else {
+            return Ok(state);
+        };
+        // The snapshot may have a prepared transaction now that it lacked for the earlier statements.
+        changed.add_novelties(&state);
+        Ok(Arc::new(changed))
     }
 
     /// A view of this node's replica at a time.
@@ -155,7 +172,9 @@ impl ShardService {
         cx: &OperationContext,
         place: &Place,
         at: &ReadTime,
-    ) -> Result<ReadView<ShardState>> {
+        footprint: Footprint<'_>,
+    ) -> Result<Snapshot> {
+        let empty = |state| Snapshot { view: Arc::new(EmptyView), state: Arc::new(state), undecided: None };
         if at.writes.as_ref().is_some_and(|writes| writes.only_inserts()) {
             let options = place.record.options.clone();
             let mut state = ShardState { options, ..ShardState::new(place.record.id, place.since) };
@@ -163,11 +182,11 @@ impl ShardService {
                 // The keys of measurements depend on both.
                 (state.shard_key, state.hash_range) = (shard_key(&place.record), place.placement().hashes);
             }
-            return Ok((Arc::new(EmptyView), Arc::new(state)));
+            return Ok(empty(state));
         }
         let replica = self.cluster.shard_of(place)?;
         if at.writes.as_ref().is_some_and(|writes| writes.is_new(place.record.id)) {
-            return Ok((Arc::new(EmptyView), Arc::new(replica.read().await?.1.without_transactions())));
+            return Ok(empty(replica.read().await?.1.without_transactions()));
         }
         let (view, state) = self.cluster.read_at(cx, &replica, at).await?;
         if !state.serves() {
@@ -178,9 +197,9 @@ impl ShardService {
         if state.epoch > place.since {
             return Err(revised(place));
         }
-        match state.prepared.is_empty() {
-            true => Ok((view, state)),
-            false => self.with_decisions(cx, place, at, view, &state).boxed().await,
+        match state.is_settled() {
+            true => Ok(Snapshot { view, state, undecided: None }),
+            false => self.snapshot_beside_transactions(cx, place, at, (view, state), footprint).boxed().await,
         }
     }
 
@@ -253,6 +272,14 @@ impl ShardService {
         let plan = self.cluster.step(shard, plan(state, &view, &request))?;
         Ok(FindExecutor::new(plan, request, view))
     }
+}
+
+/// Moves the keys of found documents to a list. A key of the store keeps its whole block in memory, so they get a buffer of their own.
+fn take_keys(found: &mut Vec<Located>, keys: &mut Vec<Bytes>) {
+    let mut buffer = Vec::with_capacity(found.iter().map(|located| located.key.len()).sum());
+    found.iter().for_each(|located| buffer.extend_from_slice(&located.key));
+    let mut buffer = Bytes::from(buffer);
+    keys.extend(found.drain(..).map(|located| buffer.split_to(located.key.len())));
 }
 
 /// Whether the read was routed by the collection's current name and options. A secondary may have adopted them later than

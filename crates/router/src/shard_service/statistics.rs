@@ -9,6 +9,7 @@ use query::execute::{ValidationReport, collection_count, count_non_compliant};
 use storage::{Direction, View};
 
 use super::ShardService;
+use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, live_indexes};
 use crate::command::CollectionStats;
@@ -27,7 +28,7 @@ impl ShardService {
         // Statistics are never those of a snapshot, but they may be those of a secondary.
         let now = OperationContext { source: cx.source, ..OperationContext::default() };
         let Some(place) = place else { return Ok(CollectionStats::default()) };
-        let Some((view, _)) = self.view(&now, place).await? else {
+        let Some((view, _)) = self.view(&now, place, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());
         };
         let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
@@ -64,7 +65,7 @@ impl ShardService {
         };
         let place = place.ok_or_else(missing)?;
         self.cluster.offload(cx).await;
-        let (view, state) = self.view(cx, place).await?.ok_or_else(missing)?;
+        let (view, state) = self.view(cx, place, Footprint::Everything).await?.ok_or_else(missing)?;
         let steps = StepCounter::new(cx.interrupt.clone());
         let report =
             self.cluster.step(place.shard, query::execute::validate(&state, view.as_ref(), &steps))?;

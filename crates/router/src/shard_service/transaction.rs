@@ -1,10 +1,9 @@
-//! Transactions on this node's replicas: their writes, their ends, and reads that meet one whose outcome is not known yet.
+//! Transactions on this node's replicas: their writes and their ends.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::versions::TRANSACTIONS_RECORD;
-use base::{Code, Error, Interrupt, LogIndex, MonoTime, Result, ShardId, Timestamp};
+use base::{Code, Error, Interrupt, Result, ShardId};
 use bytes::Bytes;
 use document::HashRange;
 use futures::FutureExt;
@@ -13,30 +12,23 @@ use query::change_log::PendingEvent;
 use query::encoding::{TAG_DOCUMENT, document_key};
 use query::evaluate::{
     ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, WriteOp,
-    WriteRequest, conflict, evaluate_apart, resolve_apart,
+    WriteRequest, conflict, evaluate_apart, sum_outcomes,
 };
-use query::layered::LayeredView;
+use query::layered::count_relative_to;
 use query::state::ShardState;
-use query::transaction::{
-    Decision, DocumentChange, Prepared, PreparedRecord, ShardAddress, TransactionId, TransactionStep, version,
-};
+use query::transaction::{Decision, DocumentChange, ShardAddress, TransactionId, TransactionStep, version};
 use replica::ReadView;
 use replica::bugs::Bug;
 use storage::{KvBatch, View};
 
 use super::ShardService;
 use super::prepare::exceeded_step_limit;
-use super::search::gone;
+use super::undecided::{Footprint, Snapshot};
+use super::write::candidates_mut;
+use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::context::read_time::{ReadAt, ReadTime};
 use crate::context::transaction::WriteBuffer;
-use crate::{OperationContext, ShardHandle};
-
-/// How long an operation waits for the decision of a transaction that is being committed. Usually it takes milliseconds, and if
-/// its node is lost, some seconds.
-pub(super) const DECISION_WAIT: Duration = Duration::from_secs(30);
-/// How often the operation's deadline is checked meanwhile.
-const DECISION_CHECK: Duration = Duration::from_millis(50);
 
 impl ShardService {
     /// Evaluates statements on the transaction's view of the shard, and adds their changes to what it has written. Fails with
@@ -52,29 +44,72 @@ impl ShardService {
             check_collection(place)?;
             self.check_disk_space_for(&self.cluster.shard_of(place)?)?;
         }
-        let view = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
-        let request = WriteRequest { epoch: view.1.epoch, session: None, fence: None, ..request };
-        let statements = Arc::clone(&request.statements);
-        let (mut batch, mut results) = self.evaluate_writes(cx, place, &view, request.clone(), None).await?;
-        if results.iter().any(exceeded_step_limit) {
-            // Nothing is kept of the first attempt.
-            self.cluster.offload(cx).await;
-            (batch, results) =
-                self.evaluate_writes(cx, place, &view, request, Some(cx.interrupt.clone())).await?;
-            cx.check(self.cluster.clock.monotonic())?;
+        let mut request = WriteRequest { session: None, fence: None, ..request };
+        let mut results = self.write_part(cx, place, &request, writes).await?;
+        // No retry record tells the shard where a statement continues that has paused.
+        if let Some(last) = results.last_mut() {
+            let mut statement = last.statement;
+            while let Some(position) = last.paused_at {
+                self.cluster.yield_and_check_deadline(cx).await?;
+                request = rest_of(request, std::mem::take(&mut statement), position);
+                let rest = self.write_part(cx, place, &request, writes).boxed().await?.pop();
+                let rest = rest.expect("a shard replies for the first statement");
+                last.paused_at = rest.paused_at;
+                last.outcome =
+                    last.outcome.clone().and_then(|before| Ok(sum_outcomes(before, rest.outcome?)));
+            }
         }
+        Ok(results)
+    }
+
+    /// The same for as much of a request as fits into one entry.
+    async fn write_part(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        request: &WriteRequest,
+        writes: &WriteBuffer,
+    ) -> Result<Vec<StatementResult>> {
+        let at = cx.at.chosen().expect("a transaction has a snapshot");
+        // Before cluster version 9, the counters in a transaction's changes include all prepared transactions.
+        let mut footprint = if writes.owner().is_some() { Footprint::OWN } else { Footprint::Everything };
+        let mut is_limited = cx.offload.is_serving();
+        // Nothing is kept of an attempt that is repeated.
+        let (snapshot, state, mut batch, mut results) = loop {
+            let Snapshot { view: snapshot, state, undecided } =
+                self.snapshot(cx, place, at, footprint).await?;
+            let view = self.with_writes(place, at, (Arc::clone(&snapshot), state)).await?;
+            let request = WriteRequest { epoch: view.1.epoch, ..request.clone() };
+            let interrupt = (!is_limited).then(|| cx.interrupt.clone());
+            let (batch, results) =
+                self.evaluate_writes(cx, place, &view, undecided.as_deref(), request, interrupt).await?;
+            if !is_limited {
+                cx.check(self.cluster.clock.monotonic())?;
+            }
+            if is_limited && results.iter().any(exceeded_step_limit) {
+                self.cluster.offload(cx).await;
+                is_limited = false;
+            } else if undecided.is_some() && results.iter().any(is_locked) {
+                footprint = Footprint::Everything;
+            } else {
+                // While the view shares the earlier changes, adding to them would copy them all.
+                break (snapshot, view.1, batch, results);
+            }
+        };
         if !writes.is_new(place.record.id) {
-            self.check_unchanged(place, view.0.as_ref(), writes, &batch).await?;
+            self.check_unchanged(place, snapshot.as_ref(), writes, &batch).await?;
         } else if !writes.only_inserts() && !batch.is_empty() && writes.changes_of(place.shard).is_none() {
             // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
-            batch.ops.splice(..0, view.1.initial_batch().ops);
+            batch.ops.splice(..0, state.initial_batch().ops);
         }
-        // While the view shares the earlier changes, adding to them would copy them all.
-        drop(view);
+        if writes.owner().is_some() {
+            self.cluster
+                .step(place.shard, count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from))?;
+        }
         writes.add_batch(address_of(place), batch)?;
         let mut events = Vec::new();
         for result in &mut results {
-            let Some(Statement { stmt_id, op }) = statements.get(result.statement) else { continue };
+            let Some(Statement { stmt_id, op }) = request.statements.get(result.statement) else { continue };
             if let WriteOp::Insert { document } = op
                 && writes.only_inserts()
                 && place.record.log.switch.is_on()
@@ -89,6 +124,11 @@ impl ShardService {
             writes.add_events(place.shard, events)?;
         }
         writes.add_moved(results.iter_mut().flat_map(|result| std::mem::take(&mut result.moved)).collect());
+        if writes.owner().is_some()
+            && self.cluster.is_over_threshold(place.record.id, writes.kept_bytes(place.shard))
+        {
+            self.stage(cx, place, writes).boxed().await?;
+        }
         Ok(results)
     }
 
@@ -97,15 +137,17 @@ impl ShardService {
         cx: &OperationContext,
         place: &Place,
         (view, state): &ReadView<ShardState>,
+        undecided: Option<&ShardState>,
         request: WriteRequest,
         interrupt: Option<Interrupt>,
     ) -> Result<(KvBatch, Vec<StatementResult>)> {
         let (context, mut command) =
             (self.context_apart(place.shard, interrupt), ShardCommand::Write(request));
         loop {
-            let (batch, reply) = self
-                .cluster
-                .step(place.shard, evaluate_apart(&context, view, state, &command).map_err(Failure::from))?;
+            let (batch, reply) = self.cluster.step(
+                place.shard,
+                evaluate_apart(&context, view, state, undecided, &command).map_err(Failure::from),
+            )?;
             let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,
@@ -172,7 +214,21 @@ impl ShardService {
         let (session, number) = cx.session.zip(cx.txn_number).ok_or_else(|| {
             Error::new(Code::INVALID_OPTIONS, "a transaction needs a session and a transaction number")
         })?;
+        let id = TransactionId { session, number };
+        let staging = cx.at.writes().and_then(|writes| writes.staging_of(place.shard));
         let changes = match (&step, cx.at.chosen()) {
+            (TransactionStep::Stage, _) => {
+                let writes = cx.at.writes().ok_or_else(query::staged::discarded)?;
+                return self.stage(cx, place, writes).boxed().await.map(|()| None);
+            }
+            (TransactionStep::Finish, _) => {
+                return self.finish_area(cx, place, id).boxed().await.map(|()| None);
+            }
+            (TransactionStep::Prepare(anchor), Some(at)) if staging.is_some() => {
+                return self.prepare_area(cx, place, at, *anchor).boxed().await.map(|()| None);
+            }
+            // The anchor has prepared what it has staged.
+            (TransactionStep::Commit(_), _) if staging.is_some() => None,
             (TransactionStep::Commit(_) | TransactionStep::Prepare(_), Some(at)) => {
                 self.transaction_changes(cx, place, at).await?
             }
@@ -181,7 +237,7 @@ impl ShardService {
         let command = TransactionCommand {
             namespace: place.record.namespace.clone(),
             epoch: place.since,
-            id: TransactionId { session, number },
+            id,
             step,
             changes,
             stores_apart: self.cluster.catalog_copy().cluster().version >= TRANSACTIONS_RECORD,
@@ -210,8 +266,8 @@ impl ShardService {
     ) -> Result<Option<TransactionChanges>> {
         let Some(writes) = &at.writes else { return Ok(None) };
         let Some(written) = writes.changes_of(place.shard) else { return Ok(None) };
-        let (snapshot, state) = match self.snapshot(cx, place, at).await {
-            Ok(snapshot) => snapshot,
+        let (snapshot, state) = match self.snapshot(cx, place, at, Footprint::OWN).await {
+            Ok(Snapshot { view, state, .. }) => (view, state),
             Err(error) if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) => {
                 return Ok(None);
             }
@@ -234,135 +290,20 @@ impl ShardService {
     }
 }
 
-impl ShardService {
-    /// Waits until the shard has resolved the transactions that it had prepared when the caller looked. Returns a view with
-    /// their documents.
-    pub(super) async fn view_after_decisions(
-        &self,
-        cx: &OperationContext,
-        place: &Place,
-        seen: &ShardState,
-    ) -> Result<Option<ReadView<ShardState>>> {
-        let replica = self.cluster.shard_of(place)?;
-        self.await_decisions(cx, &replica, &seen.prepared).await?;
-        // Transactions that were prepared since do not matter: nobody knew that they were committed when this read began.
-        let view = match cx.source {
-            crate::command::ReadSource::Primary => replica.read().await?,
-            crate::command::ReadSource::Replica(_) => replica.read_behind().await?,
-        };
-        if !view.1.serves() {
-            let message = format!("{} was resharded meanwhile", place.record.namespace);
-            return Err(Error::new(Code::STALE_CONFIG, message));
-        }
-        Ok(Some(view))
+/// The request for the candidates of one of its statements from this position on.
+fn rest_of(mut request: WriteRequest, statement: usize, position: usize) -> WriteRequest {
+    let mut statement = request
+        .statements
+        .get(statement)
+        .expect("a shard replies for the statements that it received")
+        .clone();
+    candidates_mut(&mut statement.op).keys.drain(..position);
+    if let WriteOp::Update { upsert, .. } = &mut statement.op {
+        // A document has matched.
+        *upsert = None;
     }
-
-    /// Waits until the shard has resolved all transactions that keep others from writing now.
-    pub(super) async fn await_locks(&self, cx: &OperationContext, place: &Place) -> Result<()> {
-        let replica = self.cluster.shard_of(place)?;
-        let prepared = replica.state().prepared.clone();
-        match prepared.is_empty() {
-            // The entry that has resolved them, or that has prepared them, is not applied yet.
-            true => {
-                let next = replica.applied_index().next();
-                let _ = tokio::time::timeout(DECISION_CHECK, replica.applied(next)).await;
-                cx.check(self.cluster.clock.monotonic())
-            }
-            false => self.await_decisions(cx, &replica, &prepared).await,
-        }
-    }
-
-    async fn await_decisions(
-        &self,
-        cx: &OperationContext,
-        replica: &ShardHandle,
-        prepared: &[Prepared],
-    ) -> Result<()> {
-        let until = self.cluster.clock.monotonic() + DECISION_WAIT;
-        loop {
-            let next = replica.applied_index().next();
-            let state = replica.state();
-            if prepared.iter().all(|seen| state.prepared.iter().all(|open| open.id != seen.id)) {
-                return Ok(());
-            }
-            self.await_entry(cx, replica, next, until).await?;
-        }
-    }
-
-    /// Waits until the replica has applied an entry, or for a moment.
-    async fn await_entry(
-        &self,
-        cx: &OperationContext,
-        replica: &ShardHandle,
-        next: LogIndex,
-        until: MonoTime,
-    ) -> Result<()> {
-        let now = self.cluster.clock.monotonic();
-        cx.check(now)?;
-        if replica.is_stopped() {
-            let message = format!("the replica of {} on this node has stopped", replica.shard());
-            return Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, message));
-        }
-        if now >= until {
-            let message = format!(
-                "{} waits for the outcome of a transaction, and the shard that knows it does not answer",
-                replica.shard()
-            );
-            return Err(Error::new(Code::LOCK_TIMEOUT, message));
-        }
-        let _ = tokio::time::timeout(DECISION_CHECK, replica.applied(next)).await;
-        Ok(())
-    }
-
-    /// Adds to a view of the past what it lacks: the documents of transactions that the shard had only prepared then, although
-    /// they were committed.
-    pub(super) async fn with_decisions(
-        &self,
-        cx: &OperationContext,
-        place: &Place,
-        at: &ReadTime,
-        view: Arc<dyn View>,
-        state: &ShardState,
-    ) -> Result<ReadView<ShardState>> {
-        let replica = self.cluster.shard_of(place)?;
-        let mut committed = Vec::new();
-        for prepared in &state.prepared {
-            let time = self.await_outcome(cx, &replica, at, prepared).await?;
-            committed.extend(time.filter(|time| *time <= at.time).map(|time| (*prepared, time)));
-        }
-        let (batch, state) = self
-            .cluster
-            .step(place.shard, resolve_apart(&view, state, &committed).map_err(Failure::from))??;
-        let changes = batch.ops.into_iter().map(|op| (op.key().clone(), op.value().cloned()));
-        Ok((Arc::new(LayeredView::new(view, Arc::new(changes.collect()))), Arc::new(state)))
-    }
-
-    /// When a transaction was committed that the shard has prepared. `None` if it was aborted.
-    async fn await_outcome(
-        &self,
-        cx: &OperationContext,
-        replica: &ShardHandle,
-        at: &ReadTime,
-        prepared: &Prepared,
-    ) -> Result<Option<Timestamp>> {
-        let until = self.cluster.clock.monotonic() + DECISION_WAIT;
-        loop {
-            let next = replica.applied_index().next();
-            let (view, _) = replica.read_behind().await?;
-            match self.cluster.step(
-                replica.shard(),
-                PreparedRecord::read(&view, prepared.since, prepared.id).map_err(Failure::from),
-            )? {
-                Some(PreparedRecord::Waiting(..)) => self.await_entry(cx, replica, next, until).await?,
-                Some(_) if self.cluster.has_bug(Bug::ResolvedTakenForAborted) => return Ok(None),
-                Some(PreparedRecord::Resolved { committed, .. }) => return Ok(committed),
-                None => {
-                    let reason = format!("{} has forgotten the outcome of a transaction", replica.shard());
-                    return Err(self.cluster.not_kept(at.time, &reason));
-                }
-            }
-        }
-    }
+    request.prepared.iter_mut().for_each(|prepared| drop(prepared.changes.drain(..position)));
+    WriteRequest { statements: Arc::new([statement]), ..request }
 }
 
 /// Fails with `OperationNotSupportedInTransaction` (263) for collections whose documents depend on each other.
@@ -379,7 +320,11 @@ fn check_collection(place: &Place) -> Result<()> {
     Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message))
 }
 
-fn address_of(place: &Place) -> ShardAddress {
+fn is_locked(result: &StatementResult) -> bool {
+    matches!(&result.outcome, Err(error) if error.code == Code::LOCK_BUSY)
+}
+
+pub(super) fn address_of(place: &Place) -> ShardAddress {
     let hashes: HashRange = place.placement().hashes;
     ShardAddress { collection: place.record.id, hashes, shard: place.shard }
 }

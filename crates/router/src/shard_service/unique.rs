@@ -7,18 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Result};
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::Failure;
-use query::evaluate::{KeyCheck, ReservedCommand, ShardCommand, ShardReply, conflict, evaluate_apart};
+use query::evaluate::{
+    KeyCheck, ReservationAge, ReservedCommand, ShardCommand, ShardReply, conflict, evaluate_apart,
+};
 use replica::bugs::Bug;
 
 use super::ShardService;
 use super::search::gone;
-use super::transaction::DECISION_WAIT;
+use super::undecided::{DECISION_WAIT, Footprint};
 use crate::cluster::resolve::{Place, all_places};
 use crate::cluster::retry::is_stale;
 use crate::context::read_time::ReadAt;
+use crate::context::transaction::WriteBuffer;
 use crate::peer::{Operation, OperationReply};
 use crate::{OperationContext, ShardHandle};
 
@@ -94,32 +98,56 @@ impl ShardService {
         {
             return Ok(());
         }
+        let keys = reserved.reservation.keys().iter().cloned().collect();
+        reserved.taken.extend(self.taken_elsewhere(cx, at, shard, reserved.reservation.age(), keys).await?);
+        Ok(())
+    }
+
+    /// The same for any keys.
+    pub(super) async fn taken_elsewhere(
+        &self,
+        cx: &OperationContext,
+        mut at: ReadAt,
+        shard: &ShardHandle,
+        age: ReservationAge,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>> {
         // If this copy is old, one of its shards is sealed or gone, and refuses the check.
         let catalog = self.cluster.catalog_copy();
         let (record, _) = catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
         let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard()));
         let written = written.unwrap_or_default();
-        let keys = reserved.reservation.keys().iter();
-        reserved.taken.extend(keys.filter(|key| written.iter().any(|shard| shard.adds(key))).cloned());
-        if at.chosen().is_some() && cx.at.writes().is_some_and(|writes| writes.is_new(record.id)) {
-            return Ok(());
+        let mut taken =
+            Vec::from_iter(keys.iter().filter(|key| written.iter().any(|shard| shard.adds(key))).cloned());
+        // The snapshot lacks a new collection, whose shards have only what the transaction has staged.
+        let new =
+            at.chosen().filter(|_| cx.at.writes().is_some_and(|writes| writes.is_new(record.id))).cloned();
+        if let Some(snapshot) = &new {
+            let empty = WriteBuffer::new(self.cluster.memory.reservation());
+            empty.add_new(record.id);
+            at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
-        let check = |place: Place| {
+        let mut checks = Vec::new();
+        for place in all_places(record).into_iter().filter(|place| place.shard != shard.shard()) {
             let there = written.iter().find(|written| written.shard == place.shard);
-            let removed = there.map(|there| there.removed.clone()).unwrap_or_default();
-            (place, Operation::CheckKeys(reserved.reservation.check(removed)))
-        };
-        let others = all_places(record).into_iter().filter(|place| place.shard != shard.shard());
-        let checks = others.map(check).collect();
+            let (removed, staged) =
+                there.map(|there| (there.removed.clone(), there.staged.clone())).unwrap_or_default();
+            if new.is_none() || staged.is_some() {
+                checks.push((
+                    place,
+                    Operation::CheckKeys(KeyCheck { age, keys: keys.clone(), removed, staged }),
+                ));
+            }
+        }
         let client = self.others.upgrade().ok_or_else(|| unchecked("the node is stopping"))?;
         let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
         for reply in client.execute(&cx, checks).await.map_err(as_refusal)? {
             match reply {
-                OperationReply::Taken(taken) => reserved.taken.extend(taken),
+                OperationReply::Taken(there) => taken.extend(there),
                 other => return Err(unchecked(&format!("a shard has replied with {other:?}"))),
             }
         }
-        Ok(())
+        Ok(taken)
     }
 
     /// Answers another shard's question, from the current state or from the operation's snapshot.
@@ -127,16 +155,22 @@ impl ShardService {
         &self,
         cx: &OperationContext,
         place: &Place,
-        check: KeyCheck,
+        mut check: KeyCheck,
     ) -> Result<OperationReply> {
-        let command = ShardCommand::CheckKeys(Arc::new(check));
         let reply = match cx.at.chosen() {
             // It does not count as load, which a split would not reduce.
-            None => self.cluster.shard_of(place)?.write_internal(command).await?,
+            None => {
+                self.cluster.shard_of(place)?.write_internal(ShardCommand::CheckKeys(Arc::new(check))).await?
+            }
             Some(_) => {
-                let (view, state) = self.view(cx, place).await?.ok_or_else(|| gone(place))?;
-                let evaluated =
-                    evaluate_apart(&self.context_apart(place.shard, None), &view, &state, &command);
+                let (mut view, state) =
+                    self.view(cx, place, Footprint::Everything).await?.ok_or_else(|| gone(place))?;
+                if let Some(layer) = check.staged.take() {
+                    view = self.with_staged(place, view, &layer).await?;
+                }
+                let (context, command) =
+                    (self.context_apart(place.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
+                let evaluated = evaluate_apart(&context, &view, &state, None, &command);
                 self.cluster.step(place.shard, evaluated.map_err(Failure::from))?.1?
             }
         };

@@ -463,12 +463,13 @@ impl ShardService {
         {
             *upsert = None;
         }
-        let mut batches = batches(keys).into_iter().peekable();
         let mut total = None;
-        while let Some(keys) = batches.next() {
+        // Without keys, there is one empty batch, so that the shard evaluates the statement.
+        for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
             context.cx.check(self.cluster.clock.monotonic())?;
-            let more = batches.peek().is_some();
-            *candidates_mut(&mut op) = Candidates { keys, exact: true, more };
+            let end = keys.len().min(start + MULTI_WRITE_BATCH);
+            *candidates_mut(&mut op) =
+                Candidates { keys: keys[start..end].to_vec(), exact: true, more: end < keys.len() };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
             let failed = result.outcome.is_err();
             total = Some(context.add_up(total, result));
@@ -653,14 +654,6 @@ pub(crate) fn candidates_mut(op: &mut WriteOp) -> &mut Candidates {
         WriteOp::Update { candidates, .. } | WriteOp::Delete { candidates, .. } => candidates,
         WriteOp::Insert { .. } => unreachable!("an insert has no candidates"),
     }
-}
-
-/// Divides keys into batches. Without keys, there is one empty batch, so that the shard evaluates the statement.
-fn batches(keys: Vec<bytes::Bytes>) -> Vec<Vec<bytes::Bytes>> {
-    if keys.is_empty() {
-        return vec![Vec::new()];
-    }
-    keys.chunks(MULTI_WRITE_BATCH).map(<[_]>::to_vec).collect()
 }
 
 /// The results of statements in a collection that does not exist.

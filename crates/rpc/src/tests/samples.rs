@@ -17,8 +17,9 @@ use document::{Collation, DocBuf, DocRef, HashRange, ShardKey};
 use query::encoding;
 use query::evaluate::{Ballot, Batch, Fence};
 use query::execute::HashScope;
+use query::staged::{Layer, Owner, Size, Staging};
 use query::state::{Driver, Origin, Reached, Source};
-use query::transaction::{Decision, Retried, RetriedOutcome, ShardAddress, TransactionStep};
+use query::transaction::{Decision, Retried, RetriedOutcome, ShardAddress, TransactionId, TransactionStep};
 use router::command::{
     AggregateCommand, CollectionStats, CountCommand, CursorId, DistinctCommand, ExplainCommand,
     FindAndModifyCommand, FindAndModifyReply, Found, Hint, IndexRange, IndexUse, ReadSpec, ScanCommand,
@@ -30,7 +31,7 @@ use router::peer::{
     OperationReply, PeerFailure, PeerReply, PeerRequest, PrimaryReport, RemoteOperation,
 };
 use router::read_time::ReadTime;
-use router::transaction::{UniqueEntries, Written};
+use router::transaction::{Lane, Large, UniqueEntries, Written};
 use router::{ClientRequest, PlanStatistics, SessionSelection};
 use storage::Direction;
 
@@ -309,6 +310,7 @@ fn operations() -> Vec<Operation> {
         age,
         keys: index_keys(),
         removed: index_keys(),
+        staged: Some(layer()),
     }));
     operations.extend(changes::operations());
     operations.extend(joint::operations());
@@ -325,12 +327,23 @@ fn transaction_steps() -> impl Iterator<Item = TransactionStep> {
         TransactionStep::Resolve(Some(time)),
         TransactionStep::Resolve(None),
         TransactionStep::Forget,
+        TransactionStep::Stage,
+        TransactionStep::Finish,
     ]
     .into_iter()
 }
 
 fn shard_address() -> ShardAddress {
     ShardAddress { collection: CollectionId(3), hashes: HashRange::WHOLE, shard: ShardId(COUNTER_MAX) }
+}
+
+fn layer() -> Layer {
+    Layer { area: u64::MAX, pieces: vec![(1, 2), (4, u32::MAX)] }
+}
+
+fn owner() -> Owner {
+    let id = TransactionId { session: SessionId([5; 16]), number: 7 };
+    Owner { id, since: Timestamp { seconds: 5, counter: 6 }, router: NodeId(2) }
 }
 
 fn index_keys() -> Vec<Bytes> {
@@ -350,13 +363,23 @@ fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
         statements: vec![0, i32::MAX],
         outcome: outcome(document.clone()),
     };
+    let size = Size { documents: 1, document_bytes: 2, bytes: u64::MAX };
+    let staging = Some(Staging { layer: layer(), size, has_events: true });
+    let lane = Lane { first: 1, step: 2 };
+    let large = Large { owner: owner(), staging, is_partial: true, has_events: true, slot: 3, lane };
     Written {
         shard: Some(shard_address()),
         pairs,
         is_new: true,
         moved: vec![document],
         retried: Some(retried),
-        unique: vec![UniqueEntries { shard: ShardId(9), added: index_keys(), removed: index_keys() }],
+        unique: vec![UniqueEntries {
+            shard: ShardId(9),
+            added: index_keys(),
+            removed: index_keys(),
+            staged: Some(layer()),
+        }],
+        large: Some(Box::new(large)),
         events: Some(changes::transaction_events()),
     }
 }
@@ -440,6 +463,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         collection: base::CollectionId(7),
         command,
     }));
+    requests.push(PeerRequest::HoldTransaction(owner()));
     let history = ClientRequest::ListHistory { age_ms: 1, step_ms: 2_000, points: 300 };
     let log =
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
@@ -643,6 +667,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Status(everything())),
         Ok(PeerReply::Opened(true)),
         Ok(PeerReply::Freed(u64::MAX)),
+        Ok(PeerReply::Running(true)),
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),

@@ -136,6 +136,7 @@ impl Service for Recorder {
                 | PeerRequest::Copies(_)
                 | PeerRequest::Compact(_)
                 | PeerRequest::OpenReadTime(_)
+                | PeerRequest::HoldTransaction(_)
                 | PeerRequest::CloseShard { .. } => {
                     panic!("a request that this service cannot do")
                 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use catalog::{Catalog, CollectionRecord, CollectionState, IndexState, ReplicaPlacement, ShardPlacement};
 use document::ShardKey;
 use futures::future::BoxFuture;
+use query::encoding::TAG_STAGED;
 use query::state::ShardState;
 use router::Host;
 use router::{ClusterBackend, Router};
@@ -92,10 +93,11 @@ pub(super) async fn await_none(seconds: u64, find: impl Fn() -> Option<String>) 
     find().map_or(Ok(()), Err)
 }
 
-/// Describes a replica that has a prepared transaction or a commit record.
+/// Describes a replica that has a prepared transaction, a commit record or an area.
 pub(super) fn open_transaction(world: &World) -> Option<String> {
     let mut replicas = world.processes().into_iter().flat_map(|(_, process)| process.host.shards());
-    let open = replicas.find(|replica| replica.state().has_open_transactions())?;
+    let open =
+        replicas.find(|replica| replica.state().has_open_transactions() || !replica.state().is_settled())?;
     Some(format!("{} has open transactions: {:?}", open.shard(), open.state()))
 }
 
@@ -285,6 +287,11 @@ async fn read_all(
     let documents = check::read_documents(view.as_ref()).map_err(|fault| handle.report(fault))?;
     check_owned(world, record, placement, &state, &documents);
     check::check_indexes(&mut world.history.lock(), &state, view.as_ref());
+    if state.staged.is_empty()
+        && view.scan(KeyRange::prefix(vec![TAG_STAGED]), Direction::Forward).next().is_some()
+    {
+        world.violation(format!("{} has staged keys without an area", placement.shard));
+    }
     let users = KeyRange { start: Bytes::from_static(&[2]), end: None };
     let pairs = view.scan(users, Direction::Forward).collect::<storage::Result<_>>();
     let applied = view.applied_index().map_err(|fault| handle.report(fault))?;

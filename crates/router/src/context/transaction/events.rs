@@ -1,93 +1,56 @@
-//! The events of a transaction's statements, until it is committed.
+//! The numbers of a transaction's events.
 //!
-//! They are numbered in the order of the commands, then of the statements, so the order does not depend on the shards. Always
-//! holds: the buffer has all events or none. Without any, the shards derive one for each changed document.
+//! They are in the order of the commands, then of the statements, so the order does not depend on the shards. The high half of a
+//! number is the *slot* of its statement. The router numbers most events, in the upper half of the slot. A node that stages events before
+//! the router has seen them takes numbers from the lower half, in a lane of its shard. Always holds: no two events have one number.
 
-use base::{Code, Error, Result, ShardId};
-use query::change_log::{PendingEvent, TransactionEvents};
-use query::transaction::TransactionId;
+use minicbor::{Decode, Encode};
 
-/// Most bytes of the events of a transaction. They are in its entries, with its documents and index entries.
-const BYTES_MAX: usize = 20 * 1024 * 1024;
-/// Most bytes of the events in one reply of another node, which has the changes of its statements too.
-const REPLY_BYTES_MAX: usize = 2 * BYTES_MAX;
+/// Slots are below this one. The highest bit of a number is left to derived events.
+const SLOTS: u64 = 1 << 31;
+/// The numbers in each half of a slot.
+const HALF: u64 = 1 << 31;
 
 /// See the module's comment.
 #[derive(Debug, Default)]
-pub(super) struct EventBuffer {
-    /// The transaction as its client calls it.
-    pub(super) transaction: Option<TransactionId>,
-    events: Vec<(ShardId, u64, PendingEvent)>,
-    bytes: usize,
-    /// The high half of an event's number is `first_slot` plus the id of its statement.
-    first_slot: u64,
-    next_slot: u64,
-    is_overflowed: bool,
+pub(super) struct EventNumbers {
+    /// The slot of a statement is this one plus its id.
+    pub(super) first_slot: u64,
+    /// The slot after the last one with an event.
+    pub(super) next_slot: u64,
+    /// The numbers that were given.
+    count: u64,
 }
 
-impl EventBuffer {
-    /// The events that another node has numbered.
-    pub(super) fn received(
-        shard: ShardId,
-        TransactionEvents { transaction, events }: TransactionEvents,
-    ) -> EventBuffer {
-        let bytes = events.iter().map(|(_, event)| event.size_bytes()).sum();
-        let events = events.into_iter().map(|(number, event)| (shard, number, event)).collect();
-        EventBuffer { transaction, events, bytes, ..EventBuffer::default() }
-    }
+/// The numbers of a slot that one shard may use: from `first` on, in steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(array)]
+pub struct Lane {
+    /// The position of the shard in its shard map.
+    #[n(0)]
+    pub first: u32,
+    /// The number of shards.
+    #[n(1)]
+    pub step: u32,
+}
 
-    pub(super) fn size_bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.events.len()
-    }
-
+impl EventNumbers {
     /// Later events follow all earlier ones, whatever their statements are.
     pub(super) fn begin_command(&mut self) {
         self.first_slot = self.next_slot;
     }
 
-    /// Adds events, each with the id of its statement.
-    pub(super) fn add(&mut self, shard: ShardId, events: Vec<(u64, PendingEvent)>) {
-        for (statement, event) in events {
-            let slot = self.first_slot.saturating_add(statement);
-            self.next_slot = self.next_slot.max(slot.saturating_add(1));
-            self.bytes += event.size_bytes();
-            // The highest bit is left to derived events.
-            self.is_overflowed |= self.bytes > BYTES_MAX || slot >= 1 << 31;
-            if self.is_overflowed {
-                (self.events, self.bytes) = (Vec::new(), 0);
-                return;
+    /// The number of the next event of a statement: in a lane, or the router's. `None` if there are too many.
+    pub(super) fn next(&mut self, statement: u64, lane: Option<Lane>) -> Option<u64> {
+        let slot = self.first_slot.saturating_add(statement);
+        self.next_slot = self.next_slot.max(slot.saturating_add(1));
+        let (half, place) = match lane {
+            Some(Lane { first, step }) => {
+                (0, self.count.saturating_mul(step.into()).saturating_add(first.into()))
             }
-            self.events.push((shard, slot << 32 | self.events.len() as u64, event));
-        }
+            None => (HALF, self.count),
+        };
+        self.count += 1;
+        (slot < SLOTS && place < HALF).then_some(slot << 32 | half | place)
     }
-
-    /// Discards the events after the first `len`.
-    pub(super) fn truncate(&mut self, len: usize) {
-        let discarded = self.events.drain(len.min(self.events.len())..);
-        self.bytes -= discarded.map(|(_, _, event)| event.size_bytes()).sum::<usize>();
-    }
-
-    pub(super) fn of(&self, shard: ShardId) -> TransactionEvents {
-        let own = self.events.iter().filter(|(of, ..)| *of == shard);
-        TransactionEvents {
-            transaction: self.transaction,
-            events: own.map(|(_, number, event)| (*number, event.clone())).collect(),
-        }
-    }
-}
-
-/// Fails with `TransactionTooLarge` (257) if these events do not fit into a reply.
-pub(super) fn check_sendable(events: &[(u64, PendingEvent)]) -> Result<()> {
-    if events.iter().map(|(_, event)| event.size_bytes()).sum::<usize>() <= REPLY_BYTES_MAX {
-        return Ok(());
-    }
-    let message = format!(
-        "One command of a transaction can have at most {} MiB of change events. Divide it.",
-        REPLY_BYTES_MAX >> 20
-    );
-    Err(Error::new(Code::TRANSACTION_TOO_LARGE, message))
 }

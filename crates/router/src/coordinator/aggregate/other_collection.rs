@@ -24,6 +24,10 @@ use crate::cluster::retry::is_stale;
 use crate::command::buckets::is_buckets;
 use crate::command::config_database::is_catalog_view;
 use crate::coordinator::Coordinator;
+use crate::shard_service::undecided::Footprint;
+
+/// How long a read view for all rows waits for prepared transactions.
+const DECISIONS_WAIT: Duration = Duration::from_millis(50);
 
 /// See the module's comment.
 pub(super) struct OtherCollection {
@@ -192,7 +196,10 @@ impl Coordinator {
         let Some(place) = sole_place(&record).filter(|place| self.cluster.leads(place)) else {
             return Ok(Access::Elsewhere);
         };
-        match self.shards.view(cx, &place).await {
+        // A pipeline waits only for the prepared transactions that it can meet.
+        let view = self.shards.view(cx, &place, Footprint::Everything);
+        let Ok(view) = tokio::time::timeout(DECISIONS_WAIT, view).await else { return Ok(Access::Elsewhere) };
+        match view {
             Ok(Some((view, state))) => Ok(Access::Here { shard: place.shard, view, state }),
             Ok(None) => Ok(Access::Absent),
             // The shard has moved or was replaced. A pipeline finds it.

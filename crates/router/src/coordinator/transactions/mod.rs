@@ -2,11 +2,12 @@
 //!
 //! The first statement chooses a snapshot (`read_times`). All statements read it, with the transaction's own writes on top
 //! (`crate::context::transaction`). At the end, the shards commit them, if their documents have not changed since (`query::transaction`).
-//! Until then, the transaction exists only here.
+//! Until then, the transaction exists only here, unless it is so large that shards stage its writes (`large`).
 //!
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
 //! commit was sent, only the shard knows the outcome.
 
+mod large;
 mod own;
 mod registry;
 
@@ -16,6 +17,7 @@ use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Ti
 use bson::{Document, doc};
 use document::HashRange;
 use futures::future::join_all;
+use query::staged::Owner;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 use replica::bugs::Bug;
 
@@ -84,6 +86,8 @@ impl Transactions {
         cursors: Arc<Cursors>,
     ) -> Transactions {
         let registry = Arc::new(TransactionRegistry::new(cursors, cluster.memory.reservation()));
+        let running = Arc::downgrade(&registry);
+        assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
         let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
         Transactions { cluster, client, read_times, registry, claims }
     }
@@ -138,6 +142,7 @@ impl Transactions {
         };
         let reads = ReadPreference::default();
         let cx = OperationContext { at: ReadAt::Time(at), txn_number: None, reads, ..cx.clone() };
+        self.between_statements(&cx).await?;
         Ok(Chosen { cx, running: Some(running) })
     }
 
@@ -150,8 +155,13 @@ impl Transactions {
         let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
         let chosen = self.read_times.choose(cx).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
-        let writes =
-            Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(shown, &self.claims));
+        let may_stage = self.cluster.catalog_copy().cluster().version >= base::versions::LARGE_TRANSACTIONS;
+        let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });
+        let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(
+            shown,
+            owner,
+            &self.claims,
+        ));
         let at = Arc::new(chosen.with_writes(Some(writes)));
         self.registry.open(id, Arc::clone(&at))?;
         Ok((running, at))
@@ -169,10 +179,7 @@ impl Transactions {
             match find()? {
                 // The first statement is being repeated.
                 (_, current) if !Arc::ptr_eq(&current, &awaited) => {}
-                (Phase::Open(at), _) => {
-                    at.writes.iter().for_each(|writes| writes.note_statement());
-                    return Ok((self.registry.run(id, turn), at));
-                }
+                (Phase::Open(at), _) => return Ok((self.registry.run(id, turn), at)),
                 (Phase::Committing(_) | Phase::Committed, _) => return Err(committed(id.number)),
                 (Phase::Starting | Phase::Aborted, _) => return Err(aborted(id.number)),
             }
@@ -270,26 +277,52 @@ impl Transactions {
     ) -> std::result::Result<(), NotCommitted> {
         let mut others = at.writes.as_ref().map(|writes| writes.shards()).unwrap_or_default();
         let Some(anchor) = others.pop() else { return Ok(()) };
-        let prepare = |shard| self.prepare_shard(cx, id, shard, anchor, at);
-        let prepared = join_all(others.iter().map(prepare)).await;
-        let error = match prepared.into_iter().find_map(Result::err) {
+        let large = match self.prepare_large(cx, id, anchor, at).await {
+            Ok(large) => large,
+            Err(error) => {
+                self.settle(id, None, large::staged_shards(at), None);
+                return Err(NotCommitted::Aborted(error));
+            }
+        };
+        let small = Vec::from_iter(others.iter().filter(|shard| !large.contains(shard)).copied());
+        let error = match self.step_all(cx, id, &small, TransactionStep::Prepare(anchor), at).await {
             // The commit was not sent, so the transaction cannot have been committed.
-            Some(error) => error,
-            None => match self.commit_anchor(cx, id, &anchor, &others, at).await {
-                Ok(Decision::Committed(time)) => {
-                    cx.offload.note_event(Some(time));
-                    self.settle(id, Some(anchor), others, Some(time));
+            Err(error) => error,
+            Ok(()) => match self.commit_anchor(cx, id, &anchor, &others, at).await {
+                Ok(Decision::Aborted) => aborted(id.number),
+                Ok(decision) => {
+                    if let Decision::Committed(time) = decision {
+                        cx.offload.note_event(Some(time));
+                        self.settle(id, Some(anchor), others, Some(time));
+                    }
+                    // It is committed even if this fails. But the client's next transaction would meet its locks.
+                    let _ = self.step_all(cx, id, &large, TransactionStep::Finish, at).await;
                     return Ok(());
                 }
-                Ok(Decision::Settled) => return Ok(()),
-                Ok(Decision::Aborted) => aborted(id.number),
                 // The commit may still be executed. Whoever needs the outcome asks the anchor, and so do the others.
                 Err(unknown @ NotCommitted::Unknown(_)) => return Err(unknown),
                 Err(NotCommitted::Aborted(error)) => error,
             },
         };
+        others.extend(large.contains(&anchor).then_some(anchor));
         self.settle(id, None, others, None);
         Err(NotCommitted::Aborted(error))
+    }
+
+    /// Sends a step that decides nothing to several shards at once. Returns the first error when all have answered.
+    async fn step_all(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        shards: &[ShardAddress],
+        step: TransactionStep,
+        at: &Arc<ReadTime>,
+    ) -> Result<()> {
+        if shards.is_empty() {
+            return Ok(());
+        }
+        let send = |shard| self.step_shard(cx, id, shard, &step, at);
+        join_all(shards.iter().map(send)).await.into_iter().collect()
     }
 
     /// Finds a shard that the transaction has written to. One that cannot take these writes any more counts as gone.
@@ -301,22 +334,20 @@ impl Transactions {
         })
     }
 
-    /// Lets a shard prepare what the transaction has written there. Fails with `NoSuchTransaction` (251) if another shard has
-    /// replaced it.
-    async fn prepare_shard(
+    /// Sends such a step to one shard. Fails with `NoSuchTransaction` (251) if another shard has replaced it.
+    async fn step_shard(
         &self,
         cx: &OperationContext,
         id: TransactionId,
         shard: &ShardAddress,
-        anchor: ShardAddress,
+        step: &TransactionStep,
         at: &Arc<ReadTime>,
     ) -> Result<()> {
         let mut attempts = Attempts::new();
         loop {
             let sent = match self.find_written(shard, at).await {
                 Ok(Found::Same(place)) => {
-                    let step = TransactionStep::Prepare(anchor);
-                    self.client.step_transaction(cx, id, &place, step, Some(at)).await
+                    self.client.step_transaction(cx, id, &place, step.clone(), Some(at)).await
                 }
                 Ok(Found::Successor(_) | Found::Closing | Found::Archiving(_) | Found::Gone) => {
                     return Err(aborted(id.number));

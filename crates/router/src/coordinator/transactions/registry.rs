@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, ShardId, UserId};
 use parking_lot::Mutex;
+use query::staged::Owner;
 use query::transaction::TransactionId;
 use tokio::sync::OwnedMutexGuard;
 
 use super::{aborted, committed};
 use crate::OperationContext;
+use crate::cluster::large_transactions::RunningTransactions;
 use crate::command::CursorId;
 use crate::context::read_time::ReadTime;
 use crate::coordinator::cursors::Cursors;
 
-/// How long a transaction may take.
+/// How long a transaction may take. For a large one, how long it may pause.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a transaction may take that shards have staged.
+const LARGE_LIFETIME: Duration = Duration::from_secs(10 * 60);
 /// The memory that is counted for each session, also after its transaction has ended.
 const SESSION_BYTES: usize = 256;
 /// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
@@ -97,6 +101,8 @@ struct Transaction {
     /// The collections that it has written to, from its commit on.
     written: Vec<CollectionId>,
     begun: MonoTime,
+    /// When it was last seen in use.
+    used: MonoTime,
     phase: Phase,
     /// Whether its first statement has failed, and the client does not know that yet.
     may_restart: bool,
@@ -138,14 +144,15 @@ impl Transaction {
     fn describe(&self, now: MonoTime) -> Option<OpenTransaction> {
         let (Phase::Open(at) | Phase::Committing(at)) = &self.phase else { return None };
         let writes = at.writes.as_ref()?;
+        let size = writes.size();
         Some(OpenTransaction {
             session: self.client_session,
             connection: self.connection,
             user: self.user,
             number: self.number,
             age: now.since(self.begun),
-            bytes: writes.size_bytes(),
-            documents: writes.claimed_documents(),
+            bytes: size.bytes,
+            documents: size.documents,
             shards: writes.shards().iter().map(|address| address.shard).collect(),
             is_running: self.turn.try_lock().is_err(),
             is_committing: matches!(self.phase, Phase::Committing(_)),
@@ -242,6 +249,7 @@ impl TransactionRegistry {
             cursors: Vec::new(),
             written: Vec::new(),
             begun: now,
+            used: now,
             phase: Phase::Starting,
             may_restart: false,
             turn: Arc::default(),
@@ -290,6 +298,7 @@ impl TransactionRegistry {
             return Err(Error::new(Code::NO_SUCH_TRANSACTION, message));
         };
         self.abort_if_old(known, now);
+        known.used = now;
         Ok((known.phase.clone(), Arc::clone(&known.turn)))
     }
 
@@ -300,7 +309,18 @@ impl TransactionRegistry {
     }
 
     fn abort_if_old(&self, known: &mut Transaction, now: MonoTime) {
-        if now.since(known.begun) > TRANSACTION_LIFETIME && self.abort_if_open(known) {
+        let (age, is_busy) = (now.since(known.begun), known.turn.try_lock().is_err());
+        if is_busy {
+            known.used = now;
+        }
+        // A statement that is running may have staged something, which only its reply tells.
+        let is_large = || {
+            is_busy
+                || matches!(&known.phase, Phase::Open(at) if at.writes.iter().any(|writes| writes.has_staged()))
+        };
+        let goes_on = age <= TRANSACTION_LIFETIME
+            || age <= LARGE_LIFETIME && now.since(known.used) <= TRANSACTION_LIFETIME && is_large();
+        if !goes_on && self.abort_if_open(known) {
             self.timed_out.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -395,7 +415,7 @@ impl TransactionRegistry {
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, known| {
             self.abort_if_old(known, now);
-            now.since(known.begun) <= 2 * TRANSACTION_LIFETIME
+            now.since(known.used) <= 2 * TRANSACTION_LIFETIME
         });
         let open = sessions.values().filter(|known| !known.has_ended()).count();
         self.memory.set_allocated(sessions.len() * SESSION_BYTES + open * OPEN_BYTES);
@@ -423,6 +443,22 @@ impl TransactionRegistry {
             started: self.started.load(Ordering::Relaxed),
             committed: self.committed.load(Ordering::Relaxed),
             aborted: self.aborted.load(Ordering::Relaxed),
+        }
+    }
+}
+
+impl RunningTransactions for TransactionRegistry {
+    fn is_running(&self, Owner { id, since, .. }: Owner, now: MonoTime) -> bool {
+        let mut sessions = self.sessions.lock();
+        let Some(known) = sessions.get_mut(&id.session).filter(|known| known.number == id.number) else {
+            return false;
+        };
+        self.abort_if_old(known, now);
+        // A first statement that is repeated has another snapshot.
+        match &known.phase {
+            Phase::Open(at) => at.time == since,
+            Phase::Committing(at) => at.time == since && known.turn.try_lock().is_err(),
+            Phase::Starting | Phase::Committed | Phase::Aborted => false,
         }
     }
 }

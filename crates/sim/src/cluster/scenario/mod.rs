@@ -1,8 +1,9 @@
 //! Scenarios: histories of transactions, snapshots and reshards that random faults seldom reach, and that a simpler protocol gets wrong.
 //!
 //! The seed chooses the scenario, its variant, and the delays of the network and the disks. Invariant: afterwards, no shard has a
-//! prepared transaction or a commit record.
+//! prepared transaction or a commit record, nor an area.
 
+mod areas;
 mod commits;
 mod directories;
 mod drops;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::check;
-use crate::options::STREAM_BUGS;
+use crate::options::{AREA_BUGS, STREAM_BUGS};
 use crate::world::World;
 use fixture::Fixture;
 
@@ -95,14 +96,24 @@ const DROP_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_is_sealed
 ];
 
+const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
+    areas::reads_wait_only_for_what_they_can_meet,
+    areas::a_node_crashes_during_a_migration,
+    areas::an_index_is_built_during_a_migration,
+    areas::staged_documents_exchange_unique_keys,
+];
+
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
-const COUNT: usize = SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len();
+const COUNT: usize = SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len() + AREA_SCENARIOS.len();
 const _: () = assert!(!COUNT.is_multiple_of(2) && !COUNT.is_multiple_of(5));
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
     let all: Vec<_> = match world.options.bug.0 {
-        None => SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(DROP_SCENARIOS).collect(),
+        None => {
+            SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(DROP_SCENARIOS).chain(AREA_SCENARIOS).collect()
+        }
+        Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
         Some(_) => SCENARIOS.iter().collect(),
     };
