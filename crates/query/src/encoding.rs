@@ -451,6 +451,14 @@ impl Count {
         })
     }
 
+    /// The same modulo 2^64.
+    pub(crate) fn wrapping_moved(self, change: CountChange) -> Count {
+        Count {
+            documents: self.documents.wrapping_add_signed(change.documents),
+            bytes: self.bytes.wrapping_add_signed(change.bytes),
+        }
+    }
+
     /// The stored form.
     pub fn encode(self) -> Bytes {
         let mut body = [0; 16];

@@ -199,6 +199,11 @@ impl Area {
         self.committed().filter(|_| matches!(self.phase, Phase::Logging(..)))
     }
 
+    /// Whether a view has all its keys undamaged.
+    pub fn is_readable(&self, view: &dyn View) -> bool {
+        View::scan(view, self.layer.range(), Direction::Forward).all(|pair| pair.is_ok())
+    }
+
     pub(crate) fn enter(&mut self, phase: Phase) {
         (self.phase, self.rest) = (phase, Bytes::new());
     }

@@ -55,10 +55,11 @@ impl Union {
 
     /// The view and the state of shards that it fits, together.
     pub fn view(&self, shards: Vec<ShardView>) -> ShardView {
-        let members = shards
-            .into_iter()
-            .zip(&self.last_hashes)
-            .map(|((view, _), &last_hash)| Member { view, last_hash });
+        let members = shards.into_iter().zip(&self.last_hashes).map(|((view, state), &last_hash)| Member {
+            view,
+            last_hash,
+            has_prepared: !state.prepared.is_empty(),
+        });
         (Arc::new(UnionView(members.collect())), Arc::clone(&self.all))
     }
 }
@@ -80,6 +81,8 @@ fn common(ours: &ShardIndex, theirs: &ShardIndex) -> Option<ShardIndex> {
 struct Member {
     view: Arc<dyn View>,
     last_hash: u64,
+    /// Whether the view lacks a prepared transaction, which may have given one of its unique keys to another shard.
+    has_prepared: bool,
 }
 
 /// It has the documents, the index entries and the counters of its shards.
@@ -183,7 +186,7 @@ struct UnionCursor {
 impl UnionCursor {
     fn begin(&mut self, range: &KeyRange) -> Result<()> {
         for (member, cursor) in self.cursors.iter_mut().enumerate() {
-            if self.wants_one && !self.heap.is_empty() {
+            if self.wants_one && self.heap.iter().any(|(_, found)| !self.view.0[*found].has_prepared) {
                 break;
             }
             cursor.seek(range.clone(), self.direction);

@@ -42,7 +42,11 @@ impl Plan {
                 unflushed_bytes: &mut unflushed_bytes,
             };
             match shard.copy.as_ref().is_some_and(|copy| copy.damage.is_some()) {
-                true => filler.salvage(view.as_ref(), &shard.state)?,
+                true => {
+                    let mut areas = shard.state.staged.clone();
+                    areas.retain(|area| area.is_readable(view.as_ref()));
+                    filler.salvage(with_committed(view, &areas).as_ref(), &shard.state)?;
+                }
                 // The counters must include a large transaction that was committed and is not copied yet.
                 false => filler.copy(with_committed(view, &shard.state.staged).as_ref(), &shard.state)?,
             }

@@ -35,6 +35,8 @@ struct OpenTime {
     used: MonoTime,
     /// The bytes that the node has applied since it was opened.
     bytes_applied: u64,
+    /// Whether a large transaction reads it.
+    is_held: bool,
     /// The states of the shards that have applied later entries.
     kept: BTreeMap<ShardId, Kept>,
 }
@@ -78,7 +80,7 @@ impl ReadTimes {
     /// Lets the limits of an open read time begin again.
     pub(crate) fn hold(&self, time: Timestamp, now: MonoTime) {
         if let Some(open) = self.open.lock().get_mut(&time) {
-            (open.used, open.bytes_applied) = (now, 0);
+            (open.used, open.bytes_applied, open.is_held) = (now, 0, true);
         }
     }
 
@@ -130,11 +132,27 @@ impl ReadTimes {
     }
 }
 
-/// Adds a read time. If there are too many, the oldest one ends.
+/// Adds a read time. If there are too many, the oldest one ends that is not held.
 fn insert(mut open: MutexGuard<'_, BTreeMap<Timestamp, OpenTime>>, time: Timestamp, now: MonoTime) {
-    open.insert(time, OpenTime { used: now, bytes_applied: 0, kept: BTreeMap::new() });
-    let oldest = if open.len() > READ_TIMES_MAX { open.pop_first() } else { None };
+    open.insert(time, OpenTime { used: now, bytes_applied: 0, is_held: false, kept: BTreeMap::new() });
+    let is_full = open.len() > READ_TIMES_MAX;
+    let oldest = if is_full { open.extract_if(.., |_, open| !open.is_held).next() } else { None };
     drop(open);
     // Dropping views may take a moment.
     drop(oldest);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn newer_read_times_do_not_push_out_one_that_is_held() {
+        let (times, now) = (ReadTimes::default(), MonoTime::default());
+        let time = |number: usize| Timestamp::from_u64(number as u64);
+        times.renew(time(1), now);
+        times.hold(time(1), now);
+        (2..=READ_TIMES_MAX + 1).for_each(|number| times.renew(time(number), now));
+        assert_eq!([1, 2, 3].map(|number| times.renew_open(time(number), now)), [true, false, true]);
+    }
 }

@@ -38,6 +38,8 @@ pub struct Evaluator {
     state_changed: bool,
     count: Count,
     count_changed: bool,
+    /// Whether the view lacks a prepared transaction. Then the counters may be below zero, and only their change is used.
+    lacks_prepared: bool,
     /// The keys that changed since the last [`Evaluator::complete`], while the shard writes change notes.
     changed: Changed,
     records: Records,
@@ -124,6 +126,7 @@ impl Evaluator {
             state_changed,
             count,
             count_changed: false,
+            lacks_prepared: false,
             changed,
             records,
             check,
@@ -139,6 +142,7 @@ impl Evaluator {
 
     /// Refuses what the prepared transactions of another state of the same view keep others from writing.
     pub(super) fn respect(&mut self, undecided: &ShardState, reader: &dyn Reader) -> Result<()> {
+        self.lacks_prepared = true;
         self.locks.update(undecided, &|key| reader.get(key))
     }
 
@@ -222,7 +226,10 @@ impl Evaluator {
             self.change_state(*state, reader, &mut batch)?;
         }
         if counted.documents != 0 || counted.bytes != 0 {
-            self.count = self.count.moved(counted)?;
+            self.count = match self.lacks_prepared {
+                true => self.count.wrapping_moved(counted),
+                false => self.count.moved(counted)?,
+            };
             self.count_changed = true;
         }
         if let Some((session, record, taken)) = record {

@@ -69,10 +69,8 @@ impl Verifier {
         (view, state): (Arc<dyn View>, &ShardState),
         (snapshot, seen): (Arc<dyn View>, &ShardState),
     ) -> Result<Verifier, Failure> {
-        let (mut state, mut locks) = (state.clone(), Locks::default());
-        state.staged.retain(|area| area.layer.area != layer.area);
+        let (mut state, locks) = beside(&layer, &view, state)?;
         state.add_novelties(seen);
-        locks.update(&state, &|key| view.get(key))?;
         let mut lacking = Vec::new();
         for now in state.indexes.iter().filter(|index| index.is_maintained()) {
             match seen.index(now.spec.id) {
@@ -103,7 +101,13 @@ impl Verifier {
     }
 
     /// Continues with a view in which the area has all its entries.
-    pub fn begin_keys(&mut self, view: Arc<dyn View>, layer: Layer) {
+    pub fn begin_keys(
+        &mut self,
+        (view, state): (Arc<dyn View>, &ShardState),
+        layer: Layer,
+    ) -> Result<(), Failure> {
+        // Others may have taken the keys of the entries that were added after the lock.
+        self.locks = beside(&layer, &view, state)?.1;
         let unique = self
             .state
             .indexes
@@ -114,6 +118,7 @@ impl Verifier {
         self.rest = Box::new(Vec::from_iter(unique.map(scan)).into_iter().flatten());
         self.view = view;
         self.layer = layer;
+        Ok(())
     }
 
     /// Checks the next entries of unique indexes. Returns the keys for which other shards must be asked, and `None` after the last.
@@ -221,4 +226,12 @@ impl Verifier {
         }
         Ok(key.len())
     }
+}
+
+/// A shard without an area, and the locks of its other transactions.
+fn beside(layer: &Layer, view: &Arc<dyn View>, state: &ShardState) -> Result<(ShardState, Locks), Failure> {
+    let (mut state, mut locks) = (state.clone(), Locks::default());
+    state.staged.retain(|area| area.layer.area != layer.area);
+    locks.update(&state, &|key| view.get(key))?;
+    Ok((state, locks))
 }

@@ -68,6 +68,8 @@ struct Buffered {
     is_copy_reserved: bool,
     /// The memory that cursors may keep: copies of the map of changes, and values that were replaced since. Zero without cursors.
     cursor_bytes: usize,
+    /// The buffer of each cursor has a reference.
+    cursors: Arc<()>,
     /// If the buffer was received from another node: what that gets with the reply.
     reply: Option<Box<Reply>>,
     moved: Vec<DocBuf>,
@@ -209,6 +211,11 @@ impl WriteBuffer {
         state.shards.values_mut().for_each(ShardWrites::forget_savepoints);
         (state.savepoint, state.sends_all) = (0, false);
         state.numbers.begin_command();
+        if state.cursor_bytes > 0 && Arc::strong_count(&state.cursors) == 1 {
+            (state.cursor_bytes, state.is_copy_reserved) = (0, false);
+            let bytes = state.memory_bytes();
+            state.memory.set_allocated(bytes);
+        }
     }
 
     /// The current state, to which [`WriteBuffer::roll_back`] can return until the statement ends.
@@ -258,6 +265,7 @@ impl WriteBuffer {
             shards: state.shards.iter().map(|(shard, writes)| (*shard, writes.frozen())).collect(),
             new: state.new.clone(),
             is_new_here: state.is_new_here,
+            cursors: Arc::clone(&state.cursors),
             ..Buffered::default()
         };
         WriteBuffer { state: Mutex::new(frozen), inserts_revision: None, owner: self.owner, shown: None }
@@ -592,9 +600,15 @@ mod tests {
             write(&buffer, 1, "key", Some("value"));
             buffer.state.lock().memory.used()
         };
-        assert_eq!(used_after_a_write(), used_after_a_write());
+        let alone = used_after_a_write();
+        assert_eq!(used_after_a_write(), alone);
+        let cursor = buffer.frozen();
         buffer.reserve_for_cursor().expect("little memory");
+        buffer.note_statement();
         assert!(used_after_a_write() < used_after_a_write());
+        drop(cursor);
+        buffer.note_statement();
+        assert_eq!(used_after_a_write(), alone);
     }
 
     #[test]

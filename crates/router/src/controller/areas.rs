@@ -15,6 +15,10 @@ impl Controller {
     /// reconciliation.
     pub(super) fn tend_areas(&self, replica: &ShardHandle) {
         let state = replica.state();
+        // A read-only node would keep all changes in memory. Its reads see the committed areas.
+        if state.staged.is_empty() || self.cluster.catalog_copy().cluster().is_read_only {
+            return;
+        }
         if state.staged.iter().any(Area::is_unprepared)
             && let Some(guard) = self.watching.begin(vec![replica.shard()])
         {

@@ -22,6 +22,7 @@ use catalog::{Catalog, CollectionState, Command, Failure, Reshard, ReshardPhase,
 use document::ShardKey;
 use query::copy::{Copy, Pairs, Piece, PieceSize};
 use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
+use query::staged::Area;
 use query::state::{Driver, Origin, Reached, ShardState};
 use replica::bugs::Bug;
 
@@ -193,15 +194,17 @@ impl<'a> Copier<'a> {
             let piece = self.controller.cluster.step(self.source.shard(), piece)?;
             self.send_at_pace(piece).await?;
         }
-        // The seal would abort the large transactions that have begun. Later ones do not delay it.
+        // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         loop {
             let more = self.follow().await?;
-            let is_awaited =
-                awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
+            // A sealed source would stop all its clients until such a commit is complete.
+            let is_committing = self.source.state().staged.iter().any(Area::is_locking);
+            let is_awaited = is_committing
+                || awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
             match self.phase() {
                 None => return Ok(()),
-                Some(ReshardPhase::Sealing) if more <= TAIL_NOTES_MAX => break,
+                Some(ReshardPhase::Sealing) if more <= TAIL_NOTES_MAX && !is_committing => break,
                 Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
                 Some(_) if more > TAIL_NOTES_MAX => {}
                 Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,

@@ -75,10 +75,13 @@ impl ShardService {
     /// Lays what a transaction has staged over its snapshot.
     pub(super) async fn with_staged(
         &self,
+        cx: &OperationContext,
         place: &Place,
         snapshot: Arc<dyn View>,
         layer: &Layer,
     ) -> Result<Arc<dyn View>> {
+        // One step of a scan may pass over a million deleted keys.
+        self.cluster.offload(cx).await;
         let (store, state) = self.cluster.shard_of(place)?.read_internal().await?;
         state.area(layer).ok_or_else(discarded)?;
         Ok(layer.over(snapshot, store, None))
@@ -108,8 +111,8 @@ impl ShardService {
             self.add_pieces(cx, &replica, owner, Target::Locked(staging.layer.area), &missing).await?;
             self.cluster.yield_and_check_deadline(cx).await?;
         }
-        let Some((layer, (view, _))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
-        verifier.begin_keys(view, layer);
+        let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
+        self.cluster.step(place.shard, verifier.begin_keys((view, &state), layer))?;
         // Its locks take the place of a reservation.
         let age = ReservationAge { time: self.cluster.clock.tick(), hash: state.hash_range.first };
         while let Some(keys) = self.cluster.step(place.shard, verifier.check_keys())? {

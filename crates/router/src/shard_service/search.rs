@@ -129,13 +129,19 @@ impl ShardService {
         at: &ReadTime,
         footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
-        let Snapshot { view, state, .. } = self.snapshot(cx, place, at, footprint).await?;
-        self.with_writes(place, at, (view, state)).await
+        let Snapshot { view, state, undecided } = self.snapshot(cx, place, at, footprint).await?;
+        let (view, mut state) = self.with_writes(cx, place, at, (view, state)).await?;
+        // As in a current view, the state lists what the view lacks.
+        if let Some(undecided) = undecided {
+            Arc::make_mut(&mut state).prepared = undecided.prepared;
+        }
+        Ok((view, state))
     }
 
     /// Lays what a transaction has written over its snapshot.
     pub(super) async fn with_writes(
         &self,
+        cx: &OperationContext,
         place: &Place,
         at: &ReadTime,
         (mut view, state): ReadView<ShardState>,
@@ -144,7 +150,7 @@ impl ShardService {
             return Ok((view, state));
         };
         if let Some(staging) = at.writes.as_ref().and_then(|writes| writes.staging_of(place.shard)) {
-            view = self.with_staged(place, view, &staging.layer).boxed().await?;
+            view = self.with_staged(cx, place, view, &staging.layer).boxed().await?;
         }
         let state = self.state_with(place, state, &written)?;
         Ok((Arc::new(LayeredView::new(view, written)), state))

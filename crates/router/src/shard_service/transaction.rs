@@ -78,7 +78,7 @@ impl ShardService {
         let (snapshot, state, mut batch, mut results) = loop {
             let Snapshot { view: snapshot, state, undecided } =
                 self.snapshot(cx, place, at, footprint).await?;
-            let view = self.with_writes(place, at, (Arc::clone(&snapshot), state)).await?;
+            let view = self.with_writes(cx, place, at, (Arc::clone(&snapshot), state)).await?;
             let request = WriteRequest { epoch: view.1.epoch, ..request.clone() };
             let interrupt = (!is_limited).then(|| cx.interrupt.clone());
             let (batch, results) =
@@ -189,7 +189,7 @@ impl ShardService {
         writes: &WriteBuffer,
         batch: &KvBatch,
     ) -> Result<()> {
-        let (now, _) = self.cluster.shard_of(place)?.read().await?;
+        let (now, _) = self.with_committed(self.cluster.shard_of(place)?.read().await?);
         let written = writes.changes_of(place.shard);
         let is_new = |key: &Bytes| {
             key.first() == Some(&TAG_DOCUMENT)

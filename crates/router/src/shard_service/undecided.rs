@@ -37,11 +37,17 @@ use crate::{OperationContext, ShardHandle};
 /// How long an operation waits for the decision of a transaction that is being committed. Usually it takes milliseconds, and if
 /// its node is lost, some seconds.
 pub(super) const DECISION_WAIT: Duration = Duration::from_secs(30);
+/// The same for a large transaction, whose other shards may still verify their parts.
+const LARGE_DECISION_WAIT: Duration = Duration::from_secs(10 * 60);
 /// How often the operation's deadline is checked meanwhile.
 const DECISION_CHECK: Duration = Duration::from_millis(50);
-/// With more prepared documents than these, reads share their decoded form for this long, and test them on the query threads.
+/// With more prepared documents or bytes than these, reads share their decoded form for this long, and test them on the query threads.
 const FEW_DOCUMENTS: usize = 32;
+const FEW_BYTES: usize = 64 * 1024;
 const SHARED_FOR: Duration = Duration::from_millis(50);
+/// If it takes more tests of documents or more slices of a scan to find out whether a read meets a transaction, waiting is cheaper.
+const TESTS_MAX: usize = 20_000;
+const SLICES_MAX: usize = 32;
 
 /// The documents on which the user of a view depends.
 #[derive(Clone, Copy)]
@@ -112,7 +118,7 @@ impl ShardService {
         read: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
-        let read = self.with_committed(read);
+        let read = self.for_client(cx, read).await;
         let met = self.met(cx, place, &read, footprint).await?;
         if met.is_empty() || self.cluster.has_bug(Bug::ReadWithoutPrepared) {
             return Ok(read);
@@ -129,7 +135,7 @@ impl ShardService {
             let message = format!("{} was resharded meanwhile", place.record.namespace);
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
-        Ok(self.with_committed(read))
+        Ok(self.for_client(cx, read).await)
     }
 
     /// Adds to a view of the past what it lacks for the footprint: the documents of transactions that the shard had only prepared
@@ -142,7 +148,7 @@ impl ShardService {
         read: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<Snapshot> {
-        let (read, replica) = (self.with_committed(read), self.cluster.shard_of(place)?);
+        let (read, replica) = (self.for_client(cx, read).await, self.cluster.shard_of(place)?);
         let met = self.met(cx, place, &read, footprint).await?;
         let mut committed = Vec::new();
         for prepared in &met {
@@ -170,6 +176,14 @@ impl ShardService {
         }
     }
 
+    /// The same for a client's operation. It leaves its connection's thread, because one step may pass over a million deleted keys.
+    async fn for_client(&self, cx: &OperationContext, read: ReadView<ShardState>) -> ReadView<ShardState> {
+        if read.1.staged.iter().any(|area| area.committed().is_some()) {
+            self.cluster.offload(cx).await;
+        }
+        self.with_committed(read)
+    }
+
     /// The prepared transactions of a view that write something in the footprint.
     async fn met(
         &self,
@@ -195,11 +209,17 @@ impl ShardService {
         // The index entries that a transaction has changed fit only the versions that it has replaced.
         let own = cx.at.writes().and_then(|writes| writes.changes_of(place.shard)).unwrap_or_default();
         let mut met = Vec::new();
+        if keys.is_empty() && requests.is_empty() && own.is_empty() {
+            return Ok(met);
+        }
         for prepared in all {
             let undecided =
                 Undecided { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
             let mut is_met =
                 self.cluster.step(place.shard, undecided.writes_any(keys.iter().chain(own.keys())))?;
+            if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
+                is_met |= changes.len().saturating_mul(requests.len()) > TESTS_MAX;
+            }
             for request in requests {
                 is_met = is_met || self.can_return(cx, &undecided, request).await?;
             }
@@ -223,9 +243,7 @@ impl ShardService {
         }
         let changes: Arc<[DocumentChange]> =
             self.cluster.step(shard, prepared.changes(view.as_ref()).map_err(Failure::from))?.into();
-        if changes.len() > FEW_DOCUMENTS
-            && self.prepared_documents.lock().insert(name, Arc::clone(&changes)).is_none()
-        {
+        if are_many(&changes) && self.prepared_documents.lock().insert(name, Arc::clone(&changes)).is_none() {
             let shared = Arc::clone(&self.prepared_documents);
             self.cluster.spawner.spawn(Box::pin(async move {
                 tokio::time::sleep(SHARED_FOR).await;
@@ -268,7 +286,7 @@ impl ShardService {
         changes: &[DocumentChange],
         request: &ReadRequest,
     ) -> Result<bool> {
-        if changes.len() > FEW_DOCUMENTS {
+        if are_many(changes) {
             self.cluster.offload(cx).await;
         }
         let context = request.context.clone();
@@ -298,7 +316,7 @@ impl ShardService {
     }
 
     /// Executes the read without its limits, before and after the transaction. So the work depends on the read, and not on the size
-    /// of the transaction. Gives up when the shard knows the outcome.
+    /// of the transaction. Gives up when the shard knows the outcome, or if the read is long.
     async fn finds_any(
         &self,
         cx: &OperationContext,
@@ -319,7 +337,7 @@ impl ShardService {
             similar: None,
             ..request.clone()
         };
-        let mut found = Vec::new();
+        let (mut found, mut slices) = (Vec::new(), 0);
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
             let Ok(mut executor) = self.executor(place.shard, Arc::clone(view), state, Box::new(all.clone()))
             else {
@@ -334,10 +352,11 @@ impl ShardService {
                 let keys = Vec::from_iter(found.iter().map(|located| located.key.clone()));
                 if self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?
                     || !replica.state().prepared.contains(prepared)
+                    || slices == SLICES_MAX
                 {
                     return Ok(true);
                 }
-                progress = next;
+                (progress, slices) = (next, slices + 1);
                 self.cluster.yield_and_check_deadline(cx).await?;
             }
         }
@@ -348,11 +367,15 @@ impl ShardService {
     pub(super) async fn await_locks(&self, cx: &OperationContext, place: &Place) -> Result<()> {
         let replica = self.cluster.shard_of(place)?;
         let state = replica.state();
-        // A large transaction takes long, and may not be the one that is in the way.
-        let (large, small): (Vec<Prepared>, _) =
-            state.prepared.iter().partition(|prepared| state.prepared_area(prepared.id).is_some());
-        if let Some(prepared) = [small, large].into_iter().find(|prepared| !prepared.is_empty()) {
-            return self.await_decisions(cx, &replica, &prepared).await;
+        // A large transaction takes long, and may not be the one that is in the way. So only sending the write again tells.
+        let is_small = |prepared: &&Prepared| state.prepared_area(prepared.id).is_none();
+        let small = Vec::from_iter(state.prepared.iter().filter(is_small).copied());
+        if !small.is_empty() {
+            return self.await_decisions(cx, &replica, &small).await;
+        }
+        let age_ms = |prepared: &Prepared| self.cluster.clock.now().millis() - prepared.time.millis();
+        if state.prepared.iter().any(|prepared| age_ms(prepared) > LARGE_DECISION_WAIT.as_millis() as i64) {
+            return Err(undecided_too_long(&replica));
         }
         if state.staged.iter().any(Area::is_locking) {
             tokio::time::sleep(DECISION_CHECK).await;
@@ -370,7 +393,7 @@ impl ShardService {
         replica: &ShardHandle,
         prepared: &[Prepared],
     ) -> Result<()> {
-        let until = self.cluster.clock.monotonic() + DECISION_WAIT;
+        let until = self.cluster.clock.monotonic() + decision_wait(&replica.state(), prepared);
         loop {
             let next = replica.applied_index().next();
             let state = replica.state();
@@ -396,11 +419,7 @@ impl ShardService {
             return Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, message));
         }
         if now >= until {
-            let message = format!(
-                "{} waits for the outcome of a transaction, and the shard that knows it does not answer",
-                replica.shard()
-            );
-            return Err(Error::new(Code::LOCK_TIMEOUT, message));
+            return Err(undecided_too_long(replica));
         }
         let _ = tokio::time::timeout(DECISION_CHECK, replica.applied(next)).await;
         Ok(())
@@ -414,7 +433,7 @@ impl ShardService {
         at: &ReadTime,
         prepared: &Prepared,
     ) -> Result<Option<Timestamp>> {
-        let until = self.cluster.clock.monotonic() + DECISION_WAIT;
+        let until = self.cluster.clock.monotonic() + decision_wait(&replica.state(), &[*prepared]);
         loop {
             let next = replica.applied_index().next();
             let (view, _) = replica.read_behind().await?;
@@ -432,6 +451,26 @@ impl ShardService {
             }
         }
     }
+}
+
+fn undecided_too_long(replica: &ShardHandle) -> Error {
+    let message = format!(
+        "{} waits for the outcome of a transaction, and the shard that knows it does not answer",
+        replica.shard()
+    );
+    Error::new(Code::LOCK_TIMEOUT, message)
+}
+
+fn are_many(changes: &[DocumentChange]) -> bool {
+    let documents = changes.iter().filter_map(|change| change.document.as_ref());
+    changes.len() > FEW_DOCUMENTS
+        || documents.map(|document| document.bytes().len()).sum::<usize>() > FEW_BYTES
+}
+
+/// How long an operation waits for the decisions of these transactions.
+fn decision_wait(state: &ShardState, prepared: &[Prepared]) -> Duration {
+    let is_large = prepared.iter().any(|prepared| state.prepared_area(prepared.id).is_some());
+    if is_large { LARGE_DECISION_WAIT } else { DECISION_WAIT }
 }
 
 /// Whether a filter may have another result for the same document next time: it may draw a random number, or read the clock.

@@ -166,7 +166,7 @@ impl ShardService {
                 let (mut view, state) =
                     self.view(cx, place, Footprint::Everything).await?.ok_or_else(|| gone(place))?;
                 if let Some(layer) = check.staged.take() {
-                    view = self.with_staged(place, view, &layer).await?;
+                    view = self.with_staged(cx, place, view, &layer).await?;
                 }
                 let (context, command) =
                     (self.context_apart(place.shard, None), ShardCommand::CheckKeys(Arc::new(check)));

@@ -5,12 +5,16 @@
 
 use std::time::Duration;
 
+use base::SessionId;
 use bson::{Document, doc};
 use catalog::{IndexSpec, KeyKind};
+use document::{DocRef, ShardKey};
 use futures::join;
-use router::command::{CountCommand, CreateIndexesCommand, FindCommand, ReadSpec, WriteCommand};
-use router::read_time::ReadAt;
-use router::{DefinitionBackend, OperationContext, ReadBackend, WriteBackend};
+use router::command::{
+    CountCommand, CreateIndexesCommand, FindCommand, ReadSpec, WriteCommand, WriteStatement,
+};
+use router::read_time::{ReadAt, TransactionStatement};
+use router::{DefinitionBackend, OperationContext, ReadBackend, TransactionBackend, WriteBackend};
 
 use super::Outcome;
 use super::fixture::{
@@ -185,4 +189,97 @@ pub(super) async fn staged_documents_exchange_unique_keys(fixture: &Fixture) -> 
     let mut counters = fixture.read(OTHER_ROUTER, ReadAt::Now, HALVES).await?;
     counters.sort_unstable();
     expect("the counters", counters, vec![1, 2])
+}
+
+/// The index is newer than both snapshots, so its entries are added while the areas are locked.
+pub(super) async fn two_migrations_take_one_key_of_a_new_index(fixture: &Fixture) -> Outcome {
+    stage_everything(fixture).await?;
+    fill(fixture).await?;
+    let context = |session: u8, starts| OperationContext {
+        at: ReadAt::Transaction(TransactionStatement { number: 1, starts }),
+        session: Some(SessionId([session; 16])),
+        ..OperationContext::default()
+    };
+    for session in [2, 3] {
+        let statement = insertion(&doc! { "_id": 100 + i32::from(session), "n": 5 });
+        fixture.write_with(ROUTER, context(session, true), PARTICIPANT, statement).await?;
+    }
+    index_counters(fixture, true).await?;
+    let commit = |session| {
+        let cx = context(session, false);
+        fixture.call(ROUTER, |router| async move { router.commit_transaction(&cx, None).await })
+    };
+    let (first, second) = join!(commit(2), commit(3));
+    let committed = usize::from(first.is_ok()) + usize::from(second.is_ok());
+    expect("whether both are committed", committed == 2, false)?;
+    expect("the key", find(fixture, ReadAt::Now, doc! { "n": 5 }).await?, vec![5; committed])
+}
+
+pub(super) async fn a_shard_is_split_during_a_migration(fixture: &Fixture) -> Outcome {
+    stage_everything(fixture).await?;
+    fill(fixture).await?;
+    index_counters(fixture, false).await?;
+    let migrate = async {
+        fixture.world.pause(300).await;
+        Some(fixture.increment_both(1).await.ok()?.outcome().await)
+    };
+    let (is_committed, split) = join!(migrate, async {
+        fixture.world.pause(300).await;
+        fixture.split(PARTICIPANT).await
+    });
+    split?;
+    let times = i32::from(is_committed == Some(true));
+    let mut found = find(fixture, ReadAt::Now, doc! { "n": { "$gte": 0 } }).await?;
+    found.sort_unstable();
+    expect("the index", found, counters(times))?;
+    fixture.expect(ANCHOR, &[times]).await
+}
+
+/// The node reads both shards as one, and the first still has the old entry of the key.
+pub(super) async fn a_unique_key_moves_between_the_shards_of_one_node(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    set_threshold(fixture, usize::MAX);
+    fixture.split(PARTICIPANT).await?;
+    index_counters(fixture, true).await?;
+    for hash in [0, u64::MAX] {
+        fixture.move_primary(PARTICIPANT, hash, PARTICIPANT_NODE).await?;
+    }
+    let half =
+        |id: i32| ShardKey::new(["_id"]).hash(DocRef::Tree(&doc! { "_id": id })).map(|hash| hash >> 63);
+    let [old, new] = [0, 1].map(|wanted| (1..100).find(|id| half(*id) == Ok(wanted)).expect("one of many"));
+    fixture.write(PARTICIPANT, insertion(&doc! { "_id": old, "n": 7, "active": false })).await?;
+    let withheld = fixture.withhold_outcomes();
+    let mut transaction = fixture.begin(1).await?;
+    transaction.write(PARTICIPANT, deletion(doc! { "_id": old })).await?;
+    transaction.write(PARTICIPANT, insertion(&doc! { "_id": new, "n": 7, "active": true })).await?;
+    transaction.commit().await?;
+    let active = |at| find(fixture, at, doc! { "n": 7, "active": true });
+    let (now, snapshot, ()) =
+        join!(active(ReadAt::Now), active(ReadAt::Snapshot(None)), open_after(withheld, 500));
+    expect("the new owner of the key", (now?, snapshot?), (vec![7], vec![7]))
+}
+
+/// Its next statement carries only a part of its changes, and does not meet the other transaction. So it sees counters below zero.
+pub(super) async fn a_transaction_deletes_what_is_prepared_in_its_snapshot(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    set_threshold(fixture, usize::MAX);
+    let withheld = fixture.withhold_outcomes();
+    let mut first = fixture.begin(1).await?;
+    for id in 1..20 {
+        first.write(PARTICIPANT, insertion(&doc! { "_id": id, "n": 0 })).await?;
+    }
+    first.write(ANCHOR, increment()).await?;
+    first.commit().await?;
+    let mut second = fixture.begin(2).await?;
+    drop(withheld);
+    second.write(PARTICIPANT, deletion(doc! {})).await?;
+    for id in 20..40 {
+        second.write(PARTICIPANT, insertion(&doc! { "_id": id, "n": 1 })).await?;
+    }
+    second.commit().await?;
+    fixture.expect(PARTICIPANT, &[1; 20]).await
+}
+
+fn deletion(filter: Document) -> WriteStatement {
+    WriteStatement::Delete(Box::new(ReadSpec::matching(encode(&filter))))
 }

@@ -101,6 +101,10 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     areas::a_node_crashes_during_a_migration,
     areas::an_index_is_built_during_a_migration,
     areas::staged_documents_exchange_unique_keys,
+    areas::two_migrations_take_one_key_of_a_new_index,
+    areas::a_shard_is_split_during_a_migration,
+    areas::a_unique_key_moves_between_the_shards_of_one_node,
+    areas::a_transaction_deletes_what_is_prepared_in_its_snapshot,
 ];
 
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
