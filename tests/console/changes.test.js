@@ -131,7 +131,12 @@ scenario("five collections are told apart, and a node has a page whose charts ou
   const stopped = Date.now();
   await cluster.call("stop", 3);
   await sees(panel(page, "Process"), "No answer since");
-  const answer = page.waitForResponse((response) => response.request().postData()?.includes("psdbMetrics"));
+  // If the node is too slow for the first request, the page asks for the whole period again when it answers.
+  const answer = page.waitForResponse(async (response) => {
+    const request = response.request().postData() ?? "";
+    if (!request.includes("psdbMetrics") || request.includes("$date")) return false;
+    return (await response.json()).silent?.length === 0;
+  });
   await cluster.call("start", 3);
   const { time, memoryBytes } = await (await answer).json();
   const first = time[memoryBytes.findIndex(Boolean)];

@@ -109,6 +109,9 @@ impl Server {
             () = &mut locating => unreachable!("the locator runs for as long as the node"),
             fault = host.faulted() => return Err(fault.into()),
         };
+        // Before other nodes get answers: the console asks only once for the past of a node that is up again.
+        let state = ground.wire_state(&engines, &host, &router, recent.clone());
+        Recorder::restore(state.clone(), ground.directory.clone()).await;
         ground.service.set_router(router.clone());
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
@@ -121,7 +124,7 @@ impl Server {
                 fault = host.faulted() => return Err(fault.into()),
             }
         }
-        ground.serve(engines, (host, router, network), background, recent, founding)
+        ground.serve(engines, (host, router, network), background, state, founding)
     }
 
     /// The address for clients.

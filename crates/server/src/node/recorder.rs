@@ -27,6 +27,11 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
+    /// Gives the state the metrics of the last process. Must end before [`Recorder::start`].
+    pub(super) async fn restore(state: Arc<WireState>, directory: Arc<DataDirectory>) {
+        let _ = spawn_blocking(move || restore(&state, &directory)).await;
+    }
+
     pub(super) fn start(state: Arc<WireState>, directory: Arc<DataDirectory>) -> Recorder {
         let (stop, stopped) = oneshot::channel();
         Recorder { stop, task: tokio::spawn(record(state, directory, stopped)) }
@@ -40,11 +45,8 @@ impl Recorder {
 }
 
 async fn record(state: Arc<WireState>, directory: Arc<DataDirectory>, stopped: oneshot::Receiver<()>) {
-    let (restored, read) = (state.clone(), directory.clone());
-    let first = spawn_blocking(move || {
-        restore(&restored, &read);
-        measure(&read)
-    });
+    let measured = directory.clone();
+    let first = spawn_blocking(move || measure(&measured));
     let space = watch::Sender::new(first.await.unwrap_or_default());
     let sample = async {
         loop {

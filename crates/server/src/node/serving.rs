@@ -24,14 +24,14 @@ use crate::migration::Migration;
 use crate::{Failure, disk, password_reset};
 
 impl Foundation {
-    pub(super) fn serve(
-        self,
-        engines: Engines,
-        (host, router, network): (Host, Arc<Router>, Network),
-        mut background: Vec<JoinHandle<()>>,
+    /// The state of the service for clients. From now on, the router answers from it what other nodes ask about clients.
+    pub(super) fn wire_state(
+        &self,
+        engines: &Engines,
+        host: &Host,
+        router: &Arc<Router>,
         recent: Arc<RecentLog>,
-        founding: Arc<Founding>,
-    ) -> Result<Server, Failure> {
+    ) -> Arc<wire::WireState> {
         let writer = engines.writer.clone();
         let facts = ProcessFacts {
             settings: self.settings.clone(),
@@ -39,7 +39,6 @@ impl Foundation {
             log_statistics: Box::new(move || writer.statistics()),
             recent,
         };
-        let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
         let node = wire::OwnNode {
             facts: self.facts(),
             has_chosen_address: self.settings.advertise_client.is_some(),
@@ -49,20 +48,32 @@ impl Foundation {
             connections_max: self.settings.max_connections.min(self.files.clients),
             test_commands: self.settings.test_commands,
             authorization: self.settings.auth,
-            cluster_secret: cluster_secret(&host, self.entropy.as_ref()),
-            audit_log: self.audit_log,
+            cluster_secret: cluster_secret(host, self.entropy.as_ref()),
+            audit_log: self.audit_log.clone(),
             memory: self.memory,
-            tls: self.client_tls,
+            tls: self.client_tls.clone(),
         };
         let state = Arc::new(wire::WireState::new(
             router.clone(),
             Arc::new(facts),
-            self.clock,
-            self.entropy,
+            self.clock.clone(),
+            self.entropy.clone(),
             wire_settings,
         ));
         let clients: Weak<wire::WireState> = Arc::downgrade(&state);
         router.set_client_operations(clients);
+        state
+    }
+
+    pub(super) fn serve(
+        self,
+        engines: Engines,
+        (host, router, network): (Host, Arc<Router>, Network),
+        mut background: Vec<JoinHandle<()>>,
+        state: Arc<wire::WireState>,
+        founding: Arc<Founding>,
+    ) -> Result<Server, Failure> {
+        let identity = self.directory.identity().expect("a node that serves belongs to a cluster");
         background.push(tokio::spawn(follow_settings(state.clone())));
         let resets = password_reset::answer_requests(self.settings.data.clone(), state.clone());
         background.push(tokio::spawn(resets));
