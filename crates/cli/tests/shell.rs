@@ -37,9 +37,9 @@ impl goldenscript::Runner for Shell {
             true => run(&arguments, &text),
             false => run_with(&[("TZ", "Europe/Berlin")], &arguments),
         };
-        let errors = end.stderr.lines().filter(|line| !line.starts_with("psdb: waiting for"));
-        let mut lines =
-            Vec::from_iter(end.stdout.lines().chain(errors).map(|line| line.replace(file, "script.js")));
+        let mut lines = Vec::from_iter(
+            end.stdout.lines().chain(end.stderr.lines()).map(|line| line.replace(file, "script.js")),
+        );
         lines.extend((end.code != 0).then(|| format!("exit code {}", end.code)));
         Ok(lines.join("\n"))
     }

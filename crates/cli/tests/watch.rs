@@ -9,7 +9,7 @@ use bson::Document;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::manual::Section;
-use crate::process::{Finished, NodeFiles, NodeProcess, run};
+use crate::process::{Finished, NodeFiles, NodeProcess, is_waiting_notice, run, without_waiting_notices};
 
 /// Timeout for all waits, far longer than necessary.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -37,8 +37,8 @@ impl Watcher {
     }
 
     fn expect_message(&mut self, part: &str) {
-        let mut line = String::new();
-        self.messages.read_line(&mut line).expect("text");
+        let mut lines = self.messages.by_ref().lines().map(|line| line.expect("text"));
+        let line = lines.find(|line| !is_waiting_notice(line)).unwrap_or_default();
         assert!(line.contains(part), "{line:?} lacks {part:?}");
     }
 
@@ -66,6 +66,7 @@ impl Watcher {
             events.read_to_string(&mut stdout).expect("text");
         }
         self.messages.read_to_string(&mut stderr).expect("text");
+        let stderr = without_waiting_notices(&stderr);
         Finished { code: self.process.wait().expect("it ends").code().unwrap_or(-1), stdout, stderr }
     }
 

@@ -25,7 +25,19 @@ pub(crate) struct Finished {
     pub(crate) stderr: String,
 }
 
-/// Runs `psdb` and waits for its end.
+/// Whether a command prints this line only because it has had no answer for two seconds. On a busy machine, any command may do so.
+pub(crate) fn is_waiting_notice(line: &str) -> bool {
+    let problems = line.trim_end().strip_suffix(" 'psdb status' says what to do");
+    line.starts_with("psdb: waiting for ")
+        || problems.is_some_and(|text| text.ends_with('.') || text.ends_with("to elect a primary;"))
+}
+
+/// The other lines of a command's standard error.
+pub(crate) fn without_waiting_notices(stderr: &str) -> String {
+    stderr.split_inclusive('\n').filter(|line| !is_waiting_notice(line)).collect()
+}
+
+/// Runs `psdb` and waits for its end. Its notices of waiting are left out.
 pub(crate) fn run(arguments: &[&str], input: &str) -> Finished {
     finish(Command::new(PSDB).args(arguments), input)
 }
@@ -49,7 +61,11 @@ fn finish(command: &mut Command, input: &str) -> Finished {
     drop(stdin);
     let Output { status, stdout, stderr } = child.wait_with_output().expect("psdb ends");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Finished { code: status.code().unwrap_or(-1), stdout: text(stdout), stderr: text(stderr) }
+    Finished {
+        code: status.code().unwrap_or(-1),
+        stdout: text(stdout),
+        stderr: without_waiting_notices(&text(stderr)),
+    }
 }
 
 /// The files of a node.
