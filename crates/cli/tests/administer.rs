@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::process::{Finished, NodeFiles, NodeProcess};
+use crate::process::{Finished, NodeFiles, NodeProcess, reserved_address};
 
 /// How long a cluster may take to reach the expected state.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -184,8 +184,7 @@ impl Cluster {
     /// Returns once all nodes have joined the cluster.
     fn start(count: usize) -> Cluster {
         let files = NodeFiles::new();
-        let peer = std::net::TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-        let peer = peer.expect("loopback has a free port").to_string();
+        let peer = reserved_address();
         let start = |number: usize| {
             let name = format!("n{number}");
             let own = if number == 1 { ["--peer-listen", &peer] } else { ["--join", &peer] };

@@ -3,7 +3,7 @@
 use cli::address::AddressArguments;
 use serde_json::Value;
 
-use crate::process::{Finished, NodeProcess, run, run_with};
+use crate::process::{Finished, NodeProcess, reserved_address, run, run_with};
 
 #[test]
 fn arguments_name_the_server_and_the_database() {
@@ -36,7 +36,8 @@ fn arguments_name_the_server_and_the_database() {
 
 #[test]
 fn the_options_of_mongosh_sign_in_and_run_files() {
-    let node = NodeProcess::start(&["--auth"]);
+    let node =
+        NodeProcess::start(&["--auth", "--listen", &reserved_address(), "--peer-listen", "127.0.0.1:0"]);
     let uri = node.uri();
     let port = uri.rsplit(':').next().expect("a port");
     let shell = |arguments: &[&str]| {

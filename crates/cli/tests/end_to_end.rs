@@ -2,10 +2,10 @@
 //!
 //! Every test has its own node on a free port, with its data in a temporary directory.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
-use crate::process::{NodeFiles, NodeProcess, run};
+use crate::process::{NodeFiles, NodeProcess, reserved_address, run};
 
 #[test]
 fn the_cities_can_be_imported_queried_and_exported() {
@@ -216,8 +216,7 @@ fn acknowledged_writes_survive_a_kill() {
 
 #[test]
 fn without_a_server_commands_fail_with_exit_code_3() {
-    let port = free_port();
-    let uri = format!("mongodb://127.0.0.1:{port}/?serverSelectionTimeoutMS=300");
+    let uri = format!("mongodb://{}/?serverSelectionTimeoutMS=300", reserved_address());
     let output = run(&["count", "a.b", "--uri", &uri], "");
     assert_eq!(output.code, 3, "{}", output.stderr);
     assert!(output.stderr.contains("no server is available"), "{}", output.stderr);
@@ -237,11 +236,6 @@ fn the_demo_runs_its_queries_and_stops() {
         assert!(output.stdout.contains(expected), "{expected} is missing in:\n{}", output.stdout);
     }
     assert!(!output.stdout.contains('\u{1b}'), "escape codes without a terminal");
-}
-
-fn free_port() -> u16 {
-    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    socket.local_addr().expect("a bound socket").port()
 }
 
 fn root() -> PathBuf {

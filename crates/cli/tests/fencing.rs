@@ -1,6 +1,5 @@
 //! Old, copied and damaged data directories, on three real nodes.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::manual::Section;
-use crate::process::{Finished, NodeFiles, NodeProcess, run, run_with_password};
+use crate::process::{Finished, NodeFiles, NodeProcess, reserved_address, run, run_with_password};
 
 /// How long a cluster may take to reach the expected state.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,9 +22,7 @@ struct Machine {
 
 impl Machine {
     fn new() -> Machine {
-        let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("loopback has a free port"));
-        let [listen, peer] = sockets.map(|socket| socket.local_addr().expect("it is bound").to_string());
-        Machine { files: NodeFiles::new(), listen, peer }
+        Machine { files: NodeFiles::new(), listen: reserved_address(), peer: reserved_address() }
     }
 
     fn options(&self) -> [&str; 6] {

@@ -1,8 +1,6 @@
 //! `psdb start --first-user`: one user for a new cluster, whichever nodes start, and however often.
 
-use std::net::TcpListener;
-
-use crate::process::{Finished, NodeFiles, NodeProcess, run, run_with_password};
+use crate::process::{Finished, NodeFiles, NodeProcess, reserved_address, run, run_with_password};
 
 fn as_ada(node: &NodeProcess, password: &str, arguments: &[&str]) -> Finished {
     run_with_password(password, &[arguments, &["--username", "ada", "--uri", &node.uri()]].concat())
@@ -43,8 +41,7 @@ fn of_nodes_that_start_at_once_one_creates_the_user() {
     let [secret, config] = ["secret", "toml"].map(|name| files.path(name).display().to_string());
     assert_eq!(run(&["config", "secret", &secret], "").code, 0);
     let names = ["n1", "n2", "n3"];
-    let held = names.map(|_| [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port")));
-    let addresses = held.map(|ports| ports.map(|port| port.local_addr().expect("bound").to_string()));
+    let addresses = names.map(|_| [reserved_address(), reserved_address()]);
     let mut text = format!("cluster_secret_file = '{secret}'\n");
     for (name, [listen, peer]) in names.iter().zip(&addresses) {
         text += &format!("[[nodes]]\nname = '{name}'\nlisten = '{listen}'\npeer = '{peer}'\n");

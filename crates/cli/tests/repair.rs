@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::manual::Section;
-use crate::process::{NodeFiles, NodeProcess};
+use crate::process::{NodeFiles, NodeProcess, reserved_address};
 
 /// How long a cluster may take to reach the expected state.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,8 +53,7 @@ fn await_three_good_copies(node: &NodeProcess) {
 #[test]
 fn a_damaged_replica_is_found_and_rebuilt_while_its_node_serves() {
     let files = NodeFiles::new();
-    let peer = std::net::TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    let peer = peer.expect("loopback has a free port").to_string();
+    let peer = reserved_address();
     let first = NodeProcess::start_in(&files.for_node("n1"), &["--name", "n1", "--peer-listen", &peer]);
     let join = |name| NodeProcess::start_in(&files.for_node(name), &["--name", name, "--join", &peer]);
     let (_second, third) = (join("n2"), join("n3"));

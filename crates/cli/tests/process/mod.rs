@@ -7,13 +7,15 @@
 #![allow(clippy::print_stderr)]
 
 use std::io::Write;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// The program under test.
 const PSDB: &str = env!("CARGO_BIN_EXE_psdb");
@@ -66,6 +68,20 @@ fn finish(command: &mut Command, input: &str) -> Finished {
         stdout: text(stdout),
         stderr: without_waiting_notices(&text(stderr)),
     }
+}
+
+/// A free address of loopback that stays free for a node, also while that is down.
+///
+/// A socket stays bound to it and never listens. So Linux gives the port to nobody who asks for any port, and refuses connections.
+/// A node can still listen there, because both sockets have `SO_REUSEADDR`.
+pub(crate) fn reserved_address() -> String {
+    static RESERVED: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("the option exists");
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("loopback has a free port");
+    let address = socket.local_addr().expect("it is bound").to_string();
+    RESERVED.lock().expect("no holder panics").push(socket);
+    address
 }
 
 /// The files of a node.
