@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::process::{NodeFiles, NodeProcess, run, run_with};
+use crate::recover::until;
 
 /// Variables that mean something else to other commands.
 const TAKEN: [&str; 5] = ["PSDB_URI", "PSDB_PASSWORD", "PSDB_LOG", "PSDB_HISTORY", "PSDB_FIRST_PASSWORD"];
@@ -91,6 +92,8 @@ fn a_node_takes_options_from_variables_and_ignores_empty_ones() {
     );
     assert_eq!(mode(&authorities), 0o644);
 
+    // This line follows the port file.
+    until("the addresses in the log", || node.log().contains("other nodes on "));
     let log = node.log();
     let word_after =
         |text: &str| log.split(text).nth(1).and_then(|rest| rest.split_whitespace().next()).expect("logged");
