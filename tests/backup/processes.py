@@ -18,6 +18,7 @@ TIMEOUT_S = 180
 RAW = bson.CodecOptions(document_class=RawBSONDocument)
 # Nothing of the machine's own credentials or proxies reaches a command.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": "/nonexistent"}
+RESERVATIONS: list[socket.socket] = []
 
 
 def until(condition, what):
@@ -29,11 +30,14 @@ def until(condition, what):
 
 
 def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [each.getsockname()[1] for each in sockets]
+    """Ports that stay free for a server, also while it is down. A socket stays bound to each and never listens, so Linux gives it to
+    nobody who asks for any port. A server can still listen there, because both sockets have SO_REUSEADDR."""
+    sockets = [socket.socket() for _ in range(count)]
     for each in sockets:
-        each.close()
-    return ports
+        each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        each.bind(("127.0.0.1", 0))
+    RESERVATIONS.extend(sockets)
+    return [each.getsockname()[1] for each in sockets]
 
 
 def seconds(text):
@@ -64,7 +68,7 @@ class Processes:
 class Cluster:
     def __init__(self, processes, name, count=1, options=()):
         self.processes, self.name, self.options = processes, name, options
-        self.nodes, self.ports, self.peers = [None] * count, [0] * count, [None] * count
+        self.nodes, self.ports, self.peers = [None] * count, free_ports(count), [f"127.0.0.1:{port}" for port in free_ports(count)]
         for number in range(count):
             self.start(number)
         self.address = ",".join(f"127.0.0.1:{port}" for port in self.ports)
@@ -78,11 +82,9 @@ class Cluster:
         name, port_file = f"{self.name}{number}", self.data(number).with_suffix(".port")
         port_file.unlink(missing_ok=True)
         words = [PROGRAM, "start", "--data", self.data(number), "--name", name, "--port-file", port_file, *self.options]
-        words += ["--listen", f"127.0.0.1:{self.ports[number]}", "--peer-listen", self.peers[number] or "127.0.0.1:0"]
+        words += ["--listen", f"127.0.0.1:{self.ports[number]}", "--peer-listen", self.peers[number]]
         self.nodes[number] = self.processes.start(name, words + (["--join", self.peers[0]] if number else []))
         until(lambda: port_file.exists() and port_file.read_text().endswith("\n"), f"the start of {name}")
-        self.ports[number] = int(port_file.read_text())
-        self.peers[number] = until(lambda: self.processes.log(name).partition("other nodes on ")[2].split()[:1], "the log")[0].rstrip(",;")
 
     def kill(self, number):
         self.nodes[number].kill()
