@@ -42,6 +42,8 @@ def test_a_health_check_initiates_a_single_node_again_and_again(single):
         assert client.admin.command("replSetInitiate", config)["me"] == named
     single.stop(1)
     single.start(1)
+    # The old client may not have noticed yet that its connection is closed, and does not retry a command.
+    client = single.direct(1)
     hello = client.admin.command("hello")
     assert (hello["hosts"], hello["me"], "msg" in hello) == ([named], named, False)
     assert client.admin.command("replSetGetConfig")["config"]["members"][0]["host"] == named
@@ -61,6 +63,7 @@ def test_the_options_of_the_last_start_count(single):
     single.stop(1)
     single.options[1] = ["--replica-set", "shop", "--advertise-client", "localhost:4000"]
     single.start(1)
+    client = single.direct(1)
     hello = client.admin.command("hello")
     assert (hello["setName"], hello["hosts"]) == ("shop", ["localhost:4000"])
     assert "--advertise-client" in str(refusal(client, "replSetInitiate", {"_id": "shop", "members": [{"host": "db"}]}))
