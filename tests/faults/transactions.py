@@ -15,6 +15,8 @@ import time
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
+from workload import is_told_to_end
+
 # The lists of a generation are used for this long, so that they stay short, and all processes meet in them.
 GENERATION_S = 1
 LISTS = 6
@@ -33,7 +35,7 @@ def main():
     source, value = random.Random(process), process * 10_000_000
     until = time.monotonic() + seconds
     with open(output, "w", buffering=1 << 16) as history, client.start_session() as session:
-        while time.monotonic() < until:
+        while time.monotonic() < until and not is_told_to_end():
             generation = int(time.monotonic() / GENERATION_S)
             planned = []
             for _ in range(source.randrange(1, OPERATIONS_MAX + 1)):

@@ -3,11 +3,12 @@ result.
 
 The campaign runs it as `workload.py URI OUTPUT PROCESS SECONDS KEYS_PREFIX`. The output has one line of JSON for each operation:
 process, kind, key, value, start and end (nanoseconds of the machine's monotonic clock), outcome (ok, unknown), and the result, or
-the error and its code. `fault-client` does the same with the Rust driver.
+the error and its code. `fault-client` does the same with the Rust driver. A client ends early when its input is closed.
 """
 
 import json
 import random
+import select
 import sys
 import time
 
@@ -15,6 +16,11 @@ from pymongo import MongoClient, ReturnDocument
 from pymongo.errors import PyMongoError
 
 LIST_LENGTH_MAX = 60
+
+
+def is_told_to_end() -> bool:
+    """Nothing is written to the input, so it is readable only at its end."""
+    return bool(select.select([sys.stdin], [], [], 0)[0])
 
 
 def main():
@@ -27,7 +33,7 @@ def main():
     value, generation, appended = 0, 0, 0
     written = set()
     with open(output, "w", buffering=1 << 16) as history:
-        while time.monotonic() < until:
+        while time.monotonic() < until and not is_told_to_end():
             choice = random_source.random()
             entry = {"process": process}
             started = time.monotonic_ns()

@@ -9,6 +9,7 @@ stranger got in, or if an operation of a client failed.
 """
 
 import argparse
+import math
 import os
 import random
 import shlex
@@ -171,17 +172,20 @@ def run(cluster, options, directory):
     shard_collection(client, NAMESPACE)
     result = Round("machines", 0, None, 0)
     result.violations += intrusions(cluster)
-    clients = start_clients(cluster, None, directory, "machines", options.seconds, None)
+    clients, until = start_clients(cluster, None, directory, "machines", math.inf, None), time.monotonic() + options.seconds
     revoke(cluster, client)
     for change in (lambda: cluster.administer("node", "ca", "--replace"), lambda: replace_node(cluster, client)):
         time.sleep(2)
         change()
     is_covered = all(process.poll() is None for process, _ in clients)
+    time.sleep(max(0, until - time.monotonic()))
+    for process, _ in clients:
+        process.stdin.close()
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())
     result.violations += violations(client, NAMESPACE)
     if not is_covered:
-        result.violations.append("the clients ended before the changes: use more --seconds")
+        result.violations.append("the clients ended before the changes")
     result.description = f"primaries are on {sorted({node for _, node in primaries(status(client), NAMESPACE).values()})}"
     result.show()
     return len(result.failed) + len(result.violations)
@@ -191,7 +195,7 @@ def main():
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("--program", required=True)
     arguments.add_argument("--directory")
-    arguments.add_argument("--seconds", type=float, default=25, help="how long clients work; must be longer than the changes")
+    arguments.add_argument("--seconds", type=float, default=25, help="how long clients work at least; they go on until the changes are done")
     options = arguments.parse_args()
     directory = os.path.abspath(options.directory or tempfile.mkdtemp(prefix="psdb-machines-"))
     os.makedirs(directory, exist_ok=True)
