@@ -80,7 +80,8 @@ pub(crate) fn reserved_address() -> String {
     socket.set_reuseaddr(true).expect("the option exists");
     socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("loopback has a free port");
     let address = socket.local_addr().expect("it is bound").to_string();
-    RESERVED.lock().expect("no holder panics").push(socket);
+    // Other systems would refuse the node.
+    RESERVED.lock().expect("no holder panics").extend(cfg!(target_os = "linux").then_some(socket));
     address
 }
 
