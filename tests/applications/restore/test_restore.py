@@ -1,7 +1,6 @@
 """Moves the data of a MongoDB server to PSDB with `mongodump` and `mongorestore`, and compares every document and index.
 
-Needs Go for the tools, and a MongoDB server: the program that MONGOD names, or `mongod` on the PATH, or else `micromamba`, which
-installs one.
+Needs `micromamba`, which installs the tools, and also a MongoDB server unless MONGOD names one, or `mongod` is on the PATH.
 """
 
 import datetime
@@ -21,7 +20,7 @@ from pymongo import GEO2D, GEOSPHERE, HASHED, TEXT, IndexModel
 from pymongo.errors import DuplicateKeyError
 
 WORK = pathlib.Path(os.environ["PSDB_WORK"])
-TOOLS = pathlib.Path(__file__).parents[2] / "drivers" / "tools"
+TOOLS = pathlib.Path(subprocess.check_output([pathlib.Path(__file__).parents[2] / "drivers" / "database-tools"], text=True).strip())
 SERVER = "mongodb=8.0"
 SHARDS = 6
 DAY = datetime.datetime(2024, 2, 29, 12)
@@ -108,21 +107,16 @@ def fill(db):
 @pytest.fixture(scope="module")
 def restored(source, tmp_path_factory):
     """The database in PSDB, where the large collection had several shards before it was restored."""
-    tools = WORK / "tools"
-    for tool in ("mongodump", "mongorestore"):
-        if not (tools / tool).exists():
-            words = ["go", "build", "-mod=readonly", "-o", tools / tool, f"github.com/mongodb/mongo-tools/{tool}/main"]
-            subprocess.run(words, cwd=TOOLS, check=True)
     dump = tmp_path_factory.mktemp("dump") / "museum.gz"
     host, port = source.address
-    run([tools / "mongodump", f"--uri=mongodb://{host}:{port}", "--db=museum", "--gzip", f"--archive={dump}"])
+    run([TOOLS / "mongodump", f"--uri=mongodb://{host}:{port}", "--db=museum", "--gzip", f"--archive={dump}"])
     uri = os.environ["PSDB_URI"]
     with pymongo.MongoClient(uri) as client:
         client.drop_database("museum")
         client.admin.command("shardCollection", "museum.people", key={"_id": "hashed"}, numInitialChunks=SHARDS)
         # The connection string names another database, which the tool would restore alone.
         uri = re.sub(r"(mongodb://[^/]*/)[^?]*", r"\1", uri)
-        run([tools / "mongorestore", f"--uri={uri}", "--gzip", f"--archive={dump}"])
+        run([TOOLS / "mongorestore", f"--uri={uri}", "--gzip", f"--archive={dump}"])
         yield client.get_database("museum")
         client.drop_database("museum")
 
@@ -173,9 +167,9 @@ def test_a_time_series_has_the_same_measurements(source, restored):
 def test_a_time_series_moves_back_to_mongodb(source, restored, tmp_path):
     uri = re.sub(r"(mongodb://[^/]*/)[^?]*", r"\1", os.environ["PSDB_URI"])
     dump = f"--archive={tmp_path / 'weather'}"
-    run([WORK / "tools" / "mongodump", f"--uri={uri}", "--db=museum", "--collection=weather", dump])
+    run([TOOLS / "mongodump", f"--uri={uri}", "--db=museum", "--collection=weather", dump])
     host, port = source.address
-    run([WORK / "tools" / "mongorestore", f"--uri=mongodb://{host}:{port}", "--nsFrom=museum.*", "--nsTo=returned.*", dump])
+    run([TOOLS / "mongorestore", f"--uri=mongodb://{host}:{port}", "--nsFrom=museum.*", "--nsTo=returned.*", dump])
     for query in ({}, {"t": {"$gt": DAY + datetime.timedelta(minutes=1_234)}}, {"at.city": "c1", "degrees": {"$lt": 0}}):
         expected = measurements(source.museum["weather"], query)
         assert expected and measurements(source.returned["weather"], query) == expected
