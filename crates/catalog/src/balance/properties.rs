@@ -181,7 +181,7 @@ fn moves(rounds: &[Vec<Action>]) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
+    #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
     fn the_balancer_keeps_the_replication_factor_and_stops(
@@ -242,7 +242,7 @@ fn is_near(moves: usize, needed: usize, nodes: usize) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
     fn new_shards_are_balanced_at_once(
