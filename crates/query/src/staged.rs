@@ -199,11 +199,6 @@ impl Area {
         self.committed().filter(|_| matches!(self.phase, Phase::Logging(..)))
     }
 
-    /// Whether a view has all its keys undamaged.
-    pub fn is_readable(&self, view: &dyn View) -> bool {
-        View::scan(view, self.layer.range(), Direction::Forward).all(|pair| pair.is_ok())
-    }
-
     pub(crate) fn enter(&mut self, phase: Phase) {
         (self.phase, self.rest) = (phase, Bytes::new());
     }
@@ -357,6 +352,15 @@ pub fn with_committed(store: Arc<dyn View>, areas: &[Area]) -> Arc<dyn View> {
     let committed = areas.iter().filter(|area| area.committed().is_some());
     committed
         .fold(Arc::clone(&store), |below, area| area.layer.over(below, Arc::clone(&store), area.committed()))
+}
+
+/// The same for a damaged shard, of which only documents are read. It leaves out an area whose documents cannot all be read.
+pub fn with_readable(store: Arc<dyn View>, areas: &[Area]) -> Arc<dyn View> {
+    let documents = encoding::document_range();
+    let is_readable =
+        |area: &&Area| area.layer.scan(&store, &documents, Direction::Forward).all(|change| change.is_ok());
+    let readable = Vec::from_iter(areas.iter().filter(is_readable).cloned());
+    with_committed(store, &readable)
 }
 
 /// The value of a staged key after a commit at this time.

@@ -21,10 +21,10 @@ use crate::shard::{Shard, insert_op, request};
 use crate::transactions::{ANCHOR, changes, step};
 
 const START: EventPosition = EventPosition::first_at(Timestamp { seconds: 0, counter: 0 });
-const END: EventPosition = EventPosition::first_at(Timestamp { seconds: u32::MAX, counter: 0 });
+pub(crate) const END: EventPosition = EventPosition::first_at(Timestamp { seconds: u32::MAX, counter: 0 });
 const ENDED: ShardId = ShardId(2);
 
-fn logging(keeps_images: bool) -> Shard {
+pub(crate) fn logging(keeps_images: bool) -> Shard {
     let mut state = ShardState::new(CollectionId(1), Epoch(1));
     state.log_switch = LogSwitch(1);
     state.options.keeps_images = keeps_images;
@@ -52,7 +52,7 @@ fn events_of(
     Ok(events)
 }
 
-fn events(shard: &Shard) -> Vec<LoggedEvent> {
+pub(crate) fn events(shard: &Shard) -> Vec<LoggedEvent> {
     events_of(shard, LogId::Own, START, u32::MAX).expect("nothing was trimmed")
 }
 
@@ -84,7 +84,7 @@ fn with_entries(count: i32, bytes: usize) -> Shard {
     shard
 }
 
-fn trim(shard: &mut Shard, until: Timestamp, bytes_max: u64) {
+pub(crate) fn trim(shard: &mut Shard, until: Timestamp, bytes_max: u64) {
     loop {
         let (trims, is_done) = plan_trim(&shard.view(), TrimLimits { until, bytes_max }).expect("readable");
         shard.run(&ShardCommand::TrimLogs(trims));
@@ -94,7 +94,7 @@ fn trim(shard: &mut Shard, until: Timestamp, bytes_max: u64) {
     }
 }
 
-fn head(shard: &Shard) -> LogHead {
+pub(crate) fn head(shard: &Shard) -> LogHead {
     LogHead::read(&shard.view(), LogId::Own).expect("readable")
 }
 

@@ -1,6 +1,7 @@
 //! The tests of the crate's public interface, as one binary. Scripts are in `tests/scripts/<area>/`. To update their
 //! expected output, run `UPDATE_GOLDENFILES=1 cargo test -p psdb-query`, and review the changes.
 
+mod areas;
 mod capped;
 mod change_log;
 mod copying;

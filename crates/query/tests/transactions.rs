@@ -16,7 +16,7 @@ pub(crate) const ANCHOR: ShardAddress =
     ShardAddress { collection: CollectionId(7), hashes: HashRange::WHOLE, shard: ShardId(70) };
 const OTHERS: TransactionStep = TransactionStep::Prepare(ANCHOR);
 
-fn id(number: i64) -> TransactionId {
+pub(crate) fn id(number: i64) -> TransactionId {
     TransactionId { session: SessionId([9; 16]), number }
 }
 

@@ -12,6 +12,7 @@ use bson::spec::BinarySubtype;
 use bytes::Bytes;
 use query::encoding::{self, COUNT_KEY, Count, StoredDocument};
 use query::layered::{EmptyView, LayeredView};
+use query::staged::with_readable;
 use query::state::ShardState;
 use replica::damage::replicas_set_aside;
 use replica::offline;
@@ -75,7 +76,7 @@ impl Survivor {
             let mut copy = self.shard_copy(name, &replayed);
             copy.damage = damage.or(copy.damage);
             if purpose == Purpose::Recover {
-                check(&mut copy, replayed.view.as_ref());
+                check(&mut copy, replayed.view);
             }
             report.clock = report.clock.max(copy.time);
             report.shards.push(copy);
@@ -144,7 +145,7 @@ fn catalog_copy(replayed: &Replayed) -> Option<CatalogCopy> {
 }
 
 /// Reads all of a copy, and notes its damage.
-fn check(copy: &mut ShardCopy, view: &dyn View) {
+fn check(copy: &mut ShardCopy, view: Arc<dyn View>) {
     let checked = view.scan(everything(), Direction::Forward).try_for_each(|pair| {
         let (key, value) = pair?;
         match key.first() {
@@ -159,10 +160,15 @@ fn check(copy: &mut ShardCopy, view: &dyn View) {
     copy.damage = copy.damage.take().or(checked.err().map(|fault| fault.to_string()));
     if copy.damage.is_some() {
         copy.documents = 0;
-        for (_, _, stored) in salvage(view) {
+        for (_, _, stored) in salvage(salvaged_view(copy, view).as_ref()) {
             (copy.documents, copy.time) = (copy.documents + 1, copy.time.max(stored.commit));
         }
     }
+}
+
+/// A damaged copy with the large transactions that it has committed and not copied yet.
+pub(crate) fn salvaged_view(copy: &ShardCopy, view: Arc<dyn View>) -> Arc<dyn View> {
+    with_readable(view, copy.state.as_ref().map_or(&[], |state| &state.staged))
 }
 
 /// The documents of a damaged copy that can be read: those before the first damaged block, and those after the last one. Each

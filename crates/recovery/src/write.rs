@@ -13,7 +13,7 @@ use query::state::ShardState;
 use replica::offline::{self, NewGroup};
 use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
 
-use crate::survivor::{everything, salvage};
+use crate::survivor::{everything, salvage, salvaged_view};
 use crate::{Plan, ShardPlan, Survivor};
 
 /// Bytes of keys and values that are written at a time.
@@ -41,14 +41,10 @@ impl Plan {
                 count: Count { documents: 0, bytes: 0 },
                 unflushed_bytes: &mut unflushed_bytes,
             };
-            match shard.copy.as_ref().is_some_and(|copy| copy.damage.is_some()) {
-                true => {
-                    let mut areas = shard.state.staged.clone();
-                    areas.retain(|area| area.is_readable(view.as_ref()));
-                    filler.salvage(with_committed(view, &areas).as_ref(), &shard.state)?;
-                }
+            match shard.copy.as_ref().filter(|copy| copy.damage.is_some()) {
+                Some(damaged) => filler.salvage(salvaged_view(damaged, view).as_ref(), &shard.state)?,
                 // The counters must include a large transaction that was committed and is not copied yet.
-                false => filler.copy(with_committed(view, &shard.state.staged).as_ref(), &shard.state)?,
+                None => filler.copy(with_committed(view, &shard.state.staged).as_ref(), &shard.state)?,
             }
             filler.batch.put(COUNT_KEY, filler.count.encode());
             Ok(filler.batch)

@@ -34,5 +34,6 @@ mod cluster;
 mod large;
 mod run;
 
+pub use cluster::scenario::COUNT as SCENARIOS;
 pub use options::{Kind, Options, Size};
 pub use run::{Report, run};

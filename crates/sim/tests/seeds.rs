@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replica::bugs::{Bug, InjectedBug};
-use sim::{Kind, Options, Size, run};
+use sim::{Kind, Options, SCENARIOS, Size, run};
 
 /// Number of seeds in every test run.
 const SEEDS: u64 = 200;
@@ -65,7 +65,7 @@ fn most_snapshot_reads_and_transactions_succeed() {
 
 #[test]
 fn no_scenario_has_a_violation() {
-    for seed in 0..53 {
+    for seed in 0..SCENARIOS as u64 {
         let report = run(Options { kind: Some(Kind::Scenario), ..Options::new(seed) });
         assert!(report.violations.is_empty(), "seed {seed}: {:#?}", report.violations);
     }

@@ -74,7 +74,8 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
         reported: None,
     };
     let mut patience = Patience::new(writer.progress, writer.options.follows);
-    let mut advanced = (now, follower.end.until);
+    // The events of a transaction have one moment, so only the token shows that a large one is being read.
+    let mut advanced = (now, follower.end.token.clone());
     loop {
         let polled = tokio::select! {
             biased;
@@ -85,18 +86,16 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
             Ok(()) => follower.step().boxed().await,
             Err(error) => follower.recover(error).boxed().await.map(|()| false),
         };
-        if follower.end.until != advanced.1 {
-            advanced = (Instant::now(), follower.end.until);
+        if follower.end.token != advanced.1 {
+            advanced = (Instant::now(), follower.end.token.clone());
         }
         match outcome {
             Ok(true) => return Ok(true),
             // The stream waits without an error.
             Ok(false) if advanced.0.elapsed() > STANDSTILL_MAX => {
-                patience
-                    .bear(Error::Unreachable(
-                        "the change log does not advance: a shard has no primary".to_owned(),
-                    ))
-                    .await?
+                let message =
+                    "the change log does not advance: a shard has no primary, or commits a large transaction";
+                patience.bear(Error::Unreachable(message.to_owned())).await?
             }
             Ok(false) => patience.reset(),
             Err(error) => patience.bear(error).await?,

@@ -88,6 +88,11 @@ pub fn plan_trim(reader: &dyn Reader, limits: TrimLimits) -> Result<(Vec<LogTrim
 }
 
 impl LogTrim {
+    /// Whether a record at this position would stay behind, because it was added after the others were found.
+    pub(crate) fn passes_over(&self, position: EventPosition) -> bool {
+        self.records.binary_search(&position).is_err_and(|next| next < self.records.len())
+    }
+
     /// Deletes the records, and changes the head. Returns false if the log has lost others since they were found.
     pub(crate) fn apply(&self, head: &mut LogHead, batch: &mut KvBatch) -> bool {
         // The commit of a transaction may have added an old record meanwhile, which would never be found again.

@@ -26,6 +26,8 @@ pub(super) struct LogWriter {
     /// The number of the entry's commands with events.
     commands: u32,
     ends_entry: bool,
+    /// Since the last trim: the last record of the oldest transaction that was stored after later ones.
+    late: Option<EventPosition>,
 }
 
 /// Events with one time and one shard.
@@ -39,7 +41,7 @@ struct OpenRecord {
 impl LogWriter {
     pub(super) fn load(reader: &dyn Reader) -> Result<LogWriter> {
         let head = LogHead::read(reader, LogId::Own)?;
-        Ok(LogWriter { head, is_head_changed: false, open: None, commands: 0, ends_entry: false })
+        Ok(LogWriter { head, is_head_changed: false, open: None, commands: 0, ends_entry: false, late: None })
     }
 
     /// Whether no further command may be added to the entry.
@@ -94,6 +96,9 @@ impl LogWriter {
         // No reader can get the events of a transaction that was resolved after later ones were removed.
         if Some(position) > self.head.trimmed {
             let value = encoding::encode_as_record(&open.record, open.bytes);
+            if Some(position) < self.head.newest && self.late.is_none_or(|late| position.time <= late.time) {
+                self.late = Some(position);
+            }
             self.head.add(position, value.len());
             self.is_head_changed = true;
             batch.put(LogId::Own.key(position), value);
@@ -107,7 +112,8 @@ impl LogWriter {
         let mut batch = KvBatch::default();
         for trim in trims {
             let mut head = if trim.log == LogId::Own { self.head } else { LogHead::read(reader, trim.log)? };
-            if !trim.apply(&mut head, &mut batch) {
+            let late = self.late.take_if(|_| trim.log == LogId::Own);
+            if late.is_some_and(|late| trim.passes_over(late)) || !trim.apply(&mut head, &mut batch) {
                 continue;
             }
             match trim.log {

@@ -285,7 +285,6 @@ impl Work<'_> {
             Phase::Logging(time, anchor) => {
                 (events.origin, events.transaction) = (Origin::Other(time, anchor), area.shown);
                 let is_done = match area.derived {
-                    _ if !self.state.log_switch.is_on() => true,
                     Some(first) => self.derive_events(area, first, events)?,
                     None => self.copy_events(area, events)?,
                 };

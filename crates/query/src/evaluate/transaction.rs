@@ -456,7 +456,12 @@ impl Shard<'_> {
         new.prepared.retain(|prepared| prepared.id != id);
         for area in new.staged.iter_mut().filter(|area| area.owner.id == id && area.phase == Phase::Prepared)
         {
-            area.enter(committed.map_or(Phase::Discarded, |time| Phase::Logging(time, anchor.shard)));
+            area.enter(match committed {
+                // The log gets all events or none, also if it is switched meanwhile.
+                Some(time) if self.state.log_switch.is_on() => Phase::Logging(time, anchor.shard),
+                Some(time) => Phase::Copying(time),
+                None => Phase::Discarded,
+            });
             if committed.is_some() {
                 scratch.count(area.counted);
             }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Result};
+use base::{Code, Error, Result};
 use query::evaluate::{
     AreaCommand, Item, Piece, ReservationAge, ShardCommand, ShardReply, Target, Verifier, conflict,
 };
@@ -102,6 +102,9 @@ impl ShardService {
         let Snapshot { view: snapshot, state: seen, .. } =
             self.snapshot(cx, place, at, Footprint::Everything).await?;
         let seen = self.state_with(place, seen, &writes.changes_of(place.shard).unwrap_or_default())?;
+        if replica.state().area(&staging.layer).is_some_and(|area| area.phase == Phase::Open) {
+            self.check_not_awaiting_seal(place)?;
+        }
         send(&replica, AreaCommand::Lock(staging.clone())).await?;
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };
         let verifier =
@@ -127,6 +130,23 @@ impl ShardService {
         }
         let verified = verifier.finish(place.since, anchor, writes.shown());
         send(&replica, AreaCommand::Prepare(Box::new(verified))).await.map(drop)
+    }
+
+    /// Fails with `NoSuchTransaction` (251) if a reshard takes the shard to be ready for its seal, and has other sources. These would
+    /// be sealed, and refuse their clients for as long as the commit takes.
+    fn check_not_awaiting_seal(&self, place: &Place) -> Result<()> {
+        let catalog = self.cluster.catalog_copy();
+        let reshard = catalog.collection(place.record.id).and_then(|record| record.reshard.as_deref());
+        if reshard
+            .is_some_and(|reshard| reshard.sources.len() > 1 && reshard.caught_up.contains(&place.shard))
+        {
+            let message = format!(
+                "A large transaction cannot be committed until the reshard of {} has ended. Try again then.",
+                place.record.namespace
+            );
+            return Err(Error::new(Code::NO_SUCH_TRANSACTION, message));
+        }
+        Ok(())
     }
 
     /// Copies the area of a committed transaction into the shard. Does nothing if the shard does not hear of the decision soon.

@@ -14,7 +14,10 @@ use router::command::{
     CountCommand, CreateIndexesCommand, FindCommand, ReadSpec, WriteCommand, WriteStatement,
 };
 use router::read_time::{ReadAt, TransactionStatement};
-use router::{DefinitionBackend, OperationContext, ReadBackend, TransactionBackend, WriteBackend};
+use router::{
+    DefinitionBackend, OperationContext, ReadBackend, ShardSelector, ShardingBackend, TransactionBackend,
+    WriteBackend,
+};
 
 use super::Outcome;
 use super::fixture::{
@@ -59,6 +62,20 @@ async fn find(fixture: &Fixture, at: ReadAt, filter: Document) -> Outcome<Vec<i3
     let command = FindCommand::new(namespace(PARTICIPANT), ReadSpec::matching(encode(&filter)));
     let reply = fixture.call(OTHER_ROUTER, |router| async move { router.find(&cx, command).await }).await?;
     Ok(reply.batch.iter().filter_map(|found| found.to_document().get_i32("n").ok()).collect())
+}
+
+/// The context of a statement in the first transaction of a session.
+fn context(session: u8, starts: bool) -> OperationContext {
+    OperationContext {
+        at: ReadAt::Transaction(TransactionStatement { number: 1, starts }),
+        session: Some(SessionId([session; 16])),
+        ..OperationContext::default()
+    }
+}
+
+async fn commit(fixture: &Fixture, session: u8) -> Outcome {
+    let cx = context(session, false);
+    Ok(fixture.call(ROUTER, |router| async move { router.commit_transaction(&cx, None).await }).await?)
 }
 
 /// All counters after this many increments.
@@ -195,21 +212,12 @@ pub(super) async fn staged_documents_exchange_unique_keys(fixture: &Fixture) -> 
 pub(super) async fn two_migrations_take_one_key_of_a_new_index(fixture: &Fixture) -> Outcome {
     stage_everything(fixture).await?;
     fill(fixture).await?;
-    let context = |session: u8, starts| OperationContext {
-        at: ReadAt::Transaction(TransactionStatement { number: 1, starts }),
-        session: Some(SessionId([session; 16])),
-        ..OperationContext::default()
-    };
     for session in [2, 3] {
         let statement = insertion(&doc! { "_id": 100 + i32::from(session), "n": 5 });
         fixture.write_with(ROUTER, context(session, true), PARTICIPANT, statement).await?;
     }
     index_counters(fixture, true).await?;
-    let commit = |session| {
-        let cx = context(session, false);
-        fixture.call(ROUTER, |router| async move { router.commit_transaction(&cx, None).await })
-    };
-    let (first, second) = join!(commit(2), commit(3));
+    let (first, second) = join!(commit(fixture, 2), commit(fixture, 3));
     let committed = usize::from(first.is_ok()) + usize::from(second.is_ok());
     expect("whether both are committed", committed == 2, false)?;
     expect("the key", find(fixture, ReadAt::Now, doc! { "n": 5 }).await?, vec![5; committed])
@@ -233,6 +241,53 @@ pub(super) async fn a_shard_is_split_during_a_migration(fixture: &Fixture) -> Ou
     found.sort_unstable();
     expect("the index", found, counters(times))?;
     fixture.expect(ANCHOR, &[times]).await
+}
+
+/// The stream of the database gets the events of the dropped collection too.
+pub(super) async fn a_collection_is_dropped_during_a_migration(fixture: &Fixture) -> Outcome {
+    stage_everything(fixture).await?;
+    fill(fixture).await?;
+    let mut follower = Follower::new(&fixture.world, None, Some(OTHER_ROUTER));
+    follower.open().await?;
+    let transaction = fixture.increment_both(1).await?;
+    let (is_committed, dropped) = join!(transaction.outcome(), async {
+        fixture.world.pause(150).await;
+        fixture.drop_collection(PARTICIPANT).await
+    });
+    dropped?;
+    let times = i32::from(is_committed);
+    fixture.expect(ANCHOR, &[times]).await?;
+    follower.check_against_replay().await?;
+    // A drop between the preparation and the commit comes first, and no event of the collection follows it.
+    let is_drop_first = follower
+        .events
+        .first()
+        .is_some_and(|event| event.get_str("operationType").is_ok_and(|kind| kind == "drop"));
+    let updates = times * if is_drop_first { 1 } else { DOCUMENTS + 1 };
+    expect("the number of events with the drop", follower.events.len(), updates as usize + 1)
+}
+
+/// A merge waits for the area in its first source. A commit in the second one could keep the first one sealed.
+pub(super) async fn a_merge_lets_only_the_migration_commit_that_it_waits_for(fixture: &Fixture) -> Outcome {
+    stage_everything(fixture).await?;
+    let [left, right] = fill_halves(fixture).await?;
+    let count = |side: i32| update_statement(doc! { "side": side }, doc! { "$inc": { "n": 1 } }, false);
+    fixture.write_with(ROUTER, context(2, true), HALVES, count(left)).await?;
+    let merge = fixture.command(|router, cx| async move {
+        router
+            .merge_shards(&cx, &namespace(HALVES), &ShardSelector::Hash(0), &ShardSelector::Hash(u64::MAX))
+            .await
+    });
+    let (merged, committed) = join!(merge, async {
+        sleep_ms(10_000).await;
+        fixture.write_with(ROUTER, context(3, true), HALVES, count(right)).await?;
+        expect("whether the later one is committed", commit(fixture, 3).await.is_ok(), false)?;
+        commit(fixture, 2).await
+    });
+    committed.and(merged)?;
+    let mut counters = fixture.read(OTHER_ROUTER, ReadAt::Now, HALVES).await?;
+    counters.sort_unstable();
+    expect("the counters", counters, vec![0, 1])
 }
 
 /// The node reads both shards as one, and the first still has the old entry of the key.

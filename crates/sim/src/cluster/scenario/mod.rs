@@ -103,12 +103,16 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     areas::staged_documents_exchange_unique_keys,
     areas::two_migrations_take_one_key_of_a_new_index,
     areas::a_shard_is_split_during_a_migration,
+    areas::a_collection_is_dropped_during_a_migration,
+    areas::a_merge_lets_only_the_migration_commit_that_it_waits_for,
     areas::a_unique_key_moves_between_the_shards_of_one_node,
     areas::a_transaction_deletes_what_is_prepared_in_its_snapshot,
 ];
 
+/// The number of scenarios. So many consecutive seeds run each of them once.
+pub const COUNT: usize =
+    SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len() + AREA_SCENARIOS.len();
 // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
-const COUNT: usize = SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len() + AREA_SCENARIOS.len();
 const _: () = assert!(!COUNT.is_multiple_of(2) && !COUNT.is_multiple_of(5));
 
 /// Runs the scenario of the seed.
