@@ -91,8 +91,9 @@ impl Codec {
             file.extend(salt.iter().chain(key.wrapped.iter().filter(|_| has_key)));
             key.seal(salt, &[&file, name.as_bytes()].concat(), &mut body);
         }
-        file.reserve_exact(body.len() + 32);
-        file.extend_from_slice(&body);
+        // The body has room to spare, and a copy would need as much memory again.
+        body.splice(..0, file);
+        let mut file = body;
         let checksum = digest(&SHA256, &file);
         file.extend_from_slice(checksum.as_ref());
         (file.into(), Digest(hex(checksum.as_ref())))

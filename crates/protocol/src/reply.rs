@@ -201,7 +201,8 @@ impl Reply {
     /// An array of encoded documents.
     pub fn documents(&mut self, name: &str, documents: &[DocBuf]) {
         let total_bytes: usize = documents.iter().map(|document| document.bytes().len() + 10).sum();
-        self.bytes.reserve(total_bytes + 64);
+        // The margin is for the cursor and the times, which would otherwise copy a large reply.
+        self.bytes.reserve(total_bytes + 512);
         self.begin_array(name);
         let mut index = ArrayIndex::default();
         for document in documents {

@@ -77,7 +77,9 @@ impl EntryBuilder {
     pub fn push(&mut self, batch: &KvBatch) {
         // A spare capacity would stay in memory for as long as the entry's keys.
         let plain = batch.ops.iter().filter(|op| !self.repeats.is_some_and(|repeats| repeats(op.key())));
-        self.bytes.reserve(plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum());
+        let bytes: usize = plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum();
+        // The margin is for events and for the entry's end, which would otherwise double a large entry.
+        self.bytes.reserve(bytes + bytes / 8);
         for op in &batch.ops {
             match op {
                 KvOp::Put { key, value } => self.put(key, value),

@@ -23,6 +23,8 @@ const COPYING: &str = "copying";
 const BASES_AT_A_TIME: usize = 3;
 /// How many ranges of a base are read, compressed and written at a time.
 const RANGES_AT_A_TIME: usize = 2;
+/// A larger range gets the memory of a whole file at once, instead of being copied as it grows.
+const SMALL_RANGE_BYTES: usize = 1 << 20;
 /// After this long a snapshot is given up, because the nodes keep old versions for it.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
 /// How often it looks for bases that have become due.
@@ -224,6 +226,10 @@ impl Scanner<'_> {
                     break Some(document);
                 }
                 Some(document) => {
+                    if content.len() >= SMALL_RANGE_BYTES {
+                        content
+                            .reserve_exact(self.job.writer.options.file_bytes.saturating_sub(content.len()));
+                    }
                     content.extend_from_slice(document.bytes());
                     (documents, last) = (documents + 1, Some(document));
                 }

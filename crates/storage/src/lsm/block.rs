@@ -6,6 +6,7 @@
 //! Invariant: the checksum of a stored block covers its place too. A block that was written to a wrong place, or that
 //! remains from another file, is damage like any other.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes};
@@ -17,6 +18,7 @@ use crate::KeyRange;
 const TOMBSTONE: u32 = 1 << 31;
 const PLAIN: u8 = 1;
 const LZ4: u8 = 2;
+const SAMPLE_BYTES: usize = 64 << 10;
 
 /// A key with its value. A tombstone has none: it hides older entries of the key.
 pub(super) type Entry = (Bytes, Option<Bytes>);
@@ -139,6 +141,8 @@ impl BlockBuilder {
         let offset = u32::try_from(self.entries.len()).ok().filter(|offset| *offset < TOMBSTONE);
         let offset = offset.expect("a block ends long before 2 GiB");
         self.offsets.push(if value.is_some() { offset } else { offset | TOMBSTONE });
+        // With the end of the block, so that a large value is not copied again.
+        self.entries.reserve(2 + key.len() + value.map_or(0, <[u8]>::len) + 4 * (self.offsets.len() + 1));
         self.entries.put_u16_le(u16::try_from(key.len()).expect("the store has checked the key's length"));
         self.entries.put_slice(key);
         self.entries.put_slice(value.unwrap_or_default());
@@ -159,27 +163,28 @@ impl BlockBuilder {
     }
 }
 
-/// Appends the stored form of some bytes: the bytes, how they are compressed, and the checksum.
-pub(super) fn store(plain: &[u8], place: Place, compress: bool, out: &mut Vec<u8>) {
-    let start = out.len();
-    // A small gain is not worth the time of each later read.
-    let compressed = compress.then(|| lz4_flex::compress_prepend_size(plain));
-    match compressed.filter(|compressed| compressed.len() < plain.len() - plain.len() / 8) {
-        Some(compressed) => {
-            out.put_slice(&compressed);
-            out.put_u8(LZ4);
-        }
-        None => {
-            out.put_slice(plain);
-            out.put_u8(PLAIN);
-        }
+/// The stored form of some bytes: the bytes, and an end that tells how they are compressed and has the checksum.
+pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; 5]) {
+    let (body, kind) = match compress.then(|| compressed(plain)).flatten() {
+        Some(compressed) => (Cow::Owned(compressed), LZ4),
+        None => (Cow::Borrowed(plain), PLAIN),
+    };
+    let [a, b, c, d] = checksum(place, &[&body, &[kind]]).to_le_bytes();
+    (body, [kind, a, b, c, d])
+}
+
+/// `None` if the gain is not worth the time of each later read. A large block is judged by its middle first.
+fn compressed(plain: &[u8]) -> Option<Vec<u8>> {
+    if plain.len() > 16 * SAMPLE_BYTES {
+        compressed(&plain[plain.len() / 2..][..SAMPLE_BYTES])?;
     }
-    out.put_u32_le(checksum(place, &out[start..]));
+    Some(lz4_flex::compress_prepend_size(plain))
+        .filter(|compressed| compressed.len() < plain.len() - plain.len() / 8)
 }
 
 /// Whether stored bytes are what was written to this place.
 pub(super) fn is_intact(stored: &[u8], place: Place) -> bool {
-    stored.split_last_chunk().is_some_and(|(rest, sum)| u32::from_le_bytes(*sum) == checksum(place, rest))
+    stored.split_last_chunk().is_some_and(|(rest, sum)| u32::from_le_bytes(*sum) == checksum(place, &[rest]))
 }
 
 /// The bytes that [`store`] was given; `None` if they are damaged.
@@ -195,11 +200,11 @@ pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
     }
 }
 
-fn checksum(place: Place, bytes: &[u8]) -> u32 {
+fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.file.0.to_le_bytes());
     hasher.update(&place.offset.to_le_bytes());
-    hasher.update(bytes);
+    parts.iter().for_each(|part| hasher.update(part));
     hasher.finalize()
 }
 
@@ -214,9 +219,23 @@ mod tests {
         builder.push(b"a", Some(&[0; 200]));
         builder.push(b"b", None);
         builder.push(b"c", Some(b""));
-        let mut out = Vec::new();
-        builder.finish(|plain| store(plain, PLACE, compress, &mut out));
-        out
+        builder.finish(|plain| {
+            let (body, end) = store(plain, PLACE, compress);
+            [&body[..], &end].concat()
+        })
+    }
+
+    #[test]
+    fn a_large_block_is_compressed_only_if_its_middle_shrinks() {
+        let noise = |count: u32| {
+            (0..count).flat_map(|number| crc32fast::hash(&number.pow(2).to_le_bytes()).to_le_bytes())
+        };
+        let mut plain = vec![0; 32 * SAMPLE_BYTES];
+        assert_eq!(store(&plain, PLACE, true).1[0], LZ4);
+        plain.splice(16 * SAMPLE_BYTES..17 * SAMPLE_BYTES, noise(SAMPLE_BYTES as u32 / 4));
+        let (body, end) = store(&plain, PLACE, true);
+        assert_eq!(end[0], PLAIN);
+        assert!(restore([&body[..], &end].concat(), PLACE).is_some_and(|restored| restored == plain));
     }
 
     #[test]

@@ -69,7 +69,15 @@ impl FileWriter {
 
     fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
         let offset = self.bytes();
-        block::store(plain, self.table_file.place(offset), compress, &mut self.buffer);
+        let (body, end) = block::store(plain, self.table_file.place(offset), compress);
+        if body.len() >= BUFFER_BYTES {
+            self.write_buffer()?;
+            io("writing", &self.table_file.path(), self.file.write_all(&body))?;
+            self.written += body.len() as u64;
+        } else {
+            self.buffer.extend_from_slice(&body);
+        }
+        self.buffer.extend_from_slice(&end);
         let bytes = u32::try_from(self.bytes() - offset).expect("no value comes near 4 GiB");
         if self.buffer.len() >= BUFFER_BYTES {
             self.write_buffer()?;
