@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 from typing import TypeVar
 
 from pymongo.errors import OperationFailure
@@ -48,13 +49,15 @@ LEFT_MAX = 0.15
 class Space:
     without_log: int
     log: int
+    # A part of `without_log`. Its files are reused, so it does not shrink.
+    raft_log: int
 
     @staticmethod
     def of(server: Server) -> "Space":
         folders, log = usage.space_by_folder(server.directory, 2), server.log_bytes()
         largest = ", ".join(f"{name} {megabytes(size)}" for name, size in folders.most_common(3))
         progress(f"{server.name} has {megabytes(folders.total())}, with a change log of {megabytes(log)}: {largest}")
-        return Space(folders.total() - log, log)
+        return Space(folders.total() - log, log, sum(size for name, size in folders.items() if Path(name).name == "raft"))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -178,9 +181,11 @@ class Deletion:
 
 def left_row(name: str, outcomes: list[tuple[Space, bool]], documents: int) -> Row:
     data, (space, has_events) = documents * SHAPE.size, outcomes[0]
-    cells = [f"{each.without_log / data:.0%}, log {each.log / data:.0%}" for each, _ in outcomes]
-    target = f"{LEFT_MAX:.0%} of the loaded data, plus the change log"
-    return Row(name, cells, target, has_events and space.without_log <= LEFT_MAX * data, "" if has_events else "the change log has lost events")
+    cells = [f"{(each.without_log - each.raft_log) / data:.0%}, log {each.log / data:.0%}" for each, _ in outcomes]
+    cells[0] += f", Raft log {megabytes(space.raft_log)}"
+    target = f"{LEFT_MAX:.0%} of the loaded data, plus the logs"
+    is_met = has_events and space.without_log - space.raft_log <= LEFT_MAX * data
+    return Row(name, cells, target, is_met, "" if has_events else "the change log has lost events")
 
 
 def load_and_delete(run: Run, deletes: bool) -> Iterator[Row]:
