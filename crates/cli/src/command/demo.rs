@@ -209,7 +209,11 @@ async fn measure(client: &Client, load_rate: u64) -> Result<String, Failure> {
         vec!["one durable insert, p50".to_owned(), latency(inserts.value_at_quantile(0.5))],
         vec!["one durable insert, p99".to_owned(), latency(inserts.value_at_quantile(0.99))],
     ];
-    Ok(crate::table::rows(&["what", "figure"], &rows, output::table_width()))
+    let mut table = crate::table::rows(&["what", "figure"], &rows, output::table_width());
+    if cfg!(debug_assertions) {
+        table += "\nThis is a debug build. A release build (`cargo install --path . --locked`) is many times faster.";
+    }
+    Ok(table)
 }
 
 /// The number of reads by `_id` per second with many concurrent clients.
