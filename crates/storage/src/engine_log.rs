@@ -424,7 +424,7 @@ fn caught<T>(doing: &str, call: impl FnOnce() -> raft_engine::Result<T>) -> Resu
     match std::panic::catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => {
-            let message = format!("{doing} the Raft log failed: {error}");
+            let message = failure(doing, &error.to_string());
             Err(match error {
                 raft_engine::Error::Io(_) | raft_engine::Error::TryAgain(_) | raft_engine::Error::Full => {
                     Fault::io(message)
@@ -435,7 +435,34 @@ fn caught<T>(doing: &str, call: impl FnOnce() -> raft_engine::Result<T>) -> Resu
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("it panicked");
-            Err(Fault::io(format!("{doing} the Raft log failed: {text}")))
+            Err(Fault::io(failure(doing, text)))
         }
+    }
+}
+
+/// The message of a fault. The engine has its own names for a full disk, and operators look for the system's words.
+fn failure(doing: &str, cause: &str) -> String {
+    let is_full = cause.contains("nospace") || cause.contains("StorageFull");
+    format!("{doing} the Raft log failed: {}", if is_full { "No space left on device" } else { cause })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Error, ErrorKind};
+
+    use super::*;
+
+    #[test]
+    fn each_form_of_a_full_disk_is_named_in_the_same_words() {
+        let said =
+            |error: raft_engine::Error| caught::<()>("writing", || Err(error)).expect_err("fails").message;
+        for error in [
+            Error::new(ErrorKind::StorageFull, "nospace").into(),
+            Error::new(ErrorKind::StorageFull, "open").into(),
+            raft_engine::Error::TryAgain("error when append [Append:2]: nospace".to_owned()),
+        ] {
+            assert_eq!(said(error), "writing the Raft log failed: No space left on device");
+        }
+        assert!(said(Error::other("pwrite").into()).contains("pwrite"));
     }
 }
