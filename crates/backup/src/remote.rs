@@ -9,8 +9,15 @@ use futures::future::BoxFuture;
 use crate::source::{Batch, Cursor, Read, Report, Source};
 use crate::{Error, Result};
 
+/// About the size of a scan's batches. A batch stays in memory for as long as one of its documents, and the server would send 16 MiB.
+const SCAN_BATCH_BYTES: usize = 1 << 20;
+
+/// A cursor that chooses the size of each batch by the documents of the one before.
+struct ScanCursor(DocumentCursor);
+
 impl Source for Client {
     fn open(&self, read: Read) -> BoxFuture<'_, Result<Box<dyn Cursor>>> {
+        let is_scan = matches!(read, Read::Scan { .. });
         let command = match read {
             Read::Definitions { is_whole } => doc! { "psdbDefinitions": 1, "whole": is_whole },
             Read::Scan { collection, after } => {
@@ -18,8 +25,10 @@ impl Source for Client {
             }
             Read::Changes { after } => doc! { "psdbChanges": 1, "after": after },
         };
-        let opened = self.open_cursor("admin", command);
-        opened.map(|opened| Ok(Box::new(opened.map_err(explained)?) as Box<dyn Cursor>)).boxed()
+        let wrap = move |cursor| -> Box<dyn Cursor> {
+            if is_scan { Box::new(ScanCursor(cursor)) } else { Box::new(cursor) }
+        };
+        self.open_cursor("admin", command).map(move |opened| opened.map(wrap).map_err(explained)).boxed()
     }
 
     fn hold(&self, Report { id, location, held, restorable, follows }: Report) -> BoxFuture<'_, Result<i64>> {
@@ -39,6 +48,21 @@ impl Cursor for DocumentCursor {
             let Some(documents) = self.next_batch().await? else { return Ok(None) };
             let token = self.resume_token().and_then(|token| token.get_str("_data").ok()).map(str::to_owned);
             Ok(Some(Batch { documents, token, time: self.read_time() }))
+        }
+        .boxed()
+    }
+}
+
+impl Cursor for ScanCursor {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Batch>>> {
+        async move {
+            let batch = Cursor::next(&mut self.0).await?;
+            let documents = batch.as_ref().map_or(&[][..], |batch| &batch.documents);
+            let bytes: usize = documents.iter().map(|document| document.bytes().len()).sum();
+            if let Some(mean) = bytes.checked_div(documents.len()) {
+                self.0.set_batch_size(SCAN_BATCH_BYTES.div_ceil(mean));
+            }
+            Ok(batch)
         }
         .boxed()
     }

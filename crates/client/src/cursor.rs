@@ -92,6 +92,11 @@ impl DocumentCursor {
         Ok(Some(self.batch.by_ref().collect()))
     }
 
+    /// Asks for at most this many documents in each further batch.
+    pub fn set_batch_size(&mut self, documents: usize) {
+        self.batch_size = i64::try_from(documents).ok();
+    }
+
     /// Of a change stream: the token after the batch that was fetched last.
     pub fn resume_token(&self) -> Option<&Document> {
         self.resume_token.as_ref()
