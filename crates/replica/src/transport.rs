@@ -21,7 +21,7 @@ pub enum Urgency {
 
 /// Carries Raft messages to other nodes.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends messages of a shard's replica to one other replica, which is on node `to`, in this order.
+    /// Sends messages of a shard's replica to one other replica, which is on node `to`. Entries stay in this order.
     fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, urgency: Urgency);
 
     /// Sends a snapshot to a replica on node `to` in the background. Each replica is offered one snapshot at a time.

@@ -307,6 +307,8 @@ impl Answers {
                     break next.map(|frame| (frame, answers));
                 }
                 answers.bell.notified().await;
+                // As in a lane, other ready tasks can share the frame.
+                tokio::task::yield_now().await;
             }
         })
     }

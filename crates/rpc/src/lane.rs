@@ -27,6 +27,8 @@ use crate::messages::raft_message::RaftMessage;
 
 /// Bytes that are counted for each Raft message, and for each entry in it, in addition to their data.
 const RAFT_OVERHEAD_BYTES: usize = 128;
+/// From this size on, a Raft message is worth a search for a waiting copy of it.
+const SEARCHED_BYTES_MIN: usize = 64 * 1024;
 
 /// What this node has sent to others on its lanes since it started, for the metrics page.
 #[derive(Debug, Default)]
@@ -129,6 +131,9 @@ impl Lane {
         let mut dropped = 0;
         for message in messages {
             let bytes = raft_bytes(&message);
+            if bytes >= SEARCHED_BYTES_MIN && state.has_entries_of(shard, &message) {
+                continue;
+            }
             if state.raft_bytes + bytes > PEER_RAFT_QUEUE_BYTES_MAX && !state.raft.is_empty() {
                 dropped += 1;
                 continue;
@@ -193,12 +198,6 @@ impl Lane {
         self.bell.notify_one();
     }
 
-    /// Whether messages wait, and none of them is urgent.
-    fn can_wait(&self) -> bool {
-        let state = self.state.lock();
-        !state.due.now && !state.raft.is_empty()
-    }
-
     /// The failure of a request without a reply.
     fn failure(&self, sequence: u64) -> PeerFailure {
         match &self.state.lock().closed {
@@ -240,10 +239,8 @@ impl Lane {
                     }
                     Taken::End => break None,
                 }
-                if lane.can_wait() {
-                    // Others that send at the same moment get the chance to share this frame.
-                    tokio::task::yield_now().await;
-                }
+                // The runtime would run this task right after the one that woke it. Other ready tasks can share the frame.
+                tokio::task::yield_now().await;
             }
         })
     }
@@ -311,6 +308,13 @@ impl State {
             true => self.due.by.map_or(Taken::Nothing, Taken::Later),
             false => Taken::Some { raft, requests, cancelled },
         }
+    }
+
+    /// Whether the entries of this message wait already. A leader that probes a follower sends them again after each heartbeat, and
+    /// on a slow network the copies would fill the queue.
+    fn has_entries_of(&self, shard: ShardId, message: &Message) -> bool {
+        let place = |message: &Message| (message.to, message.term, message.index, message.entries.len());
+        self.raft.iter().any(|(of, waiting, _)| *of == shard && place(waiting) == place(message))
     }
 
     /// The number of the first request that was not sent.
@@ -431,6 +435,23 @@ mod tests {
         let waiting: Vec<_> =
             state.take_raft().iter().map(|(shard, message)| (shard.get(), message.entries.len())).collect();
         assert_eq!((waiting, state.raft_bytes), (vec![(1, 0), (2, 1), (2, 1)], 0));
+    }
+
+    #[test]
+    fn large_entries_that_wait_are_not_queued_again() {
+        let lane = lane(Arc::default());
+        let large = |index| Message { index, ..append(SEARCHED_BYTES_MIN) };
+        for (shard, index) in [(1, 7), (1, 8), (2, 7), (1, 7)] {
+            assert_eq!(lane.send(ShardId(shard), vec![large(index)], Urgency::Now), 0);
+        }
+        let taken = || {
+            Vec::from_iter(
+                lane.state.lock().take_raft().iter().map(|(shard, message)| (shard.get(), message.index)),
+            )
+        };
+        assert_eq!(taken(), [(1, 7), (1, 8), (2, 7)]);
+        lane.send(ShardId(1), vec![large(7)], Urgency::Now);
+        assert_eq!(taken(), [(1, 7)], "the first one may be lost");
     }
 
     #[tokio::test]

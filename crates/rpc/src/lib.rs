@@ -15,9 +15,9 @@
 //!    is closed and the requests in it fail at once. Their callers decide whether to retry.
 //! 3. The other node (`server`, `incoming`) passes Raft messages to its service in order, and runs each request in a
 //!    task of its own. Replies return on the same stream, as soon as they are ready.
-//! 4. Pings have a second stream on the same connection, so that large frames do not delay them. A peer that is heard
-//!    on any connection needs no pings. A peer that is silent for too long is considered dead: its connection ends,
-//!    and the link reconnects.
+//! 4. Large frames must cause no election. So heartbeats and votes have a second lane and stream on the same
+//!    connection, and pings a third stream. A peer that is heard on any connection needs no pings. A peer that is
+//!    silent for too long is considered dead: its connection ends, and the link reconnects.
 //!
 //! Connections have TLS with certificates on both sides (`security`, `connection`).
 //!

@@ -1,7 +1,7 @@
 //! The connection to one other node. It is restored whenever it ends.
 //!
-//! [`crate::Network`] creates a link for every address. Always holds: while a link has a lane, the other node has
-//! identified itself as the expected one, and was heard recently.
+//! [`crate::Network`] creates a link for every address. Always holds: while a link has lanes, the other node has
+//! identified itself as the expected one, and was heard recently. Heartbeats and votes never wait behind entries or requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,9 +12,9 @@ use base::limits::{
 };
 use base::{BootId, Code, Error, NodeId, ShardId, Timestamp};
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 use replica::Urgency;
 use router::peer::{Outage, PeerFailure, PeerReply, PeerRequest};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -78,7 +78,50 @@ pub(crate) struct Link {
 enum State {
     /// There is none, for this reason.
     Down(String),
-    Up(Arc<Lane>),
+    Up(Lanes),
+}
+
+/// The queues of one connection. Each has a stream of its own, and HTTP/2 interleaves the streams.
+#[derive(Clone)]
+struct Lanes {
+    /// Requests, entries and their acknowledgements. A frame may take longer than an election timeout.
+    data: Arc<Lane>,
+    /// Heartbeats and votes.
+    leadership: Arc<Lane>,
+}
+
+impl Lanes {
+    /// Queues Raft messages. Returns how many were dropped.
+    fn send(&self, shard: ShardId, mut messages: Vec<Message>, urgency: Urgency) -> usize {
+        let leadership = Vec::from_iter(messages.extract_if(.., |message| is_about_leadership(message)));
+        let mut dropped = 0;
+        // An urgent heartbeat takes the waiting news of a commit along: it may tell a lower index itself.
+        if !messages.is_empty() || urgency == Urgency::Now {
+            dropped += self.data.send(shard, messages, urgency);
+        }
+        if !leadership.is_empty() {
+            dropped += self.leadership.send(shard, leadership, urgency);
+        }
+        dropped
+    }
+
+    fn close(&self, reason: &str) {
+        self.data.close(reason);
+        self.leadership.close(reason);
+    }
+}
+
+/// `MsgTimeoutNow` is none of them: it must not overtake the entries that its receiver needs to win.
+fn is_about_leadership(message: &Message) -> bool {
+    matches!(
+        message.get_msg_type(),
+        MessageType::MsgHeartbeat
+            | MessageType::MsgHeartbeatResponse
+            | MessageType::MsgRequestPreVote
+            | MessageType::MsgRequestPreVoteResponse
+            | MessageType::MsgRequestVote
+            | MessageType::MsgRequestVoteResponse
+    )
 }
 
 /// What is known about the other node.
@@ -92,8 +135,10 @@ struct Facts {
 
 /// The streams of one connection.
 struct Session {
-    lane: Arc<Lane>,
+    lanes: Lanes,
     answers: Streaming<Frame>,
+    /// The other half of the stream for heartbeats and votes. It has only a hello and an end.
+    leadership: Streaming<Frame>,
     pings: mpsc::Sender<Ping>,
     pongs: Streaming<Pong>,
 }
@@ -126,15 +171,15 @@ impl Link {
         if let Some(task) = self.facts.lock().task.take() {
             task.abort();
         }
-        if let State::Up(lane) = self.state.send_replace(State::Down(reason.to_owned())) {
-            lane.close(reason);
+        if let State::Up(lanes) = self.state.send_replace(State::Down(reason.to_owned())) {
+            lanes.close(reason);
         }
     }
 
     /// Sends Raft messages, or drops them.
     pub(crate) fn send(&self, shard: ShardId, messages: Vec<Message>, urgency: Urgency) {
         let dropped = match &*self.state.borrow() {
-            State::Up(lane) => lane.send(shard, messages, urgency),
+            State::Up(lanes) => lanes.send(shard, messages, urgency),
             State::Down(_) => messages.len(),
         };
         self.dropped.fetch_add(u64::try_from(dropped).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -172,7 +217,7 @@ impl Link {
         let up = timeout(CONNECTED_WAIT, state.wait_for(|state| matches!(state, State::Up(_)))).await;
         drop(up);
         match &*self.state.borrow() {
-            State::Up(lane) => Ok(lane.clone()),
+            State::Up(lanes) => Ok(lanes.data.clone()),
             State::Down(reason) => Err(self.unreachable(reason)),
         }
     }
@@ -212,11 +257,9 @@ impl Link {
     async fn run(self: Arc<Link>) {
         let mut backoff = BACKOFF_MIN;
         loop {
-            let hello = self.context.hello(self.peer);
-            let (clock, counts) = (self.context.clock.clone(), self.context.frames.clone());
-            let lane = Arc::new(Lane::new(hello, clock, counts));
-            let closing = CloseOnDrop(lane.clone());
-            let reason = match self.open(lane).await {
+            let lanes = Lanes { data: self.new_lane(), leadership: self.new_lane() };
+            let _closing = [&lanes.data, &lanes.leadership].map(|lane| CloseOnDrop(lane.clone()));
+            let reason = match self.open(lanes.clone()).await {
                 Ok(session) => {
                     backoff = BACKOFF_MIN;
                     tracing::info!(peer = %self.peer, address = self.address, "connected to another node");
@@ -224,11 +267,16 @@ impl Link {
                 }
                 Err(reason) => reason,
             };
-            closing.0.close(&reason);
+            lanes.close(&reason);
             self.down(reason);
             sleep(self.jittered(backoff)).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         }
+    }
+
+    fn new_lane(&self) -> Arc<Lane> {
+        let (clock, counts) = (self.context.clock.clone(), self.context.frames.clone());
+        Arc::new(Lane::new(self.context.hello(self.peer), clock, counts))
     }
 
     /// Stores why there is no connection, and logs the reason if it has changed.
@@ -241,7 +289,7 @@ impl Link {
     }
 
     /// Connects, exchanges hellos, and checks the identity of the other node.
-    async fn open(&self, lane: Arc<Lane>) -> Result<Session, String> {
+    async fn open(&self, lanes: Lanes) -> Result<Session, String> {
         let patience = self.context.options.dead_after;
         let security = &self.context.security;
         // Otherwise the connection may have no TLS.
@@ -261,10 +309,11 @@ impl Link {
             let endpoint = kept_alive(endpoint(&self.address, patience)?, LINGER / 2);
             let destination = self.context.destination(self.peer, &self.address);
             let mut client = PeerClient::new(destination.connect(&endpoint).await?);
-            let counting = security.clone();
-            let frames =
-                lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame });
-            let mut answers = client.exchange(frames).await.map_err(refused)?;
+            let frames = |lane: &Arc<Lane>| {
+                let counting = security.clone();
+                lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame })
+            };
+            let mut answers = client.exchange(frames(&lanes.data)).await.map_err(refused)?;
             let first = answers.message().await.map_err(refused)?.ok_or("it sent no hello")?;
             let (node, boot) = self.context.identity.check(first.hello.clone()).map_err(reason_of)?;
             if node != self.peer {
@@ -274,6 +323,7 @@ impl Link {
                 security.fence().check(hello, is_authenticated).map_err(reason_of)?;
             }
             self.follow_clock(first.clock).await?;
+            let leadership = client.exchange(frames(&lanes.leadership)).await.map_err(refused)?;
             let (pings, mut outgoing) = mpsc::channel(2);
             let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
             let hello = Some(self.context.hello(self.peer));
@@ -281,7 +331,7 @@ impl Link {
             let pongs = client.beat(outgoing).await.map_err(reason_of)?;
             self.facts.lock().boot = Some(boot);
             self.context.is_removed.store(false, Ordering::Relaxed);
-            Ok(Session { lane, answers, pings, pongs })
+            Ok(Session { lanes, answers, leadership, pings, pongs })
         };
         let late = || format!("it sent no hello within {} ms", patience.as_millis());
         timeout(patience, opened).await.unwrap_or_else(|_| Err(late()))
@@ -289,8 +339,8 @@ impl Link {
 
     /// Uses a connection until it ends. Returns the reason.
     async fn keep(&self, session: Session) -> String {
-        let Session { lane, mut answers, pings, mut pongs } = session;
-        self.state.send_replace(State::Up(lane.clone()));
+        let Session { lanes, mut answers, mut leadership, pings, mut pongs } = session;
+        self.state.send_replace(State::Up(lanes.clone()));
         self.context.news.notify_one();
         let mut heard = Instant::now();
         self.facts.lock().heard = Some(heard);
@@ -311,12 +361,20 @@ impl Link {
                         if let Err(reason) = self.follow_clock(frame.clock).await {
                             return reason;
                         }
-                        frame.answers.into_iter().for_each(|answer| lane.answer(answer));
+                        frame.answers.into_iter().for_each(|answer| lanes.data.answer(answer));
                     }
                     Ok(None) => return "it ended the connection".to_owned(),
                     Err(status) => return status.message().to_owned(),
                 },
                 now = ticks.tick() => {
+                    // Each poll takes the connection's lock, so this stream is not polled for every answer.
+                    while let Some(frame) = leadership.message().now_or_never() {
+                        match frame {
+                            Ok(Some(_)) => {}
+                            Ok(None) => return "it ended the connection".to_owned(),
+                            Err(status) => return status.message().to_owned(),
+                        }
+                    }
                     let silence = self.silence(now, heard);
                     if silence.is_over(&self.context.options) {
                         return format!("nothing received for {} ms", silence.here.as_millis());

@@ -2,6 +2,7 @@
 
 use base::limits::{CLOCK_AHEAD_MS_MAX, PEER_MESSAGE_BYTES_MAX};
 use base::{BootId, NodeId, ShardId};
+use raft::eraftpb::{Message, MessageType};
 use replica::{Transport, Urgency};
 use router::peer::{PeerFailure, PeerReply, PeerRequest, Peers};
 use tokio::time::Instant;
@@ -39,6 +40,33 @@ async fn messages_arrive_in_order_both_ways() {
     assert_eq!(health.get(&two.id).and_then(|health| health.boot), Some(BootId(2)));
     one.stop().await;
     two.stop().await;
+}
+
+/// On a slow network, these entries take longer than an election timeout. In one queue, the heartbeat would arrive last.
+#[tokio::test]
+async fn heartbeats_and_votes_overtake_entries() {
+    let (one, two) = (Node::start(1).await, Node::start(2).await);
+    one.knows([(two.id, two.address.as_str())]);
+    one.connected_to(two.id).await;
+    let entries = Vec::from_iter((0..4).map(|index| append(index, 8 << 20)));
+    one.network.send(two.id, ShardId(5), entries, Urgency::Now);
+    let kinds = [MessageType::MsgHeartbeat, MessageType::MsgRequestVoteResponse, MessageType::MsgTimeoutNow];
+    let small = kinds.map(|msg_type| Message { msg_type, from: 10, to: 20, ..Message::default() });
+    one.network.send(two.id, ShardId(6), small.into(), Urgency::Now);
+    eventually(|| two.service.received.lock().len() == 7).await;
+    let arrived = Vec::from_iter(two.service.received.lock().iter().map(|(_, _, message)| message.msg_type));
+    assert_eq!(arrived, [&kinds[..2], &[MessageType::MsgAppend; 4], &kinds[2..]].concat());
+}
+
+#[tokio::test]
+async fn an_urgent_heartbeat_takes_waiting_entries_along() {
+    let (one, two) = (Node::start(1).await, Node::start(2).await);
+    one.knows([(two.id, two.address.as_str())]);
+    one.connected_to(two.id).await;
+    one.network.send(two.id, ShardId(5), vec![append(1, 0)], Urgency::By(Instant::now() + 2 * LONG));
+    let heartbeat = Message { msg_type: MessageType::MsgHeartbeat, from: 10, to: 20, ..Message::default() };
+    one.network.send(two.id, ShardId(5), vec![heartbeat], Urgency::Now);
+    eventually(|| two.service.received.lock().len() == 2).await;
 }
 
 /// What replicas assume about tonic: it carries their largest entry, and never delivers a message above its limit.
