@@ -1,17 +1,18 @@
 //! The apply side: writes committed entries to the store, in log order.
 //!
 //! The owner loop submits committed entries. They are applied on other threads, because the store may block, and one
-//! after the other for each replica. Always holds: changes and applied index reach the store in one atomic batch. If
+//! after the other for each replica. Small ones are applied at once if the store has room. Always holds: changes and applied index reach the store in one atomic batch. If
 //! the changes contain a new published state, it is published together with them. Nothing is applied after the node has
 //! a fault or the replica is damaged. An open read time never lies between two entries of one batch (`read_times`).
 
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base::id::CATALOG_SHARD;
 use base::{LogIndex, Timestamp};
 use bytes::Bytes;
-use storage::{Fault, KvBatch};
+use storage::{Fault, KeyspaceName, KvBatch, Store};
 
 use crate::activity::Slot;
 use crate::bugs::Bug;
@@ -23,6 +24,12 @@ use crate::membership::MEMBERSHIP_KEY;
 use crate::metrics::count;
 use crate::shared::Shared;
 use crate::trace::Event;
+
+/// Up to this many bytes of entries take less time to apply than to wake another thread for them.
+const AT_ONCE_BYTES_MAX: usize = 16 * 1024;
+
+/// A method of the store that applies a batch.
+type Apply = fn(&dyn Store, KeyspaceName, &KvBatch, LogIndex) -> storage::Result<()>;
 
 /// A committed entry.
 pub(crate) struct Committed {
@@ -63,6 +70,8 @@ pub(crate) struct Applier<M: StateMachine> {
     context: Arc<HostContext>,
     shared: Arc<Shared<M::State>>,
     slot: Arc<Slot>,
+    /// Submissions that another thread has not finished.
+    queued: AtomicUsize,
     /// The batch that the injected bug holds back.
     delayed: parking_lot::Mutex<KvBatch>,
     machine: PhantomData<fn() -> M>,
@@ -74,29 +83,47 @@ impl<M: StateMachine> Applier<M> {
         shared: Arc<Shared<M::State>>,
         slot: Arc<Slot>,
     ) -> Applier<M> {
-        Applier { context, shared, slot, delayed: parking_lot::Mutex::default(), machine: PhantomData }
+        let (queued, delayed) = Default::default();
+        Applier { context, shared, slot, queued, delayed, machine: PhantomData }
     }
 
-    /// Queues entries that follow those of the last call.
+    /// Applies or queues entries that follow those of the last call. Never waits for the store.
     pub(crate) fn submit(self: &Arc<Self>, entries: Vec<Committed>) {
+        if self.is_quick(&entries) {
+            return self.run(&entries, |store, name, batch, index| store.apply_at_once(name, batch, index));
+        }
+        self.queued.fetch_add(1, Ordering::SeqCst);
         let applier = self.clone();
         let work = Box::new(move || {
-            let _guard = PanicGuard(&applier.context.latch);
-            if !applier.context.latch.is_set()
-                && !applier.shared.faults.is_damaged()
-                && let Err(fault) = applier.apply(&entries)
-            {
-                let name = applier.shared.name;
-                applier
-                    .shared
-                    .report(fault.context(format!("applying to {} of {}", name.replica, name.shard)));
-            }
+            applier.run(&entries, |store, name, batch, index| store.apply(name, batch, index));
+            applier.queued.fetch_sub(1, Ordering::SeqCst);
         });
         self.context.options.spawner.apply(self.shared.name.replica, work);
     }
 
+    /// Each change of the catalog copies its state, which may be large.
+    fn is_quick(&self, entries: &[Committed]) -> bool {
+        let name = self.shared.name;
+        name.shard != CATALOG_SHARD
+            && self.queued.load(Ordering::SeqCst) == 0
+            && entries.iter().map(|entry| entry.change.len()).sum::<usize>() <= AT_ONCE_BYTES_MAX
+            && self.context.options.store.has_room(name)
+    }
+
+    /// Applies entries, and reports a fault.
+    fn run(&self, entries: &[Committed], apply: Apply) {
+        let _guard = PanicGuard(&self.context.latch);
+        if !self.context.latch.is_set()
+            && !self.shared.faults.is_damaged()
+            && let Err(fault) = self.apply(entries, apply)
+        {
+            let name = self.shared.name;
+            self.shared.report(fault.context(format!("applying to {} of {}", name.replica, name.shard)));
+        }
+    }
+
     /// Applies entries. Small ones share a batch.
-    fn apply(&self, entries: &[Committed]) -> storage::Result<()> {
+    fn apply(&self, entries: &[Committed], apply: Apply) -> storage::Result<()> {
         let mut batch = KvBatch::default();
         let mut batch_bytes = 0;
         let (mut first, mut last) = (None, LogIndex(0));
@@ -108,7 +135,7 @@ impl<M: StateMachine> Applier<M> {
                 if self.is_read_before(time) {
                     if let Some(first) = first.take().filter(|_| !self.context.has_bug(Bug::KeepPartOfState))
                     {
-                        self.apply_batch(first, last, std::mem::take(&mut batch), batch_bytes)?;
+                        self.apply_batch(first, last, std::mem::take(&mut batch), batch_bytes, apply)?;
                         batch_bytes = 0;
                     }
                     self.keep_state_before(time)?;
@@ -138,6 +165,7 @@ impl<M: StateMachine> Applier<M> {
                     *index,
                     std::mem::take(&mut batch),
                     batch_bytes,
+                    apply,
                 )?;
                 batch_bytes = 0;
             }
@@ -164,6 +192,7 @@ impl<M: StateMachine> Applier<M> {
         last: LogIndex,
         batch: KvBatch,
         bytes: usize,
+        apply: Apply,
     ) -> storage::Result<()> {
         let shared = &self.shared;
         let next_state = M::next_state(&shared.state(), &batch)?;
@@ -171,7 +200,7 @@ impl<M: StateMachine> Applier<M> {
             next_state.as_ref().map(M::held_open).filter(|_| !self.context.has_bug(Bug::ClosedOverPrepared));
         let changes = batch.ops.len();
         let batch = self.swap_delayed(batch);
-        let change = || self.context.options.store.apply(shared.name, &batch, last);
+        let change = || apply(self.context.options.store.as_ref(), shared.name, &batch, last);
         match next_state {
             Some(state) => shared.change_together(state, change)?,
             None => change()?,

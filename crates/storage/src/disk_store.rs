@@ -143,6 +143,17 @@ impl Store for DiskStore {
         self.write(|store| store.apply(name, batch, applied), |copy| copy.apply(name, batch, applied))
     }
 
+    fn has_room(&self, name: KeyspaceName) -> bool {
+        self.current.get().is_some_and(|store| store.has_room(name))
+    }
+
+    fn apply_at_once(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        self.write(
+            |store| store.apply_at_once(name, batch, applied),
+            |copy| copy.apply_at_once(name, batch, applied),
+        )
+    }
+
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
         self.write(|store| store.fill(name, batch), |copy| copy.fill(name, batch))
     }

@@ -164,10 +164,22 @@ impl LsmStore {
         applied: LogIndex,
         check: impl FnOnce(LogIndex) -> Result<()>,
     ) -> Result<()> {
+        let keyspace = self.shared.get(name)?;
+        self.shared.wait_for_room(&keyspace)?;
+        self.insert(&keyspace, batch, applied, check)
+    }
+
+    /// The same without waiting for room.
+    fn insert(
+        &self,
+        keyspace: &Keyspace,
+        batch: &KvBatch,
+        applied: LogIndex,
+        check: impl FnOnce(LogIndex) -> Result<()>,
+    ) -> Result<()> {
+        let (shared, name) = (&self.shared, keyspace.name);
         check_keys(name, batch)?;
-        let shared = &self.shared;
-        let keyspace = shared.get(name)?;
-        shared.wait_for_room(&keyspace)?;
+        shared.check_poison()?;
         let writing = keyspace.writing.lock();
         if keyspace.is_dropped.load(Ordering::Acquire) {
             return Err(no_keyspace(name));
@@ -182,6 +194,11 @@ impl LsmStore {
         }
         Ok(())
     }
+}
+
+/// Checks that a keyspace's applied index is below a new one.
+fn ascends(name: KeyspaceName, applied: LogIndex) -> impl FnOnce(LogIndex) -> Result<()> {
+    move |before| if applied > before { Ok(()) } else { Err(not_ascending(name, before, applied)) }
 }
 
 impl Drop for LsmStore {
@@ -236,9 +253,15 @@ impl Store for LsmStore {
     }
 
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
-        let check =
-            |before| if applied > before { Ok(()) } else { Err(not_ascending(name, before, applied)) };
-        self.write(name, batch, applied, check)
+        self.write(name, batch, applied, ascends(name, applied))
+    }
+
+    fn has_room(&self, name: KeyspaceName) -> bool {
+        self.shared.get(name).is_ok_and(|keyspace| !self.shared.is_behind(&keyspace))
+    }
+
+    fn apply_at_once(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        self.insert(&*self.shared.get(name)?, batch, applied, ascends(name, applied))
     }
 
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
@@ -309,20 +332,22 @@ impl Shared {
         self.keyspaces.read().values().cloned().collect()
     }
 
+    /// Whether writes must wait for a flush or a compaction.
+    fn is_behind(&self, keyspace: &Keyspace) -> bool {
+        self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
+            || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX
+    }
+
     fn wait_for_room(&self, keyspace: &Keyspace) -> Result<()> {
-        let is_behind = || {
-            self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
-                || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX
-        };
-        while is_behind() {
+        while self.is_behind(keyspace) {
             let seen = self.changed.count();
             self.check_poison()?;
-            if is_behind() {
+            if self.is_behind(keyspace) {
                 self.flush_wanted.raise();
                 self.changed.wait(seen);
             }
         }
-        self.check_poison()
+        Ok(())
     }
 
     fn release_memtable_bytes(&self, bytes: u64) {

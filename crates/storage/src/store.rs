@@ -58,6 +58,16 @@ pub trait Store: Send + Sync + 'static {
     /// keyspace does not exist or `applied` does not exceed its applied index.
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()>;
 
+    /// Whether [`Store::apply`] would use only memory now, and wait for nothing.
+    fn has_room(&self, _: KeyspaceName) -> bool {
+        false
+    }
+
+    /// Applies a small batch after [`Store::has_room`]. It does not wait, even if others have taken the room since.
+    fn apply_at_once(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
+        self.apply(name, batch, applied)
+    }
+
     /// Writes a batch of a snapshot into a keyspace that no entry was applied to, and leaves its applied index at 0.
     /// Does not fsync. Fails when the keyspace does not exist or has an applied index.
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()>;

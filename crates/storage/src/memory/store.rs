@@ -23,6 +23,7 @@ const RECORD_APPLY: u8 = 3;
 /// The [`Store`] that one process opened on a [`super::MemoryDisk`].
 pub struct MemoryStore {
     handle: Handle,
+    has_room: bool,
 }
 
 /// The contents of the running process's store.
@@ -52,7 +53,12 @@ struct Version {
 
 impl MemoryStore {
     pub(super) fn new(handle: Handle) -> MemoryStore {
-        MemoryStore { handle }
+        MemoryStore { handle, has_room: false }
+    }
+
+    /// Sets the answer of [`Store::has_room`]. By default it is no, so that a test decides when entries are applied.
+    pub fn with_room(self, has_room: bool) -> MemoryStore {
+        MemoryStore { has_room, ..self }
     }
 
     /// Damages a keyspace until the next crash: it is listed as damaged, and opens no more views.
@@ -104,6 +110,10 @@ impl Store for MemoryStore {
         disk.append(DiskPart::Store, Some(name), &apply_record(name, applied, batch))?;
         keyspace.apply(batch, applied);
         Ok(())
+    }
+
+    fn has_room(&self, _: KeyspaceName) -> bool {
+        self.has_room
     }
 
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
