@@ -14,7 +14,7 @@ use storage::{Direction, KvBatch, Result};
 
 use super::build::Watches;
 use super::events::Origin;
-use super::locks::Locks;
+use super::locks::{Locks, Undecided};
 use super::log_writer::LogWriter;
 use super::notes::Changed;
 use super::probe::Fences;
@@ -141,9 +141,9 @@ impl Evaluator {
     }
 
     /// Refuses what the prepared transactions of another state of the same view keep others from writing.
-    pub(super) fn respect(&mut self, undecided: &ShardState, reader: &dyn Reader) -> Result<()> {
+    pub(super) fn respect(&mut self, undecided: Undecided<'_>) -> Result<()> {
         self.lacks_prepared = true;
-        self.locks.update(undecided, &|key| reader.get(key))
+        self.locks.update_with(undecided.state, undecided.changes_of)
     }
 
     /// Accepts the reservation of another evaluator of the same view, which nobody can change.

@@ -3,6 +3,7 @@
 //! Always holds: the locks are those of the transactions in `ShardState::prepared` and `ShardState::staged`. So a new leader has them too.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use base::{Code, Error};
 use bytes::Bytes;
@@ -17,6 +18,15 @@ use crate::transaction::{DocumentChange, Prepared, Read, TransactionId};
 
 /// The locks of a shard without prepared transactions.
 pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new(), staged: Vec::new() };
+
+/// The prepared transactions that a view lacks.
+#[derive(Clone, Copy)]
+pub struct Undecided<'a> {
+    /// A state of the view that lists only these.
+    pub state: &'a ShardState,
+    /// Returns [`Prepared::changes`].
+    pub changes_of: &'a dyn Fn(&Prepared) -> Result<Arc<[DocumentChange]>>,
+}
 
 /// See the module's comment.
 #[derive(Default)]
@@ -36,10 +46,10 @@ struct Held {
 }
 
 impl Held {
-    fn read(state: &ShardState, prepared: &Prepared, read: &Read<'_>) -> Result<Held> {
+    fn of(state: &ShardState, changes: &[DocumentChange]) -> Held {
         let mut held = Held::default();
-        prepared.waiting(read)?.changes.iter().for_each(|change| held.add(state, change));
-        Ok(held)
+        changes.iter().for_each(|change| held.add(state, change));
+        held
     }
 
     fn add(&mut self, state: &ShardState, change: &DocumentChange) {
@@ -58,12 +68,21 @@ impl Locks {
     /// Releases the locks of the transactions that have ended, and takes those of the new ones. `read` includes all proposed
     /// changes.
     pub(super) fn update(&mut self, state: &ShardState, read: &Read<'_>) -> Result<()> {
+        self.update_with(state, |prepared| Ok(prepared.waiting(read)?.changes))
+    }
+
+    /// The same with a function that returns the documents of a prepared transaction.
+    pub(super) fn update_with<C: AsRef<[DocumentChange]>>(
+        &mut self,
+        state: &ShardState,
+        changes_of: impl Fn(&Prepared) -> Result<C>,
+    ) -> Result<()> {
         // Transactions keep their order in the state, and new ones are added at the end.
         let mut known = std::mem::take(&mut self.held).into_iter();
         for prepared in &state.prepared {
             self.held.push(match known.find(|(id, _)| *id == prepared.id) {
                 Some(known) => known,
-                None => (prepared.id, Held::read(state, prepared, read)?),
+                None => (prepared.id, Held::of(state, changes_of(prepared)?.as_ref())),
             });
         }
         self.staged =

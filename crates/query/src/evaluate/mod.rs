@@ -56,6 +56,7 @@ use crate::transaction::Decision;
 
 pub use crate::reader::Reader;
 pub use evaluator::Evaluator;
+pub use locks::Undecided;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::{BATCH_TOO_LARGE, Batch};

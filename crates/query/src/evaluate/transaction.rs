@@ -19,7 +19,7 @@ use storage::{Fault, KvBatch, Result, View};
 use super::configure::with_state;
 use super::evaluator::Records;
 use super::events::{Events, Origin};
-use super::locks::{Locks, NO_LOCKS};
+use super::locks::{Locks, NO_LOCKS, Undecided};
 use super::maintain::Maintainer;
 use super::retry_record::RetryRecord;
 use super::scratch::Scratch;
@@ -100,12 +100,12 @@ pub fn evaluate_apart(
     cx: &WriteContext,
     view: &Arc<dyn View>,
     state: &ShardState,
-    undecided: Option<&ShardState>,
+    undecided: Option<Undecided<'_>>,
     command: &ShardCommand,
 ) -> Result<(KvBatch, Checked<ShardReply>)> {
     let mut evaluator = Evaluator::new(state.clone(), view)?;
     if let Some(undecided) = undecided {
-        evaluator.respect(undecided, view)?;
+        evaluator.respect(undecided)?;
     }
     if let ShardCommand::Reserved(reserved) = command {
         evaluator.adopt(&reserved.reservation);

@@ -11,8 +11,8 @@ use query::Failure;
 use query::change_log::PendingEvent;
 use query::encoding::{TAG_DOCUMENT, document_key};
 use query::evaluate::{
-    ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, WriteOp,
-    WriteRequest, conflict, evaluate_apart, sum_outcomes,
+    ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, Undecided,
+    WriteOp, WriteRequest, conflict, evaluate_apart, sum_outcomes,
 };
 use query::layered::count_relative_to;
 use query::state::ShardState;
@@ -144,10 +144,12 @@ impl ShardService {
         let (context, mut command) =
             (self.context_apart(place.shard, interrupt), ShardCommand::Write(request));
         loop {
-            let (batch, reply) = self.cluster.step(
-                place.shard,
-                evaluate_apart(&context, view, state, undecided, &command).map_err(Failure::from),
-            )?;
+            let evaluated = {
+                let changes_of = &|prepared: &_| self.prepared_changes(place.shard, view.as_ref(), prepared);
+                let undecided = undecided.map(|state| Undecided { state, changes_of });
+                evaluate_apart(&context, view, state, undecided, &command)
+            };
+            let (batch, reply) = self.cluster.step(place.shard, evaluated.map_err(Failure::from))?;
             let mut reserved = match reply? {
                 ShardReply::Write(results) => return Ok((batch, results)),
                 ShardReply::Reserved(reserved) => reserved,

@@ -41,10 +41,12 @@ pub(super) const DECISION_WAIT: Duration = Duration::from_secs(30);
 const LARGE_DECISION_WAIT: Duration = Duration::from_secs(10 * 60);
 /// How often the operation's deadline is checked meanwhile.
 const DECISION_CHECK: Duration = Duration::from_millis(50);
-/// With more prepared documents or bytes than these, reads share their decoded form for this long, and test them on the query threads.
+/// With more prepared documents or bytes than these, reads share their decoded form only for this long, and test them on the query threads.
 const FEW_DOCUMENTS: usize = 32;
 const FEW_BYTES: usize = 64 * 1024;
 const SHARED_FOR: Duration = Duration::from_millis(50);
+/// Most prepared transactions whose decoded form is shared.
+const SHARED_MAX: usize = 128;
 /// If it takes more tests of documents or more slices of a scan to find out whether a read meets a transaction, waiting is cheaper.
 const TESTS_MAX: usize = 20_000;
 const SLICES_MAX: usize = 32;
@@ -75,8 +77,9 @@ pub(super) struct Snapshot {
     pub(super) undecided: Option<Box<ShardState>>,
 }
 
-/// The documents of prepared transactions that reads have decoded lately.
-pub(super) type PreparedDocuments = Arc<Mutex<BTreeMap<(ShardId, TransactionId), Arc<[DocumentChange]>>>>;
+/// The documents of prepared transactions that reads have decoded lately, by the time at which they were prepared.
+pub(super) type PreparedDocuments =
+    Arc<Mutex<BTreeMap<(Timestamp, ShardId, TransactionId), Arc<[DocumentChange]>>>>;
 
 /// What a prepared transaction writes.
 enum Pending<'a> {
@@ -85,14 +88,14 @@ enum Pending<'a> {
 }
 
 /// A prepared transaction in a view of its shard.
-struct Undecided<'a> {
+struct PreparedInView<'a> {
     place: &'a Place,
     read: &'a ReadView<ShardState>,
     prepared: &'a Prepared,
     pending: Pending<'a>,
 }
 
-impl Undecided<'_> {
+impl PreparedInView<'_> {
     /// Whether it writes one of these keys, as a document.
     fn writes_any<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) -> std::result::Result<bool, Failure> {
         for key in keys {
@@ -214,7 +217,7 @@ impl ShardService {
         }
         for prepared in all {
             let undecided =
-                Undecided { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
+                PreparedInView { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
             let mut is_met =
                 self.cluster.step(place.shard, undecided.writes_any(keys.iter().chain(own.keys())))?;
             if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
@@ -237,27 +240,43 @@ impl ShardService {
         if let Some(area) = state.prepared_area(prepared.id) {
             return Ok(Pending::Staged(&area.layer));
         }
-        let name = (shard, prepared.id);
+        let changes = self.prepared_changes(shard, view.as_ref(), prepared);
+        self.cluster.step(shard, changes.map_err(Failure::from)).map(Pending::Documents)
+    }
+
+    /// The documents of a prepared transaction. Each statement needs those of all, so they are decoded only once.
+    pub(super) fn prepared_changes(
+        &self,
+        shard: ShardId,
+        view: &dyn View,
+        prepared: &Prepared,
+    ) -> storage::Result<Arc<[DocumentChange]>> {
+        let name = (prepared.time, shard, prepared.id);
         if let Some(changes) = self.prepared_documents.lock().get(&name) {
-            return Ok(Pending::Documents(Arc::clone(changes)));
+            return Ok(Arc::clone(changes));
         }
-        let changes: Arc<[DocumentChange]> =
-            self.cluster.step(shard, prepared.changes(view.as_ref()).map_err(Failure::from))?.into();
-        if are_many(&changes) && self.prepared_documents.lock().insert(name, Arc::clone(&changes)).is_none() {
+        let changes: Arc<[DocumentChange]> = prepared.changes(view)?.into();
+        let mut shared = self.prepared_documents.lock();
+        if shared.len() >= SHARED_MAX {
+            shared.pop_first();
+        }
+        let is_new = shared.insert(name, Arc::clone(&changes)).is_none();
+        drop(shared);
+        if is_new && are_many(&changes) {
             let shared = Arc::clone(&self.prepared_documents);
             self.cluster.spawner.spawn(Box::pin(async move {
                 tokio::time::sleep(SHARED_FOR).await;
                 shared.lock().remove(&name);
             }));
         }
-        Ok(Pending::Documents(changes))
+        Ok(changes)
     }
 
     /// Whether a read can return the old or the new version of a document that the transaction writes.
     async fn can_return(
         &self,
         cx: &OperationContext,
-        undecided: &Undecided<'_>,
+        undecided: &PreparedInView<'_>,
         request: &ReadRequest,
     ) -> Result<bool> {
         // The keys of measurements have more than their `_id`s.
@@ -282,7 +301,7 @@ impl ShardService {
     async fn matches_any(
         &self,
         cx: &OperationContext,
-        Undecided { place, read: (view, _), .. }: &Undecided<'_>,
+        PreparedInView { place, read: (view, _), .. }: &PreparedInView<'_>,
         changes: &[DocumentChange],
         request: &ReadRequest,
     ) -> Result<bool> {
@@ -320,11 +339,11 @@ impl ShardService {
     async fn finds_any(
         &self,
         cx: &OperationContext,
-        undecided: &Undecided<'_>,
+        undecided: &PreparedInView<'_>,
         request: &ReadRequest,
     ) -> Result<bool> {
         self.cluster.offload(cx).await;
-        let Undecided { place, read: (view, state), prepared, .. } = *undecided;
+        let PreparedInView { place, read: (view, state), prepared, .. } = *undecided;
         let after = resolve_apart(view, state, &[(*prepared, prepared.time)]).map_err(Failure::from);
         let (after, replica) = (self.cluster.step(place.shard, after)??, self.cluster.shard_of(place)?);
         let (start, demand) = (Position::default(), Demand::Documents);
