@@ -5,7 +5,6 @@ The last also pays for all that follows in the five minutes after the load. The 
 waits while the next works.
 """
 
-import contextlib
 import dataclasses
 import functools
 import threading
@@ -190,8 +189,7 @@ def left_row(name: str, outcomes: list[tuple[Space, bool]], documents: int) -> R
 
 def load_and_delete(run: Run, deletes: bool) -> Iterator[Row]:
     documents, wait_s = 10 * run.scaled(DOCUMENTS // 10), run.scaled(WAIT_S)
-    with contextlib.ExitStack() as stack:
-        servers = [stack.enter_context(started) for started in run.servers(1)]
+    with run.together(1) as servers:
         loads = [load(server, documents, wait_s) for server in servers]
         spaces = []
         for server, loaded in zip(servers, loads, strict=True):

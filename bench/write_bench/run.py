@@ -56,6 +56,11 @@ class Run:
         has_postgres = nodes == 1 and self.options.postgres and not self.options.no_peers
         return [*self.wire_servers(nodes), *([self.postgres()] if has_postgres else [])]
 
+    @contextlib.contextmanager
+    def together(self, nodes: int) -> Iterator[list[Server]]:
+        with contextlib.ExitStack() as stack:
+            yield [stack.enter_context(started) for started in self.servers(nodes)]
+
     def on_each(self, nodes: int, measure: Callable[[Server], Figure]) -> list[Figure]:
         """One server runs at a time."""
         figures = []
