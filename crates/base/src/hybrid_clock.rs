@@ -27,6 +27,9 @@ const BOUND_RESERVE_MS: u64 = 100;
 
 /// How far [`HybridClock::ahead_by`] is ahead at least: 1/64 of a millisecond, in readings.
 const AHEAD_COUNT: u64 = 1 << 16;
+/// It passes a promise that is at most this far ahead of the wall clock, in milliseconds, so that routers do not spoil each other's read times.
+/// A later one is that of a router on a slow link. If the others passed that too, it could never be far enough ahead, and the clocks would run away.
+const NEAR_PROMISE_MS: i64 = 16;
 
 /// The hybrid logical clock of a node.
 pub struct HybridClock {
@@ -39,6 +42,8 @@ pub struct HybridClock {
     begun: AtomicU64,
     /// The highest reading received from another node that was ahead of this clock.
     received: AtomicU64,
+    /// The latest time of [`HybridClock::promise`].
+    promised: AtomicU64,
     /// Notified when the bound was raised.
     bound_raised: Notify,
     /// Notified when the clock needs a higher bound before the next regular one.
@@ -62,6 +67,7 @@ impl HybridClock {
             bound: AtomicU64::new(0),
             begun: AtomicU64::new(0),
             received: AtomicU64::new(0),
+            promised: AtomicU64::new(0),
             bound_raised: Notify::new(),
             bound_requested: Notify::new(),
         }
@@ -87,11 +93,15 @@ impl HybridClock {
         (Timestamp::from_u64(now), wall_ms)
     }
 
-    /// A time that this clock has not reached: about `lead_ms` ahead of the wall clock, or a little ahead of this clock if
+    /// A time that this clock has not reached: about `lead_ms` ahead of the wall clock, or a little ahead of this clock and a near promise if
     /// that is later. Repeated calls do not advance the clock.
     pub fn ahead_by(&self, lead_ms: i64) -> Timestamp {
-        let led = Timestamp::from_millis(self.clock.wall_ms().saturating_add(lead_ms));
-        led.max(Timestamp::from_u64(self.now().to_u64().saturating_add(AHEAD_COUNT)))
+        let (now, wall_ms) = self.now_with_wall_ms();
+        let promised = Timestamp::from_u64(self.promised.load(Ordering::SeqCst));
+        let is_near = promised.millis() <= now.millis().max(wall_ms.saturating_add(NEAR_PROMISE_MS));
+        let reached = if is_near { now.max(promised) } else { now };
+        let led = Timestamp::from_millis(wall_ms.saturating_add(lead_ms));
+        led.max(Timestamp::from_u64(reached.to_u64().saturating_add(AHEAD_COUNT)))
     }
 
     /// The monotonic clock of the process.
@@ -138,6 +148,21 @@ impl HybridClock {
             // If the time is above the bound, `raise_bound` advances the clock to it later.
             self.advance(received);
         }
+    }
+
+    /// Promises that the clock has reached a time after the next [`HybridClock::keep_promises`], and after a restart. It does not advance
+    /// now. Returns false if the bound does not allow that.
+    pub fn promise(&self, time: Timestamp) -> bool {
+        let is_allowed = time.to_u64() <= self.limit();
+        if is_allowed {
+            self.promised.fetch_max(time.to_u64(), Ordering::SeqCst);
+        }
+        is_allowed
+    }
+
+    /// Advances the clock to all times that it has promised.
+    pub fn keep_promises(&self) {
+        self.last.fetch_max(self.promised.load(Ordering::SeqCst), Ordering::SeqCst);
     }
 
     /// Advances the clock to `received`. Returns false if the bound does not allow that yet.
@@ -286,6 +311,28 @@ mod tests {
         /// The reading of another node whose clock is this far ahead.
         fn reading_ahead(&self, ms: i64) -> Timestamp {
             Timestamp::from_millis(self.clock.now().millis() + ms)
+        }
+    }
+
+    #[test]
+    fn a_promise_advances_the_clock_only_when_it_is_kept_or_by_a_restart() {
+        for keep in [|node: &mut ClockFixture| node.clock.keep_promises(), ClockFixture::restart] {
+            let mut node = ClockFixture::new();
+            let (time, beyond_bound) = (node.reading_ahead(1_000), node.reading_ahead(60_000));
+            assert!(node.clock.promise(time) && !node.clock.promise(beyond_bound));
+            assert!(node.clock.tick() < time);
+            keep(&mut node);
+            assert!((time..beyond_bound).contains(&node.clock.now()));
+        }
+    }
+
+    #[test]
+    fn a_time_ahead_passes_only_a_near_promise() {
+        for (ahead_ms, is_passed) in [(NEAR_PROMISE_MS, true), (NEAR_PROMISE_MS + 1, false)] {
+            let node = ClockFixture::new();
+            let time = node.reading_ahead(ahead_ms);
+            assert!(node.clock.promise(time));
+            assert_eq!(node.clock.ahead_by(1) > time, is_passed);
         }
     }
 

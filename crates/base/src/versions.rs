@@ -14,7 +14,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: LARGE_TRANSACTIONS };
+pub const SUPPORTED: Versions = Versions { min: 1, max: PROMISED_TIMES };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -80,6 +80,9 @@ pub const COMPACT: u32 = 8;
 
 /// From this version on, shards stage the writes of large transactions.
 pub const LARGE_TRANSACTIONS: u32 = 9;
+
+/// From this version on, a node that opens a read time promises it, so a primary with a lease closes its shard alone.
+pub const PROMISED_TIMES: u32 = 10;
 
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

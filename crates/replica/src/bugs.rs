@@ -95,6 +95,10 @@ pub enum Bug {
     ReadTimeOpenedLate,
     /// A primary closes its shard at a read time that no majority has heard of.
     CloseWithoutMajority,
+    /// A new primary writes before a read time that its node has promised.
+    PromiseNotKept,
+    /// A primary closes its shard alone at a promised time, although its lease has ended.
+    CloseWithoutLease,
     /// A snapshot is served although the voters that did not confirm its time were replaced since.
     VotersChangeIgnored,
     /// A router reports a commit that the anchor has not confirmed.
@@ -167,7 +171,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 72] = [
+    pub const ALL: [(&'static str, Bug); 74] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -206,6 +210,8 @@ impl Bug {
         ("versions-not-compared", Bug::VersionsNotCompared),
         ("read-time-opened-late", Bug::ReadTimeOpenedLate),
         ("close-without-majority", Bug::CloseWithoutMajority),
+        ("promise-not-kept", Bug::PromiseNotKept),
+        ("close-without-lease", Bug::CloseWithoutLease),
         ("voters-change-ignored", Bug::VotersChangeIgnored),
         ("answer-before-commit-record", Bug::AnswerBeforeCommitRecord),
         ("resolved-taken-for-aborted", Bug::ResolvedTakenForAborted),
@@ -252,6 +258,8 @@ impl Bug {
                 | Bug::ReadWithoutPrepared
                 | Bug::AbortPreparedAlone
                 | Bug::CloseWithoutMajority
+                | Bug::PromiseNotKept
+                | Bug::CloseWithoutLease
                 | Bug::VotersChangeIgnored
                 | Bug::AnswerBeforeCommitRecord
                 | Bug::ResolvedTakenForAborted

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::limits::MAILBOX_REQUESTS_MAX;
-use base::{LogIndex, NodeId, ReplicaId};
+use base::{LogIndex, NodeId, ReplicaId, Timestamp};
 use raft::eraftpb::Message;
 use tokio::sync::{mpsc, oneshot};
 
@@ -45,10 +45,12 @@ pub(crate) enum Control {
     ProgressOfLive(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
     /// Wakes the group if it is quiesced.
     Wake,
-    /// Closes the shard at the current time of the node's clock. The answer is the index up to which there are entries
-    /// with earlier times.
-    Close(Answer<LogIndex>),
+    /// Closes the shard at a time that the node's clock has reached, and that these nodes have promised.
+    Close(Timestamp, Vec<NodeId>, Answer<Closed>),
 }
+
+/// No entry after the index has a time up to this one, or ever gets one.
+pub(crate) type Closed = (Timestamp, LogIndex);
 
 /// The channel of an answer.
 pub(crate) type Answer<R> = oneshot::Sender<base::Result<R>>;

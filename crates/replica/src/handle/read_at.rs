@@ -14,8 +14,9 @@ use crate::machine::{ReadView, StateMachine};
 use crate::membership::Membership;
 
 impl<M: StateMachine> ReplicaHandle<M> {
-    /// Closes the shard at a time. Returns the index of the last entry that may have an earlier time. Fails with `NotWritablePrimary` if this replica does not lead.
-    pub async fn close_at(&self, time: Timestamp) -> base::Result<LogIndex> {
+    /// Closes the shard at a time that these nodes have `promised` before this call ([`base::HybridClock::promise`]). Returns the index of the
+    /// last entry that may have an earlier time. Fails with `NotWritablePrimary` if this replica does not lead.
+    pub async fn close_at(&self, time: Timestamp, promised: &[NodeId]) -> base::Result<LogIndex> {
         let (closed, index) = *self.shared.closed.lock();
         if time <= closed {
             return Ok(index);
@@ -25,12 +26,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         if self.context.has_bug(Bug::CloseWithoutMajority) {
             return Ok(self.commit_index());
         }
-        let reached = clock.now();
         let (answer, answered) = oneshot::channel();
-        if self.owner.controls.send(Control::Close(answer)).await.is_err() {
+        if self.owner.controls.send(Control::Close(time, promised.to_vec(), answer)).await.is_err() {
             return Err(self.gone());
         }
-        let index = answered.await.unwrap_or_else(|_| Err(self.interrupted()))?;
+        let (reached, index) = answered.await.unwrap_or_else(|_| Err(self.interrupted()))?;
         let mut closed = self.shared.closed.lock();
         *closed = (*closed).max((reached, index));
         Ok(index)

@@ -37,7 +37,7 @@ impl<M: StateMachine> Owner<M> {
                 Control::Progress(answer) => drop(answer.send(self.progress())),
                 Control::ProgressOfLive(answer) => drop(answer.send(self.progress_of_live())),
                 Control::Wake => self.wake(),
-                Control::Close(answer) => self.close(answer),
+                Control::Close(time, promised, answer) => self.close(time, &promised, answer),
             }
         }
         Ok(())

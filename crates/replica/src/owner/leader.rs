@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 
 use base::limits::SHARD_IN_FLIGHT_BYTES_MAX;
-use base::{Error, LogIndex, MonoTime, Term};
+use base::{Error, LogIndex, MonoTime, Term, Timestamp};
 
 use super::send;
-use crate::inbox::{Answer, Answers};
+use crate::inbox::{Answer, Answers, Closed};
 use crate::machine::StateMachine;
 use crate::overlay::Overlay;
 
@@ -56,11 +56,13 @@ pub(super) struct AwaitingProof<R> {
     pub(super) answers: Answers<R>,
 }
 
-/// A request to close the shard. It is answered like [`AwaitingProof`].
+/// A request to close the shard at a time. It is answered like [`AwaitingProof`].
 pub(super) struct AwaitingClose {
-    pub(super) since: MonoTime,
+    /// `None` if it needs no proof.
+    pub(super) since: Option<MonoTime>,
+    pub(super) time: Timestamp,
     pub(super) index: LogIndex,
-    pub(super) answer: Answer<LogIndex>,
+    pub(super) answer: Answer<Closed>,
 }
 
 /// For how long the Raft log's disk has completed no write.
@@ -132,9 +134,7 @@ impl<M: StateMachine> Leader<M> {
         for (answer, _) in committing.chain(proving) {
             send(answer, Err(error.clone()));
         }
-        let closing = self.awaiting_close.into_iter().map(|waiting| waiting.answer);
-        for answer in self.membership_changes.into_iter().map(|(_, answer)| answer).chain(closing) {
-            send(answer, Err(error.clone()));
-        }
+        self.membership_changes.into_iter().for_each(|(_, answer)| send(answer, Err(error.clone())));
+        self.awaiting_close.into_iter().for_each(|waiting| send(waiting.answer, Err(error.clone())));
     }
 }

@@ -7,12 +7,13 @@
 
 use std::sync::atomic::Ordering;
 
-use base::{Code, Error, LogIndex, MonoTime};
+use base::{Code, Error, MonoTime, NodeId, Timestamp};
 
 use super::Owner;
 use super::leader::{AwaitingClose, AwaitingProof};
+use crate::bugs::Bug;
 use crate::group::{Group, GroupOutput, LEASE};
-use crate::inbox::{Answer, Answers};
+use crate::inbox::{Answer, Answers, Closed};
 use crate::machine::StateMachine;
 use crate::shared::{Shared, nanos};
 use crate::trace::Event;
@@ -78,35 +79,49 @@ impl<M: StateMachine> Owner<M> {
         self.group.prove(since, true);
     }
 
-    /// Closes the shard at a time that the node's clock has reached: every later entry gets a later time. On the next
-    /// leaders' nodes, that holds once a majority has heard of the time, because each of them needs a vote of that
-    /// majority. A round of heartbeats tells them.
-    pub(super) fn close(&mut self, answer: Answer<LogIndex>) {
+    /// Closes the shard at a time that the node's clock has reached: every later entry gets a later time. The clocks of the next
+    /// leaders must be past it too. There are two ways to know that:
+    ///
+    /// - The nodes of all members have `promised` the time, and the lease still holds. So each next leader is elected after its
+    ///   node's promise, and keeps it. A member that is added later hears of the time with its entries.
+    /// - A majority hears of the time in a round of heartbeats. Each next leader needs a vote of that majority.
+    pub(super) fn close(&mut self, time: Timestamp, promised: &[NodeId], answer: Answer<Closed>) {
         self.update_role();
         if self.role.leader().is_some() {
             self.wake();
         }
-        let (since, index) = (self.context.options.clock.monotonic(), self.group.last_index());
+        let clock = &self.context.options.clock;
+        let is_promised = self.memberships.current().nodes.values().all(|node| promised.contains(node));
+        let (since, time) = match self.group.is_sole_voter() {
+            true => (None, clock.now()),
+            false if is_promised && (self.holds_lease() || self.context.has_bug(Bug::CloseWithoutLease)) => {
+                (None, time)
+            }
+            false => (Some(clock.monotonic()), clock.now()),
+        };
+        let index = self.group.last_index();
         let Some(leader) = self.role.leader_mut() else {
             let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "this replica is not the primary");
             return super::send(answer, Err(error));
         };
-        leader.awaiting_close.push(AwaitingClose { since, index, answer });
-        match self.group.is_sole_voter() {
-            true => self.answer_closed(),
-            false => self.group.prove(since, true),
+        leader.awaiting_close.push(AwaitingClose { since, time, index, answer });
+        match since {
+            Some(since) => self.group.prove(since, true),
+            None => self.answer_closed(),
         }
     }
 
-    /// Answers requests to close the shard once a majority has heard of the time, and everything before it is committed.
+    /// Answers requests to close the shard once they have their proof, and everything before it is committed.
     fn answer_closed(&mut self) {
         let Some(leader) = self.role.leader_mut().filter(|leader| !leader.awaiting_close.is_empty()) else {
             return;
         };
         let (commit, proved) = (self.shared.commit.index(), proved_ns(&self.group, &self.shared));
-        let is_due = |waiting: &mut AwaitingClose| nanos(waiting.since) < proved && waiting.index <= commit;
+        let is_due = |waiting: &mut AwaitingClose| {
+            waiting.since.is_none_or(|since| nanos(since) < proved) && waiting.index <= commit
+        };
         for waiting in leader.awaiting_close.extract_if(.., is_due) {
-            super::send(waiting.answer, Ok(waiting.index));
+            super::send(waiting.answer, Ok((waiting.time, waiting.index)));
         }
     }
 

@@ -83,6 +83,10 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn begin_term(&mut self) {
+        if !self.context.has_bug(Bug::PromiseNotKept) {
+            // The previous leader may have closed the shard at these times.
+            self.context.options.clock.keep_promises();
+        }
         self.serve_early();
         let (term, first) = (self.group.term(), self.group.last_index());
         let overlay = std::mem::take(&mut self.fault_injection.lost_overlay);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::limits::READ_TIME_IDLE_MS_MAX;
+use base::versions::PROMISED_TIMES;
 use base::{Code, Error, LogIndex, Namespace, Result, ShardId, Timestamp};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use futures::FutureExt;
@@ -26,6 +27,15 @@ use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 const CATCH_UP_MS_MAX: u64 = 1_000;
 
 impl Cluster {
+    /// Opens a read time on this node, for any router.
+    pub(crate) fn open_read_time(&self, time: Timestamp) -> PeerReply {
+        let is_opened = self.host.open_read_time(time);
+        if is_opened && self.catalog_copy().cluster().version >= PROMISED_TIMES && self.clock.promise(time) {
+            return PeerReply::Promised;
+        }
+        PeerReply::Opened(is_opened)
+    }
+
     /// The state of this node's replica at a time. Fails as stale if the shard has no primary now.
     pub(crate) async fn read_at<M: StateMachine>(
         &self,
@@ -233,7 +243,7 @@ impl Cluster {
 
 /// Closes a shard at a time. Fails with `SnapshotUnavailable` (246) if acknowledged writes may be missing at that time.
 async fn close<M: StateMachine>(replica: &ReplicaHandle<M>, at: &ReadTime) -> Result<LogIndex> {
-    let index = replica.close_at(at.time).await?;
+    let index = replica.close_at(at.time, at.promised.as_deref().unwrap_or_default()).await?;
     if replica.covers(at.time, &at.silent) {
         return Ok(index);
     }

@@ -77,6 +77,9 @@ pub struct ReadTime {
     /// The nodes that did not answer when the time was chosen. Their clocks may have been ahead of it.
     #[n(1)]
     pub silent: Vec<NodeId>,
+    /// The nodes that have promised the time. `None` if there is none, as before cluster version 10.
+    #[n(2)]
+    pub promised: Option<Vec<NodeId>>,
     /// The catalog at this time, once it was read.
     #[cbor(skip)]
     pub(crate) catalog: OnceCell<Arc<Catalog>>,
@@ -88,7 +91,7 @@ pub struct ReadTime {
 impl ReadTime {
     /// A time that these nodes have not confirmed.
     pub fn new(time: Timestamp, silent: Vec<NodeId>) -> ReadTime {
-        ReadTime { time, silent, catalog: OnceCell::new(), writes: None }
+        ReadTime { time, silent, promised: None, catalog: OnceCell::new(), writes: None }
     }
 
     /// The same time for a transaction that has written this.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
@@ -27,10 +27,12 @@ const ANSWER_MS_MAX: u64 = 200;
 /// every snapshot.
 const SILENT_ANSWER_MS_MAX: u64 = 10;
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
-/// How far the first proposal is ahead of the wall clock if there are other nodes. If a node refuses it, the next one is as far
+/// How far the first proposal is at least ahead of the wall clock if there are other nodes. If a node refuses it, the next one is as far
 /// ahead of the fastest clock, and each further one four times as far.
 const LEAD_MS_MIN: i64 = 1;
 const LEAD_MS_MAX: i64 = 1_000;
+/// How far the first proposal may be ahead if earlier ones came too late.
+const FIRST_LEAD_MS_MAX: i64 = 16;
 /// The most proposals for one snapshot.
 const PROPOSALS_MAX: u32 = 8;
 /// Most times that a coordinator remembers.
@@ -52,12 +54,31 @@ pub(super) struct ReadTimes {
     recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
     /// When each node last did not answer.
     silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
+    first_lead: FirstLead,
+}
+
+/// The lead of first proposals in microseconds, less the minimum. It follows the delay of requests: each refusal doubles the lead, and
+/// about twenty successes halve it.
+#[derive(Default)]
+struct FirstLead(AtomicI64);
+
+impl FirstLead {
+    fn ms(&self) -> i64 {
+        LEAD_MS_MIN + self.0.load(Ordering::Relaxed) / 1_000
+    }
+
+    fn note(&self, is_opened: bool) {
+        let lead_us = self.0.load(Ordering::Relaxed) + LEAD_MS_MIN * 1_000;
+        let lead_us = if is_opened { lead_us - lead_us / 32 } else { 2 * lead_us };
+        let extra_us = (lead_us - LEAD_MS_MIN * 1_000).clamp(0, (FIRST_LEAD_MS_MAX - LEAD_MS_MIN) * 1_000);
+        self.0.store(extra_us, Ordering::Relaxed);
+    }
 }
 
 impl ReadTimes {
     pub(super) fn new(cluster: Arc<Cluster>) -> ReadTimes {
-        let (asked, last, recent, silent) = Default::default();
-        ReadTimes { cluster, asked, last, recent, silent }
+        let (asked, last, recent, silent, first_lead) = Default::default();
+        ReadTimes { cluster, asked, last, recent, silent, first_lead }
     }
 
     /// A time that is later than every write acknowledged before the call. Reads that arrive while a time is being chosen
@@ -82,8 +103,8 @@ impl ReadTimes {
     }
 
     async fn propose_times(&self, cx: &OperationContext) -> Result<ReadTime> {
-        let (mut lead_ms, mut next_lead_ms) = (LEAD_MS_MIN, LEAD_MS_MIN);
-        for _ in 0..PROPOSALS_MAX {
+        let (mut lead_ms, mut next_lead_ms) = (self.first_lead.ms(), LEAD_MS_MIN);
+        for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
             let catalog = self.cluster.catalog_copy();
             if catalog.cluster().version < versions::SNAPSHOT_READS {
@@ -95,14 +116,16 @@ impl ReadTimes {
             let has_others = nodes.iter().any(|node| *node != self.cluster.node);
             let time = self.cluster.clock.ahead_by(if has_others { lead_ms } else { 0 });
             let opened = self.open_time(time, &nodes).await;
+            if proposal == 0 {
+                self.first_lead.note(opened.is_some());
+            }
             // Each answer has advanced this node's clock to that of the other node.
             lead_ms = self.cluster.clock.ahead_ms().max(0) + next_lead_ms;
             next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
-            if let Some(silent) = opened {
+            if let Some(chosen) = opened {
                 // Nothing that this node does from now on happens before this time.
                 let heard = self.cluster.clock.hear(time).await;
                 heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
-                let chosen = ReadTime::new(time, silent);
                 if self.cluster.has_only(cx, &chosen, &nodes).await? {
                     return Ok(chosen);
                 }
@@ -113,11 +136,14 @@ impl ReadTimes {
         Err(Error::new(Code::SNAPSHOT_UNAVAILABLE, message))
     }
 
-    /// Opens a time on these nodes. Returns the nodes that did not answer. `None` if one has refused the time.
-    async fn open_time(&self, time: Timestamp, nodes: &[NodeId]) -> Option<Vec<NodeId>> {
+    /// Opens a time on these nodes. `None` if one has refused the time.
+    async fn open_time(&self, time: Timestamp, nodes: &[NodeId]) -> Option<ReadTime> {
         let ignores_refusals = self.cluster.host.has_bug(Bug::ReadTimeOfOneClock);
-        if !self.cluster.host.open_read_time(time) {
-            return None;
+        let mut chosen = ReadTime::new(time, Vec::new());
+        match self.cluster.open_read_time(time) {
+            PeerReply::Promised => chosen.promised = Some(vec![self.cluster.node]),
+            PeerReply::Opened(true) => {}
+            _ => return None,
         }
         let others = nodes.iter().copied().filter(|node| *node != self.cluster.node);
         let suspects = &self.suspect_nodes(nodes);
@@ -126,18 +152,18 @@ impl ReadTimes {
             let request = PeerRequest::OpenReadTime(time);
             (node, self.cluster.peers.call(node, request, Duration::from_millis(limit_ms)).await)
         };
-        let mut silent = Vec::new();
         for (node, answer) in join_all(others.map(ask)).await {
             let is_silent = matches!(answer, Err(PeerFailure::Unreachable(_) | PeerFailure::Lost(_)));
             self.note_silence(node, is_silent);
             match answer {
+                Ok(PeerReply::Promised) => chosen.promised.get_or_insert_default().push(node),
                 Ok(PeerReply::Opened(true)) => {}
-                _ if is_silent => silent.push(node),
+                _ if is_silent => chosen.silent.push(node),
                 _ if ignores_refusals => {}
                 _ => return None,
             }
         }
-        Some(silent)
+        Some(chosen)
     }
 
     /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
@@ -215,5 +241,26 @@ impl ReadTimes {
                 let _ = cluster.peers.call(node, PeerRequest::OpenReadTime(time), timeout).await;
             }));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_lead_follows_the_delay_of_requests() {
+        let lead = FirstLead::default();
+        let refusals = |delay_ms: i64| {
+            let is_refused = |_: &usize| {
+                let is_opened = lead.ms() > delay_ms;
+                lead.note(is_opened);
+                !is_opened
+            };
+            (0..200).filter(is_refused).count()
+        };
+        assert!(refusals(5) < 20);
+        assert_eq!((refusals(100), lead.ms()), (200, FIRST_LEAD_MS_MAX));
+        assert_eq!((refusals(0), lead.ms()), (0, LEAD_MS_MIN));
     }
 }

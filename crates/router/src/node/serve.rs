@@ -50,9 +50,7 @@ impl Router {
                 PeerRequest::OpenReadTime(time) if self.cluster.has_bug(Bug::ReadTimeOpenedLate) => {
                     Ok(PeerReply::Opened(self.cluster.clock.now() < time))
                 }
-                PeerRequest::OpenReadTime(time) => {
-                    Ok(PeerReply::Opened(self.cluster.host.open_read_time(time)))
-                }
+                PeerRequest::OpenReadTime(time) => Ok(self.cluster.open_read_time(time)),
                 PeerRequest::CloseShard { shard, at } => {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }

@@ -323,6 +323,9 @@ pub enum PeerReply {
     /// To `HoldTransaction`.
     #[n(10)]
     Running(#[n(0)] bool),
+    /// To `OpenReadTime`: the node has opened the time, and promised it. From cluster version 10 on.
+    #[n(11)]
+    Promised,
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

@@ -385,7 +385,9 @@ fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
 }
 
 fn read_time() -> ReadTime {
-    ReadTime::new(Timestamp { seconds: u32::MAX, counter: 1 }, vec![NodeId(u32::MAX)])
+    let mut time = ReadTime::new(Timestamp { seconds: u32::MAX, counter: 1 }, vec![NodeId(u32::MAX)]);
+    time.promised = Some(vec![NodeId(1), NodeId(2)]);
+    time
 }
 
 pub(super) fn remote_operations() -> Vec<RemoteOperation> {
@@ -668,6 +670,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Opened(true)),
         Ok(PeerReply::Freed(u64::MAX)),
         Ok(PeerReply::Running(true)),
+        Ok(PeerReply::Promised),
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),

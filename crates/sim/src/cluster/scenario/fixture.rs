@@ -170,8 +170,7 @@ impl Fixture {
         at: ReadAt,
         collection: &str,
     ) -> Result<Vec<i32>, CallFailure> {
-        let cx = OperationContext { at, session: Some(SESSION), ..OperationContext::default() };
-        let command = FindCommand::new(namespace(collection), ReadSpec::default());
+        let (cx, command) = (context_at(at), find_all(collection));
         let reply = self.call(node, |router| async move { router.find(&cx, command).await }).await?;
         Ok(reply.batch.iter().filter_map(|found| found.to_document().get_i32("n").ok()).collect())
     }
@@ -243,8 +242,7 @@ const SESSION: SessionId = SessionId([1; 16]);
 
 impl Transaction<'_> {
     pub(super) fn context(&self) -> OperationContext {
-        let at = ReadAt::Transaction(TransactionStatement { number: self.number, starts: false });
-        OperationContext { at, session: Some(SESSION), ..OperationContext::default() }
+        context_at(ReadAt::Transaction(TransactionStatement { number: self.number, starts: false }))
     }
 
     pub(super) async fn read(&self, collection: &str) -> Result<Vec<i32>, CallFailure> {
@@ -286,6 +284,15 @@ impl Transaction<'_> {
     pub(super) async fn commit(&self) -> Outcome {
         expect("whether the transaction is committed", self.outcome().await, true)
     }
+}
+
+/// The context of an operation in the scenario's session.
+pub(super) fn context_at(at: ReadAt) -> OperationContext {
+    OperationContext { at, session: Some(SESSION), ..OperationContext::default() }
+}
+
+pub(super) fn find_all(collection: &str) -> FindCommand {
+    FindCommand::new(namespace(collection), ReadSpec::default())
 }
 
 pub(super) fn insertion(document: &Document) -> WriteStatement {

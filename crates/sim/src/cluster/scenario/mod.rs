@@ -48,6 +48,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     commits::a_shard_is_split_before_the_others_know,
     snapshots::silent_voters_are_replaced,
     snapshots::an_isolated_primary_is_asked_for_a_snapshot,
+    snapshots::a_primary_is_lost_after_it_has_closed_its_shard_alone,
+    snapshots::a_replaced_primary_is_asked_for_a_promised_snapshot,
     snapshots::a_shard_changes_before_its_first_read,
     snapshots::a_prepared_document_is_read_after_the_anchor_has_forgotten,
     statements::the_answer_of_one_shard_is_lost,

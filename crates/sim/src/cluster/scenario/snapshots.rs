@@ -7,11 +7,13 @@ use base::id::CATALOG_SHARD;
 use base::{Code, NodeId};
 use catalog::Command;
 use router::peer::PeerRequest;
-use router::read_time::ReadAt;
-use router::{FIRST_NODE, OperationContext};
+use router::read_time::{ReadAt, TransactionStatement};
+use router::{FIRST_NODE, OperationContext, ReadBackend};
 
 use super::Outcome;
-use super::fixture::{ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, expect, increment};
+use super::fixture::{
+    ANCHOR_NODE, Fixture, PARTICIPANT, PARTICIPANT_NODE, ROUTER, context_at, expect, find_all, increment,
+};
 use crate::cluster::check;
 use crate::faults::isolation;
 use crate::groups::{self, Member};
@@ -83,6 +85,48 @@ pub(super) async fn an_isolated_primary_is_asked_for_a_snapshot(fixture: &Fixtur
         (Ok(Ok(first)), Ok(second)) => expect("the second read of a snapshot", second, first),
         _ => Ok(()),
     }
+}
+
+/// The other nodes have opened the time of a snapshot, but their clocks never hear of it.
+pub(super) async fn a_primary_is_lost_after_it_has_closed_its_shard_alone(fixture: &Fixture) -> Outcome {
+    let world = &fixture.world;
+    let node = groups::leader_node(world, CATALOG_SHARD).ok_or("the catalog has no leader")?;
+    fixture.move_primary(PARTICIPANT, 0, node).await?;
+    world.node(node).clock.set_ahead(AHEAD_MS);
+    sleep_ms(1_000).await;
+    // This wakes the shard and the catalog, so both have a lease.
+    fixture.read(node, ReadAt::Snapshot(None), PARTICIPANT).await?;
+    let (cut, cutting) = (isolation(world, node), world.clone());
+    let read = |starts| ReadAt::Transaction(TransactionStatement { number: 1, starts });
+    let (cx, command) = (context_at(read(true)), find_all(PARTICIPANT));
+    let first = fixture.call(node, |router| async move {
+        let reply = router.find(&cx, command).await;
+        cutting.network.block(&cut);
+        reply
+    });
+    first.await?;
+    fixture.write(PARTICIPANT, increment()).await?;
+    world.network.unblock(&isolation(world, node));
+    match fixture.read(node, read(false), PARTICIPANT).await {
+        Ok(second) => expect("the second read of a snapshot", second, vec![0]),
+        Err(_) => Ok(()),
+    }
+}
+
+/// The router reaches all nodes, but the former primary has not heard of its successor.
+pub(super) async fn a_replaced_primary_is_asked_for_a_promised_snapshot(fixture: &Fixture) -> Outcome {
+    let world = &fixture.world;
+    fixture.read(ROUTER, ReadAt::Now, PARTICIPANT).await?;
+    let mut cut = isolation(world, PARTICIPANT_NODE);
+    cut.retain(|(from, to)| *from != ROUTER && *to != ROUTER);
+    world.network.block(&cut);
+    let former = world.node(PARTICIPANT_NODE).process().ok_or("the node is down")?;
+    former.pause();
+    fixture.write(PARTICIPANT, increment()).await?;
+    former.resume();
+    let read = fixture.read(ROUTER, ReadAt::Snapshot(None), PARTICIPANT).await;
+    world.network.unblock(&cut);
+    read.map_or(Ok(()), |read| expect("the snapshot", read, vec![1]))
 }
 
 /// Without a fault, the state at a snapshot is always kept.
