@@ -106,7 +106,7 @@ impl Process {
     /// Opens the node's disk and starts a replica host on it.
     pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> storage::Result<Process> {
         let (store, log) = world.node(node).disk().open()?;
-        let store = Arc::new(store.with_room(world.options.seed.is_multiple_of(3)));
+        let store = Arc::new(store.with_room(world.options.seed % 3 == 2));
         let environment = Arc::new(Environment {
             world: world.clone(),
             node,
