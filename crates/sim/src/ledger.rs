@@ -44,9 +44,9 @@ struct ReplicaLedger {
     shard: ShardId,
     entries: BTreeMap<LogIndex, LogEntry>,
     committed: LogIndex,
-    /// Whether it has led since its process started.
-    has_led: bool,
-    /// Whether it has led and has not committed or sent anything since.
+    /// The first entry of its last term as a leader, if it has led since its process started.
+    led_from: Option<LogIndex>,
+    /// Whether it has led, and has since neither sent anything nor committed an entry of its term.
     is_silent: bool,
 }
 
@@ -65,6 +65,18 @@ impl GroupLedger {
     }
 }
 
+impl ReplicaLedger {
+    /// Whether others can learn from this event that the replica has led its last term.
+    fn shows_its_term(&self, event: &Event) -> bool {
+        self.led_from.is_some_and(|first| match event {
+            Event::Sent { .. } => true,
+            // After a start, a sole voter leads before it has replayed what earlier terms committed.
+            Event::Committed { index } => *index >= first,
+            _ => false,
+        })
+    }
+}
+
 impl Ledger {
     /// Starts to check a replica.
     pub(crate) fn register(&mut self, replica: ReplicaId, shard: ShardId) {
@@ -72,7 +84,7 @@ impl Ledger {
             shard,
             entries: BTreeMap::new(),
             committed: LogIndex(0),
-            has_led: false,
+            led_from: None,
             is_silent: false,
         };
         self.replicas.entry(replica).or_insert(ledger);
@@ -124,12 +136,9 @@ impl Ledger {
         log: &MemoryRaftLog,
     ) -> Result<(), String> {
         let Some(shard) = self.shard_of(replica) else { return Ok(()) };
-        if matches!(event, Event::Sent { .. } | Event::Committed { .. }) {
-            // Entries that a replica commits before it leads again are from an earlier term.
-            self.replicas.entry(replica).and_modify(|ledger| ledger.is_silent &= !ledger.has_led);
-        }
+        self.replicas.entry(replica).and_modify(|ledger| ledger.is_silent &= !ledger.shows_its_term(event));
         match event {
-            Event::Leads { term, .. } => self.note_leader(shard, replica, *term),
+            Event::Leads { term, first } => self.note_leader(shard, replica, *term, *first),
             Event::Committed { index } => self.note_committed(shard, replica, *index),
             Event::Applied { last, .. } if last.get().is_multiple_of(COMPARED_EVERY) => {
                 self.note_applied(shard, replica, *last, store, log)
@@ -137,7 +146,7 @@ impl Ledger {
             Event::Opened { applied, .. } => {
                 self.replicas.entry(replica).and_modify(|ledger| {
                     ledger.committed = *applied;
-                    ledger.has_led = false;
+                    ledger.led_from = None;
                 });
                 self.note_applied(shard, replica, *applied, store, log)
             }
@@ -145,11 +154,17 @@ impl Ledger {
         }
     }
 
-    fn note_leader(&mut self, shard: ShardId, replica: ReplicaId, term: Term) -> Result<(), String> {
+    fn note_leader(
+        &mut self,
+        shard: ShardId,
+        replica: ReplicaId,
+        term: Term,
+        first: LogIndex,
+    ) -> Result<(), String> {
         let Some(own) = self.replicas.get_mut(&replica) else { return Ok(()) };
         let leaders = &mut self.groups.entry(shard).or_default().leaders;
         // A sole voter may lead a term twice, if it crashed before its vote was durable and before it sent any message.
-        own.has_led = true;
+        own.led_from = Some(first);
         let was_silent = std::mem::replace(&mut own.is_silent, true);
         match leaders.insert(term, replica) {
             Some(other) if other == replica && was_silent => Ok(()),
