@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,8 @@ from .server import KEPT_ONE_IN, LOADERS, Clients, Refused, Served, Server
 Document = dict[str, Any]
 
 CLIENTS_NAMESPACE = "bench.usertable"
+NO_STABLE_TIMESTAMP = 5841000
+FIRST_CHECKPOINT_TIMEOUT_S = 60
 
 
 class WireServer(Server):
@@ -53,7 +56,20 @@ class WireServer(Server):
         # MongoDB's secondaries, which cannot be elected.
         for host in self.client.admin.command("hello").get("passives", []):
             with MongoClient[Document](host, directConnection=True) as secondary:
+                self.checkpoint_secondary(secondary)
+
+    def checkpoint_secondary(self, secondary: MongoClient[Document]) -> None:
+        """A new secondary refuses until it knows of a commit that is later than its initial copy."""
+        deadline = time.monotonic() + FIRST_CHECKPOINT_TIMEOUT_S
+        while True:
+            try:
                 secondary.admin.command("fsync")
+                return
+            except OperationFailure as error:
+                if error.code != NO_STABLE_TIMESTAMP or time.monotonic() > deadline:
+                    raise
+            self.client.admin.command("appendOplogNote", data={"for": "a checkpoint"})
+            time.sleep(0.2)
 
     def create(self, table: str, indexed: Sequence[str]) -> None:
         collection = self.database.create_collection(table)
