@@ -24,7 +24,8 @@ OPERATIONS_MAX = 4
 # Accounts begin with nothing, so their sum is always zero.
 ACCOUNTS = [f"account-{number}" for number in range(20)]
 TRANSFER_SHARE, AUDIT_SHARE = 0.2, 0.1
-# How long the outcome of a commit is asked for.
+# How long the outcome of a commit is asked for after the first attempt. That one can take the driver's whole time for selecting a
+# server, if the transaction's router is gone for good. Only the next one goes to another router.
 COMMIT_S = 60
 
 
@@ -63,7 +64,7 @@ def run(lists, session, planned, source):
     except PyMongoError as error:
         abort(session)
         return {"operations": planned, "outcome": "fail"} | described(error)
-    until = time.monotonic() + COMMIT_S
+    until = None
     while True:
         try:
             session.commit_transaction()
@@ -71,6 +72,7 @@ def run(lists, session, planned, source):
         except PyMongoError as error:
             if error.has_error_label("TransientTransactionError"):
                 return {"operations": planned, "outcome": "fail"} | described(error)
+            until = until or time.monotonic() + COMMIT_S
             if time.monotonic() > until:
                 return {"operations": planned, "outcome": "info"} | described(error)
 
