@@ -13,6 +13,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from pymongo import MongoClient
@@ -24,6 +25,8 @@ from bench.stream_bench.connection import Connection
 from bench.stream_bench.table import Table
 
 CONNECTIONS = 1_000
+# Each change of the catalog costs time for every collection, and concurrent changes share it.
+CREATORS = 64
 FSYNC_DELAY_US = 5_000
 REPETITIONS = 51
 START_TIMEOUT_S = 120
@@ -90,12 +93,13 @@ def group_commit(options: argparse.Namespace, directory: str) -> Iterator[Row]:
             yield f"inserts for each fsync of {FSYNC_DELAY_US / 1000:g} ms, {clients} clients", f"{inserts / (node.fsyncs() - before):.1f}"
 
 
-def commands(options: argparse.Namespace, directory: str) -> Iterator[Row]:
-    def milliseconds(action: Callable[[str], object], name: str) -> float:
-        began = time.perf_counter()
-        action(name)
-        return (time.perf_counter() - began) * 1000
+def milliseconds(action: Callable[[str], object], name: str) -> float:
+    began = time.perf_counter()
+    action(name)
+    return (time.perf_counter() - began) * 1000
 
+
+def commands(options: argparse.Namespace, directory: str) -> Iterator[Row]:
     with contextlib.closing(Node(options, directory)) as node:
         database, admin = node.client.bench, node.client.admin
         actions: dict[str, Callable[[str], object]] = {
@@ -113,8 +117,15 @@ def commands(options: argparse.Namespace, directory: str) -> Iterator[Row]:
 
 def start(options: argparse.Namespace, directory: str) -> Iterator[Row]:
     with contextlib.closing(Node(options, directory)) as node:
-        for number in range(options.collections):
-            node.client.bench[f"c{number}"].insert_one({})
+
+        def create(name: str) -> None:
+            node.client.bench[name].insert_one({})
+
+        names = [f"c{number}" for number in range(options.collections)]
+        with ThreadPoolExecutor(CREATORS) as pool:
+            list(pool.map(create, names[:-REPETITIONS]))
+        median = statistics.median(milliseconds(create, name) for name in names[-REPETITIONS:])
+        yield f"an insert that creates one of the last of {options.collections:,} collections, median", f"{median:.1f} ms"
         node.process.kill()
     for ending in ("`kill -9`", "SIGTERM"):
         with contextlib.closing(Node(options, directory)) as node:
@@ -131,6 +142,8 @@ def main() -> None:
     options = parser.parse_args()
     if not shutil.which(options.psdb):
         parser.error(f"cannot run {options.psdb}; build it with `cargo build --release`, or give --program")
+    if options.collections < 1:
+        parser.error("--collections must be at least 1")
     refuse_used_ports(options.port, 1)
     # An exception stops the node; the signal's default action would leave it running.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
