@@ -35,6 +35,8 @@ def fill(client, name):
     db.create_collection("capped", capped=True, size=100_000, max=50).insert_many({"_id": 37 * n % 101} for n in range(60))
     db.create_collection("clustered", clusteredIndex={"key": {"_id": 1}, "unique": True}, expireAfterSeconds=9).insert_one({"_id": 1})
     db.create_collection("series", timeseries={"timeField": "t", "metaField": "m"}, expireAfterSeconds=86_400)
+    # Otherwise a round of expiry adds it, at any time, and perhaps to only one of two clusters that are compared.
+    db.series.create_index("t")
     db.series.insert_many({"_id": n % 2, "t": NOW, "m": n} for n in range(8))
     client.admin.command("shardCollection", f"{name}.orders", key={"customer": "hashed"}, numInitialChunks=3)
     db.orders.insert_many({"_id": n, "customer": n % 7, "number": n, "items": [n]} for n in range(300))

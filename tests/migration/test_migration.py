@@ -124,6 +124,8 @@ def fill(client):
     shop.create_collection("sorted", viewOn="words", pipeline=[{"$sort": {"w": 1}}], collation=GERMAN)
     shop.create_collection("clustered", clusteredIndex={"key": {"_id": 1}, "unique": True}, expireAfterSeconds=9).insert_one({"_id": 1})
     shop.create_collection("series", timeseries={"timeField": "t", "metaField": "m"}, expireAfterSeconds=86_400)
+    # Otherwise a round of expiry adds it to the target, at any time after the cutover.
+    shop.series.create_index("t")
     shop.series.insert_many({"t": NOW, "m": n % 3, "value": n} for n in range(100))
     for name in ("dropped", "old", "back"):
         shop[name].insert_one({"was": name})
