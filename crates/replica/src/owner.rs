@@ -44,6 +44,7 @@ use self::follower::Follower;
 use self::peers::Peers;
 use self::quiesce::Quiescence;
 use self::role::Role;
+use self::snapshots::Sending;
 use self::ticks::{TickCounts, Ticks};
 use self::upkeep::EntryTimes;
 use crate::activity::{Applied, Slot};
@@ -68,6 +69,7 @@ pub(crate) struct Owner<M: StateMachine> {
     role: Role<M>,
     inbox: Inbox<M>,
     peers: Peers,
+    sending: Sending,
     memberships: MembershipHistory,
     ticks: TickCounts,
     quiescence: Quiescence,
@@ -113,6 +115,7 @@ impl<M: StateMachine> Owner<M> {
             role: Role::Follower(Follower::default()),
             inbox,
             peers: Peers::new(),
+            sending: Sending::default(),
             memberships: MembershipHistory::new(applied, membership, durable_membership),
             ticks: TickCounts::default(),
             quiescence: Quiescence::default(),
@@ -208,6 +211,7 @@ impl<M: StateMachine> Owner<M> {
         self.memberships.note_durable(self.shared.durable.index());
         self.note_logged()?;
         self.handle_controls()?;
+        self.end_snapshots()?;
         self.prove_if_wanted();
         self.drive()?;
         if self.role.has_pending_timeout_now() {

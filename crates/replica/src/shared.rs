@@ -9,7 +9,6 @@ mod faults;
 mod lease;
 mod wanted_views;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -93,8 +92,6 @@ pub(crate) struct Shared<S> {
     pub(crate) leader: AtomicU64,
     /// The membership of the group at the commit index.
     pub(crate) membership: ArcSwap<Membership>,
-    /// Replicas that are being sent a snapshot, with its index.
-    pub(crate) sending: Mutex<BTreeMap<ReplicaId, LogIndex>>,
     /// Reads and commands that clients have sent to this replica.
     pub(crate) operations: AtomicU64,
     /// Whether entries were applied since the store was last flushed.
@@ -148,7 +145,6 @@ impl<S> Shared<S> {
             fresh_ns: Mark::default(),
             leader: AtomicU64::new(0),
             membership: ArcSwap::from_pointee(membership),
-            sending: Mutex::default(),
             operations: AtomicU64::new(0),
             unflushed: AtomicBool::new(true),
             awaits_applied: AtomicBool::new(true),

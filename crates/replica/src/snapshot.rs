@@ -7,6 +7,7 @@
 //! snapshot contains the membership at its index.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::{LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
@@ -49,7 +50,7 @@ pub struct SnapshotHeader {
 type Check = fn(&KvBatch) -> storage::Result<()>;
 type Contain = Box<dyn Fn(&Fault) -> bool + Send + Sync>;
 
-/// A snapshot to send.
+/// A snapshot to send. The receiver's answer must be passed to the sender's replica before the offer is dropped.
 pub struct SnapshotOffer {
     /// Describes the snapshot.
     pub header: SnapshotHeader,
@@ -57,8 +58,16 @@ pub struct SnapshotOffer {
     /// Faults if the state machine could not read keys and values.
     check: Check,
     contain: Contain,
-    /// Tells the owner loop that the attempt has ended.
-    _done: DoneGuard,
+    attempt: Arc<Attempt>,
+}
+
+/// What an offer and the owner loop that made it tell each other.
+#[derive(Default)]
+pub(crate) struct Attempt {
+    /// Set by the owner loop: see [`SnapshotOffer::is_urgent`].
+    pub(crate) is_urgent: AtomicBool,
+    /// Set when the offer is dropped.
+    pub(crate) has_ended: AtomicBool,
 }
 
 /// Keys and values, in key order.
@@ -73,20 +82,9 @@ pub struct Chunk {
     pub checksum: u32,
 }
 
-/// Runs a function when an offer is dropped.
-pub(crate) struct DoneGuard(Option<Box<dyn FnOnce() + Send + Sync>>);
-
-impl DoneGuard {
-    pub(crate) fn new(done: impl FnOnce() + Send + Sync + 'static) -> DoneGuard {
-        DoneGuard(Some(Box::new(done)))
-    }
-}
-
-impl Drop for DoneGuard {
+impl Drop for SnapshotOffer {
     fn drop(&mut self) {
-        if let Some(done) = self.0.take() {
-            done();
-        }
+        self.attempt.has_ended.store(true, Ordering::SeqCst);
     }
 }
 
@@ -96,9 +94,15 @@ impl SnapshotOffer {
         view: Arc<dyn View>,
         check: Check,
         contain: Contain,
-        done: DoneGuard,
+        attempt: Arc<Attempt>,
     ) -> SnapshotOffer {
-        SnapshotOffer { header, view, check, contain, _done: done }
+        SnapshotOffer { header, view, check, contain, attempt }
+    }
+
+    /// Whether the rest should be sent without pauses, because the Raft log cannot keep the entries that follow the
+    /// snapshot for much longer.
+    pub fn is_urgent(&self) -> bool {
+        self.attempt.is_urgent.load(Ordering::SeqCst)
     }
 
     /// Stops the sender's replica if a fault of its chunks concerns it alone. If not, it returns false, and the caller

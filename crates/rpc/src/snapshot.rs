@@ -1,9 +1,9 @@
 //! Sends snapshots to other nodes, and receives them.
 //!
 //! [`crate::Network`] sends the snapshots that leaders offer, and `server` receives them. Each attempt has a
-//! connection of its own, so that it delays nothing else. All attempts of a node share one rate limit. Always holds:
-//! a snapshot is installed only if its end has arrived, after as many chunks as were sent. A failed attempt is
-//! dropped, and the leader offers another snapshot.
+//! connection of its own, so that it delays nothing else. All attempts of a node share one rate limit, except
+//! urgent ones. Always holds: a snapshot is installed only if its end has arrived, after as many chunks as were sent. A
+//! failed attempt is dropped, and the leader offers another snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -105,8 +105,10 @@ impl Sender {
                 reason
             })?;
             let bytes = bytes(&chunk);
-            let now = MonoTime(self.paced_since.elapsed());
-            sleep(self.pace.wait(bytes as u64, self.local.operations(), now)).await;
+            if !offer.is_urgent() {
+                let now = MonoTime(self.paced_since.elapsed());
+                sleep(self.pace.wait(bytes as u64, self.local.operations(), now)).await;
+            }
             send_part(&parts, SnapshotPart::Chunk(chunk)).await?;
             self.context.snapshots.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             sent += 1;

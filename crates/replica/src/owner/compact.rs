@@ -16,6 +16,8 @@ use crate::trace::Event;
 
 /// For replicas that are behind and respond, the log may grow to this many times the policy's limits.
 const BEHIND_FACTOR: u64 = 8;
+/// From this many times the policy's limits on, snapshots are no longer throttled, so that they arrive while they are useful.
+const HURRY_FACTOR: u64 = 2;
 
 impl<M: StateMachine> Owner<M> {
     /// Removes entries that are no longer needed, if there are enough of them.
@@ -31,10 +33,14 @@ impl<M: StateMachine> Owner<M> {
         if !wanted && entries < policy.entries_max && self.log_bytes < policy.bytes_max {
             return Ok(());
         }
-        let bytes_held_max = (policy.bytes_max as u64).saturating_mul(BEHIND_FACTOR);
-        let may_hold = entries < policy.entries_max.saturating_mul(BEHIND_FACTOR)
-            && (self.log_bytes as u64) < bytes_held_max;
-        let end = if may_hold { self.needed_from().min(durable) } else { durable };
+        let is_below = |factor: u64| {
+            entries < policy.entries_max.saturating_mul(factor)
+                && (self.log_bytes as u64) < (policy.bytes_max as u64).saturating_mul(factor)
+        };
+        if !is_below(HURRY_FACTOR) {
+            self.sending.hurry();
+        }
+        let end = if is_below(BEHIND_FACTOR) { self.needed_from().min(durable) } else { durable };
         match end > truncated {
             true => self.compact_to(end),
             false => Ok(()),
@@ -64,10 +70,9 @@ impl<M: StateMachine> Owner<M> {
     /// its next entry is gone already, it gets a snapshot, and then needs the entries after that.
     fn needed_from(&self) -> LogIndex {
         let truncated = self.group.log().truncated().0;
-        let sending = self.shared.sending.lock();
         let has = |replica: ReplicaId| {
             let matched = self.group.matched(replica).filter(|matched| *matched >= truncated);
-            matched.or_else(|| sending.get(&replica).copied())
+            matched.or_else(|| self.sending.index(replica))
         };
         self.responding().filter_map(has).min().unwrap_or(LogIndex(u64::MAX))
     }

@@ -7,5 +7,6 @@ mod load;
 mod peers;
 mod protocol;
 mod read_at;
+mod snapshots;
 mod support;
 mod time;

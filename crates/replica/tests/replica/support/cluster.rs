@@ -26,10 +26,13 @@ pub(crate) struct Cluster {
 }
 
 /// The network between the nodes.
+#[derive(Default)]
 struct Network {
     hosts: Mutex<BTreeMap<NodeId, HostOf<KvMachine, KvMachine>>>,
     /// Directed links that lose all messages.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// The offered snapshots, if the test sends them itself.
+    kept_snapshots: Mutex<Option<Vec<SnapshotOffer>>>,
 }
 
 /// The transport of one node.
@@ -47,8 +50,7 @@ impl Cluster {
     /// A cluster without nodes. Raft logs are compacted after `log_entries_max` entries.
     pub(crate) fn new(log_entries_max: u64) -> Cluster {
         let options = NodeOptions { manual: false, log_entries_max };
-        let network = Arc::new(Network { hosts: Mutex::default(), cut: Mutex::default() });
-        Cluster { network, nodes: BTreeMap::new(), disks: BTreeMap::new(), options }
+        Cluster { network: Arc::default(), nodes: BTreeMap::new(), disks: BTreeMap::new(), options }
     }
 
     /// Starts the process of a node.
@@ -108,6 +110,16 @@ impl Cluster {
     pub(crate) fn heal(&self) {
         self.network.cut.lock().clear();
     }
+
+    /// From now on, the network sends no snapshots. Returns those that were offered since the last call.
+    pub(crate) fn keep_snapshots(&self) -> Vec<SnapshotOffer> {
+        self.network.kept_snapshots.lock().replace(Vec::new()).unwrap_or_default()
+    }
+
+    /// Installs a snapshot on a node, and returns the answer for the sender's replica.
+    pub(crate) async fn install(&self, from: NodeId, to: NodeId, offer: &SnapshotOffer) -> Message {
+        install(&self.node(to).host, from, offer).await
+    }
 }
 
 impl Network {
@@ -137,27 +149,36 @@ impl Transport for Link {
     }
 
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer) {
+        if let Some(network) = self.network.upgrade()
+            && let Some(kept) = network.kept_snapshots.lock().as_mut()
+        {
+            return kept.push(offer);
+        }
         let (from, network) = (self.from, self.network.clone());
         tokio::spawn(async move {
             tokio::time::sleep(LATENCY).await;
             let Some(network) = network.upgrade() else { return };
             let Some(host) = network.reach(from, to) else { return };
             let shard = offer.header.shard;
-            let installed = async {
-                let mut receiver = host.begin_snapshot(from, offer.header.clone()).await?;
-                for chunk in offer.chunks(None) {
-                    receiver.add(chunk.map_err(NotInstalled::Fault)?).await?;
-                }
-                host.install_snapshot(receiver).await
-            };
-            let answer = match installed.await {
-                Ok(message) => message,
-                Err(NotInstalled::NotNeeded(message)) => *message,
-                Err(other) => panic!("a snapshot was not installed: {other:?}"),
-            };
+            let answer = install(&host, from, &offer).await;
             if let Some(host) = network.reach(to, from) {
                 host.receive(to, shard, answer);
             }
         });
+    }
+}
+
+async fn install(host: &HostOf<KvMachine, KvMachine>, from: NodeId, offer: &SnapshotOffer) -> Message {
+    let installed = async {
+        let mut receiver = host.begin_snapshot(from, offer.header.clone()).await?;
+        for chunk in offer.chunks(None) {
+            receiver.add(chunk.map_err(NotInstalled::Fault)?).await?;
+        }
+        host.install_snapshot(receiver).await
+    };
+    match installed.await {
+        Ok(message) => message,
+        Err(NotInstalled::NotNeeded(message)) => *message,
+        Err(other) => panic!("a snapshot was not installed: {other:?}"),
     }
 }
