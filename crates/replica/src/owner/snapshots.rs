@@ -40,9 +40,6 @@ impl Sending {
 impl<M: StateMachine> Owner<M> {
     /// Handles the answers of the attempts that have ended, and then forgets these.
     pub(super) fn end_snapshots(&mut self) -> storage::Result<()> {
-        if self.sending.0.is_empty() {
-            return Ok(());
-        }
         let ended = self.sending.ended();
         if !ended.is_empty() {
             // One batch has room for the whole channel, so it has the answers.
