@@ -123,6 +123,8 @@ def measure(cluster, gib, seconds):
     client = connect(cluster.uri())
     client.faults.documents.insert_one({"_id": "first"})
     await_complete(client, NODES)
+    # Otherwise a gibibyte would be split during the rebuild.
+    client.admin.command({"psdbBalancer": 1, "splitBytes": int((gib + 1) * (1 << 31))})
     count = int(gib * (1 << 30) / DOCUMENT_BYTES)
     _, load_s = rate([0], lambda: fill(cluster.uri(), count))
     await_complete(client, NODES, TIMEOUT_S)
