@@ -20,7 +20,8 @@ async fn settle() {
 
 async fn write(cluster: &Cluster, entries: u64) {
     for _ in 0..entries {
-        cluster.handle(LEADER).write(machine_command("incr n").unwrap()).await.unwrap();
+        let command = machine_command("incr n").expect("a known command");
+        cluster.handle(LEADER).write(command).await.expect("written");
     }
     settle().await;
 }
@@ -35,7 +36,7 @@ async fn group_with_offer() -> (Cluster, SnapshotOffer) {
     cluster.keep_snapshots();
     let leader = cluster.handle(LEADER);
     let add = MemberChange::AddLearner(Cluster::replica_on(LEARNER), LEARNER);
-    leader.change_membership(leader.membership(), vec![add]).await.unwrap();
+    leader.change_membership(leader.membership(), vec![add]).await.expect("added");
     settle().await;
     let offer = cluster.keep_snapshots().pop().expect("the learner needs a snapshot");
     (cluster, offer)
