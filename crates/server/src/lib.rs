@@ -10,6 +10,7 @@
 // The process and its machine.
 mod failure;
 mod system;
+mod runtime;
 mod cgroup;
 mod memory;
 mod logging;

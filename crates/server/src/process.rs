@@ -9,27 +9,17 @@ use tracing::{error, info};
 use crate::logging::{self, RecentLog};
 use crate::node::rebuild;
 use crate::options::{Options, Settings};
+use crate::runtime::run_until_exit;
 use crate::{Failure, Server};
 
 /// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. It was already logged
 /// unless it is [`Failure::Options`]. A node that must be rebuilt executes the program again, with the same arguments.
+/// The process must exit afterwards.
 pub fn main(options: &Options) -> Result<(), Failure> {
     let settings = options.resolve()?;
     let recent = Arc::new(RecentLog::default());
     logging::start(settings.log_format, &recent);
-    run_to_end(settings, recent).inspect_err(|failure| error!("{failure}"))
-}
-
-fn run_to_end(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_stack_size(base::limits::STACK_BYTES)
-        .build()
-        .map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?;
-    let ended = runtime.block_on(run(settings, recent));
-    // Tasks that are still blocked on the disk must not delay the end. All pending writes were completed before.
-    runtime.shutdown_background();
-    ended
+    run_until_exit(run(settings, recent)).inspect_err(|failure| error!("{failure}"))
 }
 
 async fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {

@@ -20,6 +20,7 @@ use crate::engines::write_port_file;
 use crate::facts::{ProcessFacts, process_status};
 use crate::files::FileLimits;
 use crate::logging::{self, RecentLog};
+use crate::runtime::run_until_exit;
 use crate::security_options::ClientTls;
 use crate::stopped::StoppedNode;
 use crate::{Failure, Options, OsEntropy, Settings, SystemClock, audit};
@@ -43,10 +44,7 @@ pub fn read_only_main(options: &Options) -> Result<(), Failure> {
 fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
     // Until the handlers are installed, a signal ends the process at once. Nothing has to be completed.
     let node = StoppedNode::open(&settings.data, Some(settings.cache_bytes))?;
-    let runtime = tokio::runtime::Runtime::new().map_err(cannot("start threads"))?;
-    let ended = runtime.block_on(serve(settings, node, recent));
-    runtime.shutdown_background();
-    ended
+    run_until_exit(serve(settings, node, recent))
 }
 
 async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) -> Result<(), Failure> {

@@ -1,0 +1,49 @@
+//! The runtime of a process that is a node.
+//!
+//! Invariant: it lasts as long as the process. Queries run on threads of their own and use its timers, which panic after a shutdown.
+
+use crate::Failure;
+
+/// Runs the node until it ends. The process must exit afterwards. It does not wait for tasks that are still running or blocked on the
+/// disk: whatever was acknowledged is durable.
+pub(crate) fn run_until_exit(node: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_stack_size(base::limits::STACK_BYTES)
+        .build()
+        .map_err(|error| Failure::Start(format!("cannot start threads: {error}")))?;
+    let ended = runtime.block_on(node);
+    std::mem::forget(runtime);
+    ended
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use replica::{Spawner, ThreadSpawner};
+    use tokio::runtime::Handle;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn a_query_that_outlives_its_node_can_use_timers() {
+        let (end, ended) = oneshot::channel();
+        let (tell, told) = mpsc::channel();
+        let mut spawner = None;
+        let outcome = run_until_exit(async {
+            let started = ThreadSpawner::new(Handle::current(), 1).expect("threads start");
+            spawner.insert(started).spawn_query(Box::pin(async move {
+                ended.await.expect("the test says when");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                tell.send(()).expect("the test waits");
+            }));
+            Ok(())
+        });
+        assert!(outcome.is_ok());
+        end.send(()).expect("the query waits");
+        told.recv().expect("the query has not panicked");
+    }
+}
