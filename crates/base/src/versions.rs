@@ -14,7 +14,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: PROMISED_TIMES };
+pub const SUPPORTED: Versions = Versions { min: 1, max: RANGE_DELETES };
 
 /// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
 pub const ACCESS_CONTROL: u32 = 2;
@@ -83,6 +83,9 @@ pub const LARGE_TRANSACTIONS: u32 = 9;
 
 /// From this version on, a node that opens a read time promises it, so a primary with a lease closes its shard alone.
 pub const PROMISED_TIMES: u32 = 10;
+
+/// From this version on, a Raft entry can delete a range of keys, and stores have data directory format 3.
+pub const RANGE_DELETES: u32 = 11;
 
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
