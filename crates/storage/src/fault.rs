@@ -23,6 +23,8 @@ pub enum FaultKind {
     Corruption,
     /// The data directory is in use by another process, or belongs to another node or version.
     Directory,
+    /// The disk has no room. Nothing is lost, and the call may be repeated.
+    Full,
 }
 
 impl Fault {
@@ -39,6 +41,11 @@ impl Fault {
     /// A fault of kind [`FaultKind::Directory`].
     pub fn directory(message: impl Into<String>) -> Fault {
         Fault { message: message.into(), kind: FaultKind::Directory }
+    }
+
+    /// A fault of kind [`FaultKind::Full`].
+    pub fn full(message: impl Into<String>) -> Fault {
+        Fault { message: message.into(), kind: FaultKind::Full }
     }
 
     /// Puts `context` and ": " before the message.

@@ -10,6 +10,7 @@
 
 // What the crates above use: faults, and the interfaces of the store and of the Raft log.
 pub mod fault;
+pub mod budget;
 mod progress;
 pub mod kv;
 mod cursor;
@@ -35,6 +36,7 @@ mod disk_store;
 // The store and the Raft log in memory, with injected faults.
 pub mod memory;
 
+pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity};
 pub use disk_store::{DiskStore, MigrationLimits};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Progress;
+use crate::{DiskBudget, Progress};
 
 /// Settings of the store on disk.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct StoreOptions {
     pub open_tables_max: usize,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
+    /// The disk space for flushes and compactions.
+    pub budget: DiskBudget,
 }
 
 impl Default for StoreOptions {
@@ -34,6 +36,7 @@ impl Default for StoreOptions {
             calm_after: Duration::from_secs(10),
             open_tables_max: 900,
             progress: Arc::default(),
+            budget: DiskBudget::default(),
         }
     }
 }
