@@ -87,6 +87,9 @@ pub const PROMISED_TIMES: u32 = 10;
 /// From this version on, a Raft entry can delete a range of keys, and stores have data directory format 3.
 pub const RANGE_DELETES: u32 = 11;
 
+/// From this version on, new text indexes have MongoDB's stop words.
+pub const MONGODB_STOP_WORDS: u32 = 11;
+
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nesting {
