@@ -3,6 +3,7 @@
 mod support;
 
 mod containers;
+mod corpus;
 mod json;
 mod layouts;
 mod types;

@@ -28,6 +28,7 @@
 // Messages and their encoding.
 mod codec;
 mod messages;
+pub mod fuzz;
 
 // What a node knows of the others, and whom it admits.
 mod clock;
