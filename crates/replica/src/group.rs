@@ -218,6 +218,17 @@ impl Group {
         self.leads() || !self.is_sole_voter() || log.persisted >= log.last_index()
     }
 
+    /// Keeps the next tick from counting towards the election timeout, and towards a leader's check of its quorum. Leases stay
+    /// safe, because a voter's promise only lasts longer.
+    pub(crate) fn postpone_election(&mut self) {
+        self.raw.raft.election_elapsed = self.raw.raft.election_elapsed.saturating_sub(1);
+    }
+
+    /// Whether this replica has begun a term, and waits for votes.
+    pub(crate) fn is_candidate(&self) -> bool {
+        self.raw.raft.state == StateRole::Candidate
+    }
+
     /// Advances the clock by one tick. Returns whether this replica leads and sends heartbeats now.
     pub(crate) fn tick(&mut self, entropy: &dyn Entropy) -> bool {
         self.silent_ticks = self.silent_ticks.saturating_sub(1);

@@ -3,6 +3,8 @@
 //! Owner loops call it, so it must not block. Messages may be lost, delayed, duplicated or reordered, but not changed.
 //! Snapshots are sent separately, because they are large: see [`crate::snapshot`].
 
+use std::time::Duration;
+
 use base::{NodeId, ShardId};
 use raft::eraftpb::{Message, MessageType};
 use tokio::time::Instant;
@@ -27,6 +29,11 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends a snapshot to a replica on node `to` in the background. Each replica is offered one snapshot at a time.
     /// Dropping the offer ends the attempt.
     fn send_snapshot(&self, to: NodeId, offer: SnapshotOffer);
+
+    /// The usual time for a message to a node and its response. Zero if it is unknown. Election timeouts grow with it.
+    fn round_trip(&self, _to: NodeId) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// The transport of a node without peers.

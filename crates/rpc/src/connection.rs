@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use tls::{Expected, Peer, starts_tls};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::codegen::{Service, http::Uri};
 use tonic::transport::server::Connected;
@@ -37,6 +38,9 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// The same for all streams of a connection.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 
+/// How long a connection with entries or snapshots may take to answer a keepalive, which waits behind them on a narrow link.
+pub(crate) const BULK_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Whom to connect to, and how.
 #[derive(Clone)]
 pub(crate) struct Destination {
@@ -50,11 +54,12 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Connects, and fails with the reason.
-    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, String> {
+    /// Connects, and fails with the reason. The handshakes of TCP and of TLS may each take `patience`.
+    pub(crate) async fn connect(&self, endpoint: &Endpoint, patience: Duration) -> Result<Channel, String> {
         let open = async |expected: Option<Expected>| {
             let (address, security) = (self.address.clone(), self.security.clone());
-            let opened = endpoint.connect_with_connector(Dialer { address, security, expected }).await;
+            let opened =
+                endpoint.connect_with_connector(Dialer { address, security, expected, patience }).await;
             opened.map_err(|error| innermost(&error))
         };
         match open(self.expected.clone()).await {
@@ -68,7 +73,7 @@ impl Destination {
 
 /// Opens a connection that ends if the other end is silent for too long. Fails with the reason.
 pub(crate) async fn connect(to: Destination, patience: Duration) -> Result<Channel, String> {
-    to.connect(&kept_alive(endpoint(&to.address, patience)?, patience)).await
+    to.connect(&kept_alive(endpoint(&to.address)?, patience), patience).await
 }
 
 /// Ends a connection after its other end has been silent for `patience` to one and a half times that.
@@ -76,11 +81,10 @@ pub(crate) fn kept_alive(endpoint: Endpoint, patience: Duration) -> Endpoint {
     endpoint.http2_keep_alive_interval(patience / 2).keep_alive_timeout(patience).keep_alive_while_idle(true)
 }
 
-pub(crate) fn endpoint(address: &str, patience: Duration) -> Result<Endpoint, String> {
+pub(crate) fn endpoint(address: &str) -> Result<Endpoint, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|error| format!("{address} is not an address: {error}"))?;
     Ok(endpoint
-        .connect_timeout(patience)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
@@ -104,6 +108,7 @@ pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
 
 /// Opens connections to one address.
 struct Dialer {
+    patience: Duration,
     address: String,
     security: Arc<Security>,
     expected: Option<Expected>,
@@ -121,15 +126,23 @@ impl Service<Uri> for Dialer {
     fn call(&mut self, _: Uri) -> Self::Future {
         let (address, security, expected) =
             (self.address.clone(), self.security.clone(), self.expected.clone());
+        let patience = self.patience;
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
+            let stream = timeout(patience, TcpStream::connect(address)).await??;
+            configure(&stream)?;
             Ok(TokioIo::new(match expected {
-                Some(expected) => security.tls().connect(stream, &expected).await?,
+                Some(expected) => timeout(patience, security.tls().connect(stream, &expected)).await??,
                 None => tls::Stream::Plain(stream),
             }))
         })
     }
+}
+
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    // Otherwise megabytes wait in the socket of a narrow link, and keepalives behind them. Some sandboxes lack the option.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 << 10);
+    stream.set_nodelay(true)
 }
 
 /// A connection that was accepted.
@@ -206,7 +219,7 @@ fn machine_of(address: IpAddr) -> IpAddr {
 
 impl PeerStream {
     async fn accept(stream: TcpStream, security: Arc<Security>) -> io::Result<PeerStream> {
-        stream.set_nodelay(true)?;
+        configure(&stream)?;
         let address = stream.peer_addr().ok().map(|address| address.ip());
         let handshake = async {
             if starts_tls(&stream).await? {
@@ -222,7 +235,7 @@ impl PeerStream {
                 false => Ok((tls::Stream::Plain(stream), Peer::default())),
             }
         };
-        let (stream, peer) = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await??;
+        let (stream, peer) = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
         let caller = Caller { address, is_plain: !stream.is_tls(), peer };
         Ok(PeerStream { stream, caller, security })
     }

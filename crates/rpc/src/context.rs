@@ -21,7 +21,7 @@ pub struct NetworkOptions {
     /// The interval between pings to a peer that sends nothing else.
     pub ping_every: Duration,
     /// How long a peer may be silent before its connection ends. A single connection may be silent for twice as long
-    /// while the peer is heard on others. This is also the timeout for connecting.
+    /// while the peer is heard on others. This is also the timeout for each step of connecting. The round trip is added.
     pub dead_after: Duration,
     /// The maximum rate at which snapshots are sent, for all of them together.
     pub snapshot_bytes_per_second: u64,

@@ -15,9 +15,9 @@
 //!    is closed and the requests in it fail at once. Their callers decide whether to retry.
 //! 3. The other node (`server`, `incoming`) passes Raft messages to its service in order, and runs each request in a
 //!    task of its own. Replies return on the same stream, as soon as they are ready.
-//! 4. Large frames must cause no election. So heartbeats and votes have a second lane and stream on the same
-//!    connection, and pings a third stream. A peer that is heard on any connection needs no pings. A peer that is
-//!    silent for too long is considered dead: its connection ends, and the link reconnects.
+//! 4. Large frames must cause no election. So heartbeats and votes have a second lane and stream on a second
+//!    connection, and pings a third stream there. A peer that is silent for too long is considered dead: both
+//!    connections end, and the link reconnects. Pings also measure the `round_trip`, with which timeouts grow.
 //!
 //! Connections have TLS with certificates on both sides (`security`, `connection`).
 //!
@@ -33,6 +33,7 @@ pub mod fuzz;
 // What a node knows of the others, and whom it admits.
 mod clock;
 mod presence;
+mod round_trip;
 mod fence;
 mod callers;
 mod security;

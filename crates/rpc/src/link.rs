@@ -23,19 +23,20 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 use tonic::{Status, Streaming};
 
 use crate::clock::hear;
-use crate::connection::{endpoint, kept_alive, reason_of};
+use crate::connection::{BULK_PATIENCE, endpoint, kept_alive, reason_of};
 use crate::context::{Context, NetworkOptions};
 use crate::grpc::PeerClient;
 use crate::lane::{CloseOnDrop, Lane};
 use crate::messages::frame::{Frame, Ping, Pong};
+use crate::round_trip::RoundTrip;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// Short, because a node that would create a cluster listens only briefly for members that call its address.
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// How long a request waits for a missing connection.
 const CONNECTED_WAIT: Duration = Duration::from_millis(500);
-/// Maximum time for which an abandoned connection stays open.
-const LINGER: Duration = Duration::from_secs(60);
+/// The longest time between two pings, so that the round trip is known under load too.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// The unit in which requests take up room, because a semaphore counts in 32 bits.
 pub(crate) const ROOM_UNIT_BYTES: usize = 1024;
 /// Maximum size of a request or reply, which shares its frame with others.
@@ -64,6 +65,7 @@ pub struct PeerHealth {
 pub(crate) struct Link {
     pub(crate) peer: NodeId,
     pub(crate) address: String,
+    pub(crate) round_trip: RoundTrip,
     context: Arc<Context>,
     state: watch::Sender<State>,
     /// Limits the unanswered requests, in units of [`ROOM_UNIT_BYTES`].
@@ -81,7 +83,7 @@ enum State {
     Up(Lanes),
 }
 
-/// The queues of one connection. Each has a stream of its own, and HTTP/2 interleaves the streams.
+/// The queues of a link. Each has a TCP connection of its own, and both end together.
 #[derive(Clone)]
 struct Lanes {
     /// Requests, entries and their acknowledgements. A frame may take longer than an election timeout.
@@ -158,6 +160,7 @@ impl Link {
             state: watch::Sender::new(State::Down("not connected yet".to_owned())),
             room: Semaphore::new(PEER_REQUEST_BYTES_MAX / ROOM_UNIT_BYTES),
             facts: Mutex::default(),
+            round_trip: RoundTrip::default(),
             dropped: AtomicU64::new(0),
             started: Instant::now(),
         });
@@ -290,7 +293,8 @@ impl Link {
 
     /// Connects, exchanges hellos, and checks the identity of the other node.
     async fn open(&self, lanes: Lanes) -> Result<Session, String> {
-        let patience = self.context.options.dead_after;
+        // For each round trip. One limit for all of them would be too short for a far node, or too long after a partition.
+        let patience = self.context.options.dead_after + self.round_trip.times(2);
         let security = &self.context.security;
         // Otherwise the connection may have no TLS.
         let is_authenticated = security.is_tls_only() && security.tls().has_certificate();
@@ -303,16 +307,17 @@ impl Link {
             }
             reason_of(status)
         };
-        let opened = async {
-            // Pings show whether the other node is alive. The keepalive is for an abandoned connection with bytes
-            // still to send, which would otherwise stay open for a quarter of an hour.
-            let endpoint = kept_alive(endpoint(&self.address, patience)?, LINGER / 2);
-            let destination = self.context.destination(self.peer, &self.address);
-            let mut client = PeerClient::new(destination.connect(&endpoint).await?);
-            let frames = |lane: &Arc<Lane>| {
-                let counting = security.clone();
-                lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame })
-            };
+        let late = |_| format!("it sent no hello within {} ms", patience.as_millis());
+        // Pings show whether the other node is alive. The keepalive is for a connection that breaks alone, or that was
+        // abandoned with bytes still to send.
+        let endpoint = kept_alive(endpoint(&self.address)?, patience.max(BULK_PATIENCE));
+        let destination = self.context.destination(self.peer, &self.address);
+        let frames = |lane: &Arc<Lane>| {
+            let counting = security.clone();
+            lane.clone().frames().map(move |frame| Frame { writes: counting.fence().writes(), ..frame })
+        };
+        let mut client = PeerClient::new(destination.connect(&endpoint, patience).await?);
+        let greeted = async {
             let mut answers = client.exchange(frames(&lanes.data)).await.map_err(refused)?;
             let first = answers.message().await.map_err(refused)?.ok_or("it sent no hello")?;
             let (node, boot) = self.context.identity.check(first.hello.clone()).map_err(reason_of)?;
@@ -323,18 +328,31 @@ impl Link {
                 security.fence().check(hello, is_authenticated).map_err(reason_of)?;
             }
             self.follow_clock(first.clock).await?;
-            let leadership = client.exchange(frames(&lanes.leadership)).await.map_err(refused)?;
-            let (pings, mut outgoing) = mpsc::channel(2);
-            let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
-            let hello = Some(self.context.hello(self.peer));
-            pings.try_send(Ping { hello, number: 0, writes: None }).map_err(|error| error.to_string())?;
-            let pongs = client.beat(outgoing).await.map_err(reason_of)?;
-            self.facts.lock().boot = Some(boot);
-            self.context.is_removed.store(false, Ordering::Relaxed);
-            Ok(Session { lanes, answers, leadership, pings, pongs })
+            Ok((answers, boot))
         };
-        let late = || format!("it sent no hello within {} ms", patience.as_millis());
-        timeout(patience, opened).await.unwrap_or_else(|_| Err(late()))
+        let (answers, boot) =
+            self.measured(timeout(patience, greeted).map(|done| done.map_err(late)?)).await?;
+
+        let channel = destination.connect(&endpoint, patience).await?;
+        let (pings, mut outgoing) = mpsc::channel(2);
+        let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));
+        let hello = Some(self.context.hello(self.peer));
+        pings.try_send(Ping { hello, number: 0, writes: None }).map_err(|error| error.to_string())?;
+        let (mut voting, mut pinging) = (PeerClient::new(channel.clone()), PeerClient::new(channel));
+        let streams =
+            futures::future::try_join(voting.exchange(frames(&lanes.leadership)), pinging.beat(outgoing));
+        let (leadership, pongs) = self
+            .measured(timeout(patience, streams).map(|done| done.map_err(late)?.map_err(refused)))
+            .await?;
+        self.facts.lock().boot = Some(boot);
+        self.context.is_removed.store(false, Ordering::Relaxed);
+        Ok(Session { lanes, answers, leadership, pings, pongs })
+    }
+
+    /// Takes a step of one round trip as a sample, if it succeeds.
+    async fn measured<T>(&self, step: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let began = Instant::now();
+        step.await.inspect(|_| self.round_trip.add(began.elapsed()))
     }
 
     /// Uses a connection until it ends. Returns the reason.
@@ -345,6 +363,8 @@ impl Link {
         let mut heard = Instant::now();
         self.facts.lock().heard = Some(heard);
         let mut ping = (0, heard);
+        // The ping that is being timed. Later ones may leave before its answer arrives.
+        let mut timed = None;
         let mut ticks = self.ping_times();
         loop {
             tokio::select! {
@@ -352,7 +372,7 @@ impl Link {
                 // paused.
                 biased;
                 pong = pongs.message() => match pong {
-                    Ok(Some(pong)) => self.hear(pong, ping),
+                    Ok(Some(pong)) => self.hear(pong, &mut timed),
                     Ok(None) => return "it ended the connection".to_owned(),
                     Err(status) => return status.message().to_owned(),
                 },
@@ -376,14 +396,16 @@ impl Link {
                         }
                     }
                     let silence = self.silence(now, heard);
-                    if silence.is_over(&self.context.options) {
+                    if silence.less(self.round_trip.get()).is_over(&self.context.options) {
                         return format!("nothing received for {} ms", silence.here.as_millis());
                     }
                     let writes = self.context.security.fence().writes();
                     let next = Ping { hello: None, number: ping.0 + 1, writes };
+                    let is_due = silence.asks(&self.context.options) || now >= ping.1 + MEASURE_EVERY;
                     // If earlier pings still wait to be sent, another one would be useless.
-                    if silence.asks(&self.context.options) && pings.try_send(next).is_ok() {
+                    if is_due && pings.try_send(next).is_ok() {
                         ping = (ping.0 + 1, Instant::now());
+                        timed.get_or_insert(ping);
                     }
                     continue;
                 }
@@ -419,13 +441,14 @@ impl Link {
         times
     }
 
-    fn hear(&self, pong: Pong, (number, sent): (u64, Instant)) {
+    fn hear(&self, pong: Pong, timed: &mut Option<(u64, Instant)>) {
         let mut facts = self.facts.lock();
         let boot = Some(pong.boot);
         if std::mem::replace(&mut facts.boot, boot) != boot {
             self.context.news.notify_one();
         }
-        if pong.number == number {
+        if let Some((_, sent)) = timed.take_if(|(number, _)| pong.number >= *number) {
+            self.round_trip.add(sent.elapsed());
             facts.round_trip = Some(sent.elapsed());
         }
     }
@@ -446,6 +469,14 @@ struct Silence {
 }
 
 impl Silence {
+    /// Without the time in which no answer could arrive.
+    fn less(&self, round_trip: Duration) -> Silence {
+        Silence {
+            here: self.here.saturating_sub(round_trip),
+            anywhere: self.anywhere.saturating_sub(round_trip),
+        }
+    }
+
     /// Whether to ping. A connection without traffic is tested from time to time, even if the peer is heard on
     /// others, because a single connection may break.
     fn asks(&self, options: &NetworkOptions) -> bool {

@@ -1,8 +1,8 @@
 //! The connections to all other nodes.
 //!
 //! `server` creates it. It is the transport of the replica host, and the router's way to its peers. Always holds:
-//! sending never blocks. A request ends at its timeout at the latest, and earlier if it is certain that no reply will
-//! come.
+//! sending never blocks. A request ends two round trips after its timeout at the latest, and earlier if it is certain
+//! that no reply will come.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ impl Network {
             let channel = connection::connect(context.destination(node, address), patience).await.ok()?;
             PeerClient::new(channel).beat(futures::stream::iter([ping])).await.err()
         };
-        let refusal = tokio::time::timeout(patience * 2, refusal).await.ok().flatten();
+        let refusal = tokio::time::timeout(patience * 4, refusal).await.ok().flatten();
         refusal
             .is_some_and(|status| matches!(base::cbor::decode(status.details()), Ok(Refusal::Recoveries(_))))
     }
@@ -176,6 +176,10 @@ impl Network {
 }
 
 impl Transport for Network {
+    fn round_trip(&self, to: NodeId) -> Duration {
+        self.inner.links.read().by_node.get(&to).map_or(Duration::ZERO, |link| link.round_trip.get())
+    }
+
     fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, urgency: Urgency) {
         if let Some(link) = self.inner.links.read().by_node.get(&to) {
             link.send(shard, messages, urgency);
@@ -214,10 +218,16 @@ impl Peers for Network {
             let Some(link) = self.link(to) else {
                 return Err(PeerFailure::Unreachable(format!("this node has no address for {to}")));
             };
+            // One round trip for the request, and one for the quorum that the other node may have to ask.
+            let timeout = timeout.saturating_add(link.round_trip.times(2));
             let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
             let answered = tokio::time::timeout(timeout, link.call(request)).await;
             answered.unwrap_or_else(|_| Err(PeerFailure::Unreachable(late())))
         })
+    }
+
+    fn longest_round_trip(&self) -> Duration {
+        self.inner.links.read().by_node.values().map(|link| link.round_trip.get()).max().unwrap_or_default()
     }
 
     fn outage(&self, node: NodeId) -> Option<Outage> {

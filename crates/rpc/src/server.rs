@@ -23,7 +23,7 @@ use tonic::{Status, Streaming};
 
 use self::dispatch::PeerServer;
 use crate::clock::hear;
-use crate::connection::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, accepted, innermost};
+use crate::connection::{BULK_PATIENCE, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, accepted, innermost};
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::link::ROOM_UNIT_BYTES;
 use crate::messages::frame::{Frame, Ping, Pong};
@@ -40,8 +40,7 @@ use crate::{introduction, snapshot};
 const HELLO_WAIT: Duration = Duration::from_secs(5);
 /// How long connections may take to end when the node stops.
 const STOP_WAIT: Duration = Duration::from_secs(2);
-/// The interval of keepalives, and how long the other end may take to answer them. A connection whose other end has
-/// disappeared is closed.
+/// The interval of keepalives. A connection whose other end has disappeared is closed.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent streams on one connection.
 const STREAMS_MAX: u32 = 64;
@@ -72,7 +71,7 @@ pub fn serve(
         };
         let serving = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
-            .http2_keepalive_timeout(Some(KEEPALIVE))
+            .http2_keepalive_timeout(Some(BULK_PATIENCE))
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(STREAMS_MAX)

@@ -29,8 +29,8 @@ use crate::service::Service;
 
 /// Number of chunks that are read from the store before they can be sent.
 const CHUNKS_AHEAD: usize = 2;
-/// How long the other node may take for one part.
-const PART_WAIT: Duration = Duration::from_secs(30);
+/// How long the other node may take for one part. The largest document takes over two minutes at 1 Mbit/s.
+const PART_WAIT: Duration = Duration::from_secs(180);
 /// How long the other node may take to install a complete snapshot.
 const INSTALL_WAIT: Duration = Duration::from_secs(120);
 
@@ -64,7 +64,9 @@ impl Sender {
 
     async fn attempt(&self, offer: &SnapshotOffer) -> Result<raft::eraftpb::Message, String> {
         let destination = self.context.destination(self.peer, &self.address);
-        let channel = connection::connect(destination, self.context.options.dead_after).await?;
+        let channel =
+            connection::connect(destination, self.context.options.dead_after.max(connection::BULK_PATIENCE))
+                .await?;
         let mut client = PeerClient::new(channel);
         let (parts, mut outgoing) = mpsc::channel(1);
         let outgoing = futures::stream::poll_fn(move |context| outgoing.poll_recv(context));

@@ -27,7 +27,7 @@ use crate::peers::addresses;
 use crate::warnings::Warnings;
 
 /// The timeout of each question to an address.
-pub(crate) const VISIT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const VISIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two rounds of visits.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// Addresses at which no missing member is expected are visited in one of this many rounds.

@@ -24,7 +24,8 @@ use crate::{Failure, founding};
 
 /// Timeout of one request to another node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// A greeting takes three round trips.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Number of attempts between two log messages.

@@ -62,7 +62,12 @@ impl<M: StateMachine> Owner<M> {
     /// Campaigns at once if this replica is a voter and nobody leads.
     pub(super) fn campaign(&mut self) -> storage::Result<()> {
         let has_leader = self.group.leads() || self.group.other_leader().is_some();
-        if has_leader || !self.memberships.current().voters.contains(&self.shared.name.replica) {
+        // A new campaign would discard the votes that are on their way.
+        let awaits_votes = self.group.is_candidate() && !self.ticks.round_trip.is_zero();
+        if has_leader
+            || awaits_votes
+            || !self.memberships.current().voters.contains(&self.shared.name.replica)
+        {
             return Ok(());
         }
         self.group.campaign(self.context.options.entropy.as_ref())

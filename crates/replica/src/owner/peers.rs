@@ -189,6 +189,7 @@ impl<M: StateMachine> Owner<M> {
     }
 
     fn was_heard_within(&self, replica: ReplicaId, ticks_max: u64) -> bool {
+        let ticks_max = ticks_max * self.ticks.timeout_factor();
         self.peers.last_heard.get(&replica).is_some_and(|heard| self.ticks.now() - heard <= ticks_max)
     }
 }

@@ -21,6 +21,11 @@ const STEP_MS: u64 = 10;
 const DEPARTURE_MS: u64 = 10;
 /// How many ticks a replica that stops waits for another one to take over, and for its last proposals to be committed.
 const STOPPING_TICKS_MAX: u64 = 20;
+/// Each time that this fits into the group's round trip, its timeouts grow by their usual length. So the shortest election timeout
+/// is always above three round trips.
+const ROUND_TRIP_STEP_MS: u64 = 125;
+/// Ticks between two looks at the round trip.
+const ROUND_TRIP_TICKS: u64 = 8;
 
 /// The ticks of an owner loop.
 #[derive(Default)]
@@ -31,6 +36,8 @@ pub(super) struct TickCounts {
     skips_next: bool,
     /// Ticks since the replica was asked to stop.
     stopping: u64,
+    /// The longest round trip to another voter.
+    pub(super) round_trip: Duration,
 }
 
 impl TickCounts {
@@ -39,7 +46,12 @@ impl TickCounts {
     }
 
     pub(super) fn has_waited_to_stop(&self) -> bool {
-        self.stopping >= STOPPING_TICKS_MAX
+        self.stopping >= STOPPING_TICKS_MAX * self.timeout_factor()
+    }
+
+    /// How many times longer the group's timeouts are than among near nodes.
+    pub(super) fn timeout_factor(&self) -> u64 {
+        1 + self.round_trip.as_millis() as u64 / ROUND_TRIP_STEP_MS
     }
 }
 
@@ -50,6 +62,14 @@ impl<M: StateMachine> Owner<M> {
             return;
         }
         self.count_idle_tick();
+        if self.ticks.now.is_multiple_of(ROUND_TRIP_TICKS) {
+            let (members, transport) = (self.memberships.current(), &self.context.options.transport);
+            let nodes = members.voters.iter().filter_map(|voter| members.nodes.get(voter));
+            self.ticks.round_trip = nodes.map(|node| transport.round_trip(*node)).max().unwrap_or_default();
+        }
+        if !self.ticks.now.is_multiple_of(self.ticks.timeout_factor()) {
+            self.group.postpone_election();
+        }
         let sends_heartbeats = self.group.tick(self.context.options.entropy.as_ref());
         // The heartbeats of all groups leave in the same ticks of the node, so that they share frames.
         self.ticks.skips_next = sends_heartbeats && !number.is_multiple_of(HEARTBEAT_TICKS);

@@ -2,6 +2,7 @@
 //! them.
 
 mod crash;
+mod distance;
 mod group;
 mod load;
 mod peers;

@@ -19,6 +19,8 @@ use crate::{OperationContext, ShardHandle};
 
 /// How long the router has time to complete a transaction itself.
 pub(super) const UNSETTLED_MAX: Duration = Duration::from_secs(1);
+/// The round trips that it gets besides: to the other shards, to their replicas, for unique keys, and to the anchor.
+const COMMIT_ROUND_TRIPS: u32 = 6;
 
 /// How long this node waits for a shard before it removes a replica. Then it tries again a little later.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -35,7 +37,8 @@ impl Controller {
         let (controller, replica) = (self.shared(), replica.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
             if !age.is_zero() {
-                tokio::time::sleep(age).await;
+                tokio::time::sleep(age + controller.cluster.peers.longest_round_trip() * COMMIT_ROUND_TRIPS)
+                    .await;
             }
             let is_young =
                 |open: &Prepared| controller.cluster.clock.now().millis() - open.time.millis() < 1_000;

@@ -114,7 +114,10 @@ impl ReadTimes {
             let nodes: Vec<NodeId> =
                 catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
             let has_others = nodes.iter().any(|node| *node != self.cluster.node);
-            let time = self.cluster.clock.ahead_by(if has_others { lead_ms } else { 0 });
+            // The time must still be ahead when it reaches a far node. The first lead covers near ones.
+            let way_ms =
+                (self.cluster.peers.longest_round_trip().as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
+            let time = self.cluster.clock.ahead_by(if has_others { lead_ms + way_ms } else { 0 });
             let opened = self.open_time(time, &nodes).await;
             if proposal == 0 {
                 self.first_lead.note(opened.is_some());

@@ -432,6 +432,11 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<PeerReply, PeerFailure>>;
 
+    /// The usual round trip to the farthest node. [`Peers::call`] allows for distance itself.
+    fn longest_round_trip(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// The outage of the connection to a node, if it is known to be down.
     fn outage(&self, _node: NodeId) -> Option<Outage> {
         None

@@ -42,7 +42,8 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(3600);
 /// How long a node asks to be replaced before it stops. Other nodes may be starting, or electing primaries.
 const PATIENCE: Duration = Duration::from_secs(15);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// A greeting takes three round trips.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The interval in which a recovered cluster calls the nodes that it has given up.
 const DISMISSAL_INTERVAL: Duration = Duration::from_secs(5);

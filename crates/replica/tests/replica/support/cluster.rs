@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
 /// The network between the nodes.
 #[derive(Default)]
 struct Network {
+    /// What the nodes have measured. Messages take half of it, besides the usual latency.
+    round_trip: Mutex<Duration>,
     hosts: Mutex<BTreeMap<NodeId, HostOf<KvMachine, KvMachine>>>,
     /// Directed links that lose all messages.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
@@ -106,6 +108,11 @@ impl Cluster {
         self.network.cut.lock().insert((from, to));
     }
 
+    /// Moves the nodes apart.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        *self.network.round_trip.lock() = round_trip;
+    }
+
     /// From now on, all messages arrive again.
     pub(crate) fn heal(&self) {
         self.network.cut.lock().clear();
@@ -136,11 +143,16 @@ impl Network {
 }
 
 impl Transport for Link {
+    fn round_trip(&self, _: NodeId) -> Duration {
+        self.network.upgrade().map(|network| *network.round_trip.lock()).unwrap_or_default()
+    }
+
     fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, _urgency: Urgency) {
         let (from, network) = (self.from, self.network.clone());
         let clock = network.upgrade().map(|network| network.clock_of(from)).unwrap_or_default();
+        let delay = LATENCY + self.round_trip(to) / 2;
         tokio::spawn(async move {
-            tokio::time::sleep(LATENCY).await;
+            tokio::time::sleep(delay).await;
             let host = network.upgrade().and_then(|network| network.reach(from, to));
             let Some(host) = host else { return };
             host.clock().hear(clock).await.expect("the clocks differ little");
