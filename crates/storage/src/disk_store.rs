@@ -68,7 +68,7 @@ impl DiskStore {
     }
 
     fn open_engine(&self) -> Result<()> {
-        crate::files::create_folder(&self.folder)?;
+        self.options.file_system.ensure_folder(&self.folder)?;
         if fjall_store::exists(&self.folder) && !self.folder.join(MIGRATED_FILE).exists() {
             let Some(keyspaces) = fjall_store::read_crowded(&self.folder, &self.options)? else {
                 let store = FjallStore::open(&self.folder, self.options.clone().into())?;

@@ -29,8 +29,10 @@ use raft::eraftpb::{Entry, EntryType};
 use raft_engine::env::{DefaultFileSystem, FileSystem};
 use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
+use self::format::LogFolder;
 use self::record::{RecordedFiles, Recorder};
 use self::upkeep::{LogFiles, RecordThread};
+use crate::file_system::OsFileSystem;
 use crate::log::{LogExtent, check_entries, check_range};
 use crate::{Fault, LogBatch, LogEntry, Progress, RaftLog, ReplicaLogState, ReplicaWrites, Result, codec};
 
@@ -56,13 +58,20 @@ pub struct LogOptions {
     pub purge_threshold_bytes: u64,
     /// Size of one file.
     pub file_bytes: u64,
+    /// Where the files are checked and recorded. `raft-engine` reaches them through an interface of its own.
+    pub file_system: Arc<dyn crate::file_system::FileSystem>,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
 }
 
 impl Default for LogOptions {
     fn default() -> LogOptions {
-        LogOptions { purge_threshold_bytes: 256 << 20, file_bytes: 32 << 20, progress: Arc::default() }
+        LogOptions {
+            purge_threshold_bytes: 256 << 20,
+            file_bytes: 32 << 20,
+            file_system: Arc::new(OsFileSystem),
+            progress: Arc::default(),
+        }
     }
 }
 
@@ -121,12 +130,13 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             ..raft_engine::Config::default()
         };
         let open = || {
-            let recorder = Arc::new(Recorder::open(path)?);
-            let ends = check::prepare(path, recorder.get().as_ref(), &options.progress)?;
+            let folder = LogFolder { system: options.file_system.clone(), path: path.to_owned() };
+            let recorder = Arc::new(Recorder::open(&folder)?);
+            let ends = check::prepare(&folder, recorder.get().as_ref(), &options.progress)?;
             options.progress.begin("reading the Raft log", 1);
             let files = Arc::new(RecordedFiles { inner: file_system, recorder: recorder.clone() });
             let engine = caught("opening", || raft_engine::Engine::open_with_file_system(config, files))?;
-            let files = Arc::new(LogFiles::new(engine, path.to_owned(), recorder, ends));
+            let files = Arc::new(LogFiles::new(engine, folder, recorder, ends));
             Ok((RecordThread::start(files.clone())?, files))
         };
         let (_recording, files) = open().map_err(|fault: Fault| fault.context(context()))?;

@@ -19,6 +19,7 @@ pub mod log;
 
 // Files, their encoding, and the data directory.
 mod codec;
+pub mod file_system;
 mod files;
 pub mod directory;
 pub mod temporary;

@@ -50,7 +50,7 @@ use self::keyspace::Keyspace;
 use self::manifest::{KeyspaceRecord, Manifest};
 use self::table::{Run, Table, TableFacts};
 use self::view::LsmView;
-use crate::files::{create_folder, io, list_folder};
+use crate::files::io;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
     CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
@@ -95,17 +95,18 @@ struct Shared {
 impl LsmStore {
     /// Opens the store in `folder`, or creates it.
     pub(crate) fn open(folder: &Path, options: StoreOptions) -> Result<LsmStore> {
-        create_folder(folder)?;
-        let (manifest, records) = Manifest::open(folder)?;
+        let system = &options.file_system;
+        system.ensure_folder(folder)?;
+        let (manifest, records) = Manifest::open(folder, &options)?;
         let mut present = BTreeMap::new();
-        for path in list_folder(folder)? {
+        for path in system.list_folder(folder)? {
             if let Some(number) = FileNumber::of(&path) {
-                present.insert(number, (io("reading", &path, path.metadata())?.len(), path));
+                present.insert(number, (io("reading", &path, system.file_bytes(&path))?, path));
             }
         }
         let named = records.values().flat_map(|record| record.runs.iter().flatten()).map(|table| table.file);
         let next = FileNumber(named.chain(present.keys().copied()).max().map_or(1, |last| last.0 + 1));
-        let files = Files::new(folder, options.cache_bytes, options.open_tables_max, next);
+        let files = Files::new(folder, &options, next);
         let mut used = BTreeMap::new();
         let mut file_of = |number| {
             let bytes = present.get(&number).map_or(0, |(bytes, _)| *bytes);

@@ -6,13 +6,17 @@
 //! function of the caller decides how many of the others survive, and the last one may be torn. On demand, fsyncs and
 //! writes fail, bits flip and the disk fills up.
 //!
+//! [`MemoryFileSystem`] is one level lower: the engines for real disks run on it.
+//!
 //! Invariant: nothing here reads a clock, draws a random number or starts a thread, and equal calls give equal results.
 
 mod disk;
+mod file_system;
 mod raft_log;
 mod store;
 
 pub use disk::{DiskPart, MemoryDisk};
+pub use file_system::{Accident, MemoryFileSystem, SyncSite};
 pub use raft_log::{MemoryLogWriter, MemoryRaftLog};
 pub use store::MemoryStore;
 

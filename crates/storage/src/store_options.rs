@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::file_system::{FileSystem, OsFileSystem};
 use crate::{DiskBudget, Progress};
 
 /// Settings of the store on disk.
@@ -20,6 +21,8 @@ pub struct StoreOptions {
     pub calm_after: Duration,
     /// Number of files of tables that stay open.
     pub open_tables_max: usize,
+    /// Where its files are. A store of format 1 is always on that of the operating system.
+    pub file_system: Arc<dyn FileSystem>,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
     /// The disk space for flushes and compactions.
@@ -35,6 +38,7 @@ impl Default for StoreOptions {
             table_bytes: 32 << 20,
             calm_after: Duration::from_secs(10),
             open_tables_max: 900,
+            file_system: Arc::new(OsFileSystem),
             progress: Arc::default(),
             budget: DiskBudget::default(),
         }

@@ -7,15 +7,13 @@
 //! follows it: each appended batch is synced before the next one is written. Invariant: nothing is changed unless all
 //! files have passed, and a torn end is copied to a file of its own before it is cut off.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use raft_engine::internals::LogQueue;
 
-use super::format::{self, FILE_HEADER_BYTES, LogFile, Point, QUEUES};
+use super::format::{self, FILE_HEADER_BYTES, LogFile, LogFolder, Point, QUEUES, missing};
 use super::record::{Record, Span};
-use crate::files::{PRIVATE_FILE, io, list_folder, remove_if_present, replace_file};
+use crate::files::{PRIVATE_FILE, io, synced};
 use crate::{Fault, Progress, Result};
 
 /// The name of files with torn ends, before their number.
@@ -32,8 +30,12 @@ struct Newest {
 }
 
 /// Fails if the log is damaged, and otherwise cuts off torn ends. Returns the end of each queue.
-pub(super) fn prepare(folder: &Path, record: Option<&Record>, progress: &Progress) -> Result<[Point; 2]> {
-    let paths = list_folder(folder)?;
+pub(super) fn prepare(
+    folder: &LogFolder,
+    record: Option<&Record>,
+    progress: &Progress,
+) -> Result<[Point; 2]> {
+    let paths = folder.system.list_folder(&folder.path)?;
     let numbers = QUEUES
         .map(|queue| paths.iter().filter_map(|path| format::number_of(path, queue)).collect::<Vec<_>>());
     progress.begin("checking the files of the Raft log", numbers.iter().map(Vec::len).sum());
@@ -73,12 +75,8 @@ pub(super) fn check_file(
     Ok((reached < end).then_some(reached))
 }
 
-pub(super) fn missing(path: &Path) -> Fault {
-    Fault::corruption(format!("{} is missing", path.display()))
-}
-
 fn check_queue(
-    folder: &Path,
+    folder: &LogFolder,
     queue: LogQueue,
     numbers: &[u64],
     span: Option<&Span>,
@@ -130,7 +128,7 @@ fn damage(file: &LogFile, offset: u64, why: &str) -> Fault {
 }
 
 /// Ends a file after its last intact batch, and syncs it: a killed process may not have done that.
-fn cut_off(folder: &Path, Newest { file, end, torn }: Newest) -> Result<Point> {
+fn cut_off(folder: &LogFolder, Newest { file, end, torn }: Newest) -> Result<Point> {
     let path = &file.path;
     if !torn.is_empty() {
         let kept = keep_torn(folder, &torn)?;
@@ -139,27 +137,28 @@ fn cut_off(folder: &Path, Newest { file, end, torn }: Newest) -> Result<Point> {
             "the Raft log has unreadable bytes after its last durable point, from a torn write or a recycled file; they are set aside"
         );
     }
-    let writable = io("opening", path, File::options().write(true).open(path))?;
-    io("truncating", path, writable.set_len(end.offset))?;
+    let writable = io("opening", path, folder.system.open_writable(path))?;
+    io("truncating", path, writable.resize(end.offset))?;
     if !file.has_header() {
-        io("writing", path, writable.write_all_at(&format::file_header(2), 0))?;
+        io("writing", path, writable.write_at(&format::file_header(2), 0))?;
     }
-    io("fsync of", path, writable.sync_all())?;
+    synced(path, writable.sync())?;
     Ok(Point { offset: end.offset.max(FILE_HEADER_BYTES), ..end })
 }
 
-fn keep_torn(folder: &Path, bytes: &[u8]) -> Result<PathBuf> {
+fn keep_torn(folder: &LogFolder, bytes: &[u8]) -> Result<PathBuf> {
     let number_of =
         |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix(TORN_PREFIX)?.parse::<u64>().ok();
-    let path_of = |number: u64| folder.join(format!("{TORN_PREFIX}{number}"));
-    let mut numbers: Vec<u64> = list_folder(folder)?.iter().filter_map(number_of).collect();
+    let path_of = |number: u64| folder.path.join(format!("{TORN_PREFIX}{number}"));
+    let mut numbers: Vec<u64> =
+        folder.system.list_folder(&folder.path)?.iter().filter_map(number_of).collect();
     numbers.sort_unstable();
     let path = path_of(numbers.last().map_or(1, |last| last.saturating_add(1)));
-    replace_file(&path, bytes, PRIVATE_FILE)?;
+    folder.system.replace_file(&path, bytes, PRIVATE_FILE)?;
     numbers
         .iter()
         .rev()
         .skip(TORN_FILES_MAX - 1)
-        .try_for_each(|&number| remove_if_present(&path_of(number)))?;
+        .try_for_each(|&number| folder.system.remove_if_present(&path_of(number)))?;
     Ok(path)
 }

@@ -6,19 +6,20 @@
 //! and a footer. Block and footer end with their CRC-32. From version 2 on, that of the footer is xored with the number of
 //! the file, because a recycled file still has its old contents after the last batch.
 
-use std::fs::File;
-use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use raft_engine::internals::LogQueue;
 
-use crate::Result;
-use crate::files::io;
+use crate::file_system::{FileSystem, OpenFile};
+use crate::files::{if_present, io};
+use crate::{Fault, Result};
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 pub(super) const FILE_HEADER_BYTES: u64 = MAGIC.len() as u64 + 16;
 const BATCH_HEADER_BYTES: usize = 16;
-const BUFFER_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: u64 = 256 << 10;
 
 pub(super) const QUEUES: [LogQueue; 2] = [LogQueue::Append, LogQueue::Rewrite];
 
@@ -29,18 +30,25 @@ pub(super) struct Point {
     pub(super) offset: u64,
 }
 
+/// Where the files of a Raft log are.
+#[derive(Clone)]
+pub(super) struct LogFolder {
+    pub(super) system: Arc<dyn FileSystem>,
+    pub(super) path: PathBuf,
+}
+
 /// One file, open for reading.
 pub(super) struct LogFile {
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
     number: u64,
-    reader: BufReader<File>,
+    file: Box<dyn OpenFile>,
     /// What the checksums of footers are xored with. `None` if the file's header is damaged.
     signature: Option<u32>,
 }
 
-pub(super) fn path_of(folder: &Path, queue: LogQueue, number: u64) -> PathBuf {
-    folder.join(format!("{number:016}.{}", extension(queue)))
+pub(super) fn path_of(folder: &LogFolder, queue: LogQueue, number: u64) -> PathBuf {
+    folder.path.join(format!("{number:016}.{}", extension(queue)))
 }
 
 /// The number of the file at this path, if it belongs to the queue.
@@ -56,18 +64,22 @@ fn extension(queue: LogQueue) -> &'static str {
     }
 }
 
+pub(super) fn missing(path: &Path) -> Fault {
+    Fault::corruption(format!("{} is missing", path.display()))
+}
+
 /// The header of a file of this version.
 pub(super) fn file_header(version: u64) -> Vec<u8> {
     [MAGIC, &version.to_be_bytes(), &[0; 8]].concat()
 }
 
 impl LogFile {
-    pub(super) fn open(folder: &Path, queue: LogQueue, number: u64) -> Result<LogFile> {
+    pub(super) fn open(folder: &LogFolder, queue: LogQueue, number: u64) -> Result<LogFile> {
         let path = path_of(folder, queue, number);
-        let file = io("opening", &path, File::open(&path))?;
-        let bytes = io("reading", &path, file.metadata())?.len();
-        let reader = BufReader::with_capacity(BUFFER_BYTES, file);
-        let mut file = LogFile { path, bytes, number, reader, signature: None };
+        let file =
+            io("opening", &path, if_present(folder.system.open(&path)))?.ok_or_else(|| missing(&path))?;
+        let bytes = io("reading", &path, file.bytes())?;
+        let mut file = LogFile { path, bytes, number, file, signature: None };
         let header = file.read(0, FILE_HEADER_BYTES)?;
         // The engine writes version 1 after it has found a torn header.
         let versions = [(1, 0), (2, number as u32)];
@@ -83,26 +95,28 @@ impl LogFile {
     /// The bytes from `start` to `end`, as far as the file has them.
     pub(super) fn read(&mut self, start: u64, end: u64) -> Result<Vec<u8>> {
         let mut bytes = vec![0; end.min(self.bytes).saturating_sub(start) as usize];
-        io("reading", &self.path, self.reader.seek(SeekFrom::Start(start)))?;
-        io("reading", &self.path, self.reader.read_exact(&mut bytes))?;
+        io("reading", &self.path, self.file.read_at(&mut bytes, start))?;
         Ok(bytes)
     }
 
     /// The end of the intact batches that begin at `start`. It reads no batch that begins at `limit` or later.
     pub(super) fn intact_end(&mut self, start: u64, limit: u64) -> Result<u64> {
         let Some(signature) = self.signature else { return Ok(0) };
-        let (mut end, mut batch) = (start.max(FILE_HEADER_BYTES), Vec::new());
-        io("reading", &self.path, self.reader.seek(SeekFrom::Start(end)))?;
+        let (mut end, mut ahead) = (start.max(FILE_HEADER_BYTES), Bytes::new());
         while end < limit && end + BATCH_HEADER_BYTES as u64 <= self.bytes {
-            batch.resize(BATCH_HEADER_BYTES, 0);
-            io("reading", &self.path, self.reader.read_exact(&mut batch))?;
-            let Some((_, length)) = layout(&batch).filter(|(_, length)| end + *length as u64 <= self.bytes)
+            // Beyond the limit, the engine may truncate the file at any moment.
+            let until = |bytes: usize| (end + BUFFER_BYTES).min(limit).max(end + bytes as u64);
+            if ahead.len() < BATCH_HEADER_BYTES {
+                ahead = self.read(end, until(BATCH_HEADER_BYTES))?.into();
+            }
+            let Some((_, length)) = layout(&ahead).filter(|(_, length)| end + *length as u64 <= self.bytes)
             else {
                 break;
             };
-            batch.resize(length, 0);
-            io("reading", &self.path, self.reader.read_exact(&mut batch[BATCH_HEADER_BYTES..]))?;
-            if !is_batch(&batch, signature) {
+            if ahead.len() < length {
+                ahead = self.read(end, until(length))?.into();
+            }
+            if !is_batch(&ahead.split_to(length), signature) {
                 break;
             }
             end += length as u64;

@@ -6,18 +6,16 @@
 //! removes or recycles it.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BufMut;
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Permission};
 
-use super::format::{self, Point, QUEUES};
+use super::format::{self, LogFolder, Point, QUEUES};
 use crate::codec::{self, Reader};
-use crate::files::{PRIVATE_FILE, io, read_if_present, replace_file};
+use crate::files::{PRIVATE_FILE, if_present, io, synced};
 use crate::{Fault, FaultKind, Result};
 
 const COPIES: [&str; 2] = ["durable.1", "durable.2"];
@@ -39,7 +37,7 @@ pub(super) struct Span {
 
 /// Writes the record.
 pub(super) struct Recorder {
-    folder: PathBuf,
+    folder: LogFolder,
     /// What the files have. `None` while the log has no record: an earlier program, which would not update it, may open the log.
     written: Mutex<Option<Record>>,
 }
@@ -68,8 +66,8 @@ impl Span {
 
 impl Recorder {
     /// Reads the record. Fails if it exists and no copy is intact.
-    pub(super) fn open(folder: &Path) -> Result<Recorder> {
-        let recorder = Recorder { folder: folder.to_owned(), written: Mutex::new(None) };
+    pub(super) fn open(folder: &LogFolder) -> Result<Recorder> {
+        let recorder = Recorder { folder: folder.clone(), written: Mutex::new(None) };
         let copies = recorder.read_copies()?;
         let intact = copies.iter().flatten().find(|copy| copy.is_ok());
         *recorder.written.lock() = intact.or(copies.iter().flatten().next()).cloned().transpose()?;
@@ -89,7 +87,8 @@ impl Recorder {
             span.begin_at(first);
             for number in span.first.max(span.durable.file)..durable.file {
                 let path = format::path_of(&self.folder, queue, number);
-                let length = path.metadata().map_err(|_| super::check::missing(&path))?.len();
+                let length = io("reading", &path, if_present(self.folder.system.file_bytes(&path)))?;
+                let length = length.ok_or_else(|| format::missing(&path))?;
                 span.finished.insert(number, length);
             }
             span.durable = span.durable.max(durable);
@@ -103,7 +102,11 @@ impl Recorder {
         let Some(record) = written.as_ref() else { return Ok(()) };
         for (name, copy) in COPIES.into_iter().zip(self.read_copies()?) {
             if copy.is_none_or(|copy| copy.as_ref() != Ok(record)) {
-                replace_file(&self.folder.join(name), &encode(record), PRIVATE_FILE)?;
+                self.folder.system.replace_file(
+                    &self.folder.path.join(name),
+                    &encode(record),
+                    PRIVATE_FILE,
+                )?;
             }
         }
         Ok(())
@@ -124,16 +127,14 @@ impl Recorder {
             return Ok(());
         }
         let contents = encode(&record);
-        for path in COPIES.map(|name| self.folder.join(name)) {
-            if written.is_none() {
-                replace_file(&path, &contents, PRIVATE_FILE)?;
+        for path in COPIES.map(|name| self.folder.path.join(name)) {
+            let file = io("opening", &path, if_present(self.folder.system.open_writable(&path)))?;
+            let Some(file) = file.filter(|_| written.is_some()) else {
+                self.folder.system.replace_file(&path, &contents, PRIVATE_FILE)?;
                 continue;
-            }
-            let file =
-                File::options().write(true).create(true).truncate(false).mode(PRIVATE_FILE).open(&path);
-            let file = io("opening", &path, file)?;
-            io("writing", &path, file.write_all_at(&contents, 0))?;
-            io("fsync of", &path, file.sync_data())?;
+            };
+            io("writing", &path, file.write_at(&contents, 0))?;
+            synced(&path, file.sync())?;
         }
         *written = Some(record);
         Ok(())
@@ -142,8 +143,8 @@ impl Recorder {
     /// Each copy or its damage; `None` for a missing one.
     fn read_copies(&self) -> Result<Vec<Option<Result<Record>>>> {
         let read = |name: &&str| {
-            let path = self.folder.join(name);
-            match read_if_present(&path)?.map(|contents| decode(contents, &path)) {
+            let path = self.folder.path.join(name);
+            match self.folder.system.read_if_present(&path)?.map(|contents| decode(contents, &path)) {
                 Some(Err(fault)) if fault.kind != FaultKind::Corruption => Err::<_, Fault>(fault),
                 copy => Ok(copy),
             }

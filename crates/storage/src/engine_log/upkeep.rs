@@ -2,7 +2,6 @@
 //!
 //! Invariant: only one of the three happens at a time. So the rewrite queue is synced whenever it is recorded or read.
 
-use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
@@ -12,7 +11,7 @@ use parking_lot::Mutex;
 use raft_engine::env::FileSystem;
 use raft_engine::internals::LogQueue;
 
-use super::format::{self, FILE_HEADER_BYTES, LogFile, Point, QUEUES};
+use super::format::{FILE_HEADER_BYTES, LogFile, LogFolder, Point, QUEUES};
 use super::record::{RecordedFiles, Recorder};
 use super::{caught, check};
 use crate::{Fault, Result};
@@ -23,7 +22,7 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// The engine with what is known about its files.
 pub(super) struct LogFiles<F: FileSystem> {
     pub(super) engine: raft_engine::Engine<RecordedFiles<F>>,
-    folder: PathBuf,
+    folder: LogFolder,
     recorder: Arc<Recorder>,
     /// The end of the synced batches of the append queue.
     appended: Mutex<Point>,
@@ -48,7 +47,7 @@ pub(super) struct RecordThread {
 impl<F: FileSystem + 'static> LogFiles<F> {
     pub(super) fn new(
         engine: raft_engine::Engine<RecordedFiles<F>>,
-        folder: PathBuf,
+        folder: LogFolder,
         recorder: Arc<Recorder>,
         [appended, rewritten]: [Point; 2],
     ) -> LogFiles<F> {
@@ -73,7 +72,7 @@ impl<F: FileSystem + 'static> LogFiles<F> {
             self.poison_on_fault(caught("removing old files of", || self.engine.purge_expired_files()))?;
         let number = self.engine.file_span(LogQueue::Rewrite).1;
         let start = if upkeep.rewritten.file == number { upkeep.rewritten.offset } else { 0 };
-        let offset = self.open(LogQueue::Rewrite, number)?.intact_end(start, u64::MAX)?;
+        let offset = LogFile::open(&self.folder, LogQueue::Rewrite, number)?.intact_end(start, u64::MAX)?;
         upkeep.rewritten = upkeep.rewritten.max(Point { file: number, offset });
         Ok(behind)
     }
@@ -107,7 +106,7 @@ impl<F: FileSystem + 'static> LogFiles<F> {
                 upkeep.verified = (position + 1, Point::default());
                 continue;
             }
-            let mut file = self.open(queue, number)?;
+            let mut file = LogFile::open(&self.folder, queue, number)?;
             let known = recorded.as_ref().map_or(0, |record| record.queues[position].synced_bytes(number));
             let length = if number == end.file { end.offset } else { file.bytes.max(known) };
             if let Some(offset) = check::check_file(&mut file, offset, Some(length), bytes_left)? {
@@ -134,11 +133,6 @@ impl<F: FileSystem + 'static> LogFiles<F> {
         let queue = QUEUES[position];
         let end = if queue == LogQueue::Append { *self.appended.lock() } else { upkeep.rewritten };
         (self.engine.file_span(queue).0, end)
-    }
-
-    fn open(&self, queue: LogQueue, number: u64) -> Result<LogFile> {
-        let path = format::path_of(&self.folder, queue, number);
-        if path.exists() { LogFile::open(&self.folder, queue, number) } else { Err(check::missing(&path)) }
     }
 }
 

@@ -3,9 +3,7 @@
 //! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
 //! only after the manifest has durably stopped naming it, and when no view reads it any more.
 
-use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +13,8 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use super::block::{self, Place};
-use crate::{Fault, Result};
+use crate::file_system::{FileSystem, OpenFile};
+use crate::{Fault, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// Memory of a cached block besides its bytes.
@@ -37,10 +36,11 @@ pub(super) struct Extent {
 
 /// What all files of a store share.
 pub(super) struct Files {
+    pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
     next_number: AtomicU64,
     blocks: Cache<Place, Bytes, BlockWeight>,
-    descriptors: Cache<FileNumber, Arc<File>>,
+    descriptors: Cache<FileNumber, Arc<dyn OpenFile>>,
 }
 
 /// One file of tables.
@@ -73,7 +73,8 @@ impl FileNumber {
 }
 
 impl Files {
-    pub(super) fn new(folder: &Path, cache_bytes: u64, open_max: usize, next: FileNumber) -> Arc<Files> {
+    pub(super) fn new(folder: &Path, store: &StoreOptions, next: FileNumber) -> Arc<Files> {
+        let cache_bytes = store.cache_bytes;
         let options = OptionsBuilder::new()
             .weight_capacity(cache_bytes)
             .estimated_items_capacity((cache_bytes >> 14).max(64) as usize)
@@ -81,6 +82,7 @@ impl Files {
             .build()
             .expect("capacity and number of items are set");
         Arc::new(Files {
+            system: store.file_system.clone(),
             folder: folder.to_owned(),
             next_number: AtomicU64::new(next.0),
             blocks: Cache::with_options(
@@ -89,7 +91,7 @@ impl Files {
                 DefaultHashBuilder::default(),
                 DefaultLifecycle::default(),
             ),
-            descriptors: Cache::new(open_max.max(1)),
+            descriptors: Cache::new(store.open_tables_max.max(1)),
         })
     }
 
@@ -127,8 +129,8 @@ impl TableFile {
         if let Some(plain) = cached {
             return Ok(plain);
         }
-        let file = self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::new))?;
-        let plain = self.read_from(&file, extent)?;
+        let file = self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::from))?;
+        let plain = self.read_from(&*file, extent)?;
         if keep {
             self.files.blocks.insert(place, plain.clone());
         }
@@ -136,14 +138,14 @@ impl TableFile {
     }
 
     /// Opens the file by its name.
-    pub(super) fn open(&self) -> Result<File> {
-        File::open(self.path()).map_err(|error| self.read_fault(&error))
+    pub(super) fn open(&self) -> Result<Box<dyn OpenFile>> {
+        self.files.system.open(&self.path()).map_err(|error| self.read_fault(&error))
     }
 
     /// The plain bytes of a block, not from the cache.
-    pub(super) fn read_from(&self, file: &File, extent: Extent) -> Result<Bytes> {
+    pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
         let mut stored = vec![0; extent.bytes as usize];
-        file.read_exact_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
+        file.read_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
         block::restore(stored, self.place(extent.offset)).ok_or_else(|| self.damage(extent.offset))
     }
 
@@ -165,7 +167,7 @@ impl Drop for TableFile {
     fn drop(&mut self) {
         self.files.descriptors.remove(&self.number);
         if *self.is_obsolete.get_mut()
-            && let Err(fault) = crate::files::remove_if_present(&self.path())
+            && let Err(fault) = self.files.system.remove_if_present(&self.path())
         {
             tracing::warn!(%fault, "an obsolete file stays until the next start");
         }

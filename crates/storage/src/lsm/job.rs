@@ -21,7 +21,7 @@ use super::merge::Merge;
 use super::table::{Run, Table};
 use super::writer::{FileWriter, TableWriter};
 use super::{Shared, runs};
-use crate::files::{remove_if_present, sync_folder};
+use crate::files::synced;
 use crate::{CompactionDone, Direction, Fault, FaultKind, KeyRange, Result, StoreOptions};
 
 /// Neighbours that need no merge are still joined if they are smaller than this share of their keyspace, and far from full. Each
@@ -187,7 +187,7 @@ pub(super) fn execute(shared: &Shared, jobs: Vec<Job>) -> Result<()> {
     }
     output.common.map(FileWriter::finish).transpose()?;
     if !done.is_empty() {
-        sync_folder(&shared.files.folder)?;
+        synced(&shared.files.folder, shared.files.system.sync_folder(&shared.files.folder))?;
     }
     commit(shared, &done)?;
     let waiting: Vec<_> = done.iter_mut().flat_map(|(job, _)| std::mem::take(&mut job.waiting)).collect();
@@ -240,7 +240,9 @@ fn commit(shared: &Shared, done: &[(Job, Run)]) -> Result<()> {
     }
     dropped.iter().for_each(|keyspace| keyspace.version().runs.iter().for_each(release));
     drop(manifest);
-    std::mem::take(&mut *shared.leftovers.lock()).iter().try_for_each(|path| remove_if_present(path))
+    std::mem::take(&mut *shared.leftovers.lock())
+        .iter()
+        .try_for_each(|path| shared.files.system.remove_if_present(path))
 }
 
 /// Counts the tables of a run as named by the manifest.

@@ -8,9 +8,8 @@
 //! second. Invariant: at every moment one copy is intact and has every commit that has returned. At rest, both have.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base::LogIndex;
 use bytes::{BufMut, Bytes};
@@ -18,8 +17,9 @@ use bytes::{BufMut, Bytes};
 use super::file::{Extent, FileNumber};
 use super::table::TableFacts;
 use crate::codec::{self, Reader};
-use crate::files::{PRIVATE_FILE, io, list_folder, read_if_present, replace_file};
-use crate::{Fault, FaultKind, KeyspaceName, Result};
+use crate::file_system::FileSystem;
+use crate::files::{PRIVATE_FILE, io, synced};
+use crate::{Fault, FaultKind, KeyspaceName, Result, StoreOptions};
 
 const COPIES: [&str; 2] = ["manifest.1", "manifest.2"];
 const HEADER_BYTES: usize = codec::SEAL_BYTES + 20;
@@ -34,6 +34,7 @@ pub(super) struct KeyspaceRecord {
 }
 
 pub(super) struct Manifest {
+    system: Arc<dyn FileSystem>,
     folder: PathBuf,
     header: Header,
     /// The newest record of each keyspace, encoded.
@@ -52,8 +53,12 @@ struct Header {
 
 impl Manifest {
     /// Reads the newest intact copy, and changes no file. A folder without tables gets an empty manifest if it has none.
-    pub(super) fn open(folder: &Path) -> Result<(Manifest, BTreeMap<KeyspaceName, KeyspaceRecord>)> {
+    pub(super) fn open(
+        folder: &Path,
+        options: &StoreOptions,
+    ) -> Result<(Manifest, BTreeMap<KeyspaceName, KeyspaceRecord>)> {
         let mut manifest = Manifest {
+            system: options.file_system.clone(),
             folder: folder.to_owned(),
             header: Header::default(),
             records: BTreeMap::new(),
@@ -63,7 +68,7 @@ impl Manifest {
         let copies = manifest.read_copies()?;
         let Some((header, list)) = copies.iter().flatten().max_by_key(|(header, _)| header.commits) else {
             let is_used = |path: &PathBuf| path.extension().is_none_or(|extension| extension != "new");
-            if list_folder(folder)?.iter().any(is_used) {
+            if manifest.system.list_folder(folder)?.iter().any(is_used) {
                 let faults: Vec<_> =
                     copies.into_iter().filter_map(Result::err).map(|fault| fault.message).collect();
                 return Err(Fault::corruption(faults.join(", and ")));
@@ -96,13 +101,13 @@ impl Manifest {
         let end = HEADER_BYTES as u64 + self.header.list_bytes;
         self.header = self.header.after(&added);
         for path in self.paths() {
-            let Ok(file) = File::options().write(true).open(&path) else {
+            let Ok(file) = self.system.open_writable(&path) else {
                 self.is_whole = false;
                 return self.rewrite();
             };
-            io("writing", &path, file.write_all_at(&added, end))?;
-            io("writing", &path, file.write_all_at(&self.header.encode(), 0))?;
-            io("fsync of", &path, file.sync_data())?;
+            io("writing", &path, file.write_at(&added, end))?;
+            io("writing", &path, file.write_at(&self.header.encode(), 0))?;
+            synced(&path, file.sync())?;
         }
         Ok(())
     }
@@ -128,13 +133,13 @@ impl Manifest {
         let contents = [self.header.encode(), list].concat();
         for path in self.paths() {
             if !self.is_whole
-                && path.exists()
-                && let Err(fault) = read_copy(&path)
+                && let Some(found) = self.system.read_if_present(&path)?
+                && let Err(fault) = read_copy(&*self.system, &path)
             {
                 tracing::warn!(%fault, "a copy of the manifest is restored");
-                io("copying", &path, std::fs::copy(&path, path.with_added_extension("damaged")))?;
+                self.system.replace_file(&path.with_added_extension("damaged"), &found, PRIVATE_FILE)?;
             }
-            replace_file(&path, &contents, PRIVATE_FILE)?;
+            self.system.replace_file(&path, &contents, PRIVATE_FILE)?;
         }
         self.is_whole = true;
         Ok(())
@@ -146,7 +151,7 @@ impl Manifest {
 
     /// Each copy, or its damage.
     fn read_copies(&self) -> Result<Vec<Result<(Header, Bytes)>>> {
-        let read = |path: &PathBuf| match read_copy(path) {
+        let read = |path: &PathBuf| match read_copy(&*self.system, path) {
             Err(fault) if fault.kind != FaultKind::Corruption => Err(fault),
             copy => Ok(copy),
         };
@@ -176,9 +181,10 @@ impl Header {
     }
 }
 
-fn read_copy(path: &Path) -> Result<(Header, Bytes)> {
+fn read_copy(system: &dyn FileSystem, path: &Path) -> Result<(Header, Bytes)> {
     let what = path.display().to_string();
-    let contents = read_if_present(path)?.ok_or_else(|| Fault::corruption(format!("{what} is missing")))?;
+    let contents =
+        system.read_if_present(path)?.ok_or_else(|| Fault::corruption(format!("{what} is missing")))?;
     let mut file = Reader::new(contents.into(), &what);
     let mut fields = Reader::new(codec::unseal(file.take(HEADER_BYTES)?, &what)?, &what);
     let header = Header { commits: fields.u64()?, list_bytes: fields.u64()?, list_checksum: fields.u32()? };

@@ -57,7 +57,7 @@ fn read_keyspace(keyspace: &Keyspace, from: Option<Place>, bytes_left: &mut u64)
     tables.sort_by_key(|table| end_of(table));
     for table in tables {
         let (file, facts) = (table.file.open()?, &table.facts);
-        let index = Block::new(table.file.read_from(&file, facts.index)?);
+        let index = Block::new(table.file.read_from(&*file, facts.index)?);
         let index = index.ok_or_else(|| table.file.damage(facts.index.offset))?;
         for position in 0..index.len() {
             let extent = table.extent(&index, position)?;
@@ -69,10 +69,10 @@ fn read_keyspace(keyspace: &Keyspace, from: Option<Place>, bytes_left: &mut u64)
             if *bytes_left == 0 && Some(place) != from {
                 return Ok(Some(place));
             }
-            table.file.read_from(&file, extent)?;
+            table.file.read_from(&*file, extent)?;
             *bytes_left = bytes_left.saturating_sub(extent.bytes.into());
         }
-        table.file.read_from(&file, facts.filter)?;
+        table.file.read_from(&*file, facts.filter)?;
         *bytes_left = bytes_left.saturating_sub(OPENING_BYTES + u64::from(facts.filter.bytes));
     }
     Ok(None)

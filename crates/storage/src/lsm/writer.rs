@@ -2,9 +2,6 @@
 //!
 //! Invariant: a file is fsynced when it is finished, and it is removed again unless the manifest comes to name it.
 
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +11,8 @@ use super::block::{self, BlockBuilder, Entry};
 use super::file::{Extent, Files, TableFile};
 use super::filter::{self, KeyHash};
 use super::table::{Table, TableFacts, index_value};
-use crate::files::{PRIVATE_FILE, io};
+use crate::file_system::OpenFile;
+use crate::files::{PRIVATE_FILE, io, synced};
 use crate::{Result, StoreOptions};
 
 /// Index and filter are read as a whole when they are not cached. These limits keep them small.
@@ -27,7 +25,7 @@ const UNTRIED_BLOCKS_MAX: u32 = 32;
 /// A file that is being written.
 pub(super) struct FileWriter {
     table_file: Arc<TableFile>,
-    file: File,
+    file: Box<dyn OpenFile>,
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
@@ -53,7 +51,7 @@ impl FileWriter {
     pub(super) fn create(files: &Arc<Files>) -> Result<FileWriter> {
         let table_file = files.add();
         let path = table_file.path();
-        let file = File::options().write(true).create_new(true).mode(PRIVATE_FILE).open(&path);
+        let file = files.system.create(&path, PRIVATE_FILE);
         Ok(FileWriter { table_file, file: io("creating", &path, file)?, buffer: Vec::new(), written: 0 })
     }
 
@@ -64,7 +62,7 @@ impl FileWriter {
     pub(super) fn finish(mut self) -> Result<()> {
         self.write_buffer()?;
         self.table_file.bytes.store(self.written, Ordering::Relaxed);
-        io("fsync of", &self.table_file.path(), self.file.sync_all())
+        synced(&self.table_file.path(), self.file.sync())
     }
 
     fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
@@ -72,7 +70,7 @@ impl FileWriter {
         let (body, end) = block::store(plain, self.table_file.place(offset), compress);
         if body.len() >= BUFFER_BYTES {
             self.write_buffer()?;
-            io("writing", &self.table_file.path(), self.file.write_all(&body))?;
+            io("writing", &self.table_file.path(), self.file.write_at(&body, self.written))?;
             self.written += body.len() as u64;
         } else {
             self.buffer.extend_from_slice(&body);
@@ -86,7 +84,7 @@ impl FileWriter {
     }
 
     fn write_buffer(&mut self) -> Result<()> {
-        io("writing", &self.table_file.path(), self.file.write_all(&self.buffer))?;
+        io("writing", &self.table_file.path(), self.file.write_at(&self.buffer, self.written))?;
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
