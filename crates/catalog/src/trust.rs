@@ -93,6 +93,12 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// The authorities whose certificates are handed out: all but one that was renewed with its key.
+    pub fn published(&self) -> impl Iterator<Item = &AuthorityRecord> {
+        let is_renewed = matches!(self.authorities.as_slice(), [old, new] if old.key == new.key);
+        self.authorities.iter().skip(is_renewed.into())
+    }
+
     /// The authority that signs. `None` in a cluster that does not support it yet.
     pub fn authority(&self) -> Option<&AuthorityRecord> {
         self.authorities.last()

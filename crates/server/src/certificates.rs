@@ -2,12 +2,12 @@
 //!
 //! The cluster's authority is in the catalog, so every node issues its own certificate, and renews it long before it
 //! expires. This module also creates the authority, when a cluster is founded or when all of its nodes support it, and
-//! replaces it before it expires. Always holds: a node reports that it has a certificate only after it was stored in the
+//! renews one that has a lifetime. Always holds: a node reports that it has a certificate only after it was stored in the
 //! data directory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::versions::ACCESS_CONTROL;
 use catalog::{AuthorityRecord, Catalog, TrustChange};
@@ -18,11 +18,14 @@ use storage::{DataDirectory, Identity};
 use tls::{Authority, ClientAcceptor, Credential, certificates_to_pem, node_name};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::security_options::AdmissionFiles;
 use crate::system::now_ms;
 use crate::{Failure, authorities_file};
 
-/// The interval for checking whether a certificate must be renewed.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
+/// The interval for checking whether a certificate must be renewed. It is short, because the wall clock may jump.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+/// The age at which a certificate is renewed in any case. One from a clock that was ahead would be used for years.
+const USE_MAX: Duration = Duration::from_secs(45 * 86_400);
 /// The interval for checking whether the files for clients have changed.
 const FILES_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before the next try to change the catalog.
@@ -49,6 +52,7 @@ pub(crate) struct Certificates {
 pub(crate) struct Issued {
     credential: Credential,
     version: u64,
+    at: Instant,
 }
 
 pub(crate) fn now_s() -> i64 {
@@ -61,6 +65,16 @@ pub(crate) fn authority(record: &AuthorityRecord) -> Authority {
         certificate: record.certificate.bytes.clone(),
         key: record.key.bytes.clone(),
         endorsement: record.endorsement.as_ref().map(|endorsement| endorsement.bytes.clone()),
+    }
+}
+
+/// The authority that signs, with a new endorsement. One by an earlier release may have wrong dates, or fail strict verification.
+pub(crate) fn endorsed(trust: &catalog::Trust, record: &AuthorityRecord) -> tls::Result<Authority> {
+    match trust.authorities.as_slice() {
+        [.., previous, _] if previous.key != record.key => {
+            authority(previous).endorse(authority(record), now_s())
+        }
+        _ => Ok(authority(record)),
     }
 }
 
@@ -119,23 +133,21 @@ impl Certificates {
         let trust = catalog.trust();
         if let Some(record) = trust.authority() {
             let mut issued = self.issued.lock();
-            let is_current =
-                |issued: &Issued| issued.version == trust.version && !issued.credential.is_due(now_s());
+            let is_current = |issued: &Issued| {
+                issued.version == trust.version
+                    && !issued.credential.is_due(now_s())
+                    && issued.at.elapsed() < USE_MAX
+            };
             if !issued.as_ref().is_some_and(is_current) {
-                let mut authority = authority(record);
-                if let [.., previous, _] = trust.authorities.as_slice() {
-                    // An endorsement by a program of cluster version 3 fails strict verification.
-                    let endorsed = self::authority(previous).endorse(authority, now_s());
-                    authority = endorsed.map_err(failure)?;
-                }
+                let authority = endorsed(trust, record).map_err(failure)?;
                 let credential = self.issue(&authority).map_err(failure)?;
-                let authorities = trust.authorities.iter().map(|record| record.certificate.bytes.clone());
+                let authorities = trust.published().map(|record| record.certificate.bytes.clone());
                 let authorities: Vec<Vec<u8>> = authorities.collect();
                 install(&self.directory, &self.security, &credential, &authorities)?;
                 if let Some(path) = &self.authorities_file {
                     authorities_file::write(path, &certificates_to_pem(&authorities));
                 }
-                *issued = Some(Issued { credential, version: trust.version });
+                *issued = Some(Issued { credential, version: trust.version, at: Instant::now() });
                 tracing::info!("this node has a new certificate");
             }
         }
@@ -163,9 +175,11 @@ impl Certificates {
         if cluster.version < ACCESS_CONTROL {
             return Ok(());
         }
-        let created = match trust.authority().map(authority) {
+        let created = match trust.authority() {
             None => Some(Authority::new(&cluster.name, now_s())),
-            Some(authority) if authority.is_due(now_s()) => Some(authority.successor(&cluster.name, now_s())),
+            Some(record) if authority(record).is_due(now_s()) => {
+                Some(endorsed(trust, record).and_then(|due| due.renewed(now_s())))
+            }
             Some(_) => None,
         };
         if let Some(created) = created {
@@ -255,5 +269,27 @@ pub(crate) async fn follow_files(clients: Arc<ClientAcceptor>) {
             tracing::error!(%error, "the new certificates for clients cannot be used; the old ones stay in use");
         }
         failed = error;
+    }
+}
+
+/// Reads the operator's certificates for joining again and again, because the operator renews them.
+pub(crate) async fn follow_admission(files: AdmissionFiles, security: Arc<Security>) {
+    if let AdmissionFiles::Secret(_) = files {
+        return;
+    }
+    let mut reported = None;
+    loop {
+        let (files, security) = (files.clone(), security.clone());
+        let reload = move || match files.read(now_s())? {
+            admission if admission.is_valid() => security.tls().set_admission(admission).map_err(failure),
+            _ => Err(Failure::Options("it has expired, or is not valid yet".to_owned())),
+        };
+        let Ok(reloaded) = tokio::task::spawn_blocking(reload).await else { return };
+        let error = reloaded.err().map(|error| error.to_string());
+        if let Some(error) = error.as_ref().filter(|_| error != reported) {
+            tracing::error!(%error, "the certificate in peer_cert cannot be used: replace it before a node has to join");
+        }
+        reported = error;
+        tokio::time::sleep(FILES_INTERVAL).await;
     }
 }

@@ -20,7 +20,7 @@ use rpc::{Applicant, Greeting, JoinReply, JoinRequest, Service};
 use storage::{Fault, Identity};
 use tls::{Fingerprint, node_name};
 
-use crate::certificates::{authority, now_s};
+use crate::certificates::{endorsed, now_s};
 use crate::options::Settings;
 use crate::roles::STORAGE_ROLE;
 use crate::system::now_ms;
@@ -72,9 +72,12 @@ impl PeerService {
     ) -> base::Result<JoinReply> {
         let identity = self.identity.lock().clone();
         let cluster_id = identity.expect("a node with a router belongs to a cluster").cluster_id;
+        // With a wall clock that is behind, the new node would get an expired certificate, and never the catalog to renew it.
+        let now_s =
+            now_s().max(router::ExecutionBackend::operation_time(self.router()?.as_ref()).seconds.into());
         let certificates = match (catalog.trust().authority(), public_key) {
-            (Some(record), Some(key)) => authority(record)
-                .issue(vec![node_name(&cluster_id, node)], &key, now_s())
+            (Some(record), Some(key)) => endorsed(catalog.trust(), record)
+                .and_then(|authority| authority.issue(vec![node_name(&cluster_id, node)], &key, now_s))
                 .map_err(|error| Error::bad_value(error.to_string()))?,
             _ => Vec::new(),
         };

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
-use crate::certificates::{self, now_s};
+use crate::certificates;
 use crate::engines::write_port_file;
 use crate::facts::{ProcessFacts, process_status};
 use crate::files::FileLimits;
@@ -167,7 +167,7 @@ fn client_tls(settings: &Settings, host: &Host) -> Result<Option<Arc<ClientAccep
             || Failure::Options("the cluster has no certificate authority: use --tls-cert".to_owned());
         let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let names = vec![host_name, "localhost".to_owned(), settings.listen.ip().to_string()];
-        let issued = authority.ok_or_else(missing)?.credential(names, now_s());
+        let issued = authority.ok_or_else(missing)?.lasting_credential(names);
         issued.and_then(|issued| acceptor.set_issued(issued)).map_err(cannot("issue a certificate"))?;
     }
     Ok(Some(Arc::new(acceptor)))

@@ -3,6 +3,8 @@
 //! A cluster has one, whose key every node knows. It can be replaced without an interruption: the new authority is
 //! endorsed by the old one with a second certificate for the same key. Nodes send this certificate with their own, so
 //! that nodes which only know the old authority accept it.
+//!
+//! The clock may be wrong when a certificate is made. So all are valid from 1970 on, and those of authorities have no end.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,16 +16,12 @@ use rcgen::{
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::credential::is_due;
-use crate::invitation::to_hex;
+use crate::credential::{CERTIFICATE_LIFETIME, validity};
+use crate::invitation::{random_bytes, to_hex};
 use crate::{Credential, Error, Result};
 
-/// The lifetime of an authority.
-const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
-/// The lifetime of a certificate. Nodes renew theirs when half of it is over.
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
-/// How much earlier than now a lifetime begins, because clocks differ.
-const CLOCK_TOLERANCE_S: i64 = 86_400;
+/// The end of the year 9999, which stands for no end (RFC 5280, section 4.1.2.5).
+const NO_END: Duration = Duration::from_secs(253_402_300_799);
 /// The iterations of PBKDF2 that convert a shared secret to a key.
 const SECRET_ITERATIONS: u32 = 100_000;
 /// An Ed25519 key without its 32 bytes, as PKCS #8 (RFC 8410, section 7).
@@ -85,18 +83,36 @@ impl Authority {
     /// `successor` with a new endorsement by this authority.
     pub fn endorse(&self, successor: Authority, now_s: i64) -> Result<Authority> {
         let key = pair(&successor.key)?;
-        let name = common_name(&successor.certificate);
-        let name = name.ok_or_else(|| Error("the certificate of the authority has no name".to_owned()))?;
-        let mut params = authority_params("", &key, now_s)?;
-        params.distinguished_name.push(DnType::CommonName, name);
+        let mut params = successor.params(&key, now_s)?;
         params.use_authority_key_identifier_extension = true;
         let endorsed = params.signed_by(&key, &self.issuer()?).map_err(cannot_sign)?;
         Ok(Authority { endorsement: Some(endorsed.der().to_vec()), ..successor })
     }
 
-    /// Whether half of its lifetime is over, so that it should get a successor.
+    /// Whether it should be renewed. Only authorities of earlier releases have a lifetime: half of it is over, or it has not begun.
     pub fn is_due(&self, now_s: i64) -> bool {
-        is_due(&self.certificate, now_s)
+        let ends = |valid: &std::ops::Range<i64>| valid.end.unsigned_abs() < NO_END.as_secs();
+        validity(&self.certificate)
+            .filter(ends)
+            .is_some_and(|valid| !(valid.start..valid.start.midpoint(valid.end)).contains(&now_s))
+    }
+
+    /// The same name and key without an end. Whoever trusts one of the two certificates accepts what the other one issues.
+    pub fn renewed(&self, now_s: i64) -> Result<Authority> {
+        let key = pair(&self.key)?;
+        let mut params = self.params(&key, now_s)?;
+        // The default follows from the key, and browsers refuse two certificates with one number.
+        params.serial_number = Some(u64::from_be_bytes(random_bytes()?).into());
+        let certificate = params.self_signed(&key).map_err(cannot_sign)?.der().to_vec();
+        Ok(Authority { certificate, ..self.clone() })
+    }
+
+    fn params(&self, key: &KeyPair, now_s: i64) -> Result<CertificateParams> {
+        let name = common_name(&self.certificate);
+        let name = name.ok_or_else(|| Error("the certificate of the authority has no name".to_owned()))?;
+        let mut params = authority_params("", key, now_s)?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        Ok(params)
     }
 
     /// Issues a certificate for `names`, which are host names and IP addresses, and for a public key
@@ -110,6 +126,11 @@ impl Authority {
     /// Issues a certificate for `names` with a new key.
     pub fn credential(&self, names: Vec<String>, now_s: i64) -> Result<Credential> {
         self.credential_for(names, now_s, CERTIFICATE_LIFETIME)
+    }
+
+    /// A certificate without an end, for a key that ends with its process.
+    pub fn lasting_credential(&self, names: Vec<String>) -> Result<Credential> {
+        self.credential_for(names, 0, NO_END)
     }
 
     pub(crate) fn credential_for(
@@ -184,16 +205,31 @@ fn authority_params(name: &str, key: &KeyPair, now_s: i64) -> Result<Certificate
     // Room for an endorsed successor between this authority and a node.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_lifetime(&mut params, now_s, AUTHORITY_LIFETIME);
+    set_lifetime(&mut params, now_s, NO_END);
     Ok(params)
 }
 
 fn set_lifetime(params: &mut CertificateParams, now_s: i64, lifetime: Duration) {
-    let start_s = u64::try_from(now_s.saturating_sub(CLOCK_TOLERANCE_S)).unwrap_or(0);
-    params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(start_s);
-    params.not_after = params.not_before + lifetime;
+    let end = Duration::from_secs(u64::try_from(now_s).unwrap_or(0)) + lifetime;
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+    params.not_after = params.not_before + end.min(NO_END);
 }
 
 fn cannot_sign(error: rcgen::Error) -> Error {
     Error::new("cannot sign a certificate", error)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// An authority as releases up to cluster version 10 have made it in this year.
+    pub(crate) fn former_authority(year: i32) -> Authority {
+        let key = new_key().expect("a key");
+        let mut params = authority_params("blue", &key, 0).expect("valid");
+        (params.not_before, params.not_after) =
+            (rcgen::date_time_ymd(year, 1, 1), rcgen::date_time_ymd(year + 20, 1, 1));
+        let certificate = params.self_signed(&key).expect("signed").der().to_vec();
+        Authority { certificate, key: key.serialize_der(), endorsement: None }
+    }
 }

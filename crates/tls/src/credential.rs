@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
@@ -12,6 +13,9 @@ use rustls::sign::CertifiedKey;
 
 use crate::provider::provider;
 use crate::{Error, Result};
+
+/// For how long a new certificate is valid. Nodes renew theirs when half of that is left.
+pub(crate) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 
 /// A certificate with its private key.
 pub struct Credential {
@@ -75,7 +79,12 @@ impl Credential {
 
     /// Whether half of the certificate's lifetime is over, so that a new one should be issued.
     pub fn is_due(&self, now_s: i64) -> bool {
-        self.chain.first().is_none_or(|certificate| is_due(certificate, now_s))
+        let half_s = CERTIFICATE_LIFETIME.as_secs().cast_signed() / 2;
+        self.validity().is_none_or(|valid| !(valid.start..valid.end - half_s).contains(&now_s))
+    }
+
+    pub(crate) fn validity(&self) -> Option<Range<i64>> {
+        validity(self.chain.first()?)
     }
 
     pub(crate) fn certified_key(&self) -> Result<Arc<CertifiedKey>> {
@@ -88,13 +97,8 @@ impl Credential {
     }
 }
 
-/// Whether half of a certificate's lifetime is over.
-pub(crate) fn is_due(certificate: &[u8], now_s: i64) -> bool {
-    validity(certificate).is_none_or(|validity| now_s >= validity.start + (validity.end - validity.start) / 2)
-}
-
 /// The lifetime of a certificate, in seconds since 1970.
-fn validity(certificate: &[u8]) -> Option<Range<i64>> {
+pub(crate) fn validity(certificate: &[u8]) -> Option<Range<i64>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let validity = parsed.validity();
     Some(validity.not_before.timestamp()..validity.not_after.timestamp())

@@ -4,7 +4,8 @@
 //! joining has none yet. It recognises the cluster by its invitation, or by an [`Admission`].
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::ArcSwap;
@@ -58,6 +59,7 @@ pub fn is_valid_for(certificate: &[u8], name: &str) -> bool {
 /// What shows that a node may join, without an invitation: a certificate that the operator has installed on all nodes of
 /// a configuration file, or a secret that they share. Once a node has joined, it uses certificates of the cluster's own
 /// authority.
+#[derive(Clone)]
 pub struct Admission {
     credential: Credential,
     trusted: Arc<RootCertStore>,
@@ -75,7 +77,7 @@ impl Admission {
     pub fn from_secret(secret: &[u8], now_s: i64) -> Result<Admission> {
         let authority = Authority::from_secret(secret, now_s)?;
         let trusted = trusted(&[CertificateDer::from(authority.certificate.clone())])?;
-        Admission::new(authority.credential(vec![ADMISSION_NAME.to_owned()], now_s)?, trusted)
+        Admission::new(authority.lasting_credential(vec![ADMISSION_NAME.to_owned()])?, trusted)
     }
 
     /// Everybody with a certificate that an authority in the file `authority` has signed may join.
@@ -87,7 +89,13 @@ impl Admission {
         let trusted = Arc::new(trusted);
         let check = client_check(trusted.clone())?;
         let admission = Admission { credential, trusted, check };
-        match admission.admits(&admission.credential.chain) {
+        // A member must start with a certificate that has expired, or seems so. It is only needed for joining.
+        let valid = admission.credential.validity().unwrap_or_default();
+        let at = |seconds: i64| UnixTime::since_unix_epoch(Duration::from_secs(seconds.unsigned_abs()));
+        match [UnixTime::now(), at(valid.start), at(valid.end)]
+            .into_iter()
+            .any(|time| admission.admits(&admission.credential.chain, time))
+        {
             true => Ok(admission),
             false => {
                 Err(Error("the certificate of this node is not signed by the authority for nodes".to_owned()))
@@ -95,9 +103,14 @@ impl Admission {
         }
     }
 
-    fn admits(&self, certificates: &[CertificateDer<'static>]) -> bool {
+    /// Whether other nodes accept this node's certificate now.
+    pub fn is_valid(&self) -> bool {
+        self.admits(&self.credential.chain, UnixTime::now())
+    }
+
+    fn admits(&self, certificates: &[CertificateDer<'static>], time: UnixTime) -> bool {
         let Some((certificate, intermediates)) = certificates.split_first() else { return false };
-        self.check.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
+        self.check.verify_client_cert(certificate, intermediates, time).is_ok()
     }
 }
 
@@ -135,11 +148,13 @@ impl Peer {
 
 /// The certificate of a node, and the certificates that it trusts. Both can be replaced at any time.
 pub struct NodeTls {
-    admission: Option<Admission>,
+    /// What the acceptor has besides the admission. Locked while the state is replaced.
+    own: Mutex<(Credential, RootCertStore)>,
     state: ArcSwap<State>,
 }
 
 struct State {
+    admission: Option<Admission>,
     acceptor: TlsAcceptor,
     /// `None` until the node has a certificate.
     client: Option<Arc<ClientConfig>>,
@@ -157,7 +172,10 @@ impl NodeTls {
         // For the time in which the node belongs to no cluster.
         let temporary = Authority::new("new node", now_s)?.credential(vec![ANY_NAME.to_owned()], now_s)?;
         let acceptor = acceptor(&temporary, RootCertStore::empty(), admission.as_ref())?;
-        Ok(NodeTls { admission, state: ArcSwap::from_pointee(State { acceptor, client: None }) })
+        Ok(NodeTls {
+            own: Mutex::new((temporary, RootCertStore::empty())),
+            state: ArcSwap::from_pointee(State { admission, acceptor, client: None }),
+        })
     }
 
     /// Sets the certificate of the node, and the authorities of the cluster, for new connections.
@@ -167,8 +185,20 @@ impl NodeTls {
         let roots = trusted(&authorities)?;
         let trust = Trust::Roots(Arc::new(roots.clone()));
         let client = client_config(ServerCheck { trust, checks_name: true }, Some(credential))?;
-        let acceptor = acceptor(credential, roots, self.admission.as_ref())?;
-        self.state.store(Arc::new(State { acceptor, client: Some(Arc::new(client)) }));
+        let mut own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let admission = self.state.load().admission.clone();
+        let acceptor = acceptor(credential, roots.clone(), admission.as_ref())?;
+        self.state.store(Arc::new(State { admission, acceptor, client: Some(Arc::new(client)) }));
+        *own = (credential.clone(), roots);
+        Ok(())
+    }
+
+    /// Replaces the admission, for new connections.
+    pub fn set_admission(&self, admission: Admission) -> Result<()> {
+        let own = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let (acceptor, client) =
+            (acceptor(&own.0, own.1.clone(), Some(&admission))?, self.state.load().client.clone());
+        self.state.store(Arc::new(State { admission: Some(admission), acceptor, client }));
         Ok(())
     }
 
@@ -179,12 +209,16 @@ impl NodeTls {
 
     /// Whether the operator has given this node something that lets it join without an invitation.
     pub fn has_admission(&self) -> bool {
-        self.admission.is_some()
+        self.state.load().admission.is_some()
     }
 
     /// Whether a node may join without an invitation, because of its certificate.
     pub fn admits(&self, peer: &Peer) -> bool {
-        self.admission.as_ref().is_some_and(|admission| admission.admits(&peer.certificates))
+        self.state
+            .load()
+            .admission
+            .as_ref()
+            .is_some_and(|admission| admission.admits(&peer.certificates, UnixTime::now()))
     }
 
     /// Performs the handshake of a connection to another node.
@@ -210,7 +244,7 @@ impl NodeTls {
             }
             Expected::Admitted => {
                 let missing = || Error("this node has neither a shared secret nor a certificate".to_owned());
-                let admission = self.admission.as_ref().ok_or_else(missing)?;
+                let admission = self.state.load().admission.clone().ok_or_else(missing)?;
                 let trust = Trust::Roots(admission.trusted.clone());
                 Ok((joining(trust, Some(&admission.credential))?, ADMISSION_NAME.to_owned()))
             }

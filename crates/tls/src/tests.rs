@@ -146,6 +146,53 @@ fn a_certificate_is_due_after_half_of_its_lifetime() {
     assert!(read.expect("valid").certificates().eq(credential.certificates()));
 }
 
+#[tokio::test]
+async fn a_secret_admits_nodes_whenever_the_member_has_started() {
+    let admission = |now_s| Some(Admission::from_secret(b"one secret", now_s).expect("valid"));
+    let joining = newcomer(admission(now_s()));
+    for years in [-30, 30] {
+        let member = newcomer(admission(now_s() + years * YEAR.as_secs().cast_signed()));
+        assert!(member.admits(&meet(&joining, Expected::Admitted, &member).await.expect("the same secret")));
+    }
+}
+
+#[tokio::test]
+async fn certificates_from_a_clock_that_was_ahead_are_valid() {
+    for then_s in [now_s() + YEAR.as_secs().cast_signed(), i64::MAX / 1000] {
+        let old = Authority::new("blue", then_s).expect("an authority");
+        let new = old.successor("blue", then_s).expect("a successor");
+        let wrong = with_credential(&new.credential(vec![name(2)], then_s).expect("issued"), &[&old, &new]);
+        meet(&node(1, &[&old]), Expected::Node(name(2)), &wrong).await.expect("accepted");
+        assert!([0, now_s(), then_s].into_iter().all(|time_s| !new.is_due(time_s)));
+    }
+}
+
+#[tokio::test]
+async fn an_authority_of_an_earlier_release_is_renewed_with_its_key() {
+    const IN_2027_S: i64 = 1_800_000_000;
+    for (year, is_due) in [(1970, true), (2016, true), (2026, false), (2028, true)] {
+        let old = crate::authority::tests::former_authority(year);
+        let new = old.renewed(IN_2027_S).expect("renewed");
+        assert_eq!((old.is_due(IN_2027_S), new.is_due(IN_2027_S)), (is_due, false));
+        meet(&node(1, &[&old]), Expected::Node(name(2)), &node(2, &[&new])).await.expect("accepted");
+    }
+}
+
+#[tokio::test]
+async fn an_expired_certificate_of_the_operator_is_replaced_without_a_restart() {
+    let (folder, operator) = (tempfile::tempdir().expect("a folder"), authority());
+    let (own, trusted) = (folder.path().join("own"), folder.path().join("trusted"));
+    std::fs::write(&trusted, certificates_to_pem(&[&operator.certificate])).expect("written");
+    let admission = |issued_s| {
+        write(&own, &operator.credential(vec!["db".to_owned()], issued_s).expect("issued"));
+        Admission::from_files(&own, &own, &trusted).expect("signed")
+    };
+    let (member, joining) = (newcomer(Some(admission(0))), newcomer(Some(admission(now_s()))));
+    assert!(meet(&joining, Expected::Admitted, &member).await.is_err());
+    member.set_admission(admission(now_s())).expect("valid");
+    assert!(member.admits(&meet(&joining, Expected::Admitted, &member).await.expect("accepted")));
+}
+
 fn write(path: &Path, credential: &Credential) {
     std::fs::write(path, credential.to_pem()).expect("written");
 }

@@ -52,6 +52,10 @@ pub(super) fn start(
         },
         tokio::spawn(certificates.keep(router.clone(), host.clone())),
     ];
+    let admission = ground.settings.security.admission.clone();
+    tasks.extend(
+        admission.map(|files| tokio::spawn(certificates::follow_admission(files, ground.security.clone()))),
+    );
     tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
     tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_hangup(log))));
     if !ground.settings.auth {

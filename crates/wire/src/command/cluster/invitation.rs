@@ -39,7 +39,7 @@ pub(super) async fn invite(call: &Call<'_>) -> Result<Reply> {
 /// Returns the certificates of the trusted authorities as PEM text.
 pub(super) async fn authorities(call: &Call<'_>) -> Result<Reply> {
     let trust = call.state.backend.current_trust().await?;
-    let certificates: Vec<_> = trust.authorities.iter().map(|record| &record.certificate.bytes).collect();
+    let certificates: Vec<_> = trust.published().map(|record| &record.certificate.bytes).collect();
     let mut reply = Reply::new();
     reply.str("authorities", &tls::certificates_to_pem(&certificates));
     Ok(reply.ok())
