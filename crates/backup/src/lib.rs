@@ -18,10 +18,12 @@ pub mod storage;
 // The files, and what they say.
 mod key;
 mod file;
+mod dates;
 mod record;
 mod manifest;
 mod periods;
 mod repository;
+mod locate;
 
 // The cluster as a backup reads it.
 pub mod source;

@@ -53,7 +53,7 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
     };
     let mut reached = None;
     for period in manifest.periods(selection) {
-        let (from_ms, until_ms) = period.millis();
+        let (from_ms, until_ms) = manifest.dates_of(&period);
         match (spans.last_mut(), reached) {
             (Some(last), Some(reached)) if period.from <= reached => {
                 last.until_ms = last.until_ms.max(until_ms)
@@ -68,8 +68,8 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
     }
     let reached = reached.unwrap_or(manifest.newest().from);
     if spans.is_empty() || reached < manifest.log.until {
-        let from_ms = spans.last().map_or(reached.time.millis(), |last| last.until_ms + 1);
-        let last = gap(from_ms, manifest.log.until.time.millis().max(from_ms), reached);
+        let from_ms = spans.last().map_or(manifest.date_of(reached), |last| last.until_ms + 1);
+        let last = gap(from_ms, manifest.date_of(manifest.log.until).max(from_ms), reached);
         let unfinished = || "the collections were not all copied yet".to_owned();
         spans.push(if reached < manifest.log.until {
             last
@@ -80,7 +80,7 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
     let drops =
         manifest.drops.iter().filter(|dropped| selection.has(&dropped.name)).map(|dropped| ListedDrop {
             name: dropped.name.clone(),
-            at_ms: dropped.at.time.millis(),
+            at_ms: manifest.date_of(dropped.at),
             token: Place::new(dropped.at, Kind::Event).text(dropped.history),
         });
     let skipped = manifest.newest().bases.iter().filter(|base| base.is_skipped && base.until.is_none());

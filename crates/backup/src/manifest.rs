@@ -7,11 +7,14 @@
 use base::{CollectionId, EventPosition, HistoryId};
 use serde::{Deserialize, Serialize};
 
+use crate::dates::{Reading, Skew};
 use crate::file::Digest;
 use crate::record::{Before, Collection, Record};
 
 /// Most drops that a manifest lists. It forgets the oldest.
 const DROPS_MAX: usize = 10_000;
+/// Most readings that a generation lists. It keeps the oldest and the newest.
+const READINGS_MAX: usize = 256;
 
 /// See the module's comment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,6 +45,12 @@ pub(crate) struct LogEnd {
     pub(crate) until: EventPosition,
     /// The version of the latest users, roles and search indexes.
     pub(crate) version: i64,
+    /// The latest reading of the cluster's clocks.
+    #[serde(default)]
+    pub(crate) reading: Option<Reading>,
+    /// That of the changes in the last segment.
+    #[serde(default)]
+    pub(crate) skew: Option<Skew>,
 }
 
 /// The definitions at one time, a base of each collection, and the segments from then on.
@@ -63,6 +72,12 @@ pub(crate) struct Generation {
     pub(crate) log_bytes: u64,
     pub(crate) bases: Vec<Base>,
     pub(crate) count: Option<Count>,
+    /// The cluster's clocks at its beginning, at counts, and at changes of definitions if they disagreed.
+    #[serde(default)]
+    pub(crate) readings: Vec<Reading>,
+    /// That of the changes in all its segments.
+    #[serde(default)]
+    pub(crate) skew: Option<Skew>,
 }
 
 /// The documents of a collection. No moment between `from` and `until` can be restored without another base.
@@ -161,11 +176,28 @@ impl Manifest {
         generation.end.as_ref().unwrap_or(&self.log)
     }
 
+    /// The readings of a generation that are known without its segments.
+    pub(crate) fn readings(&self, generation: &Generation) -> impl Iterator<Item = Reading> {
+        let is_undated = generation.readings.first().is_none_or(|first| first.time > generation.from.time);
+        let first = is_undated.then(|| Reading::new(generation.from.time, None));
+        first.into_iter().chain(generation.readings.iter().copied()).chain(self.end_of(generation).reading)
+    }
+
+    /// Lists a reading in the newest generation.
+    pub(crate) fn add_reading(&mut self, reading: Option<Reading>) {
+        let readings = &mut self.newest_mut().readings;
+        readings.extend(reading);
+        if readings.len() > READINGS_MAX {
+            readings.remove(READINGS_MAX / 2);
+        }
+    }
+
     /// Adds the next segment, of which `records` are those that are no events.
     pub(crate) fn add_segment(&mut self, end: LogEnd, bytes: u64, records: &[Record]) {
         let history = self.newest().history;
         for generation in self.generations.iter_mut().filter(|generation| generation.end.is_none()) {
             generation.log_bytes += bytes;
+            generation.skew = Skew::union(generation.skew, end.skew);
             generation.definition_segments.extend((!records.is_empty()).then_some(self.log.next));
             for record in records {
                 if let Record::Collection { at: Some(at), id, now, before } = record {

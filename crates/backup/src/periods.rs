@@ -4,6 +4,7 @@ use base::stream_place::Place;
 use base::{EventPosition, HistoryId, Timestamp};
 use job::Selection;
 
+use crate::dates::Reading;
 use crate::manifest::{Base, Cause, Generation, Manifest, moment_of};
 use crate::{Error, Result};
 
@@ -47,13 +48,6 @@ impl Wanted {
     }
 }
 
-impl Moment {
-    /// The millisecond since 1970 that it is in.
-    pub fn millis(self) -> i64 {
-        millis(self.position)
-    }
-}
-
 /// The millisecond of the last event that a moment may have.
 pub(crate) fn millis(moment: EventPosition) -> i64 {
     let is_first = moment == EventPosition::first_at(moment.time);
@@ -65,14 +59,39 @@ pub(crate) fn date(ms: i64) -> String {
     bson::DateTime::from_millis(ms).try_to_rfc3339_string().unwrap_or_else(|_| ms.to_string())
 }
 
-impl Period {
-    /// The first and the last millisecond whose end it has.
-    pub(crate) fn millis(&self) -> (i64, i64) {
-        (millis(self.from), self.until.time.millis() - 1)
-    }
-}
-
 impl Manifest {
+    /// The reading that is nearest to a timestamp, if its clocks disagree. Of several in one millisecond, the next one.
+    fn skewed_near(&self, time: Timestamp) -> Option<Reading> {
+        let distance = |reading: &Reading| {
+            (
+                reading.time.millis().abs_diff(time.millis()),
+                reading.time < time,
+                reading.time.to_u64().abs_diff(time.to_u64()),
+            )
+        };
+        let readings = self.generations.iter().flat_map(|generation| self.readings(generation));
+        readings.min_by_key(distance).filter(|reading| reading.skew().is_some())
+    }
+
+    /// The date of a moment, in milliseconds since 1970.
+    pub(crate) fn date_of(&self, moment: EventPosition) -> i64 {
+        millis(moment).saturating_sub(self.skewed_near(moment.time).map_or(0, Reading::offset_ms))
+    }
+
+    /// The last millisecond that ends before a moment.
+    pub(crate) fn date_before(&self, moment: EventPosition) -> i64 {
+        let ms = moment.time.millis() - 1;
+        match self.skewed_near(moment.time) {
+            Some(near) if near.time < moment.time => ms.saturating_sub(near.offset_ms()).max(near.wall_ms),
+            near => ms.saturating_sub(near.map_or(0, Reading::offset_ms)),
+        }
+    }
+
+    /// The first and the last millisecond whose end a period has.
+    pub(crate) fn dates_of(&self, period: &Period) -> (i64, i64) {
+        (self.date_of(period.from), self.date_before(period.until))
+    }
+
     /// The periods in which all selected collections can be restored, by their beginnings.
     pub(crate) fn periods(&self, selection: &Selection) -> Vec<Period> {
         let mut periods = Vec::new();
@@ -165,10 +184,10 @@ impl Manifest {
         if let Some(generation) = having.map(|period| period.generation).max() {
             return Ok(Moment { position, generation });
         }
-        let what = if wanted == Wanted::Newest {
-            "nothing can".to_owned()
-        } else {
-            format!("{} cannot", date(millis(position)))
+        let what = match wanted {
+            Wanted::Newest => "nothing can".to_owned(),
+            Wanted::At(ms) => format!("{} cannot", date(ms)),
+            Wanted::Before(..) => format!("{} cannot", date(self.date_of(position))),
         };
         Err(Error::Refused(format!(
             "{what} be restored: {}. See 'psdb backup list'",

@@ -3,6 +3,7 @@
 //! Always holds: a manifest without them is durable before a file is removed. Every moment from the limit on stays, and so does the
 //! newest one that can be restored.
 
+use base::clock_filter::DAY_MS;
 use futures::{StreamExt, TryStreamExt};
 use job::{Progress, Selection};
 
@@ -32,7 +33,17 @@ pub async fn prune(
     progress: &Progress,
 ) -> Result<Pruned> {
     let Repository { mut manifest, .. } = Repository::open(location).await?;
-    let first = first_kept(&manifest, keep_from_ms);
+    let (now_ms, end) = (location.surroundings.wall_ms(), manifest.log.until);
+    // This machine's clock may be wrong, and those of the cluster with it. Timestamps follow a jump later.
+    let late_ms = now_ms.saturating_sub(manifest.date_of(end).min(end.time.millis()));
+    let keep_from_ms = if late_ms > DAY_MS {
+        progress
+            .say("by this machine's clock, the backup ended more than a day ago; --keep counts from its end");
+        keep_from_ms.saturating_sub(late_ms)
+    } else {
+        keep_from_ms
+    };
+    let first = first_kept(&manifest, keep_from_ms, now_ms);
     manifest.keep_from(first);
     // The manifest as it was written, because the segments after it are the writer's to add.
     while !is_trial && let Some((files, mut written, _)) = read_manifest(location).await? {
@@ -69,17 +80,20 @@ pub async fn prune(
         .buffer_unordered(FILES_AT_A_TIME)
         .try_collect::<()>()
         .await?;
-    let oldest_ms = manifest.periods(&Selection::default()).first().map(|period| period.millis().0);
+    let oldest_ms =
+        manifest.periods(&Selection::default()).first().map(|period| manifest.date_of(period.from));
     Ok(Pruned { files: unused.len() as u64, bytes: unused.iter().map(|(_, bytes)| bytes).sum(), oldest_ms })
 }
 
 /// The newest generation that could restore the cluster at the limit or before it, or else the first.
-fn first_kept(manifest: &Manifest, keep_from_ms: i64) -> u64 {
+fn first_kept(manifest: &Manifest, keep_from_ms: i64, now_ms: i64) -> u64 {
     let periods = manifest.periods(&Selection::default());
-    let old_enough = periods
-        .iter()
-        .filter(|period| period.millis().0 <= keep_from_ms)
-        .map(|period| period.generation)
+    // Of two dates in the wrong order, the later one counts, unless it is still to come.
+    let dated = periods.iter().map(|period| (manifest.date_of(period.from), period.generation));
+    let old_enough = dated
+        .filter(|(ms, _)| *ms <= now_ms.max(keep_from_ms).saturating_add(DAY_MS))
+        .take_while(|(ms, _)| *ms <= keep_from_ms)
+        .map(|(_, generation)| generation)
         .max();
     let has_ended = |first: &u64| {
         manifest.generations.iter().all(|generation| generation.number >= *first || generation.end.is_some())

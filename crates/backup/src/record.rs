@@ -9,6 +9,7 @@ use bytes::Bytes;
 use document::validate::into_document;
 use document::{DocBuf, DocWriter, RawDoc, Value};
 
+use crate::dates::Reading;
 use crate::{Error, Result};
 
 /// See the module's comment.
@@ -38,6 +39,8 @@ pub(crate) enum Record {
 pub(crate) struct ClusterFacts {
     /// The definitions are as of a time up to this one.
     pub(crate) time: Timestamp,
+    /// That time with the wall clock. `None` from an earlier release.
+    pub(crate) reading: Option<Reading>,
     /// The snapshot in which the documents were counted.
     pub(crate) counted: Option<Timestamp>,
     /// Changes with the users, roles and search indexes.
@@ -112,6 +115,12 @@ impl Record {
         Fields(record).at().zip(Fields(record).id())
     }
 
+    /// The timestamp of a change in the cluster's log, and its wall clock if the record has it.
+    pub(crate) fn times(record: &DocBuf) -> Option<(Timestamp, Option<i64>)> {
+        let at = Fields(record).at().filter(|_| Fields(record).text("kind") != Some("unlogged"))?;
+        Some((at.time, Fields(record).long("wall")))
+    }
+
     /// See [`Record::Unlogged`].
     pub(crate) fn encode_unlogged(at: EventPosition) -> DocBuf {
         let at = at.to_bytes();
@@ -180,6 +189,7 @@ impl<'r> Fields<'r> {
             all.get_array("backups").ok()?.iter().filter_map(Bson::as_str).map(str::to_owned).collect();
         Some(ClusterFacts {
             time: time("time")?,
+            reading: time("time").zip(self.long("wall")).map(|(time, wall_ms)| Reading { time, wall_ms }),
             counted: time("counted"),
             version: self.long("version")?,
             backups,

@@ -14,6 +14,7 @@ use job::Selection;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::dates::Reading;
 use crate::file::{BackupId, Checked, Codec, Digest};
 use crate::key::Key;
 use crate::manifest::{LogEnd, Manifest, StoredFile};
@@ -30,6 +31,8 @@ pub(crate) const BASES: &str = "bases";
 const COPIES: [&str; 2] = ["a", "b"];
 /// How many segments are read at a time. Most are small.
 const SEGMENTS_AT_A_TIME: usize = 8;
+/// How far the clock of a writer may be behind the timestamps of its cluster, before these are doubted.
+const WRITER_BEHIND_MS_MAX: i64 = 60_000;
 
 /// Where a backup is, and what it takes to use it.
 #[derive(Clone)]
@@ -338,6 +341,14 @@ impl Repository {
             .collect();
         let mut repository = Repository { files, manifest, head: head.ok(), flaws, broken_end: None };
         repository.follow_log().await?;
+        // Earlier releases have stored no readings, but the writer's clock shows timestamps that were far ahead.
+        let written =
+            repository.head.as_ref().map(|head| Reading::new(head.log.until.time, Some(head.wall_ms)));
+        let log = &mut repository.manifest.log;
+        log.reading = log.reading.or(written.filter(|reading| {
+            reading.offset_ms() > WRITER_BEHIND_MS_MAX
+                && repository.manifest.generations.iter().all(|generation| generation.readings.is_empty())
+        }));
         Ok(Some(repository))
     }
 
@@ -377,7 +388,7 @@ impl Repository {
         let chosen = self.manifest.choose(wanted, selection);
         match &self.broken_end {
             Some((error, _)) if wanted == Wanted::Newest || chosen.is_err() => {
-                let until = crate::periods::date(self.manifest.log.until.time.millis() - 1);
+                let until = crate::periods::date(self.manifest.date_before(self.manifest.log.until));
                 Err(Error::Mismatch(format!(
                     "{error}. The log before it ends at {until}, which --at can choose"
                 )))

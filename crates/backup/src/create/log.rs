@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Writer;
 use super::start::{Definitions, parse_token, too_new};
+use crate::dates::{Reading, Skew};
 use crate::manifest::{Base, Cause, Count, Counted, Generation, LogEnd};
 use crate::patience::Patience;
 use crate::record::Record;
@@ -115,7 +116,13 @@ impl Follower<'_> {
         let (token, before) = (batch.token.ok_or_else(too_new)?, self.records.len());
         (self.end.until, self.end.token) = (parse_token(&token)?.0, token);
         for record in batch.documents {
+            let reading =
+                Record::times(&record).and_then(|(time, wall_ms)| Some(Reading { time, wall_ms: wall_ms? }));
+            let skew = reading.and_then(Reading::skew);
+            (self.end.reading, self.end.skew) =
+                (self.end.reading.max(reading), Skew::union(self.end.skew, skew));
             if !Record::is_event(&record) {
+                self.writer.manifest.lock().add_reading(skew.and(reading));
                 self.definitions.push(Record::parse("log", &record).map_err(|_| too_new())?);
             }
             self.records.extend_from_slice(record.bytes());
@@ -178,7 +185,10 @@ impl Follower<'_> {
         }
         if self.reported.is_none_or(|reported| reported.elapsed() >= REPORT_INTERVAL) {
             self.reported = Some(Instant::now());
-            if writer.report().await? != self.end.version {
+            // While the clocks disagree, only a reading tells the date of the log's end.
+            if writer.report().await? != self.end.version
+                || self.end.reading.and_then(Reading::skew).is_some()
+            {
                 self.add_unlogged(&Definitions::read(writer.source, false).await?);
             }
         }
@@ -211,6 +221,7 @@ impl Follower<'_> {
         let mut manifest = writer.manifest.lock();
         let known = manifest.newest().bases.len();
         manifest.add_segment(self.end.clone(), bytes, &definitions);
+        self.end.skew = None;
         let is_unlogged =
             |base: &&Base| base.cause == Cause::Unlogged && base.until.is_none() && !base.is_skipped;
         for base in manifest.newest().bases.iter().skip(known).filter(is_unlogged) {
@@ -228,6 +239,7 @@ impl Follower<'_> {
 
     /// Adds the users, roles and search indexes to the log, if they have changed.
     fn add_unlogged(&mut self, definitions: &Definitions) {
+        self.end.reading = self.end.reading.max(definitions.facts.reading);
         if std::mem::replace(&mut self.end.version, definitions.facts.version) != self.end.version {
             let at = EventPosition::first_after(definitions.facts.time);
             self.records.extend(Record::encode_unlogged(at).bytes().iter().chain(&definitions.unlogged));
@@ -241,6 +253,7 @@ impl Follower<'_> {
             super::start::check_logged(&definitions, self.writer.options)?;
         }
         self.add_unlogged(&definitions);
+        self.writer.manifest.lock().add_reading(definitions.facts.reading);
         let counted = definitions.collections.iter().filter_map(|(collection, now)| {
             Some(Counted { collection: *collection, documents: now.documents? })
         });

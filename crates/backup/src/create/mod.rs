@@ -110,7 +110,11 @@ pub async fn create(
     let is_finished = outcome?;
     closed?;
     let manifest = writer.manifest.lock();
-    let newest_ms = manifest.periods(&Selection::default()).iter().map(|period| period.millis().1).max();
+    let newest_ms = manifest
+        .periods(&Selection::default())
+        .iter()
+        .max_by_key(|period| (period.generation, period.until))
+        .map(|period| manifest.dates_of(period).1);
     let is_unfinished = !(is_finished || options.follows && newest_ms.is_some());
     Ok(Summary { newest_ms, is_unfinished, ..*writer.summary.lock() })
 }

@@ -73,6 +73,8 @@ impl Definitions {
             log_bytes: 0,
             bases: self.collections.iter().map(base).collect(),
             count: None,
+            readings: Vec::from_iter(self.facts.reading),
+            skew: None,
             definitions: files
                 .write_stored(number, Bytes::from([self.logged, self.unlogged].concat()))
                 .await?,
@@ -96,7 +98,16 @@ pub(super) async fn log_from_now(source: &dyn Source, before: Option<&LogEnd>) -
     let first = source.open(Read::Changes { after: None }).await?.next().await?;
     let token = first.and_then(|batch| batch.token).ok_or_else(too_new)?;
     let (next, digest) = before.map_or((1, None), |before| (before.next, before.digest.clone()));
-    Ok(LogEnd { next, digest, unbroken_since: 1, until: parse_token(&token)?.0, token, version: 0 })
+    Ok(LogEnd {
+        next,
+        digest,
+        unbroken_since: 1,
+        until: parse_token(&token)?.0,
+        token,
+        version: 0,
+        reading: None,
+        skew: None,
+    })
 }
 
 /// Checks that the backup can be written, and writes a manifest.

@@ -89,15 +89,16 @@ pub async fn restore(
     repository.flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; the restore does not need it")));
     let renaming = Renaming::new(&options.selection, options.new_name.as_deref())?;
     let mut journal = Journal::open(client, repository, options).await?;
+    let is_continued = journal.moment.is_some();
     let moment = match journal.moment {
         Some(moment) => {
             progress.say(format!(
                 "continuing the restore of {}; --restart would begin again",
-                date(moment.millis())
+                date(repository.manifest.date_of(moment.position))
             ));
             moment
         }
-        None => repository.choose(options.wanted, &options.selection)?,
+        None => repository.locate(options.wanted, &options.selection, progress).await?,
     };
     let contents = read_contents(repository, moment, options, progress).await?;
     let targets =
@@ -144,7 +145,10 @@ pub async fn restore(
         restore_access(client, &contents, true, progress).await?;
     }
     Ok(Summary {
-        at_ms: moment.millis(),
+        at_ms: match options.wanted {
+            Wanted::At(ms) if !is_continued => ms,
+            _ => repository.manifest.date_of(moment.position),
+        },
         collections,
         views: views.len(),
         users_and_roles,
@@ -169,7 +173,7 @@ async fn read_contents<'r>(
         None => Ok(contents),
         Some(pattern) => Err(Error::Refused(format!(
             "the backup has nothing that matches {pattern} at {}. If it was dropped, 'psdb backup list' has a token for --before",
-            date(moment.millis())
+            date(repository.manifest.date_of(moment.position))
         ))),
     }
 }
