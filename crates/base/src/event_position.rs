@@ -27,6 +27,8 @@ pub struct EventPosition {
 impl EventPosition {
     /// The length of [`EventPosition::to_bytes`].
     pub const BYTES: usize = 28;
+    /// The number of the command that commits a transaction over several entries. It is the last one of its entry.
+    pub const ANCHOR_COMMAND: u32 = u32::MAX;
 
     /// The position before all events with this time.
     pub const fn first_at(time: Timestamp) -> EventPosition {

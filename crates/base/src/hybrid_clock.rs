@@ -7,15 +7,16 @@
 //!
 //! Each node has one clock. Its readings never decrease, not even over a restart. To ensure that, no reading exceeds a
 //! durable upper bound, which `replica` writes some seconds ahead. After a restart, the clock continues from that
-//! bound.
+//! bound. It does not follow large jumps of the wall clock at once (`clock_filter`).
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thiserror::Error;
 use tokio::sync::Notify;
 
+use crate::clock_filter::{ClockFilter, ClockState, DAY_MS, POSSIBLE_MS};
 use crate::limits::{CLOCK_AHEAD_MS_MAX, CLUSTER_TIME_AHEAD_MS_MAX};
 use crate::{Clock, MonoTime, Timestamp};
 
@@ -30,6 +31,11 @@ const AHEAD_COUNT: u64 = 1 << 16;
 /// It passes a promise that is at most this far ahead of the wall clock, in milliseconds, so that routers do not spoil each other's read times.
 /// A later one is that of a router on a slow link. If the others passed that too, it could never be far enough ahead, and the clocks would run away.
 const NEAR_PROMISE_MS: i64 = 16;
+/// How far a client may advance a clock that does not follow its wall clock. Such a clock runs on from there, and loses a little more than
+/// this between two bounds.
+const CLIENT_LEAD_MS_MAX: i64 = 100;
+/// No node follows another one beyond this time, which is a year before timestamps end.
+const HEARD_MS_MAX: i64 = POSSIBLE_MS.end + 5 * 365 * DAY_MS;
 
 /// The hybrid logical clock of a node.
 pub struct HybridClock {
@@ -38,8 +44,11 @@ pub struct HybridClock {
     last: AtomicU64,
     /// The durable upper bound of all readings.
     bound: AtomicU64,
-    /// The reading from which the clock continued when the process started.
-    begun: AtomicU64,
+    filter: Mutex<ClockFilter>,
+    /// The physical time less the wall clock, at the filter's last step.
+    offset_ms: AtomicI64,
+    /// The latest reading that [`HybridClock::greet`] has accepted, in milliseconds.
+    greeted_ms: AtomicI64,
     /// The highest reading received from another node that was ahead of this clock.
     received: AtomicU64,
     /// The latest time of [`HybridClock::promise`].
@@ -62,10 +71,12 @@ impl HybridClock {
     /// A hybrid clock that follows the wall clock of `clock`. Its readings are zero until it has a bound.
     pub fn new(clock: Arc<dyn Clock>) -> HybridClock {
         HybridClock {
+            filter: Mutex::new(new_filter(clock.as_ref())),
             clock,
             last: AtomicU64::new(0),
             bound: AtomicU64::new(0),
-            begun: AtomicU64::new(0),
+            offset_ms: AtomicI64::new(0),
+            greeted_ms: AtomicI64::new(0),
             received: AtomicU64::new(0),
             promised: AtomicU64::new(0),
             bound_raised: Notify::new(),
@@ -93,14 +104,14 @@ impl HybridClock {
         (Timestamp::from_u64(now), wall_ms)
     }
 
-    /// A time that this clock has not reached: about `lead_ms` ahead of the wall clock, or a little ahead of this clock and a near promise if
+    /// A time that this clock has not reached: about `lead_ms` ahead of the physical time, or a little ahead of this clock and a near promise if
     /// that is later. Repeated calls do not advance the clock.
     pub fn ahead_by(&self, lead_ms: i64) -> Timestamp {
-        let (now, wall_ms) = self.now_with_wall_ms();
+        let (now, physical_ms) = (self.now(), self.physical_ms());
         let promised = Timestamp::from_u64(self.promised.load(Ordering::SeqCst));
-        let is_near = promised.millis() <= now.millis().max(wall_ms.saturating_add(NEAR_PROMISE_MS));
+        let is_near = promised.millis() <= now.millis().max(physical_ms.saturating_add(NEAR_PROMISE_MS));
         let reached = if is_near { now.max(promised) } else { now };
-        let led = Timestamp::from_millis(wall_ms.saturating_add(lead_ms));
+        let led = Timestamp::from_millis(physical_ms.saturating_add(lead_ms));
         led.max(Timestamp::from_u64(reached.to_u64().saturating_add(AHEAD_COUNT)))
     }
 
@@ -119,12 +130,48 @@ impl HybridClock {
         self.now().millis().saturating_sub(self.clock.wall_ms())
     }
 
+    /// How far the clock is ahead of the physical time, in milliseconds.
+    pub fn lead_ms(&self) -> i64 {
+        self.now().millis().saturating_sub(self.physical_ms())
+    }
+
+    /// The wall clock, and the times by which documents and events expire.
+    pub fn state(&self) -> ClockState {
+        self.step().state
+    }
+
+    /// Notes that the wall clocks of other nodes have not jumped with this one.
+    pub fn contradict_wall_clock(&self) {
+        self.step().contradict();
+    }
+
+    /// Follows the wall clock at once if it `is_right`.
+    pub fn confirm_wall_clock(&self, is_right: impl FnOnce(i64) -> bool) {
+        let mut filter = self.step();
+        if is_right(filter.state.wall_ms) {
+            filter.confirm();
+        }
+    }
+
+    /// Takes the first reading of a node that connects. If its wall clock is not ahead, [`HybridClock::hear`] accepts the reading however
+    /// far ahead it is: the error is over, and the node has data with such times. `is_older` if it has joined before this one.
+    pub fn greet(&self, received: Timestamp, other: ClockState, is_older: bool) {
+        let mut filter = self.step();
+        if other.wall_ms.saturating_sub(filter.state.wall_ms) <= CLOCK_AHEAD_MS_MAX {
+            self.greeted_ms.fetch_max(received.millis(), Ordering::SeqCst);
+        }
+        if is_older {
+            filter.inherit(other);
+        }
+    }
+
     /// Advances the clock to a reading of another node. Waits while that reading is above the bound. Fails if the other
     /// node's clock is too far ahead to be right.
     pub async fn hear(&self, received: Timestamp) -> Result<(), ClockAhead> {
         // Compared with this clock, not only with the wall clock: if the wall clocks of all nodes were ahead and have
         // been corrected, all hybrid clocks are still ahead, and the nodes must keep accepting each other.
-        let own_ms = Timestamp::from_u64(self.last.load(Ordering::SeqCst)).millis().max(self.clock.wall_ms());
+        let known_ms = self.clock.wall_ms().max(self.greeted_ms.load(Ordering::SeqCst)).min(HEARD_MS_MAX);
+        let own_ms = self.newest_ms().max(known_ms);
         let ahead_ms = received.millis().saturating_sub(own_ms);
         if ahead_ms > CLOCK_AHEAD_MS_MAX {
             return Err(ClockAhead { ahead_ms });
@@ -141,13 +188,20 @@ impl HybridClock {
     }
 
     /// Advances the clock to a cluster time that a client sent, as soon as the bound allows it. Ignores a time that is
-    /// too far ahead to come from this cluster. It is compared with the wall clock only, so that clients cannot advance
-    /// the clock step by step without a limit.
+    /// too far ahead to come from this cluster.
     pub fn hear_client(&self, received: Timestamp) {
-        if received.millis().saturating_sub(self.clock.wall_ms()) <= CLUSTER_TIME_AHEAD_MS_MAX {
+        if received.to_u64() > self.last.load(Ordering::SeqCst) && self.admits_client(received) {
             // If the time is above the bound, `raise_bound` advances the clock to it later.
             self.advance(received);
         }
+    }
+
+    /// Whether a client may advance the clock to this time. It is compared with the physical time only, so that clients cannot advance
+    /// the clock step by step without a limit.
+    pub fn admits_client(&self, time: Timestamp) -> bool {
+        let lead_ms = time.millis().saturating_sub(self.physical_ms());
+        let follows_wall = self.offset_ms.load(Ordering::Relaxed) == 0;
+        lead_ms <= if follows_wall { CLUSTER_TIME_AHEAD_MS_MAX } else { CLIENT_LEAD_MS_MAX }
     }
 
     /// Promises that the clock has reached a time after the next [`HybridClock::keep_promises`], and after a restart. It does not advance
@@ -181,14 +235,41 @@ impl HybridClock {
         true
     }
 
-    /// This time of the wall clock, limited by the bound.
+    /// The physical time at this time of the wall clock, limited by the bound.
     fn physical(&self, wall_ms: i64) -> u64 {
-        let (wall, limit) = (Timestamp::from_millis(wall_ms).to_u64(), self.limit());
-        if wall > limit {
-            // The wall clock was set forward, or the machine was suspended.
-            self.bound_requested.notify_one();
+        let physical =
+            Timestamp::from_millis(wall_ms.wrapping_add(self.offset_ms.load(Ordering::Relaxed))).to_u64();
+        if physical <= self.limit() { physical } else { self.physical_at_bound() }
+    }
+
+    /// The wall clock was set forward, the machine was suspended, or the disk is slow.
+    #[cold]
+    fn physical_at_bound(&self) -> u64 {
+        self.bound_requested.notify_one();
+        Timestamp::from_millis(self.step().physical_ms).to_u64().min(self.limit())
+    }
+
+    /// The physical time without that limit.
+    fn physical_ms(&self) -> i64 {
+        let physical_ms = self.clock.wall_ms().saturating_add(self.offset_ms.load(Ordering::Relaxed));
+        if Timestamp::from_millis(physical_ms).to_u64() <= self.limit() {
+            physical_ms
+        } else {
+            self.step().physical_ms
         }
-        wall.min(limit)
+    }
+
+    fn newest_ms(&self) -> i64 {
+        Timestamp::from_u64(self.last.load(Ordering::SeqCst)).millis()
+    }
+
+    /// The filter, with the current readings.
+    fn step(&self) -> MutexGuard<'_, ClockFilter> {
+        let mut filter = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let wall_ms = self.clock.wall_ms();
+        filter.step(wall_ms, monotonic_ms(self.clock.as_ref()), self.newest_ms());
+        self.offset_ms.store(filter.physical_ms.saturating_sub(wall_ms), Ordering::Relaxed);
+        filter
     }
 
     /// The highest reading that the wall clock or another node can cause. Only the counter goes beyond it.
@@ -199,23 +280,21 @@ impl HybridClock {
     // The bound.
 
     /// Continues from the durable bound of the previous process: no reading is below `start`.
-    pub fn begin(&self, start: Timestamp) {
+    pub fn begin(&self, start: Timestamp, stored: Option<ClockState>) {
         self.last.fetch_max(start.to_u64(), Ordering::SeqCst);
-        self.begun.fetch_max(start.to_u64(), Ordering::SeqCst);
+        if start != Timestamp::default() {
+            let mut filter = self.step();
+            *filter = new_filter(self.clock.as_ref());
+            filter.resume(start.millis(), stored);
+        }
     }
 
-    /// The durable bound of the previous process, which was a few seconds ahead of its clock when it ended. Zero if there
-    /// was none.
-    pub fn begun(&self) -> Timestamp {
-        Timestamp::from_u64(self.begun.load(Ordering::SeqCst))
-    }
-
-    /// The next bound to make durable. It is [`BOUND_AHEAD_MS`] ahead of the wall clock and of the readings of other
+    /// The next bound to make durable. It is [`BOUND_AHEAD_MS`] ahead of the physical time and of the readings of other
     /// nodes, but only [`BOUND_RESERVE_MS`] ahead of this clock: otherwise each restart would advance the clock by the
     /// larger amount, and a node that restarts repeatedly would drift away from the others.
     pub fn next_bound(&self) -> Timestamp {
-        let wall = Timestamp::from_millis(self.clock.wall_ms()).to_u64();
-        let physical = wall.max(self.received.load(Ordering::SeqCst)).saturating_add(millis(BOUND_AHEAD_MS));
+        let own = Timestamp::from_millis(self.step().physical_ms).to_u64();
+        let physical = own.max(self.received.load(Ordering::SeqCst)).saturating_add(millis(BOUND_AHEAD_MS));
         let logical = self.last.load(Ordering::SeqCst).saturating_add(millis(BOUND_RESERVE_MS));
         // Readings may already be as high as the current bound, even if the wall clock was set back.
         Timestamp::from_u64(physical.max(logical).max(self.bound.load(Ordering::SeqCst)))
@@ -248,6 +327,14 @@ impl Clock for HybridClock {
     }
 }
 
+fn new_filter(clock: &dyn Clock) -> ClockFilter {
+    ClockFilter::new(clock.wall_ms(), monotonic_ms(clock))
+}
+
+fn monotonic_ms(clock: &dyn Clock) -> i64 {
+    i64::try_from(clock.monotonic().0.as_millis()).expect("no process runs for millions of years")
+}
+
 /// A duration as a difference between two timestamps in their 64-bit form. Slightly too short if the two are in
 /// different seconds, because the milliseconds of a second take 1,000 of 1,024 values.
 const fn millis(ms: u64) -> u64 {
@@ -256,8 +343,6 @@ const fn millis(ms: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicI64;
-
     use futures::FutureExt;
     use proptest::prelude::*;
 
@@ -295,7 +380,7 @@ mod tests {
 
         fn restart(&mut self) {
             self.clock = HybridClock::new(self.wall.clone());
-            self.clock.begin(self.durable_bound);
+            self.clock.begin(self.durable_bound, None);
             self.raise_bound();
         }
 
@@ -419,6 +504,20 @@ mod tests {
         assert_eq!(node.clock.hear(accepted).now_or_never(), None, "it waits for a higher bound");
         node.clock.raise_bound(node.clock.next_bound());
         assert_eq!(node.clock.now(), accepted);
+    }
+
+    #[test]
+    fn a_reading_far_ahead_is_accepted_from_a_node_whose_wall_clock_is_not() {
+        for (days, wall_days, is_accepted) in [(365, 0, true), (365, 365, false), (36_500, 0, false)] {
+            let node = ClockFixture::new();
+            let received = node.reading_ahead(days * DAY_MS);
+            node.clock.greet(
+                received,
+                ClockState { wall_ms: START_MS + wall_days * DAY_MS, ..node.clock.state() },
+                false,
+            );
+            assert_eq!(node.clock.hear(received).now_or_never().is_none(), is_accepted);
+        }
     }
 
     #[test]

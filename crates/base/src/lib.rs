@@ -16,6 +16,7 @@ pub mod namespace;
 // Time.
 pub mod clock;
 pub mod timestamp;
+pub mod clock_filter;
 pub mod hybrid_clock;
 pub mod event_position;
 pub mod stream_place;

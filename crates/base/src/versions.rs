@@ -90,6 +90,12 @@ pub const RANGE_DELETES: u32 = 11;
 /// From this version on, new text indexes have MongoDB's stop words.
 pub const MONGODB_STOP_WORDS: u32 = 11;
 
+/// From this version on, a primary closes its shard at the cutoff of a causal or majority read.
+pub const READ_CUTOFFS: u32 = 11;
+
+/// From this version on, a node whose wall clock has jumped asks the others for theirs.
+pub const COMPARED_CLOCKS: u32 = 11;
+
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nesting {

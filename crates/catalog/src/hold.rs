@@ -37,6 +37,9 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// For how long after its last renewal it keeps records.
+    pub const LIFETIME_MS: i64 = LIFETIME_MS;
+
     /// Whether it should run, and does not.
     pub fn has_stopped(&self, now: Timestamp) -> bool {
         self.follows && now.millis() - self.renewed.millis() > SILENCE_MS_MAX

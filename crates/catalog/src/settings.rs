@@ -63,6 +63,8 @@ pub const TTL_MONITOR_ENABLED: Flag = Flag { name: "ttlMonitorEnabled", default:
 /// The number of seconds between two rounds in which expired documents are deleted.
 pub const TTL_MONITOR_SLEEP_SECS: Number =
     Number { name: "ttlMonitorSleepSecs", default: 60, min: 1, max: i32::MAX };
+/// A date in UTC as YYYYMMDD. A node whose wall clock has this date follows it at once, also after a jump.
+pub const TRUSTED_DATE: Number = Number { name: "trustedDate", default: 0, min: 0, max: 20_991_231 };
 
 /// Whether writes have events, unless the options of their collection say otherwise.
 pub const CHANGE_LOG_ENABLED: Flag = Flag { name: "changeLogEnabled", default: true };
@@ -84,6 +86,7 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Number(CHANGE_LOG_SHARD_MIB),
     Parameter::Number(LOG_LEVEL),
     Parameter::Flag(QUIET),
+    Parameter::Number(TRUSTED_DATE),
     Parameter::Flag(TTL_MONITOR_ENABLED),
     Parameter::Number(TTL_MONITOR_SLEEP_SECS),
 ];

@@ -163,6 +163,8 @@ pub enum Bug {
     DatabaseDroppedInSteps,
     /// The age of a prepared transaction is measured by the hybrid clock.
     AgeByHybridClock,
+    /// A primary answers a causal read without closing its shard at the cutoff.
+    CutoffNotClosed,
     /// A read does not wait for a prepared transaction that only removes documents from its result.
     OldVersionNotMet,
     /// Reads do not see a committed transaction before all that it has staged is copied.
@@ -171,7 +173,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 74] = [
+    pub const ALL: [(&'static str, Bug); 75] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -244,6 +246,7 @@ impl Bug {
         ("write-after-drop-shown", Bug::WriteAfterDropShown),
         ("database-dropped-in-steps", Bug::DatabaseDroppedInSteps),
         ("age-by-hybrid-clock", Bug::AgeByHybridClock),
+        ("cutoff-not-closed", Bug::CutoffNotClosed),
         ("old-version-not-met", Bug::OldVersionNotMet),
         ("committed-area-not-read", Bug::CommittedAreaNotRead),
     ];

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use base::clock_filter::ClockState;
 use base::{LogIndex, Timestamp};
 use bytes::Bytes;
 use storage::{Fault, LogBatch, RaftLog};
@@ -16,6 +17,8 @@ use crate::open;
 
 /// The key of the bound among the node's values in the Raft log.
 const CLOCK_KEY: &str = "clock";
+/// The key of the times by which documents and events expire.
+const STATE_KEY: &str = "clock-state";
 /// How often the bound is raised. The bound is further ahead than this interval.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -24,9 +27,9 @@ pub(crate) fn begin(context: &HostContext) -> storage::Result<()> {
     let (clock, raft_log) = (&context.options.clock, context.options.raft_log.as_ref());
     let start = stored(raft_log)?;
     let start = if context.has_bug(Bug::ClockLostByRestart) { Timestamp::default() } else { start };
-    clock.begin(start);
+    clock.begin(start, stored_state(raft_log)?);
     let bound = clock.next_bound();
-    raft_log.write(log_batch(bound))?;
+    raft_log.write(batch_with_state(bound, clock.state()))?;
     clock.raise_bound(bound);
     Ok(())
 }
@@ -41,7 +44,7 @@ pub(crate) async fn keep_raising(context: &HostContext) {
             () = tokio::time::sleep(RENEW_INTERVAL) => {}
         }
         let bound = clock.next_bound();
-        match context.write_log(log_batch(bound)).await {
+        match context.write_log(batch_with_state(bound, clock.state())).await {
             Ok(()) => clock.raise_bound(bound),
             Err(fault) => context.latch.set(fault.context("writing the bound of the clock")),
         }
@@ -51,6 +54,22 @@ pub(crate) async fn keep_raising(context: &HostContext) {
 pub(crate) fn log_batch(bound: Timestamp) -> LogBatch {
     let value = Bytes::copy_from_slice(&bound.to_u64().to_be_bytes());
     LogBatch { replicas: Vec::new(), node: vec![(CLOCK_KEY.to_owned(), value)] }
+}
+
+fn batch_with_state(bound: Timestamp, state: ClockState) -> LogBatch {
+    let mut batch = log_batch(bound);
+    let value = [state.wall_ms, state.documents_ms, state.events_ms].map(i64::to_be_bytes).concat();
+    batch.node.push((STATE_KEY.to_owned(), value.into()));
+    batch
+}
+
+fn stored_state(raft_log: &dyn RaftLog) -> storage::Result<Option<ClockState>> {
+    let Some(stored) = raft_log.node_value(STATE_KEY)? else { return Ok(None) };
+    let (&[wall, documents, events], []) = stored.as_chunks::<8>() else {
+        return Err(Fault::corruption(format!("the state of the clock has {} bytes", stored.len())));
+    };
+    let [wall_ms, documents_ms, events_ms] = [wall, documents, events].map(i64::from_be_bytes);
+    Ok(Some(ClockState { wall_ms, documents_ms, events_ms }))
 }
 
 /// The last bound. Data directories of earlier versions have none: then it is the time of the newest entry.
@@ -117,6 +136,10 @@ mod tests {
         assert_eq!(stored(&log), Ok(times[3]));
         log.write(log_batch(times[0])).expect("written");
         assert_eq!(stored(&log), Ok(times[0]));
+        assert_eq!(stored_state(&log), Ok(None));
+        let state = ClockState { wall_ms: 1, documents_ms: 2, events_ms: 3 };
+        log.write(batch_with_state(times[0], state)).expect("written");
+        assert_eq!(stored_state(&log), Ok(Some(state)));
         let damaged = (CLOCK_KEY.to_owned(), Bytes::from_static(b"soon"));
         log.write(LogBatch { replicas: Vec::new(), node: vec![damaged] }).expect("written");
         assert!(stored(&log).is_err());

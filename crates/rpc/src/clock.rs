@@ -4,6 +4,25 @@
 use base::{HybridClock, NodeId, Timestamp};
 use tonic::Status;
 
+use crate::messages::frame::Frame;
+use crate::messages::hello::Hello;
+
+/// The first frame of a stream.
+pub(crate) fn first_frame(clock: &HybridClock, hello: Hello) -> Frame {
+    Frame {
+        hello: Some(Hello { clocks: Some(clock.state()), ..hello }),
+        clock: tell(clock),
+        ..Frame::default()
+    }
+}
+
+/// Takes the clocks in the first frame of another node, whose hello was checked. Precedes [`hear`].
+pub(crate) fn greet(clock: &HybridClock, first: &Frame) {
+    if let Some(Hello { clocks: Some(state), node, to, .. }) = &first.hello {
+        clock.greet(first.clock, *state, node < to);
+    }
+}
+
 /// This node's clock, as sent to other nodes. Read it after everything else in the message is complete, because
 /// nothing in the message may be later.
 pub(crate) fn tell(clock: &HybridClock) -> Timestamp {

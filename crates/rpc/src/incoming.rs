@@ -19,7 +19,7 @@ use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Status, Streaming};
 
-use crate::clock::{hear, tell};
+use crate::clock::{first_frame, hear, tell};
 use crate::fence::Admitted;
 use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
 use crate::messages::frame::{Frame, Numbered};
@@ -283,7 +283,7 @@ impl Answers {
             return Some(state.end.take().map(Err));
         }
         if let Some(hello) = state.hello.take() {
-            return Some(Some(Ok(Frame { hello: Some(hello), ..self.frame() })));
+            return Some(Some(Ok(first_frame(&self.clock, hello))));
         }
         let (mut answers, mut taken) = (Vec::new(), 0);
         while taken < PEER_FRAME_BYTES

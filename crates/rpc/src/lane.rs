@@ -20,7 +20,7 @@ use router::peer::PeerFailure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::clock::tell;
+use crate::clock::{first_frame, tell};
 use crate::messages::frame::{Frame, Numbered, RaftMessages};
 use crate::messages::hello::Hello;
 use crate::messages::raft_message::RaftMessage;
@@ -217,8 +217,7 @@ impl Lane {
                 let taken = lane.state.lock().take();
                 match taken {
                     Taken::Hello(hello) => {
-                        let clock = tell(&lane.clock);
-                        break Some((Frame { hello: Some(hello), clock, ..Frame::default() }, (lane, timer)));
+                        break Some((first_frame(&lane.clock, hello), (lane, timer)));
                     }
                     Taken::Some { raft, requests, cancelled } => {
                         lane.counts.add(raft.len(), requests.len());

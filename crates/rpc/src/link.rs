@@ -22,7 +22,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 use tonic::{Status, Streaming};
 
-use crate::clock::hear;
+use crate::clock::{greet, hear};
 use crate::connection::{BULK_PATIENCE, endpoint, kept_alive, reason_of};
 use crate::context::{Context, NetworkOptions};
 use crate::grpc::PeerClient;
@@ -327,6 +327,7 @@ impl Link {
             if let Some(hello) = &first.hello {
                 security.fence().check(hello, is_authenticated).map_err(reason_of)?;
             }
+            greet(&self.context.clock, &first);
             self.follow_clock(first.clock).await?;
             Ok((answers, boot))
         };

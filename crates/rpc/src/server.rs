@@ -22,7 +22,7 @@ use tonic::transport::Server;
 use tonic::{Status, Streaming};
 
 use self::dispatch::PeerServer;
-use crate::clock::hear;
+use crate::clock::{greet, hear};
 use crate::connection::{BULK_PATIENCE, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, accepted, innermost};
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::link::ROOM_UNIT_BYTES;
@@ -150,10 +150,11 @@ impl Node {
         caller: Caller,
     ) -> Result<Answered<Frame>, Status> {
         let check = self.check(caller)?;
-        let Frame { hello, clock, .. } = first(&mut frames).await?;
-        let (from, admitted) = check.hello(hello)?;
+        let opening = first(&mut frames).await?;
+        let (from, admitted) = check.hello(opening.hello.clone())?;
         let identity = check.identity;
-        hear(&self.clock, identity.node, from, clock).await?;
+        greet(&self.clock, &opening);
+        hear(&self.clock, identity.node, from, opening.clock).await?;
         let answers =
             Arc::new(Answers::new(self.security.fence().complete(identity.hello(from)), self.clock.clone()));
         let incoming = Incoming {

@@ -9,6 +9,7 @@ mod batches;
 mod check;
 mod client;
 mod cursors;
+mod cutoffs;
 mod drain;
 mod faults;
 mod invariants;

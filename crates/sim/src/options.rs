@@ -53,7 +53,7 @@ const CLUSTER_SEED_EVERY: u64 = 5;
 const SCENARIO_SEED_EVERY: u64 = 20;
 
 /// The bugs that only the scenarios with change streams find.
-pub(crate) const STREAM_BUGS: [Bug; 19] = [
+pub(crate) const STREAM_BUGS: [Bug; 20] = [
     Bug::ClosedOverPrepared,
     Bug::ArchivedWithPrepared,
     Bug::CommitSharesEntry,
@@ -73,6 +73,7 @@ pub(crate) const STREAM_BUGS: [Bug; 19] = [
     Bug::WriteAfterDropShown,
     Bug::DatabaseDroppedInSteps,
     Bug::AgeByHybridClock,
+    Bug::CutoffNotClosed,
 ];
 
 /// The bugs that only the scenarios of prepared and staged writes find.

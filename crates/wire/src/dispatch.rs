@@ -167,9 +167,11 @@ async fn execute(
     client.end();
     // Only sessions use these times.
     if call.context.session.is_some() {
-        // A client may wait for the event of its write, by this time.
+        // A client may wait for the event of its write by this time, or watch for what its read lacks.
         let now = state.backend.operation_time();
-        reply.times(call.context.offload.event_time().unwrap_or(now), now);
+        let offload = &call.context.offload;
+        let cutoff = || offload.cutoff().filter(|_| !spec.writes);
+        reply.times(offload.event_time().or_else(cutoff).unwrap_or(now), now);
     }
     reply
 }

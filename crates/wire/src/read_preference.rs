@@ -33,8 +33,12 @@ pub(crate) fn parse(document: RawDoc<'_>) -> Result<ReadPreference> {
             return Err(Error::failed_to_parse(message));
         }
     };
-    let preference =
-        ReadPreference { mode, tags: tags(&fields)?, staleness_max: staleness(&fields)?, causal: false };
+    let preference = ReadPreference {
+        mode,
+        tags: tags(&fields)?,
+        staleness_max: staleness(&fields)?,
+        ..ReadPreference::default()
+    };
     if mode == ReadMode::Primary && (!preference.tags.is_empty() || preference.staleness_max.is_some()) {
         let message = "mode 'primary' cannot be combined with tags or maxStalenessSeconds";
         return Err(Error::bad_value(message));

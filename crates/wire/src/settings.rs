@@ -29,6 +29,7 @@ pub(crate) struct Followed {
     /// The settings from which everything else was computed.
     source: Mutex<Arc<Settings>>,
     quiet: AtomicBool,
+    reads_majority: AtomicBool,
     /// The time limit of reads that have none, in milliseconds. 0 for no limit.
     default_max_time_ms: AtomicU32,
     /// Whether there is a default write concern, so that writes without one need no lock.
@@ -40,6 +41,11 @@ pub(crate) struct Followed {
 }
 
 impl Followed {
+    /// Whether the default read concern is `majority`.
+    pub(crate) fn reads_majority(&self) -> bool {
+        self.reads_majority.load(Ordering::Relaxed)
+    }
+
     /// The time limit of reads that have none, if a client has set one.
     pub(crate) fn default_max_time(&self) -> Option<Duration> {
         let limit_ms = self.default_max_time_ms.load(Ordering::Relaxed);
@@ -76,6 +82,11 @@ impl Followed {
         let default_max_time_ms = default_max_time_ms(&current);
         self.default_max_time_ms.store(default_max_time_ms, Ordering::Relaxed);
         profiler.follow(&current);
+        let concerns = current.get(DEFAULT_CONCERNS_SETTING).and_then(Bson::as_document);
+        self.reads_majority.store(
+            concerns.and_then(|stored| stored.get_str("read").ok()) == Some("majority"),
+            Ordering::Relaxed,
+        );
         let write_concern = default_write_concern(&current).map(Arc::new);
         self.has_write_concern.store(write_concern.is_some(), Ordering::Relaxed);
         *self.write_concern.lock() = write_concern;

@@ -52,7 +52,7 @@ pub(super) struct Arguments {
     resume_after: Option<Document>,
     /// Begin in the past: 90s, 10m, 2h or 1d ago, or at a time such as 2026-05-01T12:30:00Z.
     #[arg(long, value_name = "TIME", value_parser = start::time)]
-    since: Option<bson::Timestamp>,
+    since: Option<start::Since>,
     /// Keep the position in this file. If it has one, continue there, and not at --since or --resume-after.
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
@@ -95,8 +95,6 @@ impl Arguments {
         let saved = self.token_file.as_deref().map(start::load).transpose()?.flatten();
         if let Some(token) = saved.or_else(|| self.resume_after.clone()) {
             options.insert("startAfter", token);
-        } else if let Some(time) = self.since {
-            options.insert("startAtOperationTime", time);
         }
         if let Some(version) = self.full_document {
             let name = match version {
@@ -119,7 +117,7 @@ impl Arguments {
         Ok(options)
     }
 
-    fn stream(&self) -> Result<ChangeStream, Failure> {
+    async fn stream(&self) -> Result<ChangeStream, Failure> {
         let (mut options, stages) = (self.options()?, input::stages(&self.pipeline)?);
         let scope = match self.namespace.as_str() {
             "*" => {
@@ -129,12 +127,16 @@ impl Arguments {
             database if !database.is_empty() && !database.contains('.') => (database, None),
             namespace => split_namespace(namespace).map(|(database, name)| (database, Some(name)))?,
         };
-        Ok(ChangeStream::new(self.target.connect()?, scope, options, stages))
+        let client = self.target.connect()?;
+        if let Some(since) = self.since.filter(|_| !options.contains_key("startAfter")) {
+            options.insert("startAtOperationTime", since.timestamp(&client).await?);
+        }
+        Ok(ChangeStream::new(client, scope, options, stages))
     }
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let mut stream = arguments.stream()?;
+    let mut stream = arguments.stream().await?;
     let outcome = follow(&mut stream, &arguments).await;
     // If this fails, the cursor expires on the server.
     let _ = timeout(END_TIMEOUT, stream.close()).await;

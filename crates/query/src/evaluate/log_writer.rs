@@ -15,7 +15,7 @@ use crate::encoding;
 const RECORD_BYTES: usize = 64 * 1024;
 /// The number of the command that commits a transaction on several shards. It is the last one of the anchor's entry, so the
 /// other shards know its position from the time of that entry.
-const ANCHOR_COMMAND: u32 = u32::MAX;
+const ANCHOR_COMMAND: u32 = EventPosition::ANCHOR_COMMAND;
 
 /// See the module's comment.
 pub(super) struct LogWriter {

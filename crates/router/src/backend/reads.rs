@@ -10,7 +10,7 @@ use crate::command::{
     AggregateCommand, CountCommand, CursorReply, DistinctCommand, DistinctReply, ExplainCommand, FindCommand,
     OperationContext, Verbosity,
 };
-use crate::context::read_time::ReadAt;
+use crate::context::read_time::{Cutoff, ReadAt};
 use crate::coordinator::changes::is_change_stream;
 
 /// The part of [`Backend`](super::Backend) for reads.
@@ -48,12 +48,20 @@ impl ReadBackend for Router {
         command: FindCommand,
     ) -> BoxFuture<'a, Result<CursorReply>> {
         match cx.at {
+            ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
+                self.coordinator.find(&self.cluster.choose_cutoff(cx).await?, command).await
+            }),
             ReadAt::Now => self.coordinator.find(cx, command),
             _ => Box::pin(self.coordinator.find_at(cx, command)),
         }
     }
 
     fn count<'a>(&'a self, cx: &'a OperationContext, command: CountCommand) -> BoxFuture<'a, Result<u64>> {
+        if wants_cutoff(cx) {
+            return Box::pin(
+                async move { self.count(&self.cluster.choose_cutoff(cx).await?, command).await },
+            );
+        }
         Box::pin(self.coordinator.count(cx, command))
     }
 
@@ -64,6 +72,9 @@ impl ReadBackend for Router {
     ) -> BoxFuture<'a, Result<DistinctReply>> {
         Box::pin(async move {
             match cx.at {
+                ReadAt::Now if wants_cutoff(cx) => {
+                    self.distinct(&self.cluster.choose_cutoff(cx).await?, command).await
+                }
                 ReadAt::Now => {
                     let values = self.coordinator.distinct(cx, command).await?;
                     Ok(DistinctReply { values, read_time: None })
@@ -80,6 +91,9 @@ impl ReadBackend for Router {
     ) -> BoxFuture<'a, Result<CursorReply>> {
         Box::pin(async move {
             match cx.at {
+                ReadAt::Now if wants_cutoff(cx) && !is_change_stream(&command.pipeline) => {
+                    self.aggregate(&self.cluster.choose_cutoff(cx).await?, command).await
+                }
                 ReadAt::Now => self.coordinator.aggregate(cx, command).await,
                 _ => self.coordinator.aggregate_at(cx, command).boxed().await,
             }
@@ -102,4 +116,8 @@ impl ReadBackend for Router {
             self.coordinator.explain(cx, command, verbosity).await
         })
     }
+}
+
+fn wants_cutoff(cx: &OperationContext) -> bool {
+    matches!(cx.reads.cutoff, Cutoff::Wanted(_))
 }

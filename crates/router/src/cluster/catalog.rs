@@ -15,6 +15,7 @@ use super::Cluster;
 use crate::OperationContext;
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::ReadMode;
+use crate::context::read_time::Cutoff;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// Timeout of a single request to another node.
@@ -65,6 +66,9 @@ impl Cluster {
     /// The catalog for a client's read: the current one, or this node's copy if the read may go to secondaries and the catalog's
     /// leader does not answer soon. So a node without a quorum can still list and dump what it has.
     pub(crate) async fn catalog_to_read(&self, cx: &OperationContext) -> Result<Arc<Catalog>> {
+        if let Cutoff::Wanted(_) = cx.reads.cutoff {
+            self.choose_cutoff(cx).await?;
+        }
         if cx.reads.mode == ReadMode::Primary || cx.reads.causal {
             return self.catalog_now().await;
         }

@@ -6,6 +6,7 @@
 pub(crate) mod catalog;
 pub(crate) mod client_operations;
 pub(crate) mod collation;
+pub(crate) mod cutoff;
 mod fault_injection;
 mod first_use;
 pub(crate) mod large_transactions;
@@ -58,6 +59,8 @@ pub(crate) struct Cluster {
     /// The operations of this node's clients, while it serves any.
     pub(crate) clients: OnceLock<Weak<dyn ClientOperations>>,
     pub(crate) large_transactions: large_transactions::LargeTransactions,
+    /// This node's copy of the catalog has all entries up to this time. Locked while it is raised.
+    pub(crate) catalog_closed: tokio::sync::Mutex<base::Timestamp>,
     /// Decides whether a new cluster may be used.
     pub(crate) use_check: OnceLock<first_use::UseCheck>,
     pub(crate) boot: BootId,

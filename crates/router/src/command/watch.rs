@@ -132,10 +132,20 @@ pub struct BackupStatus {
 
 impl BackupStatus {
     /// Those of all backups.
-    pub(crate) fn all(catalog: &catalog::Catalog, now: Timestamp) -> Vec<BackupStatus> {
+    pub(crate) fn all(catalog: &catalog::Catalog, clock: &base::HybridClock) -> Vec<BackupStatus> {
+        let (now, wall_ms) = clock.now_with_wall_ms();
+        // After a clock was wrong, timestamps are no dates.
+        let is_apart = now.millis().abs_diff(wall_ms) > base::limits::CLOCK_AHEAD_MS_MAX.unsigned_abs();
+        let date = |time: Timestamp| {
+            if is_apart {
+                Timestamp::from_millis(wall_ms.saturating_add(time.millis() - now.millis()))
+            } else {
+                time
+            }
+        };
         let age_ms = |time: Timestamp| u64::try_from(now.millis() - time.millis()).unwrap_or(0);
         let status = |hold: catalog::Hold| BackupStatus {
-            restorable: hold.restorable.map(|time| (time, age_ms(time))),
+            restorable: hold.restorable.map(|time| (date(time), age_ms(time))),
             silence_ms: age_ms(hold.renewed),
             follows: hold.follows,
             has_stopped: hold.has_stopped(now),

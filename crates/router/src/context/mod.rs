@@ -18,7 +18,7 @@ use minicbor::{Decode, Encode};
 use query::evaluate::Fence;
 
 use offload::Offload;
-use read_time::ReadAt;
+use read_time::{Cutoff, ReadAt};
 
 /// The mode of a read preference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +49,8 @@ pub struct ReadPreference {
     /// Whether the read belongs to a causal session (`afterClusterTime`). It then sees everything that was
     /// acknowledged before it.
     pub causal: bool,
+    /// The time up to which the read has every write.
+    pub cutoff: Cutoff,
 }
 
 /// The replica on which this node executes a read.
@@ -101,6 +103,13 @@ pub struct OperationContext {
 }
 
 impl OperationContext {
+    /// The same for a read with this cutoff.
+    pub(crate) fn with_cutoff(&self, cutoff: Cutoff) -> OperationContext {
+        let mut cx = self.clone();
+        cx.reads.cutoff = cutoff;
+        cx
+    }
+
     /// The database and the name of each role.
     pub fn role_names(&self) -> impl Iterator<Item = (&str, &str)> {
         let roles = self.roles.as_deref().into_iter().flatten();

@@ -40,6 +40,8 @@ struct Shared {
     plans: PlanRecorder,
     /// Zero if it has written none.
     event_time: AtomicU64,
+    /// Zero if it has read without a cutoff.
+    cutoff: AtomicU64,
 }
 
 impl Offload {
@@ -66,6 +68,21 @@ impl Offload {
     pub(crate) fn note_event(&self, time: Option<Timestamp>) {
         if let Some((shared, time)) = self.shared.as_ref().zip(time) {
             shared.event_time.fetch_max(time.to_u64(), Ordering::Relaxed);
+        }
+    }
+
+    /// The time up to which all reads of the operation have every write.
+    pub fn cutoff(&self) -> Option<Timestamp> {
+        Some(self.shared.as_ref()?.cutoff.load(Ordering::Relaxed))
+            .filter(|time| *time > 0)
+            .map(Timestamp::from_u64)
+    }
+
+    /// Notes that a read of the operation may lack writes after this time.
+    pub(crate) fn note_cutoff(&self, time: Timestamp) {
+        let earliest = |noted: u64| if noted == 0 { time.to_u64() } else { noted.min(time.to_u64()) };
+        if let Some(shared) = &self.shared {
+            shared.cutoff.update(Ordering::Relaxed, Ordering::Relaxed, earliest);
         }
     }
 

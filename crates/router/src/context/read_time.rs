@@ -23,6 +23,25 @@ pub enum ReadAt {
     Transaction(TransactionStatement),
 }
 
+/// The time up to which a read has every write. Unlike a snapshot, it may have later ones too (`cluster::cutoff`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cutoff {
+    /// The read promises none.
+    #[default]
+    None,
+    /// The router chooses one, at or after this time.
+    Wanted(Timestamp),
+    /// The router has chosen this one.
+    At(Timestamp),
+}
+
+impl Cutoff {
+    /// The time, if one was chosen.
+    pub(crate) fn time(self) -> Option<Timestamp> {
+        if let Cutoff::At(time) = self { Some(time) } else { None }
+    }
+}
+
 /// The place of a statement in a transaction of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionStatement {

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use base::{CollectionId, LogIndex, ReplicaId, Result, ShardId, Timestamp};
 use catalog::settings::{CHANGE_LOG_NODE_MIB, CHANGE_LOG_SECONDS, CHANGE_LOG_SHARD_MIB, Number};
-use catalog::{Catalog, Command};
+use catalog::{Catalog, Command, Hold};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use query::Failure;
 use query::change_log::{self, TrimLimits};
 
 use super::Controller;
-use super::expiry_clock::ExpiryClock;
+use super::expiry_clock::AgeProof;
 use crate::cluster::resolve::Place;
 use crate::command::{BackupStatus, ChangeMetrics};
 use crate::context::offload;
@@ -98,7 +98,9 @@ impl Controller {
     /// The logs of this node as of its last round, without streams.
     pub(crate) fn log_metrics(&self) -> ChangeMetrics {
         let (catalog, replicas) = (self.cluster.catalog_copy(), self.log_sizes.replicas.lock());
-        let retained = Timestamp::from_millis(kept_after_ms(&catalog, self.cluster.clock.wall_ms()));
+        let now_ms = self.cluster.clock.state().events_ms;
+        let retained =
+            Timestamp::from_millis(held_after_ms(&catalog, now_ms).min(now_ms - retention_ms(&catalog)));
         let begun = catalog.log_head().filter(|_| catalog.keeps_logs());
         let trimmed = begun.map_or_else(|| self.cluster.clock.now(), |head| head.trimmed.max(retained));
         ChangeMetrics {
@@ -107,25 +109,30 @@ impl Controller {
                 + catalog.log_head().map_or(0, |head| head.bytes),
             log_bytes_max: self.node_bytes_max(&catalog),
             oldest_usable: replicas.values().map(|logs| logs.trimmed).fold(trimmed, Timestamp::max),
-            backups: BackupStatus::all(&catalog, self.cluster.clock.now()),
+            backups: BackupStatus::all(&catalog, &self.cluster.clock),
             ..ChangeMetrics::default()
         }
     }
 
     /// Trims logs in rounds, for ever.
     pub(super) async fn keep_logs_trimmed(self: &Arc<Self>) {
-        let mut clock = ExpiryClock::new(&self.cluster.clock);
+        let (clock, mut events, mut holds) = (&self.cluster.clock, AgeProof::default(), AgeProof::default());
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
-            let (catalog, now_ms) = (self.cluster.catalog_copy(), clock.read(&self.cluster.clock));
+            let (catalog, now_ms) = (self.cluster.catalog_copy(), clock.state().events_ms);
+            let (reading, retention_ms) = ((clock.monotonic(), clock.now().millis()), retention_ms(&catalog));
+            let aged_ms = events.older_than(retention_ms, reading).max(now_ms - retention_ms);
+            let held_ms = held_after_ms(
+                &catalog,
+                now_ms.max(holds.older_than(Hold::LIFETIME_MS, reading) + Hold::LIFETIME_MS),
+            );
             if catalog.check_change_logs().is_ok() && !catalog.cluster().is_read_only {
-                self.trim_logs(&catalog, now_ms).await;
+                self.trim_logs(&catalog, aged_ms.min(held_ms)).await;
             }
         }
     }
 
-    async fn trim_logs(self: &Arc<Self>, catalog: &Catalog, now_ms: i64) {
-        let until_ms = kept_after_ms(catalog, now_ms);
+    async fn trim_logs(self: &Arc<Self>, catalog: &Catalog, until_ms: i64) {
         let until = Timestamp::from_millis(until_ms);
         let overdue = Timestamp::from_millis(until_ms - (retention_ms(catalog) / 8).min(OVERDUE_MS_MAX));
         let replicas = self.measure_logs().await;
@@ -207,10 +214,9 @@ impl Controller {
     }
 }
 
-/// The time after which records are kept, as far as their age decides.
-fn kept_after_ms(catalog: &Catalog, now_ms: i64) -> i64 {
-    let held = catalog.held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1);
-    held.min(now_ms - retention_ms(catalog))
+/// The time after which backups need the records.
+fn held_after_ms(catalog: &Catalog, now_ms: i64) -> i64 {
+    catalog.held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1)
 }
 
 fn retention_ms(catalog: &Catalog) -> i64 {

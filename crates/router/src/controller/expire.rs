@@ -16,7 +16,6 @@ use catalog::{Catalog, IndexSpec, IndexState, KeyKind, TimeSeries};
 use futures::future::BoxFuture;
 
 use super::Controller;
-use super::expiry_clock::ExpiryClock;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, live_indexes};
 
@@ -65,19 +64,20 @@ impl Controller {
     /// Deletes expired documents and old events in rounds, until the task is dropped.
     pub(crate) fn keep_expired(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            futures::join!(self.keep_documents_expired(), self.keep_logs_trimmed());
+            futures::join!(
+                self.keep_documents_expired(),
+                self.keep_logs_trimmed(),
+                self.keep_clock_watched()
+            );
         })
     }
 
     async fn keep_documents_expired(&self) {
-        let mut clock = ExpiryClock::new(&self.cluster.clock);
         let mut waited = Duration::ZERO;
         let mut pause_max = Duration::from_millis(self.cluster.entropy.below(FIRST_ROUND_MS_MAX));
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             waited += LOOK_INTERVAL;
-            // The clock catches up between rounds, too.
-            clock.read(&self.cluster.clock);
             let catalog = self.cluster.catalog_copy();
             let seconds = catalog.settings().number(TTL_MONITOR_SLEEP_SECS);
             let pause = Duration::from_secs(u64::try_from(seconds).unwrap_or(1)).min(pause_max);
@@ -86,7 +86,7 @@ impl Controller {
             }
             self.drop_abandoned_outputs(&catalog).await;
             if catalog.settings().flag(TTL_MONITOR_ENABLED) {
-                self.expire_once(&catalog, &mut clock).await;
+                self.expire_once(&catalog).await;
             }
             (waited, pause_max) = (Duration::ZERO, Duration::MAX);
         }
@@ -101,7 +101,7 @@ impl Controller {
     }
 
     /// One round.
-    async fn expire_once(&self, catalog: &Catalog, clock: &mut ExpiryClock) {
+    async fn expire_once(&self, catalog: &Catalog) {
         let begun = self.cluster.clock.monotonic();
         self.add_missing_indexes(catalog).await;
         let mut targets = self.targets(catalog);
@@ -112,7 +112,7 @@ impl Controller {
             {
                 break;
             }
-            let until_ms = clock.read(&self.cluster.clock).saturating_sub(target.expire_after_ms);
+            let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
             match self.shards.expire_here(&target.place, target.index, until_ms).await {
                 Ok(batch) => {
                     self.expiry_counts.deleted.fetch_add(batch.deleted, Ordering::Relaxed);

@@ -1,96 +1,107 @@
-//! The time by which documents expire. It follows the wall clock, but never faster than a limit.
+//! Watches the time by which documents and events expire (`base::clock_filter`).
 //!
-//! A wall clock that is wrong by years must not delete everything that has a TTL index. Nodes refuse each other if their
-//! clocks differ by more than ten minutes, but a single node can start with any time, and so can all nodes at once.
-//! Therefore, this clock continues where the node's previous process ended, and catches up with the wall clock at
-//! [`CATCH_UP_TIMES`] times its speed. An operator has time to correct the clock, and after a long downtime the deletes
-//! are spread over hours. Always holds: a reading is never later than the wall clock.
+//! While that time is far behind the wall clock, the node says so, and compares its wall clock with those of the others. Always holds:
+//! only the operator's `trustedDate` makes the time jump.
 
-use base::{HybridClock, MonoTime};
+use std::time::Duration;
 
-/// How much faster than real time the clock may catch up: an hour in a minute.
-const CATCH_UP_TIMES: i64 = 60;
-/// The difference to the wall clock from which it is reported.
-const REPORTED_MS: i64 = 3_600_000;
+use base::MonoTime;
+use base::versions::COMPARED_CLOCKS;
+use catalog::settings::TRUSTED_DATE;
+use futures::future::join_all;
 
-/// See the module's comment.
-pub(super) struct ExpiryClock {
-    /// The last reading, in milliseconds since 1970.
-    last_ms: i64,
-    read_at: MonoTime,
-    is_reported: bool,
+use super::Controller;
+use crate::peer::{PeerReply, PeerRequest};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Controller {
+    /// Does not end.
+    pub(super) async fn keep_clock_watched(&self) {
+        let (clock, mut next_warning) = (&self.cluster.clock, MonoTime::default());
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let trusted = self.cluster.catalog_copy().settings().number(TRUSTED_DATE);
+            clock.confirm_wall_clock(|wall_ms| date_number(wall_ms) == Some(trusted));
+            let state = clock.state();
+            if state.agrees_with(state.expiry_ms()) {
+                next_warning = MonoTime::default();
+            } else if clock.monotonic() >= next_warning {
+                next_warning = clock.monotonic() + WARNING_INTERVAL;
+                let is_contradicted = self.is_clock_contradicted().await;
+                if is_contradicted {
+                    clock.contradict_wall_clock();
+                }
+                tracing::warn!(
+                    minutes = state.wall_ms.saturating_sub(state.expiry_ms()) / 60_000,
+                    other_nodes_disagree = is_contradicted,
+                    "the wall clock is far ahead of the time that this node has counted, so expired documents are deleted late. If the \
+                     clock is wrong, correct it now. If it is right, set the parameter trustedDate to today (YYYYMMDD in UTC), or wait"
+                );
+            }
+        }
+    }
+
+    /// Whether at least half of the nodes that answer, with this one, have another time.
+    async fn is_clock_contradicted(&self) -> bool {
+        if self.cluster.catalog_copy().cluster().version < COMPARED_CLOCKS {
+            return false;
+        }
+        let ask = |node| self.cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);
+        let answers = join_all(self.cluster.other_members().into_iter().map(ask)).await;
+        let (own, mut margin) = (self.cluster.clock.state(), 1);
+        for answer in answers {
+            if let Ok(PeerReply::WallClock(wall_ms)) = answer {
+                margin += if own.agrees_with(wall_ms) { 1 } else { -1 };
+            }
+        }
+        margin <= 0
+    }
 }
 
-impl ExpiryClock {
-    /// A clock that continues from the time at which the node's previous process ended.
-    pub(super) fn new(clock: &HybridClock) -> ExpiryClock {
-        let begun_ms = clock.begun().millis();
-        let last_ms = if begun_ms > 0 { begun_ms } else { clock.wall_ms() };
-        ExpiryClock { last_ms, read_at: clock.monotonic(), is_reported: false }
-    }
+/// A date as YYYYMMDD.
+fn date_number(ms: i64) -> Option<i32> {
+    bson::DateTime::from_millis(ms).try_to_rfc3339_string().ok()?.get(..10)?.replace('-', "").parse().ok()
+}
 
-    /// The current time, in milliseconds since 1970.
-    pub(super) fn read(&mut self, clock: &HybridClock) -> i64 {
-        let now_ms = self.advance(clock.wall_ms(), clock.monotonic());
-        let behind_ms = clock.wall_ms().saturating_sub(now_ms);
-        if behind_ms < REPORTED_MS {
-            self.is_reported = false;
-        } else if !self.is_reported {
-            self.is_reported = true;
-            tracing::warn!(
-                hours = behind_ms / REPORTED_MS,
-                "the wall clock is far ahead of the time when this node last ran. Expired documents are deleted gradually: \
-                 if the clock is wrong, correct it now"
-            );
+/// Proves the age of timestamps by the monotonic clock. After they have jumped by years, a slewed time needs weeks to reach them.
+#[derive(Default)]
+pub(super) struct AgeProof {
+    /// A reading of both clocks that is old enough, and a later one.
+    old: Option<(MonoTime, i64)>,
+    next: Option<(MonoTime, i64)>,
+}
+
+impl AgeProof {
+    /// Takes a reading of both clocks. Returns a millisecond before which all timestamps have this age.
+    pub(super) fn older_than(&mut self, age_ms: i64, (now, time_ms): (MonoTime, i64)) -> i64 {
+        let is_old =
+            |(at, _): &(MonoTime, i64)| now.since(*at) >= Duration::from_millis(age_ms.unsigned_abs());
+        if self.next.as_ref().is_none_or(is_old) {
+            self.old = self.next.replace((now, time_ms));
         }
-        now_ms
-    }
-
-    fn advance(&mut self, wall_ms: i64, now: MonoTime) -> i64 {
-        let elapsed_ms = i64::try_from(now.since(self.read_at).as_millis()).unwrap_or(i64::MAX);
-        let limit_ms = self.last_ms.saturating_add(elapsed_ms.saturating_mul(CATCH_UP_TIMES));
-        (self.last_ms, self.read_at) = (wall_ms.min(limit_ms), now);
-        self.last_ms
+        self.old.filter(is_old).map_or(0, |(_, time_ms)| time_ms - 1)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
-    const START_MS: i64 = 1_700_000_000_000;
-    const MINUTE_MS: i64 = 60_000;
-
-    fn at(minutes: u64) -> MonoTime {
-        MonoTime(Duration::from_secs(60 * minutes))
-    }
-
-    fn clock() -> ExpiryClock {
-        ExpiryClock { last_ms: START_MS, read_at: at(0), is_reported: false }
+    #[test]
+    fn only_the_monotonic_clock_proves_an_age() {
+        let mut proof = AgeProof::default();
+        let readings = [(10, 0, 101), (10, 9, 9_001), (10, 10, 9_002), (10, 20, 9_012), (50, 21, 9_013)];
+        let proved = readings.map(|(age_ms, now_ms, time_ms)| {
+            proof.older_than(age_ms, (MonoTime(Duration::from_millis(now_ms)), time_ms))
+        });
+        assert_eq!(proved, [0, 0, 100, 9_001, 0]);
     }
 
     #[test]
-    fn it_follows_a_clock_that_runs_normally_or_is_set_back() {
-        let mut clock = clock();
-        for minute in 1..100 {
-            let wall_ms = START_MS + minute * MINUTE_MS;
-            assert_eq!(clock.advance(wall_ms, at(minute as u64)), wall_ms);
-        }
-        assert_eq!(clock.advance(START_MS, at(100)), START_MS);
-    }
-
-    #[test]
-    fn it_catches_up_slowly_with_a_clock_that_jumps_ahead() {
-        let mut clock = clock();
-        let year_ahead_ms = START_MS + 365 * 24 * 60 * MINUTE_MS;
-        assert_eq!(clock.advance(year_ahead_ms, at(1)), START_MS + 60 * MINUTE_MS);
-        assert_eq!(clock.advance(year_ahead_ms, at(2)), START_MS + 120 * MINUTE_MS);
-        assert_eq!(
-            clock.advance(START_MS + 3 * MINUTE_MS, at(3)),
-            START_MS + 3 * MINUTE_MS,
-            "it was corrected"
-        );
+    fn dates_are_numbers() {
+        assert_eq!([1_700_000_000_000, i64::MAX].map(date_number), [Some(20_231_114), None]);
     }
 }

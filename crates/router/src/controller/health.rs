@@ -164,7 +164,7 @@ impl Controller {
                 picture.add(record, reply, outage, sightings);
             }
             picture.confirm(held.as_ref());
-            let backups = BackupStatus::all(&catalog, self.cluster.clock.now());
+            let backups = BackupStatus::all(&catalog, &self.cluster.clock);
             let mut reply = verdict::of(&picture, &backups, sightings);
             reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
             reply.insert("tasks", tasks::of(&picture, sightings));

@@ -19,7 +19,7 @@ use crate::command::{
     DistinctReply, FindAndModifyCommand, FindAndModifyReply, FindCommand, GetMoreCommand, ReadSpec,
     WriteCommand, WriteReply, WriteStatement,
 };
-use crate::context::read_time::{ReadAt, TransactionStatement};
+use crate::context::read_time::{Cutoff, ReadAt, TransactionStatement};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::unexpected;
 
@@ -57,8 +57,15 @@ impl Coordinator {
     /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
     /// time in the future.
     pub(crate) async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
+        if let Cutoff::Wanted(_) = cx.reads.cutoff {
+            Box::pin(self.cluster.reach_wanted_time(cx)).await?;
+        }
         let at = match &cx.at {
-            ReadAt::Transaction(statement) => return self.transactions.enter(cx, *statement).await,
+            ReadAt::Transaction(statement) => {
+                let chosen = self.transactions.enter(cx, *statement).await?;
+                chosen.at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
+                return Ok(chosen);
+            }
             ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx).await?),
             ReadAt::Snapshot(Some(time)) => {
                 self.read_times.await_clock(*time).await;
@@ -66,7 +73,8 @@ impl Coordinator {
             }
             other => other.clone(),
         };
-        Ok(Chosen { cx: OperationContext { at, ..cx.clone() }, running: None })
+        at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
+        Ok(Chosen { cx: OperationContext { at, ..cx.with_cutoff(Cutoff::None) }, running: None })
     }
 
     /// `find` with read concern `snapshot`.

@@ -33,6 +33,7 @@ impl Coordinator {
         let mut records = vec![doc! {
             "kind": "cluster",
             "time": bson_time(self.cluster.clock.tick()),
+            "wall": self.cluster.clock.wall_ms(),
             "counted": counted.as_ref().and_then(|counted| counted.at.shown_time()).map(bson_time),
             "version": unlogged_version(&catalog),
             "backups": Vec::from_iter(catalog.holds().map(|hold| hold.id)),

@@ -30,10 +30,17 @@ pub(crate) enum Cursor {
     Changes(Box<Stream>),
 }
 
+/// A cursor between two requests.
+pub(crate) struct ClientCursor {
+    pub(super) rest: Cursor,
+    /// The time up to which it has every write.
+    pub(super) cutoff: Option<Timestamp>,
+}
+
 /// See the module's comment.
 pub(crate) struct Cursors {
     cluster: Arc<Cluster>,
-    registry: Registry<Cursor>,
+    registry: Registry<ClientCursor>,
 }
 
 impl Cursors {
@@ -42,7 +49,7 @@ impl Cursors {
     }
 
     /// The registry, in which cursors are counted and closed.
-    pub(crate) fn registry(&self) -> &Registry<Cursor> {
+    pub(crate) fn registry(&self) -> &Registry<ClientCursor> {
         &self.registry
     }
 
@@ -58,6 +65,7 @@ impl Cursors {
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
         let (connection, session, user) = (cx.connection, cx.session, cx.user);
         let (inputs, plans) = (cx.inputs.clone(), cx.offload.plan_statistics());
+        let cursor = ClientCursor { rest: cursor, cutoff: cx.offload.cutoff() };
         let open =
             OpenCursor { namespace, collection: None, connection, session, user, inputs, plans, cursor };
         let id = self.registry.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())?;
@@ -69,7 +77,11 @@ impl Cursors {
     }
 
     /// Takes a cursor out for a `getMore`, which then reports its plans. Fails like [`Registry::take`].
-    pub(super) fn take(&self, cx: &OperationContext, command: &GetMoreCommand) -> Result<OpenCursor<Cursor>> {
+    pub(super) fn take(
+        &self,
+        cx: &OperationContext,
+        command: &GetMoreCommand,
+    ) -> Result<OpenCursor<ClientCursor>> {
         let open = self.registry.take(command.cursor, &command.namespace, cx)?;
         if let Some(earlier) = &open.plans {
             cx.offload.record(|plans| plans.add_stages_of(earlier));
@@ -82,7 +94,7 @@ impl Cursors {
         &self,
         cx: &OperationContext,
         command: GetMoreCommand,
-        mut open: OpenCursor<Cursor>,
+        mut open: OpenCursor<ClientCursor>,
         batch: Vec<DocBuf>,
         more: Result<bool>,
         read_time: Option<Timestamp>,
@@ -90,9 +102,10 @@ impl Cursors {
         let filled = more.and_then(|more| self.reserve(&batch).map(|memory| (more, memory)));
         let (more, memory) = filled.inspect_err(|_| self.registry.finish(command.cursor))?;
         let resume_token =
-            if let Cursor::Changes(stream) = &open.cursor { Some(stream.token()) } else { None };
+            if let Cursor::Changes(stream) = &open.cursor.rest { Some(stream.token()) } else { None };
         let stays_open = if more {
             open.plans = cx.offload.plan_statistics();
+            open.cursor.cutoff = cx.offload.cutoff();
             self.registry.put_back(command.cursor, open, self.cluster.clock.monotonic())
         } else {
             self.registry.finish(command.cursor);

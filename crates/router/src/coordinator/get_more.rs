@@ -10,6 +10,7 @@ use super::cursors::{Cursor, next_batch};
 use super::gather::BatchSize;
 use crate::OperationContext;
 use crate::command::{AggregateCommand, CursorReply, GetMoreCommand, ReadSpec};
+use crate::context::read_time::Cutoff;
 
 impl Coordinator {
     /// `getMore` on a cursor of this router. The shards that it reads may be on other nodes. Fails with `CursorNotFound` (43),
@@ -20,9 +21,17 @@ impl Coordinator {
         command: GetMoreCommand,
     ) -> Result<CursorReply> {
         let mut open = self.cursors.take(cx, &command)?;
-        let (size, read_time) = (next_batch(command.batch_size), open.cursor.read_time());
+        let (size, read_time) = (next_batch(command.batch_size), open.cursor.rest.read_time());
         let mut batch = Vec::new();
-        let more = self.continue_cursor(cx, &mut open.cursor, &size, &mut batch).await;
+        open.cursor.cutoff.into_iter().for_each(|time| cx.offload.note_cutoff(time));
+        // A later batch of a pipeline may read further collections.
+        let continued = open
+            .cursor
+            .cutoff
+            .filter(|_| read_time.is_none())
+            .map(|time| Box::new(cx.with_cutoff(Cutoff::At(time))));
+        let cx = continued.as_deref().unwrap_or(cx);
+        let more = self.continue_cursor(cx, &mut open.cursor.rest, &size, &mut batch).await;
         self.cursors.hand_back(cx, command, open, batch, more, read_time)
     }
 

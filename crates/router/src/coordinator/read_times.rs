@@ -123,7 +123,7 @@ impl ReadTimes {
                 self.first_lead.note(opened.is_some());
             }
             // Each answer has advanced this node's clock to that of the other node.
-            lead_ms = self.cluster.clock.ahead_ms().max(0) + next_lead_ms;
+            lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
             next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
             if let Some(chosen) = opened {
                 // Nothing that this node does from now on happens before this time.
@@ -196,7 +196,7 @@ impl ReadTimes {
     /// whose clock is ahead, and then this node is about to adopt the client's cluster time.
     pub(super) async fn await_clock(&self, time: Timestamp) {
         let clock = &self.cluster.clock;
-        if time.millis().saturating_sub(clock.wall_ms()) > CLUSTER_TIME_AHEAD_MS_MAX {
+        if time.millis().saturating_sub(clock.now().millis()) > CLUSTER_TIME_AHEAD_MS_MAX {
             return;
         }
         let mut waits = 0;

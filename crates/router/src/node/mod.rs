@@ -66,6 +66,7 @@ impl Router {
             spill,
             clients: std::sync::OnceLock::new(),
             large_transactions: Default::default(),
+            catalog_closed: Default::default(),
             use_check: std::sync::OnceLock::new(),
             requests: AtomicU64::new(0),
             unreconciled: tokio::sync::Notify::new(),

@@ -55,6 +55,7 @@ impl Router {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
                 PeerRequest::HoldTransaction(owner) => Ok(PeerReply::Running(self.cluster.hold_here(owner))),
+                PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.health_report().await)),
                 PeerRequest::Copies(request) => {

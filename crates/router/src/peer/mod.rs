@@ -122,6 +122,9 @@ pub enum PeerRequest {
     /// Keeps the snapshot of a large transaction, and asks whether the node runs it. Since the cluster's version 9.
     #[n(15)]
     HoldTransaction(#[n(0)] query::staged::Owner),
+    /// Asks for the node's wall clock. Since the cluster's version 11.
+    #[n(23)]
+    WallClock,
 }
 
 /// An operation with its context.
@@ -169,6 +172,9 @@ pub struct RemoteOperation {
     /// In a transaction: what it has written to the shard. Since the cluster's version 2.
     #[n(12)]
     pub written: Option<Written>,
+    /// The time at which a primary closes its shard before it reads. Since the cluster's version 11.
+    #[n(13)]
+    pub cutoff: Option<Timestamp>,
 }
 
 /// What a replica must fulfil to execute a read without being the primary.
@@ -326,6 +332,9 @@ pub enum PeerReply {
     /// To `OpenReadTime`: the node has opened the time, and promised it. From cluster version 10 on.
     #[n(11)]
     Promised,
+    /// Milliseconds since 1970.
+    #[n(23)]
+    WallClock(#[n(0)] i64),
 }
 
 /// The reply to an [`Operation`], and the state of the replica that executed it.

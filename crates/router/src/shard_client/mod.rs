@@ -251,6 +251,11 @@ impl ShardClient {
             bypasses_validator: cx.bypasses_validator,
             at: cx.at.chosen().map(|at| at.as_ref().clone()),
             written: None,
+            cutoff: cx
+                .reads
+                .cutoff
+                .time()
+                .filter(|_| self.cluster.catalog_copy().cluster().version >= base::versions::READ_CUTOFFS),
         }
     }
 

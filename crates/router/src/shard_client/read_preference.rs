@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use base::{Code, Error, LogIndex, NodeId, Result, ShardId};
+use base::{Code, Error, LogIndex, NodeId, Result, ShardId, Timestamp};
 use catalog::ShardPlacement;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use super::ShardClient;
 use crate::OperationContext;
 use crate::cluster::catalog::unanswered;
+use crate::cluster::cutoff::NO_CUTOFF;
 use crate::cluster::leadership::check_fresh;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::is_stale;
@@ -122,7 +123,11 @@ impl ShardClient {
         let placement = place.placement();
         let staleness_ms_max =
             cx.reads.staleness_max.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
-        let behind = Behind { at_least: self.at_least(cx, placement).await?, staleness_ms_max };
+        let closed = match cx.reads.cutoff.time() {
+            Some(time) => self.closed_index(cx, placement, time).boxed().await?,
+            None => LogIndex(0),
+        };
+        let behind = Behind { at_least: self.at_least(cx, placement).await?.max(closed), staleness_ms_max };
         if node == self.cluster.node {
             let replica =
                 self.cluster.host.shard(placement.shard).ok_or_else(|| no_primary(placement.shard))?;
@@ -134,6 +139,36 @@ impl ShardClient {
         }
         let request = RemoteOperation { behind: Some(behind), ..self.routed_operation(cx, place, operation) };
         self.ask(cx, node, None, request).await.map_err(unanswered)
+    }
+
+    /// The index that covers all writes up to a read's cutoff. Without a primary, a read that is not causal gives up its cutoff.
+    async fn closed_index(
+        &self,
+        cx: &OperationContext,
+        placement: &ShardPlacement,
+        time: Timestamp,
+    ) -> Result<LogIndex> {
+        let primary = self.primary_node(placement, self.cluster.host.shard(placement.shard).as_ref());
+        let others = placement.members().map(|replica| replica.node).filter(|node| Some(*node) != primary);
+        let mut error = no_primary(placement.shard);
+        for node in Vec::from_iter(primary.into_iter().chain(others)) {
+            match self.cluster.close_on(cx, node, placement.shard, time).await {
+                Ok(index) => {
+                    self.note_answer(
+                        placement.shard,
+                        node,
+                        self.cluster.host.shard(placement.shard).is_some(),
+                    );
+                    return Ok(index);
+                }
+                Err(failed) => error = failed,
+            }
+        }
+        if cx.reads.causal || !is_stale(&error) {
+            return Err(error);
+        }
+        cx.offload.note_cutoff(NO_CUTOFF);
+        Ok(LogIndex(0))
     }
 
     /// The index that a replica must have applied. For a read in a causal session, it covers everything that the

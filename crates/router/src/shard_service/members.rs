@@ -98,6 +98,12 @@ impl ShardService {
         let mut views = Vec::with_capacity(members.others.len() + 1);
         views.push(first);
         members.applied.clear();
+        if cx.reads.cutoff.time().is_some() {
+            // All at once, because each takes a round of heartbeats.
+            let closing =
+                Vec::from_iter(members.others.iter().map(|(shard, _)| self.close_at_cutoff(cx, *shard)));
+            futures::future::try_join_all(closing).await?;
+        }
         let mut later = members.first.later();
         for (shard, since) in &members.others {
             let place =

@@ -58,9 +58,9 @@ use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::leadership::{check_fresh, not_here, refused};
 use crate::cluster::resolve::Place;
-use crate::command::ReadSource;
+use crate::command::{ReadPreference, ReadSource};
 use crate::context::offload::{self, Offload};
-use crate::context::read_time::ReadAt;
+use crate::context::read_time::{Cutoff, ReadAt};
 use crate::context::transaction::WriteBuffer;
 use crate::cursor::Registry;
 use crate::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
@@ -282,6 +282,10 @@ impl ShardService {
             found: request.found.map(Box::new),
             bypasses_validator: request.bypasses_validator,
             source,
+            reads: ReadPreference {
+                cutoff: request.cutoff.map_or(Cutoff::None, Cutoff::At),
+                ..ReadPreference::default()
+            },
             at,
             connection: (u64::from(from.get()) << CONNECTION_BITS) | request.connection,
             ..OperationContext::default()

@@ -101,6 +101,14 @@ impl ShardService {
             return self.view_at(cx, place, at, footprint).boxed().await.map(Some);
         }
         let read = match (self.cluster.shard_of(place), cx.source) {
+            (Ok(shard), ReadSource::Primary) if cx.reads.cutoff.time().is_some() => {
+                async {
+                    self.close_at_cutoff(cx, place.shard).await?;
+                    shard.read().await
+                }
+                .boxed()
+                .await
+            }
             (Ok(shard), ReadSource::Primary) => shard.read().await,
             (Ok(shard), ReadSource::Replica(at_least)) => {
                 self.read_behind(cx, place.placement(), &shard, at_least).boxed().await
@@ -117,6 +125,14 @@ impl ShardService {
             Ok(read) => self.view_beside_transactions(cx, place, read, footprint).boxed().await.map(Some),
             Err(error) if is_stale(&error) => self.dropped_or(place, error).boxed().await,
             Err(error) => Err(error),
+        }
+    }
+
+    /// Waits until a shard that this node leads has committed all writes up to the cutoff of a read.
+    pub(super) async fn close_at_cutoff(&self, cx: &OperationContext, shard: base::ShardId) -> Result<()> {
+        match cx.reads.cutoff.time().filter(|_| !self.cluster.has_bug(replica::bugs::Bug::CutoffNotClosed)) {
+            Some(time) => self.cluster.close_on(cx, self.cluster.node, shard, time).await.map(drop),
+            None => Ok(()),
         }
     }
 

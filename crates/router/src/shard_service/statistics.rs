@@ -26,7 +26,8 @@ impl ShardService {
         place: Option<&Place>,
     ) -> Result<CollectionStats> {
         // Statistics are never those of a snapshot, but they may be those of a secondary.
-        let now = OperationContext { source: cx.source, ..OperationContext::default() };
+        let now =
+            OperationContext { source: cx.source, reads: cx.reads.clone(), ..OperationContext::default() };
         let Some(place) = place else { return Ok(CollectionStats::default()) };
         let Some((view, _)) = self.view(&now, place, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());

@@ -53,6 +53,9 @@ pub(crate) struct Hello {
     /// The recoveries in the sender's catalog, if it has a catalog.
     #[n(10)]
     pub(crate) recoveries: Option<Vec<i64>>,
+    /// The sender's wall clock and times of expiry, in a stream of frames. Since version 11.
+    #[n(11)]
+    pub(crate) clocks: Option<base::clock_filter::ClockState>,
 }
 
 impl Identity {
@@ -68,6 +71,7 @@ impl Identity {
             history: None,
             seen: None,
             recoveries: None,
+            clocks: None,
         }
     }
 

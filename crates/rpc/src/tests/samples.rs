@@ -407,6 +407,7 @@ pub(super) fn remote_operations() -> Vec<RemoteOperation> {
             bypasses_validator: session.is_some(),
             at: None,
             written: None,
+            cutoff: None,
         }
     };
     (0..).zip(operations()).zip(found().into_iter().cycle()).map(remote).collect()
@@ -455,11 +456,13 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let operation = operation.expect("one of them reconciles");
     let operation = RemoteOperation {
         at: Some(read_time()),
+        cutoff: Some(read_time().time),
         written: Some(written(|document| RetriedOutcome::Updated(Some(document)))),
         ..operation
     };
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
+    requests.push(PeerRequest::WallClock);
     let command = router::peer::CompactCommand { is_dry_run: true, unused_bytes_min: u64::MAX };
     requests.push(PeerRequest::Compact(router::peer::CompactRequest {
         collection: base::CollectionId(7),
@@ -671,6 +674,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Freed(u64::MAX)),
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Promised),
+        Ok(PeerReply::WallClock(i64::MAX)),
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),

@@ -40,6 +40,7 @@ fn insert(megabytes: usize) -> PeerRequest {
         revision: None,
         bypasses_validator: false,
         at: None,
+        cutoff: None,
         written: None,
     }))
 }

@@ -119,6 +119,25 @@ async fn a_node_follows_the_clocks_of_others_unless_they_are_far_ahead() {
 }
 
 #[tokio::test]
+async fn a_new_node_follows_timestamps_that_a_corrected_clock_has_left_ahead() {
+    let ahead = base::Timestamp::from_millis(NOW_MS + 1_000 * CLOCK_AHEAD_MS_MAX);
+    for (caller, callee) in [(0, 1), (1, 0)] {
+        let clocks = [clock(NOW_MS), clock(NOW_MS)];
+        clocks[0].begin(ahead, None);
+        clocks.iter().for_each(|clock| {
+            clock.raise_bound(base::Timestamp::from_millis(ahead.millis() + CLOCK_AHEAD_MS_MAX))
+        });
+        let one =
+            Node::start_at(identity("blue", 1, 1), "127.0.0.1:0", patient(), clocks[caller].clone()).await;
+        let two =
+            Node::start_at(identity("blue", 2, 1), "127.0.0.1:0", patient(), clocks[callee].clone()).await;
+        one.knows([(two.id, two.address.as_str())]);
+        one.connected_to(two.id).await;
+        assert!(clocks[1].now() >= ahead);
+    }
+}
+
+#[tokio::test]
 async fn a_node_with_a_new_id_receives_nothing_for_its_old_id() {
     let (one, three) = (Node::start(1).await, Node::start(3).await);
     one.knows([(NodeId(2), three.address.as_str())]);

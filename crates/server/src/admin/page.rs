@@ -522,6 +522,8 @@ fn cluster(out: &mut Exposition, host: &Host, running: &Running) {
     );
     let connected = running.network.health().values().filter(|peer| peer.connected).count();
     out.gauge("psdb_peers_connected", "Other nodes with a live connection to this node.", size(connected));
+    let clocks = host.clock().state();
+    out.gauge("psdb_clock_expiry_lag_seconds", "How far the time by which documents expire is behind this machine's clock, after a jump or a downtime.", clocks.wall_ms.saturating_sub(clocks.expiry_ms()) as f64 / 1000.0);
     out.gauge(
         "psdb_clock_ahead_seconds",
         "How far the hybrid clock, from which timestamps come, is ahead of this machine's clock.",

@@ -15,11 +15,14 @@ use router::{CursorBackend, OperationContext, ReadBackend, Router};
 
 use super::check;
 use super::client::{THINGS, namespace};
+use super::cutoffs::ReadCopy;
 use crate::rpc::{CallFailure, call_router};
 use crate::world::World;
 
 /// Timeout of a request, in milliseconds: longer than a router tries to open a stream.
 const TIMEOUT_MS: u64 = 40_000;
+/// Most copies that a run compares with the events.
+const COPIES_MAX: usize = 24;
 
 /// A client of a change stream, which resumes like a driver.
 pub(super) struct Follower {
@@ -249,6 +252,7 @@ pub(super) struct Watchers {
     followers: Vec<Follower>,
     /// Whether they began before the first write. In a cluster of the previous version, they begin when it is upgraded.
     have_all: bool,
+    copies: Vec<ReadCopy>,
 }
 
 impl Watchers {
@@ -261,15 +265,22 @@ impl Watchers {
         for follower in followers.iter_mut().filter(|_| have_all) {
             follower.open().await.unwrap_or_else(|what| world.violation(what));
         }
-        Watchers { world: world.clone(), followers, have_all }
+        Watchers { world: world.clone(), followers, have_all, copies: Vec::new() }
     }
 
     /// Follows the streams until `work` is done.
     pub(super) async fn follow_during(&mut self, work: impl Future) {
         let world = &self.world;
-        let follow = |follower| follow(world, follower);
+        let follow = |follower| follow(world, follower); // The seeds that are known to find injected bugs keep their histories.
+        let is_copied = self.have_all && !self.followers.is_empty() && world.options.bug.0.is_none();
+        let copying = async {
+            while is_copied && self.copies.len() < COPIES_MAX {
+                crate::world::sleep_ms(10 + world.choose(500)).await;
+                self.copies.extend(ReadCopy::read(world, world.pick(&world.members()), THINGS).await);
+            }
+        };
         let following = async {
-            futures::future::join_all(self.followers.iter_mut().map(follow)).await;
+            futures::join!(futures::future::join_all(self.followers.iter_mut().map(follow)), copying);
             std::future::pending().await
         };
         tokio::select! {
@@ -292,6 +303,7 @@ impl Watchers {
                 }
                 follower.open().await?;
                 follower.check_against_replay().await?;
+                self.copies.iter().try_for_each(|copy| copy.check(&follower.events, THINGS))?;
                 if self.have_all { check_copy(&self.world, follower).await } else { Ok(()) }
             };
             checked.await.unwrap_or_else(|what| self.world.violation(what));

@@ -25,7 +25,7 @@ use protocol::message::{Request, Sequence, batch_size_error};
 use protocol::value::is_truthy;
 use router::command::{Hint, OperationContext, ReadPreference};
 use router::offload::Offload;
-use router::read_time::ReadAt;
+use router::read_time::{Cutoff, ReadAt};
 
 pub(crate) use self::spec::{Needs, OpCounter, Run, Spec};
 use crate::clients::{Client, RunningCommand};
@@ -247,8 +247,8 @@ impl<'a> Call<'a> {
     }
 
     /// Reads from the primary are linearizable, so they satisfy every supported level. Reads from a secondary return
-    /// majority-committed data, and are causally consistent if `afterClusterTime` is set. A snapshot has everything that was
-    /// acknowledged before, so it needs no `afterClusterTime`.
+    /// majority-committed data, and are causally consistent if `afterClusterTime` is set. Causal, majority and
+    /// linearizable reads get a cutoff, which is their `operationTime`.
     fn read_concern(&mut self) -> Result<()> {
         const FIELDS: &[Field] = &[
             field("afterClusterTime", Accepts::Any),
@@ -257,11 +257,17 @@ impl<'a> Call<'a> {
             field("level", Accepts::String),
             field("provenance", Accepts::String),
         ];
-        let Some(given) = self.common("readConcern") else { return Ok(()) };
+        let Some(given) = self.common("readConcern") else {
+            if self.state.followed.reads_majority() {
+                self.want_cutoff(None, true);
+            }
+            return Ok(());
+        };
         let fields = Fields::read("readConcern", FIELDS, given.as_raw())?;
         check_provenance(&fields)?;
         if let ReadAt::Transaction(statement) = self.context.at {
-            // The snapshot has everything that was acknowledged before.
+            self.context.reads.cutoff =
+                read_concern_time(&fields, "afterClusterTime")?.map_or(Cutoff::None, Cutoff::Wanted);
             return self.check_transaction_concern(statement, fields.str("level"));
         }
         if self.spec.name == "getMore" {
@@ -290,7 +296,20 @@ impl<'a> Call<'a> {
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
         self.context.reads.causal |= after.is_some();
+        let is_majority = fields
+            .str("level")
+            .map_or_else(|| self.state.followed.reads_majority(), |level| level == "majority");
+        self.want_cutoff(after, is_majority || self.linearizable);
         Ok(())
+    }
+
+    /// Only a session gets an `operationTime`, so other majority reads need no cutoff.
+    fn want_cutoff(&mut self, after: Option<Timestamp>, is_majority: bool) {
+        let is_reported =
+            is_majority && self.spec.latency == LatencyKind::Read && self.common("lsid").is_some();
+        if (after.is_some() || is_reported) && !self.spec.writes && self.spec.name != "getMore" {
+            self.context.reads.cutoff = Cutoff::Wanted(after.unwrap_or_default());
+        }
     }
 
     /// Fails with `InvalidOptions` (72) if the command has a read concern other than `local` but reads nothing.
@@ -347,8 +366,8 @@ impl<'a> Call<'a> {
         let Some(given) = self.common("$readPreference") else { return Ok(()) };
         let preference = read_preference::parse(given.as_raw())?;
         if !self.linearizable {
-            let causal = self.context.reads.causal;
-            self.context.reads = ReadPreference { causal, ..preference };
+            let ReadPreference { causal, cutoff, .. } = self.context.reads;
+            self.context.reads = ReadPreference { causal, cutoff, ..preference };
         }
         Ok(())
     }

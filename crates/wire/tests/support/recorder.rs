@@ -68,6 +68,9 @@ impl Recorder {
             write!(call, " tags={:?} stale={:?} causal={}", reads.tags, reads.staleness_max, reads.causal)
                 .expect("writing to a string does not fail");
         }
+        if let router::read_time::Cutoff::Wanted(time) = reads.cutoff {
+            write!(call, " cutoff={time}").expect("writing to a string does not fail");
+        }
         if let ReadAt::Snapshot(time) = &cx.at {
             write!(call, " snapshot={time:?}").expect("writing to a string does not fail");
         }

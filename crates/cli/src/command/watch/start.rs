@@ -24,9 +24,36 @@ pub(in crate::command) fn token(text: &str) -> Result<Document, String> {
     })
 }
 
+/// A time of `--since`.
+#[derive(Clone, Copy)]
+pub(super) struct Since {
+    time: bson::Timestamp,
+    is_date: bool,
+}
+
+impl Since {
+    /// The timestamp in a cluster whose timestamps may be far from its wall clocks, because these were once wrong.
+    pub(super) async fn timestamp(self, client: &client::Client) -> Result<bson::Timestamp, Failure> {
+        if !self.is_date {
+            return Ok(self.time);
+        }
+        // Only a session is told the timestamp.
+        let id = bson::Binary { subtype: bson::spec::BinarySubtype::Uuid, bytes: vec![0; 16] };
+        let hello = client.run_command("admin", doc! { "hello": 1, "lsid": { "id": id } }).await?;
+        let clocks = hello.get_timestamp("operationTime").ok().zip(hello.get_datetime("localTime").ok());
+        let ahead_ms =
+            clocks.map(|(time, wall)| (i64::from(time.time) * 1000).saturating_sub(wall.timestamp_millis()));
+        let ahead_ms =
+            ahead_ms.filter(|ms| ms.saturating_abs() > base::limits::CLOCK_AHEAD_MS_MAX).unwrap_or(0);
+        let seconds = (i64::from(self.time.time) + ahead_ms.div_euclid(1000)).max(0);
+        Ok(bson::Timestamp { time: u32::try_from(seconds).unwrap_or(u32::MAX), ..self.time })
+    }
+}
+
 /// Parses an age, a date, or `Timestamp(SECONDS, COUNTER)`.
-pub(super) fn time(text: &str) -> Result<bson::Timestamp, String> {
-    time_before(text, DateTime::now().timestamp_millis())
+pub(super) fn time(text: &str) -> Result<Since, String> {
+    let is_date = !matches!(literal::parse(text), Ok(Bson::Timestamp(_)));
+    time_before(text, DateTime::now().timestamp_millis()).map(|time| Since { time, is_date })
 }
 
 fn time_before(text: &str, now_ms: i64) -> Result<bson::Timestamp, String> {

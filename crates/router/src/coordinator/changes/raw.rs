@@ -13,7 +13,7 @@ use super::change::Watched;
 use super::event::document_key;
 
 /// The record of a document's event.
-pub(super) fn of_event(position: EventPosition, collection: &Watched, event: &Event) -> DocBuf {
+pub(super) fn of_event(position: EventPosition, wall_ms: i64, collection: &Watched, event: &Event) -> DocBuf {
     let binary = |bytes| Value::Binary { subtype: 0, bytes };
     let (kind, document, checksum) = match &event.change {
         Change::Insert(document) => ("insert", Some(document), None),
@@ -22,9 +22,10 @@ pub(super) fn of_event(position: EventPosition, collection: &Watched, event: &Ev
         Change::Delete => ("delete", None, None),
     };
     let (position, key) = (position.to_bytes(), if kind == "insert" { None } else { document_key(event) });
-    let mut out = DocWriter::with_capacity(64 + event.size_bytes());
+    let mut out = DocWriter::with_capacity(80 + event.size_bytes());
     out.field("kind", &Value::String(kind));
     out.field("at", &binary(&position));
+    out.field("wall", &Value::Int64(wall_ms));
     out.field("id", &Value::Int64(collection.id.get().cast_signed()));
     key.iter().for_each(|key| out.field("key", &binary(key.bytes())));
     document.iter().for_each(|document| out.field("bytes", &binary(document.bytes())));
@@ -33,7 +34,11 @@ pub(super) fn of_event(position: EventPosition, collection: &Watched, event: &Ev
 }
 
 /// The record of a change of the catalog. `None` if a backup does not need it.
-pub(super) fn of_change(position: EventPosition, change: &DefinitionChange) -> Option<Document> {
+pub(super) fn of_change(
+    position: EventPosition,
+    wall_ms: i64,
+    change: &DefinitionChange,
+) -> Option<Document> {
     let mut record = match change {
         DefinitionChange::Collection { before, after, is_rewritten } => {
             let mut record = match after {
@@ -53,6 +58,7 @@ pub(super) fn of_change(position: EventPosition, change: &DefinitionChange) -> O
         DefinitionChange::DatabaseDropped(_) | DefinitionChange::ShardEnded { .. } => return None,
     };
     record.insert("at", binary(position.to_bytes().to_vec()));
+    record.insert("wall", wall_ms);
     Some(record)
 }
 

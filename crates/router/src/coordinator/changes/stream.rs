@@ -280,7 +280,12 @@ impl Stream {
     fn add_events(&mut self, change: &Change, looked_up: Option<&DocBuf>) -> Result<()> {
         let (is_shown, ends) = match &change.what {
             What::Document { collection, event, .. } if self.watch.scope == Scope::Everything => {
-                self.add_raw(change, raw::of_event(change.position, collection, event));
+                // Shards log the events of a transaction when they learn of its commit, which may be much later.
+                let wall_ms = match change.position.command == EventPosition::ANCHOR_COMMAND {
+                    true => change.wall_ms.min(change.position.time.millis()),
+                    false => change.wall_ms,
+                };
+                self.add_raw(change, raw::of_event(change.position, wall_ms, collection, event));
                 return Ok(());
             }
             What::Raw(record) => {

@@ -206,7 +206,7 @@ impl Timeline {
         let change = |number, what| Change::new(EventPosition { number, ..at }, record.wall_ms, what);
         let changes = if self.scope == Scope::Everything {
             let raw = |(number, made)| {
-                let record = raw::of_change(EventPosition { number, ..at }, made)?;
+                let record = raw::of_change(EventPosition { number, ..at }, record.wall_ms, made)?;
                 Some(DocBuf::encode(&record).map(|record| change(number, What::Raw(record))))
             };
             (0..).zip(&record.changes).filter_map(raw).collect::<Result<_>>()?

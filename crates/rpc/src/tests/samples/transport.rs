@@ -70,7 +70,14 @@ pub(in crate::tests) fn frames() -> Vec<Frame> {
         },
         Frame { clock, answers: vec![numbered(1)], ..Frame::default() },
         Frame {
-            hello: Some(crate::fence::tests::hello_after_restart()),
+            hello: Some(Hello {
+                clocks: Some(base::clock_filter::ClockState {
+                    wall_ms: i64::MAX,
+                    documents_ms: 2,
+                    events_ms: -1,
+                }),
+                ..crate::fence::tests::hello_after_restart()
+            }),
             writes: Some(9),
             ..Frame::default()
         },

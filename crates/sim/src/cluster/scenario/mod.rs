@@ -90,6 +90,8 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
     streams::an_upsert_belongs_to_another_shard,
     streams::a_collection_is_created_while_its_database_is_dropped,
     streams::a_router_dies_after_a_prepare_while_the_clock_is_ahead,
+    streams::a_collection_is_copied_during_writes,
+    streams::a_collection_is_copied_while_a_wall_clock_jumps,
 ];
 
 /// No known bug is about these.

@@ -24,6 +24,7 @@ use super::fixture::{
 use super::snapshots::move_replicas;
 use super::statements::{HALVES, fill_halves};
 use crate::cluster::client::{encode, namespace};
+use crate::cluster::cutoffs::ReadCopy;
 use crate::cluster::streams::{self, Follower};
 use crate::faults::{Ending, restart_after};
 use crate::groups;
@@ -388,4 +389,38 @@ pub(super) async fn a_router_dies_after_a_prepare_while_the_clock_is_ahead(fixtu
     };
     join!(transaction.try_commit(ROUTER), die, read).2?;
     expect("the number of events", follower.events.len(), 1)
+}
+
+/// The writes also create the collection, and it is split between them.
+pub(super) async fn a_collection_is_copied_during_writes(fixture: &Fixture) -> Outcome {
+    const COPIED: &str = "copied";
+    let (world, mut follower, mut copies) = (&fixture.world, follow(fixture, None).await?, Vec::new());
+    world.node(ROUTER).clock.set_ahead(world.pick(&[0, 3_000]));
+    for id in 0..24 {
+        if id == 12 {
+            fixture.split(COPIED).await?;
+        }
+        let read = async {
+            world.pause(10).await;
+            ReadCopy::read(world, world.pick(&world.members()), COPIED).await
+        };
+        let (written, copy) = join!(fixture.write(COPIED, insertion(&doc! { "_id": id })), read);
+        written?;
+        copies.push(copy.ok_or("a read has failed")?);
+    }
+    follower.catch_up().await?;
+    copies.iter().try_for_each(|copy| copy.check(&follower.events, COPIED))
+}
+
+/// The node stays in the cluster, and no timestamp shows the jump.
+pub(super) async fn a_collection_is_copied_while_a_wall_clock_jumps(fixture: &Fixture) -> Outcome {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let node = fixture.world.node(PARTICIPANT_NODE);
+    node.clock.set_ahead(fixture.world.pick(&[-50, -1, 1, 200]) * YEAR_MS);
+    a_collection_is_copied_during_writes(fixture).await?;
+    fixture.crash(PARTICIPANT_NODE).await;
+    fixture.write(PARTICIPANT, increment()).await?;
+    node.clock.correct_time();
+    let ahead_ms = node.process().ok_or("the node is down")?.host.clock().ahead_ms();
+    expect("the minutes that its timestamps are ahead", ahead_ms / 60_000, 0)
 }

@@ -1,7 +1,7 @@
 //! The default read and write concern of the cluster, which `getDefaultRWConcern` shows and `setDefaultRWConcern` changes.
 //!
-//! The default write concern applies to writes that have none. The default read concern has no effect, because reads satisfy
-//! every level that it can have.
+//! The default write concern applies to writes that have none. Reads satisfy every default read concern,
+//! and `majority` gives them a cutoff.
 
 use base::{Error, Result};
 use bson::{Bson, DateTime, Document, Timestamp, doc};
