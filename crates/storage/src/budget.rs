@@ -27,7 +27,7 @@ const REPLICATION_FLOOR_BYTES_MAX: u64 = 512 * MIB;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What disk space is used for, in the order in which a filling disk stops it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
     /// Copies of shards, index builds and temporary files. They stop a little before the reserve.
     Background,
@@ -42,7 +42,8 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    const ALL: [Purpose; 5] =
+    /// In their order.
+    pub const ALL: [Purpose; 5] =
         [Purpose::Background, Purpose::Write, Purpose::Replication, Purpose::Delete, Purpose::Compaction];
 
     fn bit(self) -> u8 {
@@ -161,6 +162,13 @@ impl DiskBudget {
         self.shared.as_ref().is_none_or(|shared| !shared.is_stopped(purpose))
     }
 
+    /// The last of the purposes that are stopped. Those before it are stopped too.
+    #[inline]
+    pub fn stopped(&self) -> Option<Purpose> {
+        let bits = self.shared.as_ref()?.stopped.load(Ordering::Relaxed);
+        Purpose::ALL.get(bits.checked_ilog2()? as usize).copied()
+    }
+
     /// [`DiskBudget::allows`], with the reason.
     pub fn check(&self, purpose: Purpose) -> std::result::Result<(), Shortage> {
         let stopped = self.shared.as_ref().filter(|shared| shared.is_stopped(purpose));
@@ -225,8 +233,9 @@ impl Shared {
     fn floor(&self, purpose: Purpose) -> u64 {
         let (reserve, ballast) = (self.reserve_bytes, DiskBudget::ballast_bytes_for(self.reserve_bytes));
         let floor = match purpose {
-            Purpose::Background => reserve.saturating_add(reserve / 16),
-            Purpose::Write => reserve,
+            // It stops before clients' writes, and resumes with them.
+            Purpose::Background if !self.is_stopped(purpose) => reserve.saturating_add(reserve / 32),
+            Purpose::Background | Purpose::Write => reserve,
             Purpose::Replication => (reserve / 2).min(REPLICATION_FLOOR_BYTES_MAX),
             Purpose::Delete => ballast / 4,
             Purpose::Compaction => ballast / 8,
@@ -294,5 +303,80 @@ impl DiskReservation {
 impl Drop for DiskReservation {
     fn drop(&mut self) {
         self.give_back(self.left_bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FaultKind;
+
+    /// The free space and the ballast, in MiB.
+    #[derive(Debug)]
+    struct Disk(Mutex<(u64, u64)>);
+
+    impl Volume for Disk {
+        fn free_bytes(&self) -> Result<u64> {
+            Ok(self.0.lock().0 * MIB)
+        }
+
+        fn ballast_bytes(&self) -> u64 {
+            self.0.lock().1 * MIB
+        }
+
+        fn release_ballast(&self) -> bool {
+            let (free, ballast) = &mut *self.0.lock();
+            let piece = (*ballast).min(4);
+            (*free, *ballast) = (*free + piece, *ballast - piece);
+            piece > 0
+        }
+    }
+
+    fn with_free(mebibytes: u64) -> (Arc<Disk>, DiskBudget) {
+        let disk = Arc::new(Disk(Mutex::new((mebibytes, 64))));
+        (disk.clone(), DiskBudget::new(disk, 1024 * MIB).expect("measures"))
+    }
+
+    #[test]
+    fn purposes_stop_in_their_order_and_resume_with_a_margin() {
+        let (disk, budget) = with_free(2000);
+        for (space, stopped) in [
+            ((1056, 64), None),
+            ((1024, 64), Some(Purpose::Background)),
+            ((1023, 64), Some(Purpose::Write)),
+            ((0, 64), Some(Purpose::Replication)),
+            ((0, 12), Some(Purpose::Delete)),
+            ((0, 4), Some(Purpose::Compaction)),
+            ((1087, 64), Some(Purpose::Write)),
+            ((1088, 64), None),
+        ] {
+            *disk.0.lock() = space;
+            budget.measure().expect("measures");
+            assert_eq!(budget.stopped(), stopped, "{space:?}");
+            assert!(Purpose::ALL.iter().all(|purpose| budget.allows(*purpose) == (Some(*purpose) > stopped)));
+        }
+    }
+
+    #[test]
+    fn two_jobs_do_not_get_the_same_bytes() {
+        let (_, budget) = with_free(1156);
+        let first = budget.reserve(Purpose::Background, 60 * MIB).expect("fits");
+        let refused = budget.reserve(Purpose::Background, 60 * MIB).expect_err("does not fit");
+        assert_eq!(refused.free_bytes, 1096 * MIB);
+        drop(first);
+        assert_eq!(budget.room(Purpose::Background), 100 * MIB);
+    }
+
+    #[test]
+    fn only_work_that_frees_space_gets_ballast_and_not_all_of_it() {
+        let (disk, budget) = with_free(0);
+        let spend = |purpose, mebibytes: u64| {
+            budget.reserve(purpose, 0).expect("nothing").spend(mebibytes * MIB).map_err(|fault| fault.kind)
+        };
+        assert_eq!(spend(Purpose::Background, 1), Err(FaultKind::Full));
+        assert_eq!(spend(Purpose::Compaction, 57), Err(FaultKind::Full));
+        assert_eq!(*disk.0.lock(), (0, 64));
+        assert_eq!(spend(Purpose::Compaction, 10), Ok(()));
+        assert_eq!(*disk.0.lock(), (12, 52));
     }
 }

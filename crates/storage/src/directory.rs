@@ -3,6 +3,7 @@
 //!
 //! Invariant: while a [`DataDirectory`] exists, no other process has the same directory open.
 
+mod ballast;
 mod credentials;
 mod identity;
 mod mailbox;
@@ -15,6 +16,7 @@ use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+pub use self::ballast::DirectoryVolume;
 use self::identity::IDENTITY_FILE;
 pub use self::identity::{Format, Identity};
 pub use self::mailbox::Mailbox;
@@ -163,6 +165,7 @@ fn lock(path: &Path) -> Result<File> {
         }
         Err(TryLockError::Error(error)) => return io("locking", &lock_path, Err(error)),
     }
+    ballast::make_room(path);
     io("writing", &lock_path, file.set_len(0))?;
     io("writing", &lock_path, file.seek(SeekFrom::Start(0)))?;
     io("writing", &lock_path, writeln!(file, "{}", std::process::id()))?;

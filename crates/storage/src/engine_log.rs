@@ -13,7 +13,9 @@
 mod check;
 mod format;
 mod record;
+mod shrink;
 mod upkeep;
+mod waiting;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -34,7 +36,10 @@ use self::record::{RecordedFiles, Recorder};
 use self::upkeep::{LogFiles, RecordThread};
 use crate::file_system::OsFileSystem;
 use crate::log::{LogExtent, check_entries, check_range};
-use crate::{Fault, LogBatch, LogEntry, Progress, RaftLog, ReplicaLogState, ReplicaWrites, Result, codec};
+use crate::{
+    DiskBudget, Fault, LogBatch, LogEntry, Progress, Purpose, RaftLog, ReplicaLogState, ReplicaWrites,
+    Result, codec,
+};
 
 /// The region of the node's own values. Replica ids are never zero.
 const NODE_REGION: u64 = 0;
@@ -60,6 +65,8 @@ pub struct LogOptions {
     pub file_bytes: u64,
     /// Where the files are checked and recorded. `raft-engine` reaches them through an interface of its own.
     pub file_system: Arc<dyn crate::file_system::FileSystem>,
+    /// The disk space for writes and rewrites.
+    pub budget: DiskBudget,
     /// Where opening reports what it does.
     pub progress: Arc<Progress>,
 }
@@ -70,6 +77,7 @@ impl Default for LogOptions {
             purge_threshold_bytes: 256 << 20,
             file_bytes: 32 << 20,
             file_system: Arc::new(OsFileSystem),
+            budget: DiskBudget::default(),
             progress: Arc::default(),
         }
     }
@@ -85,6 +93,8 @@ pub struct EngineRaftLog<F: FileSystem = DefaultFileSystem> {
     /// Locked while a batch is checked and written.
     writing: Mutex<()>,
     purge_threshold_bytes: u64,
+    file_bytes: u64,
+    budget: DiskBudget,
     /// The size on disk after the last call of [`RaftLog::usage`].
     used_bytes: AtomicU64,
     /// Replicas whose logs have fewer entries than their state requires.
@@ -134,7 +144,11 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             let recorder = Arc::new(Recorder::open(&folder)?);
             let ends = check::prepare(&folder, recorder.get().as_ref(), &options.progress)?;
             options.progress.begin("reading the Raft log", 1);
-            let files = Arc::new(RecordedFiles { inner: file_system, recorder: recorder.clone() });
+            let files = Arc::new(RecordedFiles {
+                inner: file_system,
+                recorder: recorder.clone(),
+                budget: options.budget.clone(),
+            });
             let engine = caught("opening", || raft_engine::Engine::open_with_file_system(config, files))?;
             let files = Arc::new(LogFiles::new(engine, folder, recorder, ends));
             Ok((RecordThread::start(files.clone())?, files))
@@ -147,6 +161,8 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             id,
             writing: Mutex::new(()),
             purge_threshold_bytes: options.purge_threshold_bytes,
+            file_bytes: options.file_bytes,
+            budget: options.budget.clone(),
             used_bytes: 0.into(),
             damaged: Mutex::default(),
         };
@@ -322,15 +338,27 @@ impl<F: FileSystem + 'static> RaftLog for EngineRaftLog<F> {
         Ok(())
     }
 
+    fn budget(&self) -> DiskBudget {
+        self.budget.clone()
+    }
+
     /// Also removes old files and may rewrite their live entries. Call it every few seconds, from a thread that may
     /// block.
     fn usage(&self) -> Result<(u64, Vec<ReplicaId>)> {
         let used = || self.files.engine.get_used_size() as u64;
+        let is_scarce = !self.budget.allows(Purpose::Background);
+        if is_scarce {
+            self.shrink()?;
+        }
+        let has_room = self.has_room_to_purge(used())?;
         // In a burst, the entries that are still needed fill much of the log. A purge would copy them.
         let grown = used().saturating_sub(self.used_bytes.load(Ordering::Relaxed));
         let is_early = grown >= self.purge_threshold_bytes / 16 && used() < 2 * self.purge_threshold_bytes;
-        let behind = if is_early { Vec::new() } else { self.files.purge()? };
+        let behind = if is_early || !has_room { Vec::new() } else { self.files.purge()? };
         self.used_bytes.store(used(), Ordering::Relaxed);
+        if is_scarce || !has_room {
+            return Ok((used(), self.replicas()?));
+        }
         let replicas = behind.into_iter().filter(|region| !matches!(*region, NODE_REGION | EVICTION_REGION));
         Ok((used(), replicas.map(ReplicaId).collect()))
     }

@@ -3,7 +3,7 @@
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
 use bytes::Bytes;
 
-use crate::{Fault, Result};
+use crate::{DiskBudget, Fault, Result};
 
 /// One entry of one replica's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +94,11 @@ pub trait RaftLog: Send + Sync + 'static {
     /// Writes and fsyncs a batch. After a fault, any part of the batch may or may not be durable, and the node must
     /// stop.
     fn write(&self, batch: LogBatch) -> Result<()>;
+
+    /// The budget of the disk that the log shares with the store.
+    fn budget(&self) -> DiskBudget {
+        DiskBudget::default()
+    }
 
     /// Bytes on disk, and the replicas whose old entries keep the log from shrinking.
     fn usage(&self) -> Result<(u64, Vec<ReplicaId>)>;

@@ -19,6 +19,7 @@ impl DataDirectory {
 
     /// Replaces the files durably.
     pub fn set_credentials(&self, credential: &[u8], authorities: &[u8]) -> Result<()> {
+        super::ballast::make_room(&self.path);
         replace_file(&self.path.join(AUTHORITIES_FILE), authorities, AUTHORITIES_MODE)?;
         replace_file(&self.path.join(CREDENTIAL_FILE), credential, PRIVATE_FILE)
     }

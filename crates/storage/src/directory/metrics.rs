@@ -16,7 +16,7 @@ const FILE: &str = "metrics";
 /// No more of the file is read.
 const FILE_BYTES_MAX: u64 = 2 << 20;
 /// The unit in which `stat` counts blocks.
-const BLOCK_BYTES: u64 = 512;
+pub(super) const BLOCK_BYTES: u64 = 512;
 
 impl DataDirectory {
     /// Replaces the saved metrics. Calls must not overlap.

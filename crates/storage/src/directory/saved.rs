@@ -31,6 +31,7 @@ impl DataDirectory {
 }
 
 pub(super) fn save(directory: &Path, name: &str, contents: &[u8]) -> Result<()> {
+    super::ballast::make_room(directory);
     create_folder(&directory.join(FOLDER))?;
     let record = codec::seal(contents);
     copies(directory, name).iter().try_for_each(|path| replace_file(path, &record, PRIVATE_FILE))

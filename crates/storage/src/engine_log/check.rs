@@ -5,7 +5,7 @@
 //!
 //! An unreadable end is a torn write only if it lies beyond the recorded durable point (`record`), and if no intact batch
 //! follows it: each appended batch is synced before the next one is written. Invariant: nothing is changed unless all
-//! files have passed, and a torn end is copied to a file of its own before it is cut off.
+//! files have passed, and a torn end is copied to a file of its own before it is cut off, if the disk has room.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use raft_engine::internals::LogQueue;
 use super::format::{self, FILE_HEADER_BYTES, LogFile, LogFolder, Point, QUEUES, missing};
 use super::record::{Record, Span};
 use crate::files::{PRIVATE_FILE, io, synced};
-use crate::{Fault, Progress, Result};
+use crate::{Fault, FaultKind, Progress, Result};
 
 /// The name of files with torn ends, before their number.
 const TORN_PREFIX: &str = "torn.";
@@ -133,7 +133,7 @@ fn cut_off(folder: &LogFolder, Newest { file, end, torn }: Newest) -> Result<Poi
     if !torn.is_empty() {
         let kept = keep_torn(folder, &torn)?;
         tracing::warn!(
-            file = %path.display(), from_byte = end.offset, bytes = torn.len(), kept_in = %kept.display(),
+            file = %path.display(), from_byte = end.offset, bytes = torn.len(), kept_in = kept.as_ref().map(|path| tracing::field::display(path.display())),
             "the Raft log has unreadable bytes after its last durable point, from a torn write or a recycled file; they are set aside"
         );
     }
@@ -146,7 +146,8 @@ fn cut_off(folder: &LogFolder, Newest { file, end, torn }: Newest) -> Result<Poi
     Ok(Point { offset: end.offset.max(FILE_HEADER_BYTES), ..end })
 }
 
-fn keep_torn(folder: &LogFolder, bytes: &[u8]) -> Result<PathBuf> {
+/// `None` if the disk has no room for the copy, which must not keep the node from starting.
+fn keep_torn(folder: &LogFolder, bytes: &[u8]) -> Result<Option<PathBuf>> {
     let number_of =
         |path: &PathBuf| path.file_name()?.to_str()?.strip_prefix(TORN_PREFIX)?.parse::<u64>().ok();
     let path_of = |number: u64| folder.path.join(format!("{TORN_PREFIX}{number}"));
@@ -154,11 +155,16 @@ fn keep_torn(folder: &LogFolder, bytes: &[u8]) -> Result<PathBuf> {
         folder.system.list_folder(&folder.path)?.iter().filter_map(number_of).collect();
     numbers.sort_unstable();
     let path = path_of(numbers.last().map_or(1, |last| last.saturating_add(1)));
-    folder.system.replace_file(&path, bytes, PRIVATE_FILE)?;
+    match folder.system.replace_file(&path, bytes, PRIVATE_FILE) {
+        Err(fault) if fault.kind == FaultKind::Full => {
+            return folder.system.remove_if_present(&path.with_added_extension("new")).map(|()| None);
+        }
+        written => written?,
+    }
     numbers
         .iter()
         .rev()
         .skip(TORN_FILES_MAX - 1)
         .try_for_each(|&number| folder.system.remove_if_present(&path_of(number)))?;
-    Ok(path)
+    Ok(Some(path))
 }

@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Permission};
 
 use super::format::{self, LogFolder, Point, QUEUES};
+use super::waiting::{WaitingWriter, with_space};
 use crate::codec::{self, Reader};
 use crate::files::{PRIVATE_FILE, if_present, io, synced};
-use crate::{Fault, FaultKind, Result};
+use crate::{DiskBudget, Fault, FaultKind, Result};
 
 const COPIES: [&str; 2] = ["durable.1", "durable.2"];
 
@@ -42,10 +43,11 @@ pub(super) struct Recorder {
     written: Mutex<Option<Record>>,
 }
 
-/// The file system of the engine. It takes files out of the record before they go.
+/// The file system of the engine. It takes files out of the record before they go, and waits for disk space.
 pub(super) struct RecordedFiles<F> {
     pub(super) inner: Arc<F>,
     pub(super) recorder: Arc<Recorder>,
+    pub(super) budget: DiskBudget,
 }
 
 impl Span {
@@ -113,7 +115,7 @@ impl Recorder {
     }
 
     /// Takes a file, and those before it, out of the record.
-    fn release(&self, path: &Path) -> std::io::Result<()> {
+    pub(super) fn release(&self, path: &Path) -> std::io::Result<()> {
         let mut written = self.written.lock();
         let Some(mut record) = written.clone() else { return Ok(()) };
         for (span, queue) in record.queues.iter_mut().zip(QUEUES) {
@@ -181,10 +183,10 @@ fn decode(contents: Vec<u8>, path: &Path) -> Result<Record> {
 impl<F: FileSystem> FileSystem for RecordedFiles<F> {
     type Handle = F::Handle;
     type Reader = F::Reader;
-    type Writer = F::Writer;
+    type Writer = WaitingWriter<F::Writer>;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> std::io::Result<F::Handle> {
-        self.inner.create(path)
+        with_space(&self.budget, || self.inner.create(path.as_ref()))
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> std::io::Result<F::Handle> {
@@ -206,7 +208,7 @@ impl<F: FileSystem> FileSystem for RecordedFiles<F> {
         self.inner.new_reader(handle)
     }
 
-    fn new_writer(&self, handle: Arc<F::Handle>) -> std::io::Result<F::Writer> {
-        self.inner.new_writer(handle)
+    fn new_writer(&self, handle: Arc<F::Handle>) -> std::io::Result<Self::Writer> {
+        Ok(WaitingWriter { inner: self.inner.new_writer(handle)?, budget: self.budget.clone() })
     }
 }

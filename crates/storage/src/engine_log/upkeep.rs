@@ -11,13 +11,16 @@ use parking_lot::Mutex;
 use raft_engine::env::FileSystem;
 use raft_engine::internals::LogQueue;
 
-use super::format::{FILE_HEADER_BYTES, LogFile, LogFolder, Point, QUEUES};
+use super::format::{self, FILE_HEADER_BYTES, LogFile, LogFolder, Point, QUEUES};
 use super::record::{RecordedFiles, Recorder};
 use super::{caught, check};
+use crate::files::{if_present, io, synced};
 use crate::{Fault, Result};
 
 /// After a crash, damage in what was written for this long before it cannot be told from a torn write.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
+/// The engine gives it to the files that wait to be recycled when it closes.
+const RESERVED_EXTENSION: &str = "reserved";
 
 /// The engine with what is known about its files.
 pub(super) struct LogFiles<F: FileSystem> {
@@ -70,11 +73,64 @@ impl<F: FileSystem + 'static> LogFiles<F> {
         let mut upkeep = self.upkeep.lock();
         let behind =
             self.poison_on_fault(caught("removing old files of", || self.engine.purge_expired_files()))?;
+        self.note_rewritten(&mut upkeep)?;
+        Ok(behind)
+    }
+
+    /// Rewrites all live entries, so that both queues begin with a new file. No batch may be appended meanwhile.
+    pub(super) fn rewrite_all(&self) -> Result<()> {
+        let mut upkeep = self.upkeep.lock();
+        self.check_poison()?;
+        self.poison_on_fault(caught("rewriting", || {
+            self.engine.purge_manager().must_rewrite_rewrite_queue();
+            self.engine.purge_manager().must_rewrite_append_queue(None, None);
+            Ok(())
+        }))?;
+        *self.appended.lock() =
+            Point { file: self.engine.file_span(LogQueue::Append).1, offset: FILE_HEADER_BYTES };
+        self.note_rewritten(&mut upkeep)
+    }
+
+    /// Removes the files that wait to be recycled. The engine creates a new file for each that it misses. No batch may be appended
+    /// meanwhile.
+    pub(super) fn remove_spare_files(&self) -> Result<()> {
+        let (_no_purge, LogFolder { system, path: folder }) = (self.upkeep.lock(), &self.folder);
+        let first = self.engine.file_span(LogQueue::Append).0;
+        for path in system.list_folder(folder)? {
+            let is_purged = format::number_of(&path, LogQueue::Append).is_some_and(|number| number < first);
+            if is_purged || path.extension().is_some_and(|extension| extension == RESERVED_EXTENSION) {
+                io("releasing", &path, self.recorder.release(&path))?;
+                let file = io("opening", &path, system.open_writable(&path))?;
+                system.remove_if_present(&path)?;
+                // An empty file that came back after a crash would be damage.
+                synced(folder, system.sync_folder(folder))?;
+                // The engine has it open, so only this frees its space.
+                io("truncating", &path, file.resize(0))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of the engine's files.
+    pub(super) fn stored_bytes(&self) -> Result<u64> {
+        let LogFolder { system, path: folder } = &self.folder;
+        let mut paths = system.list_folder(folder)?;
+        paths.retain(|path| {
+            QUEUES.iter().any(|queue| format::number_of(path, *queue).is_some())
+                || path.extension().is_some_and(|extension| extension == RESERVED_EXTENSION)
+        });
+        paths
+            .iter()
+            .map(|path| Ok(io("reading", path, if_present(system.file_bytes(path)))?.unwrap_or(0)))
+            .sum()
+    }
+
+    fn note_rewritten(&self, upkeep: &mut Upkeep) -> Result<()> {
         let number = self.engine.file_span(LogQueue::Rewrite).1;
         let start = if upkeep.rewritten.file == number { upkeep.rewritten.offset } else { 0 };
         let offset = LogFile::open(&self.folder, LogQueue::Rewrite, number)?.intact_end(start, u64::MAX)?;
         upkeep.rewritten = upkeep.rewritten.max(Point { file: number, offset });
-        Ok(behind)
+        Ok(())
     }
 
     /// Runs a read again after a failure, while no purge runs. The engine looks up where entries are, and reads them after it

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::raft_log::{LiveLog, MemoryRaftLog};
 use super::store::{LiveStore, MemoryStore};
-use crate::{Fault, KeyspaceName, Result, codec};
+use crate::{DiskBudget, Fault, KeyspaceName, Result, Volume, codec};
 
 /// The part of the disk that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,38 @@ pub(super) struct Shared {
     /// The number of the current process. Handles of earlier processes return faults.
     incarnation: AtomicU64,
     disk: Mutex<Disk>,
+    space: Space,
+}
+
+/// The free space that the disk reports, and a budget of it with the default reserve.
+struct Space {
+    free: Arc<FreeBytes>,
+    budget: DiskBudget,
+}
+
+#[derive(Debug)]
+struct FreeBytes(AtomicU64);
+
+impl Default for Space {
+    fn default() -> Space {
+        let free = Arc::new(FreeBytes(u64::MAX.into()));
+        let budget = DiskBudget::new(free.clone(), base::limits::DISK_RESERVE_BYTES_DEFAULT);
+        Space { free, budget: budget.expect("measuring reads a number") }
+    }
+}
+
+impl Volume for FreeBytes {
+    fn free_bytes(&self) -> Result<u64> {
+        Ok(self.0.load(Ordering::Relaxed))
+    }
+
+    fn ballast_bytes(&self) -> u64 {
+        0
+    }
+
+    fn release_ballast(&self) -> bool {
+        false
+    }
 }
 
 /// The records on the disk, and the state of the process that uses it.
@@ -103,6 +135,12 @@ impl MemoryDisk {
         let mut disk = self.shared.lock();
         disk.store.crash(choose);
         disk.log.crash(choose);
+    }
+
+    /// Sets the free space that the budget of this disk sees. Writes do not change it.
+    pub fn set_free_bytes(&self, bytes: u64) {
+        self.shared.space.free.0.store(bytes, Ordering::Relaxed);
+        self.shared.space.budget.measure().expect("measuring reads a number");
     }
 
     /// Another disk with the records that this one has now, like a snapshot or a copy of the directory.
@@ -184,6 +222,10 @@ pub(super) struct Handle {
 }
 
 impl Handle {
+    pub(super) fn budget(&self) -> DiskBudget {
+        self.shared.space.budget.clone()
+    }
+
     /// Locks the disk. Fails if the process of this handle has ended.
     pub(super) fn lock(&self) -> Result<MutexGuard<'_, Disk>> {
         let disk = self.shared.lock();

@@ -74,6 +74,10 @@ impl MemoryRaftLog {
 }
 
 impl RaftLog for MemoryRaftLog {
+    fn budget(&self) -> crate::DiskBudget {
+        self.handle.budget()
+    }
+
     fn replicas(&self) -> Result<Vec<ReplicaId>> {
         let disk = self.handle.lock()?;
         let known = disk.live_log.replicas.iter().filter(|(_, replica)| replica.state.is_some());

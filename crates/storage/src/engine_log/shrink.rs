@@ -1,0 +1,72 @@
+//! The upkeep of the Raft log on a disk that is nearly full.
+//!
+//! The engine keeps hundreds of MiB of old files: it purges only above a threshold, and then recycles them. Here all live entries are
+//! rewritten and the old files removed. Invariant: a rewrite begins only if the budget has room for all live entries.
+
+use base::{LogIndex, ReplicaId};
+use raft_engine::env::FileSystem;
+
+use super::EngineRaftLog;
+use crate::{FaultKind, Purpose, RaftLog, Result};
+
+/// Entries are read in pieces of this size to measure them.
+const PIECE_BYTES: usize = 1 << 20;
+/// About what an entry takes in a file besides its data.
+const ENTRY_OVERHEAD_BYTES: u64 = 32;
+/// A rewrite must free at least this many times what it writes.
+const GAIN_FACTOR: u64 = 4;
+
+impl<F: FileSystem + 'static> EngineRaftLog<F> {
+    /// Whether the budget has room for the entries that a purge may rewrite. It can rewrite each twice.
+    pub(super) fn has_room_to_purge(&self, used_bytes: u64) -> Result<bool> {
+        let room = self.budget.room(Purpose::Compaction) / 2;
+        Ok(used_bytes <= room || self.live_bytes(room)?.is_some())
+    }
+
+    /// Frees the space of compacted entries, if they are most of the log.
+    pub(super) fn shrink(&self) -> Result<()> {
+        let stored_bytes = self.files.stored_bytes()?;
+        // The two files that are being written have some space allocated in advance.
+        if stored_bytes < self.file_bytes / 4 {
+            return Ok(());
+        }
+        let bytes_max = (stored_bytes / GAIN_FACTOR).min(self.budget.room(Purpose::Compaction));
+        let space = self
+            .live_bytes(bytes_max)?
+            .and_then(|bytes| self.budget.reserve(Purpose::Compaction, bytes).ok());
+        let _writing = self.writing.lock();
+        self.files.remove_spare_files()?;
+        if space.is_some() {
+            self.files.rewrite_all()?;
+            self.files.remove_spare_files()?;
+        }
+        Ok(())
+    }
+
+    /// The size of all entries. `None` if it is above `bytes_max`, or not known.
+    fn live_bytes(&self, bytes_max: u64) -> Result<Option<u64>> {
+        let mut bytes = 0;
+        for replica in self.replicas()? {
+            match self.entry_bytes(replica, bytes_max - bytes) {
+                Ok(more) if more <= bytes_max - bytes => bytes += more,
+                Err(fault) if fault.kind != FaultKind::Corruption => return Err(fault),
+                // The entries may have been compacted meanwhile. Damage is reported by the replica or the scrub.
+                _ => return Ok(None),
+            }
+        }
+        Ok(Some(bytes))
+    }
+
+    /// Stops counting above `bytes_max`.
+    fn entry_bytes(&self, replica: ReplicaId, bytes_max: u64) -> Result<u64> {
+        let Some((mut next, last)) = self.bounds(replica)? else { return Ok(0) };
+        let mut bytes = 0;
+        while next <= last && bytes <= bytes_max {
+            let entries = self.entries(replica, next, last.next(), PIECE_BYTES)?;
+            bytes += entries.iter().map(|entry| entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES).sum::<u64>();
+            // A log that was cleaned meanwhile has none.
+            next = entries.last().map_or(LogIndex(u64::MAX), |entry| entry.index.next());
+        }
+        Ok(bytes)
+    }
+}
