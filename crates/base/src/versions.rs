@@ -96,6 +96,12 @@ pub const READ_CUTOFFS: u32 = 11;
 /// From this version on, a node whose wall clock has jumped asks the others for theirs.
 pub const COMPARED_CLOCKS: u32 = 11;
 
+/// From this version on, the catalog knows which nodes lack disk space.
+pub const FULL_NODES: u32 = 11;
+
+/// From this version on, the replication factor can be changed, and the number of the catalog's voters follows it.
+pub const REPLICATION_CHANGES: u32 = 11;
+
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nesting {
