@@ -16,6 +16,8 @@ use crate::{Error, Moment, Repository, Result};
 const COMPUTING: &str = "computing documents";
 const READING: &str = "reading files";
 const FILES_AT_A_TIME: usize = 3;
+/// The check ends after this many. A manifest may name any number of segments that do not exist.
+const PROBLEMS_MAX: usize = 1_000;
 
 /// What was checked.
 #[derive(Debug, Default)]
@@ -63,6 +65,10 @@ pub async fn verify(repository: &Repository, folder: &Path, progress: &Progress)
         let mut contents = futures::stream::iter(stored).buffered(FILES_AT_A_TIME).chain(segments).boxed();
         while let Some(content) = contents.next().await {
             progress.add(READING, 1, verdict.note(content)?.map_or(0, |content| content.len() as u64));
+            if verdict.problems.len() >= PROBLEMS_MAX {
+                verdict.problems.insert(format!("the check has ended after {PROBLEMS_MAX} problems"));
+                return Ok(verdict);
+            }
         }
     }
     if periods.is_empty() {

@@ -1,5 +1,7 @@
 //! Nodes that communicate over loopback TCP. The tests wait for conditions and do not depend on timing.
 
+#[path = "suite/distance.rs"]
+mod distance;
 #[path = "suite/garbage.rs"]
 mod garbage;
 #[path = "suite/members.rs"]

@@ -86,7 +86,7 @@ impl<'c> Replay<'c> {
             contents.collections.iter().enumerate().filter_map(|(at, stored)| Some((at, stored.base?)));
         let ranges =
             Vec::from_iter(bases.flat_map(|(at, base)| base.ranges.iter().map(move |range| (at, range))));
-        let expected = ranges.iter().map(|(_, range)| range.documents).sum();
+        let expected = ranges.iter().map(|(_, range)| range.documents).fold(0, u64::saturating_add);
         let reads = Vec::from_iter(ranges.into_iter().map(|(at, range)| async move {
             Ok((at, range, repository.files.read_stored(&range.file).await?))
         }));
@@ -128,10 +128,9 @@ impl<'c> Replay<'c> {
                 if base.is_none_or(|base| at >= base.from)
                     && let Record::Event(event) = Record::parse(&segment.name, &record)?
                 {
-                    self.expected += u64::from(
-                        matches!(event, record::Event::Insert { .. })
-                            && base.is_none_or(|base| Some(at) >= base.until),
-                    );
+                    let is_new = matches!(event, record::Event::Insert { .. })
+                        && base.is_none_or(|base| Some(at) >= base.until);
+                    self.expected = self.expected.saturating_add(is_new.into());
                     let (word, bits) = begin_key(collection, event.identity(), &mut key);
                     self.filter[word] |= bits;
                     key.extend(at.to_bytes());
