@@ -371,7 +371,7 @@ impl IndexOptions {
             && *expire_after_s == other.expire_after_s
             && *hidden == other.hidden
             && *prepare_unique == other.prepare_unique
-            && self.text == other.text
+            && self.text.as_deref().map(TextFields::options) == other.text.as_deref().map(TextFields::options)
             && self.plane == other.plane
             && self.bits == other.bits
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bson::{Bson, Document};
 use document::filter::Filter;
 use document::metadata::MetadataField;
-use document::text::{Language, TextFields};
+use document::text::{Language, StopList, TextFields};
 use document::{DocRef, Variables};
 use proptest::prelude::*;
 
@@ -39,6 +39,7 @@ fn index(weights: &Document, language: &str) -> Result<TextFields, Box<dyn Error
     Ok(TextFields {
         weights: weights.iter().map(weight).collect(),
         default_language: Language::find(language).ok_or("unknown language")?,
+        stop_list: StopList::MongoDb,
         language_override: "language".to_owned(),
     })
 }

@@ -9,7 +9,7 @@ use bson::{Bson, Document};
 use bytes::Bytes;
 use catalog::{IndexOptions, IndexSpec, KeyKind, PartialFilter, WildcardProjection};
 use document::filter::Filter;
-use document::text::{Language, TextFields};
+use document::text::{Language, StopList, TextFields};
 use document::update::Update;
 use document::{Collation, DocBuf, DocRef, Value, Variables};
 use query::encoding;
@@ -344,6 +344,7 @@ pub(crate) fn index_spec(id: IndexId, key: &Document, options: IndexOptions) -> 
         spec.options.text = Some(Arc::new(TextFields {
             weights: [(text, 1)].into(),
             default_language: Language::English,
+            stop_list: StopList::MongoDb,
             language_override: "language".to_owned(),
         }));
     }

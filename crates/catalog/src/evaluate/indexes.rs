@@ -3,10 +3,13 @@
 //! Always holds: two live indexes of a collection differ in their names and in their signatures
 //! ([`IndexSpec::has_same_signature`]). A repeated command has no effect.
 
+use std::sync::Arc;
+
 use base::limits::INDEXES_MAX;
-use base::versions::{GLOBAL_UNIQUE_INDEXES, INDEX_OPTIONS};
+use base::versions::{GLOBAL_UNIQUE_INDEXES, INDEX_OPTIONS, MONGODB_STOP_WORDS};
 use base::{Code, CollectionId, Error, IndexId, Result, ShardId};
 use document::display::show_document;
+use document::text::StopList;
 use document::{Collation, DocRef};
 use storage::KvBatch;
 
@@ -44,6 +47,10 @@ impl Catalog {
             // An explicit simple collation is stored like none.
             let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
             index.options.collation = (!collation.is_simple()).then_some(collation);
+            if let Some(text) = &mut index.options.text {
+                let is_known = self.cluster.version >= MONGODB_STOP_WORDS;
+                Arc::make_mut(text).stop_list = if is_known { StopList::MongoDb } else { StopList::Nltk };
+            }
             let index = &index;
             index_rules::check(&record.options, index)?;
             if exists_already(&record, index)? {

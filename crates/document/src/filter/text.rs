@@ -98,7 +98,9 @@ impl TextQuery {
     fn bind(&self, fields: &Arc<TextFields>) -> Bound {
         let language = self.language.unwrap_or(fields.default_language);
         let words = Words::parse(&self.search);
-        let set = |text: &str, sensitivity| terms(text, language, sensitivity).collect::<BTreeSet<String>>();
+        let set = |text: &str, sensitivity| {
+            terms(text, language, fields.stop_list, sensitivity).collect::<BTreeSet<String>>()
+        };
         let phrases = |phrases: &[&str]| {
             phrases.iter().map(|phrase| self.sensitivity.normalize(phrase, language).into_owned()).collect()
         };
@@ -174,7 +176,7 @@ impl Bound {
         if let Some(meaning) = known.get(word).filter(|_| is_kept) {
             return *meaning;
         }
-        let term = term(word, language, Sensitivity::default());
+        let term = term(word, language, self.fields.stop_list, Sensitivity::default());
         let meaning = Meaning {
             is_stop_word: term.is_none(),
             wanted: term.as_ref().and_then(|term| self.terms.binary_search(term).ok()),
@@ -209,7 +211,7 @@ impl Bound {
             found.score += occurrences.score(&self.terms[wanted], (text, weight), counted);
         }
         if !sensitivity.is_none() {
-            for term in terms(text, language, sensitivity) {
+            for term in terms(text, language, self.fields.stop_list, sensitivity) {
                 found.has_exact_term |= self.exact_terms.contains(&term);
                 found.is_unwanted |= self.negated_terms.contains(&term);
             }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use base::{Code, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use super::Language;
 use super::token::{Sensitivity, terms};
+use super::{Language, StopList};
 use crate::path::{Part, Path};
 use crate::value::{DocRef, Value};
 
@@ -26,6 +26,9 @@ pub struct TextFields {
     pub default_language: Language,
     /// The field in which a document names its language.
     pub language_override: String,
+    /// The words that the index leaves out. The catalog chooses them when it adds the index.
+    #[serde(default, skip_serializing_if = "StopList::is_default")]
+    pub stop_list: StopList,
 }
 
 /// A text in a document.
@@ -62,13 +65,18 @@ impl Occurrences {
 }
 
 impl TextFields {
+    /// The options that clients choose.
+    pub fn options(&self) -> (&BTreeMap<String, u32>, Language, &str) {
+        (&self.weights, self.default_language, &self.language_override)
+    }
+
     /// The terms of a document as the index has them, each with what it adds to the score of a search. Fails with 17261 or 17262
     /// if the document names an unknown language.
     pub fn index_terms(&self, document: DocRef<'_>) -> Result<BTreeMap<String, f64>> {
         let mut found = BTreeMap::<String, f64>::new();
         self.visit(document, true, &mut |Text { text, language, weight }| {
             let (mut all, mut counted) = (BTreeMap::<String, Occurrences>::new(), 0);
-            for term in terms(text, language, Sensitivity::default()) {
+            for term in terms(text, language, self.stop_list, Sensitivity::default()) {
                 all.entry(term).or_default().add();
                 counted += 1;
             }

@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 use rust_stemmers::{Algorithm, Stemmer};
 use serde::{Deserialize, Serialize};
 
+use super::StopList;
+
 /// A language, or none: words are then compared as they are, and none is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "their names say it")]
@@ -51,9 +53,9 @@ const LANGUAGES: [Entry; 15] = [
     (Language::Turkish, "turkish", "tr", Algorithm::Turkish),
 ];
 
-/// The stop words of each language, in the order of [`LANGUAGES`]. Each set is filled at its first use.
-static STOP_WORDS: [OnceLock<HashSet<&'static str>>; LANGUAGES.len()] =
-    [const { OnceLock::new() }; LANGUAGES.len()];
+/// The stop words of each language, in the order of [`LANGUAGES`], for each [`StopList`]. Each set is filled at its first use.
+static STOP_WORDS: [[OnceLock<HashSet<&'static str>>; 2]; LANGUAGES.len()] =
+    [const { [OnceLock::new(), OnceLock::new()] }; LANGUAGES.len()];
 
 impl Language {
     /// The language with this name or ISO 639-1 code, in any case. `none` is [`Language::None`].
@@ -77,12 +79,10 @@ impl Language {
     }
 
     /// Whether a word in lower case is too common to be searched for.
-    pub(crate) fn is_stop_word(self, word: &str) -> bool {
+    pub(crate) fn is_stop_word(self, word: &str, list: StopList) -> bool {
         let Some((index, (_, _, code, _))) = self.entry() else { return false };
-        // MongoDB's code for Norwegian is that of one of its two forms.
-        let code = if *code == "nb" { "no" } else { code };
-        let words = || stop_words::lookup(code).unwrap_or_default().iter().copied().collect();
-        STOP_WORDS.get(index).is_some_and(|set| set.get_or_init(words).contains(word))
+        let set = STOP_WORDS.get(index).and_then(|sets| sets.get(list as usize));
+        set.is_some_and(|set| set.get_or_init(|| list.words(self, code)).contains(word))
     }
 
     /// The stem of a word in lower case.

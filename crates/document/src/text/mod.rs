@@ -9,9 +9,11 @@
 
 mod fields;
 mod language;
+mod stop_list;
 mod token;
 
 pub use fields::{ALL_FIELDS, TextFields};
 pub(crate) use fields::{Occurrences, Text, index_term};
 pub use language::Language;
+pub use stop_list::StopList;
 pub(crate) use token::{Sensitivity, term, terms, words};

@@ -10,7 +10,7 @@ use regex_syntax::hir::{Class, HirKind};
 use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
-use super::Language;
+use super::{Language, StopList};
 
 /// The characters that separate words.
 const SEPARATORS: &str =
@@ -51,15 +51,21 @@ impl Sensitivity {
 pub(crate) fn terms(
     text: &str,
     language: Language,
+    stop_list: StopList,
     sensitivity: Sensitivity,
 ) -> impl Iterator<Item = String> {
-    words(text, language).filter_map(move |word| term(word, language, sensitivity))
+    words(text, language).filter_map(move |word| term(word, language, stop_list, sensitivity))
 }
 
 /// The term of a word. `None` for a stop word.
-pub(crate) fn term(word: &str, language: Language, sensitivity: Sensitivity) -> Option<String> {
+pub(crate) fn term(
+    word: &str,
+    language: Language,
+    stop_list: StopList,
+    sensitivity: Sensitivity,
+) -> Option<String> {
     let lower = lower_case(word, language);
-    if language.is_stop_word(&lower) {
+    if language.is_stop_word(&lower, stop_list) {
         return None;
     }
     let stem = language.stem(if sensitivity.case { word } else { &lower }).into_owned();
@@ -107,13 +113,28 @@ mod tests {
     use super::*;
 
     fn terms_of(text: &str, language: Language) -> Vec<String> {
-        terms(text, language, Sensitivity::default()).collect()
+        terms(text, language, StopList::MongoDb, Sensitivity::default()).collect()
     }
 
     #[test]
     fn terms_are_stems_without_stop_words_and_diacritics() {
         assert_eq!(terms_of("The running FOXES, and a café!", Language::English), ["run", "fox", "cafe"]);
         assert_eq!(terms_of("The running foxes", Language::None), ["the", "running", "foxes"]);
+    }
+
+    #[test]
+    fn each_list_has_its_own_stop_words() {
+        for (language, only_nltk, only_mongodb) in [
+            (Language::English, "will", "would"),
+            (Language::French, "c", "alors"),
+            (Language::German, "unsere", "unse"),
+            (Language::Russian, "что", "жизнь"),
+            (Language::Spanish, "sentido", "sido"),
+            (Language::Turkish, "az", "bir"),
+        ] {
+            let stops = |list| [only_nltk, only_mongodb].map(|word| language.is_stop_word(word, list));
+            assert_eq!([StopList::Nltk, StopList::MongoDb].map(stops), [[true, false], [false, true]]);
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use base::Code;
 use bson::{Binary, Bson, Document, doc};
 use catalog::{IndexOptions, IndexSpec, KeyKind};
 use document::Random;
-use document::text::{Language, TextFields};
+use document::text::{Language, StopList, TextFields};
 use router::command::{CreateIndexesCommand, FindCommand, ReadSpec};
 use router::{DefinitionBackend, MonitoringBackend, ReadBackend, SearchIndexChange};
 
@@ -148,8 +148,12 @@ async fn the_best_of_a_search_are_those_of_a_full_sort_and_little_else_is_fetche
     )
     .await;
     let weights = [("a".to_owned(), 3), ("b".to_owned(), 1)].into();
-    let fields =
-        TextFields { weights, default_language: Language::English, language_override: "language".to_owned() };
+    let fields = TextFields {
+        weights,
+        default_language: Language::English,
+        stop_list: StopList::MongoDb,
+        language_override: "language".to_owned(),
+    };
     node.add_index(
         &[(KeyKind::TEXT_PATH, KeyKind::Text)],
         IndexOptions { text: Some(fields.into()), ..Default::default() },

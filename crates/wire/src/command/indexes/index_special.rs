@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use catalog::{KeyKind, PlaneSquare};
 use document::number::Number;
-use document::text::{ALL_FIELDS, Language, TextFields};
+use document::text::{ALL_FIELDS, Language, StopList, TextFields};
 use document::{Value, geo};
 
 use super::index_spec::cannot;
@@ -102,6 +102,7 @@ pub(super) fn text_fields(paths: &[String], fields: &Fields<'_>) -> Result<Optio
         weights,
         default_language,
         language_override: language_override.to_owned(),
+        stop_list: StopList::default(),
     })))
 }
 
