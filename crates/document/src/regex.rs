@@ -155,22 +155,35 @@ impl Regex {
     pub fn literal_prefix(&self) -> Option<String> {
         let is_literal =
             |c: char| c.is_alphanumeric() || matches!(c, ' ' | '_' | '-' | '@' | ':' | '/' | ',');
-        self.prefix(is_literal, |c| c.is_ascii_punctuation())
+        let rest = self.pattern.strip_prefix('^').filter(|rest| !rest.contains('|'))?;
+        self.prefix(rest, is_literal, |c| c.is_ascii_punctuation())
     }
 
     /// Like [`Regex::literal_prefix`], with every character that has no special meaning. The shorter prefix must stay as it is: in
     /// an index with arrays, it is part of the meaning of a cursor's position.
     pub fn longest_prefix(&self) -> Option<String> {
-        self.prefix(|c| !r"\^$.|?*+()[]{}".contains(c), |c| c.is_ascii() && !c.is_ascii_alphanumeric())
+        let rest = self.pattern.strip_prefix('^').or_else(|| self.pattern.strip_prefix(r"\A"))?;
+        if self.has_alternatives() {
+            return None;
+        }
+        self.prefix(rest, |c| !r"\^$.|?*+()[]{}".contains(c), |c| c.is_ascii() && !c.is_ascii_alphanumeric())
     }
 
+    /// Whether a `|` divides the whole pattern. One that is escaped, or in a class or a group, does not.
+    fn has_alternatives(&self) -> bool {
+        let parse = || fancy_regex::Expr::parse_tree(&translate(&self.pattern, TextKind::default()));
+        self.pattern.contains('|')
+            && !parse().is_ok_and(|tree| matches!(tree.expr, fancy_regex::Expr::Concat(_)))
+    }
+
+    /// The literal text at the start of `rest`, which is the pattern after its anchor.
     fn prefix(
         &self,
+        mut rest: &str,
         is_literal: fn(char) -> bool,
         is_literal_if_escaped: fn(char) -> bool,
     ) -> Option<String> {
-        let mut rest = self.pattern.strip_prefix('^')?;
-        if !self.options.chars().all(|option| option == 's' || option == 'u') || rest.contains('|') {
+        if !self.options.chars().all(|option| option == 's' || option == 'u') {
             return None;
         }
         let mut prefix = String::new();
@@ -191,8 +204,8 @@ impl Regex {
                 _ => break,
             }
         }
-        // A quantifier applies to the last character, which may then be absent.
-        if rest.starts_with(['*', '?', '{']) {
+        // A quantifier applies to the last character, which may then be absent. It may follow `\E` or a comment.
+        if rest.starts_with(['*', '?', '{']) || rest.starts_with(r"\E") || rest.starts_with("(?#") {
             prefix.pop();
         }
         (!prefix.is_empty()).then_some(prefix)

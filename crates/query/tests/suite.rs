@@ -5,11 +5,15 @@ mod areas;
 mod capped;
 mod change_log;
 mod copying;
+mod equivalence;
+mod generator;
 mod index_options;
 mod positions;
 mod properties;
 mod requests;
 mod scripts;
+#[path = "../../document/tests/support/seed.rs"]
+mod seed;
 mod shard;
 mod transactions;
 // The parser for values in shell syntax and the script runner are shared with the `document` crate.

@@ -10,7 +10,7 @@ use bson::{Bson, Document};
 use catalog::KeyKind;
 use document::DocRef;
 use document::filter::Predicate;
-use document::sort::SortSpec;
+use document::sort::{SortDirection, SortSpec};
 use storage::{Direction, KeyRange};
 
 use super::bounds::{Bounds, encoded_ranges, key_ranges};
@@ -19,7 +19,7 @@ use super::conditions::{Condition, Conditions, Group};
 use super::coverage::{self, Gap};
 use super::entries::{FieldCheck, FieldPattern};
 use super::search::Search;
-use super::{scalar, special, wildcard};
+use super::{branches, scalar, special, wildcard};
 use crate::state::ShardIndex;
 use crate::{encoding, index};
 
@@ -84,12 +84,7 @@ impl IndexAccess {
         let gap = gap.or_else(|| coverage::gap(scanned, &bounds, conditions));
         let fields: Vec<_> = scanned.spec.key.iter().map(|(_, kind)| kind.direction()).zip(&bounds).collect();
         let (ranges, kept) = key_ranges(key_prefix(index.spec.id), &fields);
-        let unranged = fields.iter().enumerate().skip(kept).filter(|(_, (_, bounds))| !bounds.is_full());
-        let checks = unranged.map(|(field, (direction, bounds))| FieldCheck {
-            field,
-            allowed: encoded_ranges(bounds, *direction),
-        });
-        let checks = checks.collect();
+        let checks = field_checks(&fields, kept);
         let (read, own) = (&conditions.collation, index.spec.options.collation());
         let sort = sort.filter(|_| collation::has_same_order(&bounds, read, own));
         let sorted = sort.and_then(|sort| sort_direction(scanned, &bounds, 0, sort));
@@ -97,8 +92,11 @@ impl IndexAccess {
         let by_range = sort.filter(|_| sorted.is_none() && is_plain && index.spec.id != IndexId(0));
         let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort));
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
+        // A wildcard index has a field with the name `a.b` under the same path as the field `b` in `a`.
+        let has_other_fields =
+            has_many_paths || (is_wildcard && scanned.spec.key.iter().any(|(path, _)| path.contains('.')));
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
-        let access = IndexAccess {
+        let mut access = IndexAccess {
             index: index.clone(),
             ranges,
             direction: sorted.or(by_range).unwrap_or(Direction::Forward),
@@ -106,8 +104,8 @@ impl IndexAccess {
             orders_ranges: by_range.is_some(),
             distinct_field: None,
             is_wide: is_plain && is_wide(index, conditions, &bounds),
-            is_exact: !has_many_paths && is_exact(scanned, conditions, is_plain),
-            repeats: (index.is_multikey() && !is_one_key) || has_many_paths,
+            is_exact: !has_other_fields && is_exact(scanned, conditions, is_plain),
+            repeats: (index.is_multikey() && !is_one_key) || has_other_fields,
             patterns,
             gap,
             search: None,
@@ -115,6 +113,9 @@ impl IndexAccess {
             bounds,
             on_path,
         };
+        if !conditions.ors.is_empty() && access.is_plain() && (access.provides_sort || access.orders_ranges) {
+            branches::narrow(&mut access, conditions, kept);
+        }
         if index.has_cut_keys { access.with_cut_keys() } else { access }
     }
 
@@ -244,6 +245,16 @@ pub(super) fn key_prefix(id: IndexId) -> Vec<u8> {
     if id == IndexId(0) { vec![encoding::TAG_DOCUMENT] } else { encoding::index_prefix(id) }
 }
 
+/// The checks for the fields after the first `kept`, whose bounds the ranges have.
+pub(super) fn field_checks(fields: &[(SortDirection, &Bounds)], kept: usize) -> Vec<FieldCheck> {
+    let unranged = fields.iter().enumerate().skip(kept).filter(|(_, (_, bounds))| !bounds.is_full());
+    let checks = unranged.map(|(field, (direction, bounds))| FieldCheck {
+        field,
+        allowed: encoded_ranges(bounds, *direction),
+    });
+    checks.collect()
+}
+
 /// A field with bounds, and the group of their conditions.
 struct Chosen {
     field: usize,
@@ -255,7 +266,7 @@ fn is_plain(index: &ShardIndex) -> bool {
 }
 
 /// Whether a field of a plain index has one value in each document.
-fn is_scalar(index: &ShardIndex, field: usize) -> bool {
+pub(super) fn is_scalar(index: &ShardIndex, field: usize) -> bool {
     arrays_of(index, field).is_empty()
         && index.spec.key.get(field).is_some_and(|(_, kind)| kind.is_by_value())
 }
@@ -275,18 +286,21 @@ fn with_outer<'c, 'f>(
 }
 
 /// The bounds of a field that has one value in each document, to which all conditions on it apply.
-fn scalar_bounds(index: &ShardIndex, path: &str, conditions: &Conditions<'_>) -> Bounds {
+pub(super) fn scalar_bounds(index: &ShardIndex, path: &str, conditions: &Conditions<'_>) -> Bounds {
     let (read, own) = (&conditions.collation, index.spec.options.collation());
     // A sparse index that is scanned for missing values would be of no use.
     let is_usable = |bounds: &Bounds| !index.spec.options.sparse || !bounds.include(&Bson::Null);
+    // A sparse index on `a.b` has no entry of `{a: []}`, so it does not know of this array. Negations and `$expr` may match it.
+    let knows_arrays = !(index.spec.options.sparse && path.contains('.'));
     let known = with_outer(index, conditions);
     let on_path = known.clone().flat_map(|known| &known.all).filter(|condition| condition.path == path);
     let of_predicates = on_path.filter_map(|Condition { predicate, .. }| {
         scalar::bounds(predicate, read, own)
+            .filter(|_| knows_arrays || !matches!(predicate, Predicate::Ne(_) | Predicate::Not(_)))
             .filter(is_usable)
             .or_else(|| collation::bounds(predicate, read, own))
     });
-    let ranges = known.flat_map(|known| &known.ranges).filter(|(other, _)| other == path);
+    let ranges = known.flat_map(|known| &known.ranges).filter(|(other, _)| knows_arrays && other == path);
     let of_ranges = ranges.filter_map(|(_, range)| scalar::of_range(range, read, own));
     let of_ranges = of_ranges.reduce(|a, b| a.intersect(&b)).filter(is_usable);
     of_predicates.chain(of_ranges).reduce(|a, b| a.intersect(&b)).unwrap_or_else(Bounds::full)

@@ -31,7 +31,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    const TOP: Group = Group { id: 0, fixed_components: 0 };
+    pub(super) const TOP: Group = Group { id: 0, fixed_components: 0 };
 }
 
 /// The conditions of a filter for which indexes can be used.
@@ -127,15 +127,23 @@ impl<'f> Conditions<'f> {
             }
             Predicate::ElemMatchValue(predicates) => {
                 let group = self.new_group(&path);
-                for predicate in predicates {
-                    self.add(path.clone(), predicate, group);
-                }
+                self.add_on_element(&path, predicates, group);
             }
             Predicate::ElemMatchDocument(node) => {
                 let group = self.new_group(&path);
                 self.collect(node, &path, group);
             }
             _ => self.all.push(Condition { path, predicate, group }),
+        }
+    }
+
+    /// An index has an array in an array as one value. So an `$elemMatch` on an element stays one condition, which has no bounds.
+    fn add_on_element(&mut self, path: &str, predicates: &'f [Predicate], group: Group) {
+        for predicate in predicates {
+            match predicate {
+                Predicate::All(inner) => self.add_on_element(path, inner, group),
+                _ => self.all.push(Condition { path: path.to_owned(), predicate, group }),
+            }
         }
     }
 

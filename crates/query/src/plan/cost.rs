@@ -62,10 +62,9 @@ impl Goal<'_> {
         let partial = self.sort.filter(|_| self.limit.is_some());
         for (or, branches) in (0..).zip(&conditions.ors) {
             self.request.context.steps.check()?;
-            paths.extend(
-                union_of(indexes, branches, &conditions, partial)
-                    .map(|accesses| Access::Union { or, accesses }),
-            );
+            let union = union_of(indexes, branches, &conditions, partial);
+            let union = union.filter(|scans| !paths.iter().any(|path| supersedes(path, scans)));
+            paths.extend(union.map(|accesses| Access::Union { or, accesses }));
         }
         if paths.is_empty() {
             return self.without_bounds(indexes, &conditions);
@@ -178,6 +177,18 @@ impl Goal<'_> {
             is_tentative: has_rival && ends_early,
         }
     }
+}
+
+/// Whether a path provides the sort, and fetches only what the scans of a union would fetch.
+fn supersedes(path: &Access, union: &[Arc<IndexAccess>]) -> bool {
+    let Access::Index(ordered) = path else { return false };
+    let is_comparable = |scan: &&Arc<IndexAccess>| {
+        scan.index.spec.id == ordered.index.spec.id && scan.checks.is_empty() && scan.patterns.is_empty()
+    };
+    let theirs = || union.iter().filter(is_comparable).flat_map(|scan| &scan.ranges);
+    ordered.provides_sort
+        && ordered.ranges.len() <= MERGED_RANGES_MAX
+        && ordered.ranges.iter().all(|range| theirs().any(|other| other == range))
 }
 
 /// The number of parts of a path, if each returns its documents in the order of the sort.

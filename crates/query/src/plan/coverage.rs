@@ -10,9 +10,9 @@ use document::{Collation, Value};
 
 use super::bounds::Bounds;
 use super::collation;
-use super::conditions::Conditions;
+use super::conditions::{Condition, Conditions, Group};
 use super::special;
-use crate::index::hash_of;
+use crate::index::{hash_of, is_position};
 use crate::state::ShardIndex;
 use catalog::KeyKind;
 
@@ -110,7 +110,9 @@ impl Comparison<'_> {
                 let path = path.to_string();
                 let on_path = || {
                     let known = with_outer(conditions).flat_map(|known| &known.all);
-                    known.filter(|condition| condition.path == path).map(|condition| condition.predicate)
+                    known
+                        .filter(|condition| condition.path == path && holds_on_path(condition))
+                        .map(|condition| condition.predicate)
                 };
                 let parts: &[Predicate] = match predicate {
                     Predicate::All(parts) => parts,
@@ -131,6 +133,12 @@ impl Comparison<'_> {
                     .all(|branch| self.follows(&Conditions::of_node(branch, self.collation), required))
             })
     }
+}
+
+/// Whether a condition also holds as a plain one on its path. `$elemMatch` looks into arrays in arrays, which a path does not: it
+/// finds their elements after a position, and takes their fields as absent.
+fn holds_on_path(Condition { path, predicate, group }: &Condition<'_>) -> bool {
+    *group == Group::TOP || (!path.split('.').skip(1).any(is_position) && shows_presence(path, predicate))
 }
 
 /// The conditions, and those around the `$or` that they are a branch of.

@@ -7,6 +7,7 @@
 mod access;
 mod allowed;
 mod bounds;
+mod branches;
 mod collation;
 mod conditions;
 mod continued;
