@@ -2,6 +2,8 @@
 //!
 //! Always holds: the output shows the plan that the executor runs, with the bounds that its scan uses.
 
+mod size;
+
 use base::Namespace;
 use bson::{Bson, Document, doc};
 use document::display::show_bson;
@@ -9,13 +11,16 @@ use document::sort::SortDirection;
 use document::{Collation, DocBuf};
 use storage::Direction;
 
-use crate::execute::Counters;
+use crate::execute::{Counters, is_covered};
 use crate::plan::{self, Access, Bounds, IndexAccess, Interval, Plan};
 use crate::read::{ReadRequest, ReadSpec};
 use crate::state::ShardState;
 
+pub use size::{EXPLANATION_BYTES_MAX, shorten};
+
 /// The parts of the read that `explain` shows, as the client wrote them.
-struct Explained {
+struct Explained<'r> {
+    request: &'r ReadRequest,
     filter: Document,
     projection: Document,
     sort: Document,
@@ -25,19 +30,19 @@ struct Explained {
     collation: Option<Document>,
 }
 
-impl Explained {
-    fn new(read: &ReadSpec) -> Explained {
+impl<'r> Explained<'r> {
+    fn new(read: &ReadSpec, request: &'r ReadRequest) -> Explained<'r> {
         let [filter, projection, sort] = [&read.filter, &read.projection, &read.sort]
             .map(|part| part.as_ref().map(DocBuf::to_document).unwrap_or_default());
         let collation = read.collation.as_ref().filter(|collation| !collation.is_simple());
         let collation = collation.map(Collation::to_document);
-        Explained { filter, projection, sort, skip: read.skip, limit: read.limit, collation }
+        Explained { request, filter, projection, sort, skip: read.skip, limit: read.limit, collation }
     }
 }
 
 /// The `queryPlanner` section.
-pub fn query_planner(plan: &Plan, namespace: &Namespace, read: &ReadSpec) -> Document {
-    let explained = &Explained::new(read);
+pub fn query_planner(plan: &Plan, namespace: &Namespace, read: &ReadSpec, request: &ReadRequest) -> Document {
+    let explained = &Explained::new(read, request);
     let rejected = plan.rejected.iter().map(|access| {
         let plan = Plan::of(access.clone(), !explained.sort.is_empty() && !access.provides_sort());
         Bson::Document(stages(&plan, explained, None))
@@ -69,6 +74,7 @@ pub fn unusable_indexes(state: &ShardState, request: &ReadRequest, plan: &Plan) 
 pub fn execution_stats(
     plan: &Plan,
     read: &ReadSpec,
+    request: &ReadRequest,
     counters: &Counters,
     execution_time_ms: u64,
 ) -> Document {
@@ -78,7 +84,7 @@ pub fn execution_stats(
         "executionTimeMillis": number(execution_time_ms),
         "totalKeysExamined": number(counters.keys_examined),
         "totalDocsExamined": number(counters.docs_examined),
-        "executionStages": stages(plan, &Explained::new(read), Some(counters)),
+        "executionStages": stages(plan, &Explained::new(read, request), Some(counters)),
     }
 }
 
@@ -119,8 +125,10 @@ fn interval_text(interval: &Interval, descending: bool, show: fn(&Bson) -> Strin
 }
 
 /// The stages from the outermost to the scan. Each contains its input.
-fn stages(plan: &Plan, explained: &Explained, counters: Option<&Counters>) -> Document {
-    let mut stage = access_stage(&plan.access, explained, counters);
+fn stages(plan: &Plan, explained: &Explained<'_>, counters: Option<&Counters>) -> Document {
+    let is_covered =
+        is_covered(plan, explained.request) && counters.is_none_or(|counters| counters.docs_examined == 0);
+    let mut stage = access_stage(&plan.access, explained, counters, is_covered);
     let returned = counters.map(|counters| counters.returned);
     if plan.sort_needed {
         let mut sort = doc! {
@@ -147,7 +155,11 @@ fn stages(plan: &Plan, explained: &Explained, counters: Option<&Counters>) -> Do
     }
     let projection = &explained.projection;
     if !projection.is_empty() {
-        let name = if is_simple(projection) { "PROJECTION_SIMPLE" } else { "PROJECTION_DEFAULT" };
+        let name = match is_simple(projection) {
+            true if is_covered => "PROJECTION_COVERED",
+            true => "PROJECTION_SIMPLE",
+            false => "PROJECTION_DEFAULT",
+        };
         stage = wrap(name, returned, doc! { "transformBy": projection.clone() }, stage);
     }
     stage
@@ -163,8 +175,25 @@ fn wrap(name: &str, returned: Option<u64>, details: Document, input: Document) -
     stage
 }
 
-/// The scan. A scan of an index is inside the stage that fetches its documents.
-fn access_stage(access: &Access, explained: &Explained, counters: Option<&Counters>) -> Document {
+/// The scan. A scan of an index is inside the stage that fetches its documents, unless it covers the read.
+fn access_stage(
+    access: &Access,
+    explained: &Explained<'_>,
+    counters: Option<&Counters>,
+    is_covered: bool,
+) -> Document {
+    let complete = |mut scan: Document| {
+        if !is_covered {
+            return fetch(scan, explained, counters);
+        }
+        if let Some(counters) = counters {
+            scan.insert("nReturned", number(counters.matched));
+        }
+        if !explained.filter.is_empty() && !matches!(access, Access::Index(access) if access.is_exact) {
+            scan.insert("filter", explained.filter.clone());
+        }
+        scan
+    };
     match access {
         Access::Nothing => with_counts(doc! { "stage": "EOF" }, counters.map(|_| 0), &[]),
         Access::Document { .. } => {
@@ -180,17 +209,17 @@ fn access_stage(access: &Access, explained: &Explained, counters: Option<&Counte
             with_scan_counts(stage, counters, false, true)
         }
         Access::Sample { .. } => with_scan_counts(doc! { "stage": "MULTI_ITERATOR" }, counters, false, true),
-        Access::Index(access) => fetch(index_stage(access, counters), explained, counters),
+        Access::Index(access) => complete(index_stage(access, counters)),
         Access::Union { accesses, .. } => {
             let inputs = accesses.iter().map(|access| Bson::Document(index_stage(access, None)));
             let union = doc! { "stage": "OR", "inputStages": inputs.collect::<Vec<_>>() };
             let union = with_scan_counts(union, counters, true, false);
-            fetch(union, explained, counters)
+            complete(union)
         }
     }
 }
 
-fn fetch(input: Document, explained: &Explained, counters: Option<&Counters>) -> Document {
+fn fetch(input: Document, explained: &Explained<'_>, counters: Option<&Counters>) -> Document {
     let mut stage = doc! { "stage": "FETCH" };
     if !explained.filter.is_empty() {
         stage.insert("filter", explained.filter.clone());

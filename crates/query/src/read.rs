@@ -202,7 +202,7 @@ impl ReadSpec {
     }
 
     /// The sort and the hint. A sort by `$natural` does not sort: it is a hint to scan the collection.
-    fn parse_order(&self) -> Result<(Option<Arc<SortSpec>>, Option<Hint>)> {
+    pub fn parse_order(&self) -> Result<(Option<Arc<SortSpec>>, Option<Hint>)> {
         let hint = self.hint.clone();
         let Some(sort) = self.sort.as_ref().map(DocBuf::as_doc).filter(|sort| !sort.is_empty()) else {
             return Ok((None, hint));

@@ -66,6 +66,18 @@ fn plans_agree_with_the_scripts() {
                 Ok(describe(&shard.plan(&filter, &options)?))
             }
             ("find", [filter, rest @ ..]) => find(&shard, filter, rest),
+            ("examined", [filter, rest @ ..]) => {
+                let options = options(rest)?;
+                let filter = Arc::new(parse_filter(&shard, filter, &options)?);
+                let plan = shard.plan(&filter, &options)?;
+                let (found, counters) = shard.execute(plan, filter, &options);
+                Ok(format!(
+                    "{} of {} keys, {} documents",
+                    found.len(),
+                    counters.keys_examined,
+                    counters.docs_examined
+                ))
+            }
             ("explain", [filter, rest @ ..]) => explain(&shard, filter, rest),
             ("unusable", [filter, rest @ ..]) => {
                 let options = options(rest)?;
@@ -227,6 +239,7 @@ fn explain(shard: &Shard, filter: &str, rest: &[&str]) -> Result<String, Box<dyn
     let options = options(rest)?;
     let filter = Arc::new(parse_filter(shard, filter, &options)?);
     let plan = shard.plan(&filter, &options)?;
+    let request = Shard::request(Arc::clone(&filter), &options)?;
     let (_, counters) = shard.execute(plan.clone(), filter, &options);
     let read = ReadSpec {
         sort: options.sort.as_ref().map(DocBuf::encode).transpose()?,
@@ -235,8 +248,8 @@ fn explain(shard: &Shard, filter: &str, rest: &[&str]) -> Result<String, Box<dyn
         collation: Some(options.collation.clone()),
         ..ReadSpec::matching(DocBuf::encode(&tree)?)
     };
-    let planner = query::explain::query_planner(&plan, &crate::shard::namespace(), &read);
-    let stats = query::explain::execution_stats(&plan, &read, &counters, 0);
+    let planner = query::explain::query_planner(&plan, &crate::shard::namespace(), &read, &request);
+    let stats = query::explain::execution_stats(&plan, &read, &request, &counters, 0);
     Ok(lines([planner, stats].iter().map(show_document)))
 }
 

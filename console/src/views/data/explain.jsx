@@ -18,6 +18,7 @@ const STAGES = {
   FETCH: (stage) => `Fetches the documents${matching(stage)}.`,
   IXSCAN: ({ indexName }) => `Searches the index ${indexName}.`,
   LIMIT: ({ limitAmount }) => `Stops after ${count(limitAmount, "document")}.`,
+  PROJECTION_COVERED: () => "Takes the requested fields from the index, without the documents.",
   PROJECTION_DEFAULT: projection,
   PROJECTION_SIMPLE: projection,
   RECORD_STORE_FAST_COUNT: () => "Reads the stored number of documents.",

@@ -30,6 +30,7 @@ use storage::{Direction, View};
 use crate::Failure;
 use crate::demand::Demand;
 use crate::encoding::Count;
+use crate::index::Cover;
 use crate::plan::{Access, Plan};
 use crate::position::{Mark, Place, Position, Rank, ScanPlace, Scanned};
 use crate::read::ReadRequest;
@@ -336,9 +337,9 @@ impl FindExecutor {
 
     /// Whether the read continues in a capped collection after a document that was removed meanwhile.
     pub fn has_lost_position(&self) -> Result<bool, Failure> {
-        match &self.request.after.0 {
-            Place::Scan(ScanPlace { scanned: Scanned::Insertions, mark, .. }) => {
-                Ok(self.source.view().map(|view| view.get(&mark.key)).transpose()?.flatten().is_none())
+        match (self.position().0, self.source.view()) {
+            (Place::Scan(ScanPlace { scanned: Scanned::Insertions, mark, .. }), Some(view)) => {
+                Ok(view.get(&mark.key)?.is_none())
             }
             _ => Ok(false),
         }
@@ -546,6 +547,28 @@ fn is_exact(access: &Access, request: &ReadRequest, source: &Source) -> bool {
         _ => false,
     };
     is_exact && request.scopes.is_empty() && source.knows_by_entries()
+}
+
+/// Whether index entries have all that a read with this plan needs. It still fetches a document whose entry does not give a value back.
+pub(crate) fn is_covered(plan: &Plan, request: &ReadRequest) -> bool {
+    if matches!(&plan.access, Access::Index(scan) if scan.is_exact && scan.distinct_field.is_none() && !scan.is_on_id())
+    {
+        match Stage::first(plan, request, None) {
+            Stage::Streaming if request.demand == Demand::Number => return true,
+            Stage::Collecting(sorter) if sorter.ranks_entries() => return false,
+            _ => {}
+        }
+    }
+    let (scans, Some(fields)) = (plan.access.scans(), &request.fields) else { return false };
+    !scans.is_empty()
+        && scans.iter().all(|scan| {
+            let mut key = scan.index.spec.key.iter().zip(&scan.index.multikey);
+            let needs_arrays = key.any(|((path, _), arrays)| !arrays.is_empty() && fields.contains(path));
+            scan.is_plain()
+                && !scan.is_on_id()
+                && !needs_arrays
+                && Cover::new(&scan.index.spec, fields).is_some()
+        })
 }
 
 /// Whether a document is in all scopes of a read, and matches its filter.

@@ -97,6 +97,9 @@ fn combine(stage: &str, shards: &[(String, String, Document)], calls: u64) -> Do
         "psdb",
         doc! { "shardsAsked": asked, "roundTrips": 1, "calls": calls, "rows": rows, "bytes": bytes },
     );
+    if let Some(warning) = shards.iter().find_map(|(_, _, document)| document.get("warning")) {
+        reply.insert("warning", warning);
+    }
     reply
 }
 

@@ -6,7 +6,7 @@ use document::DocBuf;
 use document::pipeline::Pipeline;
 use query::demand::Demand;
 use query::execute::{Counters, FindExecutor, Progress, Slice};
-use query::explain::{execution_stats, query_planner, unusable_indexes};
+use query::explain::{EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, unusable_indexes};
 use query::plan::{Access, Plan, has_index_filter};
 use query::read::ReadRequest;
 use query::tree::{PlanTree, ShardStages};
@@ -17,6 +17,9 @@ use crate::OperationContext;
 use crate::cluster::resolve::{Place, sole_place};
 use crate::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
 use crate::shard_service::divide::choose_key;
+
+/// The size that the explanation of a shard may have, however many shards there are.
+const SHARD_BYTES_MIN: usize = 16 * 1024;
 
 /// Is called for each document that an explained read finds.
 pub(super) type Observe<'o> = &'o mut (dyn FnMut(&DocBuf) -> Result<()> + Send);
@@ -30,19 +33,25 @@ impl ShardService {
         command: &ExplainCommand,
         verbosity: Verbosity,
     ) -> Result<Document> {
-        match command {
+        let mut explanation = match command {
             ExplainCommand::Aggregate(command) => self.explain_aggregate(cx, place, command, verbosity).await,
             ExplainCommand::Read { namespace, read } => {
                 let mut request = self.cluster.parse_read(cx, place, read)?;
                 let projection = read.parse_projection(&request.context.variables).ok().flatten();
-                request.need_only(projection.as_ref().filter(|_| !read.return_key), None);
+                let distinct =
+                    request.demand.path().map(|path| path.split('.').take(1).map(str::to_owned).collect());
+                request.need_only(projection.as_ref().filter(|_| !read.return_key), distinct);
                 self.explain_read(cx, (place, namespace), (read, request), verbosity, &mut |_| Ok(())).await
             }
             ExplainCommand::Count(command) => self.explain_count(cx, place, command, verbosity).await,
             ExplainCommand::Write { namespace, statement } => {
                 self.explain_write(cx, (place, namespace), statement, verbosity).await
             }
-        }
+        }?;
+        // The explanations of all shards share a message.
+        let shards = place.map_or(1, |place| place.record.shard_map.shards.len());
+        shorten(&mut explanation, (EXPLANATION_BYTES_MAX / shards).max(SHARD_BYTES_MIN));
+        Ok(explanation)
     }
 
     async fn explain_aggregate(
@@ -114,7 +123,7 @@ impl ShardService {
         };
         let hashes = hashes(&request, &unusable);
         let explanation = |plan: &Plan| {
-            let mut planner = query_planner(plan, namespace, read);
+            let mut planner = query_planner(plan, namespace, read, &request);
             planner.insert("indexFilterSet", is_filtered);
             planner.extend(hashes.clone());
             if !unusable.is_empty() {
@@ -123,7 +132,7 @@ impl ShardService {
             doc! { "explainVersion": "1", "queryPlanner": planner }
         };
         let execution = |plan: &Plan, counters: &Counters, elapsed_ms| {
-            let mut stats = execution_stats(plan, read, counters, elapsed_ms);
+            let mut stats = execution_stats(plan, read, &request, counters, elapsed_ms);
             if verbosity == Verbosity::AllPlansExecution {
                 // Only the plan that wins is ever executed.
                 stats.insert("allPlansExecution", Bson::Array(Vec::new()));

@@ -6,6 +6,7 @@ use document::{DocRef, RawDoc, Value};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
+use query::explain::{EXPLANATION_BYTES_MAX, shorten};
 use router::command::{ExplainCommand, FindAndModifyCommand, Verbosity, WriteCommand};
 
 use super::{aggregate, count, distinct, find};
@@ -113,6 +114,7 @@ pub(super) fn complete(call: &Call<'_>, mut command: Document, mut explanation: 
         "serverInfo",
         doc! { "host": facts.host_name(), "port": port, "version": MONGODB_VERSION, "gitVersion": "" },
     );
+    shorten(&mut explanation, EXPLANATION_BYTES_MAX);
     explanation
 }
 
