@@ -1,9 +1,9 @@
-//! `$rand`.
+//! `$rand`, and which expressions depend on it.
 
 use base::{Code, Error, Result};
 
 use super::parse::Parser;
-use super::{Call, Expression, Outcome, value};
+use super::{Call, Expression, ExpressionNode, Outcome, value};
 use crate::value::Value;
 
 /// Parses the argument, which must be empty.
@@ -26,4 +26,34 @@ pub(crate) fn parse(value: &Value<'_>, _: &mut Parser<'_>) -> Result<Vec<Option<
 
 pub(crate) fn rand<'a>(call: &Call<'a>) -> Outcome<'a> {
     value(call.context().random.next_f64())
+}
+
+impl Expression {
+    /// Whether two evaluations for one document may have different results.
+    pub(crate) fn is_random(&self) -> bool {
+        match &self.node {
+            ExpressionNode::Object(fields) => fields.iter().any(|(_, value)| value.is_random()),
+            ExpressionNode::Array(elements) => elements.iter().any(Expression::is_random),
+            ExpressionNode::Call { operator, arguments } => {
+                operator.name == "$rand" || arguments.iter().flatten().any(Expression::is_random)
+            }
+            _ => false,
+        }
+    }
+
+    /// Replaces the random parts of a condition by the constants that favour this outcome.
+    pub(crate) fn assume_draws(&mut self, outcome: bool) {
+        if !self.is_random() {
+            return;
+        }
+        match &mut self.node {
+            ExpressionNode::Call { operator, arguments }
+                if matches!(operator.name, "$and" | "$or" | "$not") =>
+            {
+                let outcome = outcome != (operator.name == "$not");
+                arguments.iter_mut().flatten().for_each(|argument| argument.assume_draws(outcome));
+            }
+            _ => *self = Expression::constant(outcome.into()),
+        }
+    }
 }

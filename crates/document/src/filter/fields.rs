@@ -57,6 +57,7 @@ fn collect(node: &Node, fields: &mut BTreeSet<String>) -> bool {
             fields.insert(path.first().to_owned());
             true
         }
+        Node::Expr(expression) if expression.is_random() => false,
         Node::Expr(expression) => expression.field_paths().is_some_and(|paths| {
             fields.extend(paths.iter().map(|path| path.first().to_owned()));
             true

@@ -15,6 +15,7 @@ mod matching;
 mod modulo;
 mod order;
 mod parse;
+mod random;
 pub mod schema;
 mod search;
 mod text;

@@ -60,7 +60,7 @@ impl ShardService {
             return Err(Error::new(Code::ILLEGAL_OPERATION, "an insert cannot be explained"));
         };
         let request = self.cluster.parse_read(cx, target.0, read)?;
-        let (filter, context) = (Arc::clone(&request.filter), request.context.clone());
+        let (filter, context) = (Arc::clone(&request.filter).for_recheck(), request.context.clone());
         let (update, upsert) = match statement {
             WriteStatement::Update(update) => (Some(update.parse_update(&context.variables)?), update.upsert),
             _ => (None, false),

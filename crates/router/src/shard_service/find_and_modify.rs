@@ -34,6 +34,7 @@ impl ShardService {
                 self.cluster.offload(cx).await;
             }
             let cx = self.cluster.eval_context(cx, context.variables);
+            let filter = filter.for_recheck();
             let details = filter.matches_positional(value.as_doc(), &cx)?;
             cx.set_metadata(filter.metadata(value.as_doc(), &cx)?.as_ref());
             reply.value = Some(projection.apply(value.as_doc(), details.as_ref(), &cx)?);

@@ -199,11 +199,14 @@ impl ShardService {
                 (Candidates::default(), Some(Box::new(target.parse_with(Arc::clone(&filter), context)?)))
             }
         };
+        let upserts_by_expression = statement.may_insert() && filter.has_expression();
+        let filter =
+            if search.is_some() || context.cx.found.is_some() { filter.for_recheck() } else { filter };
         let multi = statement.is_multi();
         let op = match statement {
             WriteStatement::Update(statement) => {
                 let update = Arc::new(statement.parse_update(variables)?);
-                if statement.upsert && filter.has_expression() {
+                if upserts_by_expression {
                     let message = "$expr is not allowed in the query predicate for an upsert";
                     return Err(Error::new(Code::QUERY_FEATURE_NOT_ALLOWED, message));
                 }

@@ -17,6 +17,7 @@ use document::{Collation, DocBuf, EvalContext, Value, Variables, key};
 
 use super::open::PipelineScope;
 use super::other_collection::{OtherCollection, too_many_documents};
+use super::random::is_random;
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
 use crate::coordinator::Coordinator;
@@ -255,6 +256,11 @@ impl Coordinator {
             }
             found => found?,
         }
+        let is_random = is_random(&join.lookup, scope, &self.cluster.catalog_for(cx))?;
+        if is_random {
+            batch.rows.truncate(1);
+            join.batch_rows = 1;
+        }
         if batch.assign(fields, context.collation()) {
             // The order in which a scan finds such documents depends on the other values of the batch.
             batch.documents.sort_by_cached_key(|document| {
@@ -264,7 +270,7 @@ impl Coordinator {
             });
             batch.assign(fields, context.collation());
         }
-        if bytes < BATCH_BYTES_MAX / 8 {
+        if bytes < BATCH_BYTES_MAX / 8 && !is_random {
             join.batch_rows = (join.batch_rows * 4).min(BATCH_ROWS_MAX);
         }
         Ok(())

@@ -10,6 +10,7 @@ use document::{DocRef, EvalContext, Variables};
 
 use super::open::PipelineScope;
 use super::other_collection::FoundDocuments;
+use super::random::is_random;
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
 use crate::coordinator::Coordinator;
@@ -132,7 +133,7 @@ impl Coordinator {
             stages.insert(position, match_stage(fields, row));
         }
         let found = self.run_pipeline(cx, context, &own_scope, other.clone(), stages).await?;
-        if lookup.is_uncorrelated() {
+        if lookup.is_uncorrelated() && !is_random(lookup, scope, &self.cluster.catalog_for(cx))? {
             let copy = found.copy()?;
             *constant = Some(found);
             return Ok(copy);

@@ -21,6 +21,7 @@ mod merge;
 mod open;
 mod other_collection;
 mod out;
+mod random;
 mod search;
 mod sources;
 mod stream;
