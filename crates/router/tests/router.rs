@@ -1,5 +1,7 @@
 //! The router over a real replica host with engines in memory, as one binary.
 
+#[path = "router/answers.rs"]
+mod answers;
 #[path = "router/bulk.rs"]
 mod bulk;
 #[path = "router/collation.rs"]
@@ -14,6 +16,8 @@ mod config;
 mod contention;
 #[path = "router/entries.rs"]
 mod entries;
+#[path = "router/examined.rs"]
+mod examined;
 #[path = "router/indexes.rs"]
 mod indexes;
 #[path = "router/large_keys.rs"]
@@ -38,10 +42,14 @@ mod ordered;
 mod pipelines;
 #[path = "router/plans.rs"]
 mod plans;
+#[path = "router/random.rs"]
+mod random;
 #[path = "router/repair.rs"]
 mod repair;
 #[path = "router/searches.rs"]
 mod searches;
+#[path = "../../document/tests/support/seed.rs"]
+mod seed;
 #[path = "router/shards.rs"]
 mod shards;
 #[path = "router/support.rs"]

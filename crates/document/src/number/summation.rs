@@ -154,7 +154,9 @@ impl Summation {
     /// As [`Summation::total`], but a double with all digits of the sum: 1e100 + 1 - 1e100 is 1.
     pub fn compensated_total(&self) -> Numeric {
         match self.total() {
-            Numeric::Double(total) if total.is_finite() => Numeric::Double(total + self.compensation),
+            Numeric::Double(total) if total.is_finite() && self.widest == Widest::Double => {
+                Numeric::Double(total + self.compensation)
+            }
             total => total,
         }
     }
@@ -168,7 +170,7 @@ impl Summation {
             let count = i64::try_from(count).unwrap_or(i64::MAX);
             Numeric::Decimal(self.decimal_total().divide(Decimal::of_int(count)))
         } else {
-            Numeric::Double(self.double_total() / count as f64)
+            Numeric::Double(self.total().to_f64() / count as f64)
         })
     }
 

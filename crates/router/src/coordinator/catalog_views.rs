@@ -13,6 +13,8 @@ use document::pipeline::Stage;
 use document::sort::SortSpec;
 use document::{Collation, DocRef, EvalContext, Variables};
 use query::execute::Distinct;
+use query::read::Hint;
+use storage::Direction;
 
 use super::Coordinator;
 use crate::cluster::resolve::name_of;
@@ -29,8 +31,9 @@ impl Coordinator {
     ) -> Result<CursorReply> {
         self.cluster.offload(cx).await;
         let context = self.cluster.eval_context(cx, command.read.parse_variables());
-        let stages = find_stages(&command.read, &context.variables)?;
-        let rows = self.config_documents(cx, &command.namespace).await?;
+        let (sort, hint) = command.read.parse_order()?;
+        let stages = find_stages(&command.read, sort.as_deref(), &context.variables)?;
+        let rows = self.config_scan(cx, &command.namespace, hint).await?;
         let single_batch = command.single_batch;
         let over = AggregateCommand {
             namespace: command.namespace,
@@ -85,6 +88,20 @@ impl Coordinator {
         let mut entries = self.cluster.client_operations(None, request).await?;
         entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
         Ok(entries)
+    }
+
+    /// Like [`Coordinator::config_documents`], in the direction of a `$natural` hint.
+    pub(crate) async fn config_scan(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        hint: Option<Hint>,
+    ) -> Result<Vec<Document>> {
+        let mut documents = self.config_documents(cx, namespace).await?;
+        if hint == Some(Hint::Natural(Direction::Reverse)) {
+            documents.reverse();
+        }
+        Ok(documents)
     }
 
     /// The documents of a collection that shows the catalog. Empty for any other name.
@@ -202,11 +219,9 @@ impl Coordinator {
 }
 
 /// Converts a read to the equivalent stages.
-fn find_stages(read: &ReadSpec, variables: &Variables) -> Result<Vec<Stage>> {
+fn find_stages(read: &ReadSpec, sort: Option<&SortSpec>, variables: &Variables) -> Result<Vec<Stage>> {
     let mut stages = vec![Stage::Match(read.parse_filter(variables)?)];
-    if let Some(sort) = read.sort.as_ref().filter(|sort| !sort.as_doc().is_empty()) {
-        stages.push(Stage::Sort { spec: SortSpec::parse(sort.as_doc())?, limit: None });
-    }
+    stages.extend(sort.map(|sort| Stage::Sort { spec: sort.clone(), limit: None }));
     if read.skip > 0 {
         stages.push(Stage::Skip(read.skip));
     }

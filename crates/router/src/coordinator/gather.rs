@@ -514,6 +514,13 @@ impl Drop for Gather {
     }
 }
 
+/// Whether documents are too large for one batch of a client. A shard's batch may exceed its size by its last document.
+#[inline]
+pub(super) fn exceed_batch(documents: &[DocBuf]) -> bool {
+    let bytes = documents.iter().map(|document| document.bytes().len());
+    documents.len() > 1 && bytes.sum::<usize>() + array_overhead(documents.len() - 1) > BATCH_BYTES_MAX
+}
+
 /// Whether a part can continue elsewhere: its shard has moved or was replaced, or its cursor is gone.
 fn is_lost(error: &Error) -> bool {
     is_stale(error) || error.code == Code::CURSOR_NOT_FOUND

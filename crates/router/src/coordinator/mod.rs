@@ -265,7 +265,7 @@ impl Coordinator {
             let outcome = self.shards.scan_here(cx, Some(&place), scan).await;
             if !has_moved(&outcome) {
                 let reply = outcome?;
-                return Ok(match reply.is_done {
+                return Ok(match reply.is_done && !gather::exceed_batch(&reply.documents) {
                     true => FindStart::Complete(reply.documents),
                     false => FindStart::Begun(place, Box::new(reply)),
                 });

@@ -20,7 +20,7 @@ use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::config_database::check_not_oplog;
 use crate::command::{CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize};
 use crate::coordinator::cursors::{Cursor, first_batch, scan_of};
-use crate::coordinator::gather::{BatchSize, dropped};
+use crate::coordinator::gather::{BatchSize, dropped, exceed_batch};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{ShardClient, unexpected};
 
@@ -127,12 +127,18 @@ impl Tail {
             }
             return Ok(());
         }
-        let mut attempts = Attempts::of_read();
+        let (mut attempts, mut size) = (Attempts::of_read(), *size);
         loop {
             let place = sole_place(&self.record).ok_or_else(|| dropped(&self.record))?;
-            let asked = client.attempt(cx, &place, self.operation(size, wait)).await;
+            let asked = client.attempt(cx, &place, self.operation(&size, wait)).await;
             match asked {
                 Ok(OperationReply::Scan(reply)) => {
+                    let wanted = reply.documents.get(self.skip as usize..).unwrap_or_default();
+                    // The position is after all documents of the reply, so a smaller batch needs another read.
+                    if exceed_batch(wanted) {
+                        size.documents_max = wanted.len() / 2;
+                        continue;
+                    }
                     self.take(reply, batch);
                     return Ok(());
                 }

@@ -111,6 +111,9 @@ impl ShardService {
         let Some(mut scan) = self.plan_scan(cx, place, command, members.zip(view), view_since)? else {
             return Ok(None);
         };
+        if command.after.is_some() {
+            self.check_position(&scan)?;
+        }
         if scan.computes() {
             // Only the executor can pause in the middle of a document. Stages and projections cannot.
             self.cluster.offload(cx).await;
@@ -180,7 +183,7 @@ impl ShardService {
         let counts = request.demand == Demand::Number && part.is_blocking();
         let mut output = (transforms || is_search || command.ranked).then(|| Output {
             is_search,
-            filter: Arc::clone(&request.filter),
+            filter: Arc::clone(&request.filter).for_recheck(),
             projection,
             returns_key: command.read.return_key,
             shows_record_id: command.read.show_record_id,
@@ -255,7 +258,11 @@ impl ShardService {
             };
         }
         let now = self.cluster.clock.monotonic();
-        if scan.is_grouped() || now.since(scan.view_since) < Duration::from_millis(READ_VIEW_AGE_MS_MAX) {
+        // Only a new view shows whether inserts have overtaken the scan of a capped collection.
+        let is_capped = matches!(scan.executor.plan().access, Access::Collection { by_insertion: true, .. });
+        if scan.is_grouped()
+            || (!is_capped && now.since(scan.view_since) < Duration::from_millis(READ_VIEW_AGE_MS_MAX))
+        {
             return Ok(());
         }
         scan.executor.release_view();
@@ -266,6 +273,16 @@ impl ShardService {
             let (view, _) = view.ok_or_else(|| dropped(&scan.members.first))?;
             scan.executor.resume(view);
             scan.view_since = now;
+            self.check_position(scan)?;
+        }
+        Ok(())
+    }
+
+    /// Fails with `CappedPositionLost` (136) if a capped collection has removed the document after which the scan continues.
+    fn check_position(&self, scan: &ScanCursor) -> Result<()> {
+        if self.step_of(&scan.members, scan.executor.has_lost_position())? {
+            let message = "CollectionScan died due to position in capped collection being deleted";
+            return Err(Error::new(base::Code::CAPPED_POSITION_LOST, message));
         }
         Ok(())
     }

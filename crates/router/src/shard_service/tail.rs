@@ -52,10 +52,6 @@ impl ShardService {
         let started = self.start_scan(cx, Some(place), command).await?;
         let gone = || Error::new(Code::STALE_CONFIG, "the collection was dropped meanwhile");
         let mut scan = started.ok_or_else(gone)?;
-        if self.cluster.step(place.shard, scan.executor().has_lost_position())? {
-            let message = "CollectionScan died due to position in capped collection being deleted";
-            return Err(Error::new(Code::CAPPED_POSITION_LOST, message));
-        }
         let mut reply = ScanReply::default();
         let more = self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if !more {

@@ -11,7 +11,7 @@ use router::command::{
 };
 use router::{CursorBackend, DefinitionBackend, MonitoringBackend, ReadBackend, WriteBackend};
 
-use crate::support::{Node, encode, insertion, set, set_all, things};
+use crate::support::{Node, encode, insertion, named, set, set_all, things};
 
 async fn create(node: &Node, options: CollectionOptions) -> base::Result<()> {
     node.router.create(&node.cx, CreateCommand { namespace: things(), options }).await
@@ -182,4 +182,53 @@ async fn a_time_series_accepts_measurements_and_changes_of_their_source() {
     assert_eq!(node.update(set_all(doc! {}, doc! { "$set": { "source": "b" } })).await.n_modified, 1);
     assert_eq!(node.update(set_all(doc! {}, doc! { "$set": { "v": 2 } })).await.write_errors.len(), 1);
     assert_eq!(node.update(set(doc! {}, doc! { "$set": { "source": "b" } })).await.write_errors.len(), 1);
+}
+
+#[tokio::test]
+async fn any_cursor_in_the_order_of_insertion_ends_when_its_position_was_removed() {
+    for (direction, inserted, is_lost) in [(1, 1, false), (1, 2, true), (-1, 2, false), (-1, 4, true)] {
+        let node = Node::new().await;
+        create(&node, capped(5)).await.expect("created");
+        insert_ids(&node, &[1, 2, 3, 4, 5]).await;
+        let read = ReadSpec { sort: Some(encode(&doc! { "$natural": direction })), ..ReadSpec::default() };
+        let first = node.find(FindCommand { batch_size: Some(2), ..FindCommand::new(things(), read) }).await;
+        insert_ids(&node, &[6, 7, 8, 9][..inserted]).await;
+        let error = more(&node, first.cursor.expect("open")).await.err();
+        assert_eq!(error.map(|error| error.code), is_lost.then_some(Code::CAPPED_POSITION_LOST));
+    }
+}
+
+#[tokio::test]
+async fn a_large_document_does_not_join_a_batch_that_has_no_room_for_it() {
+    let node = Node::new().await;
+    let capped = Some(CappedLimits { size_bytes: 1 << 30, documents_max: None });
+    create(&node, CollectionOptions { capped, ..CollectionOptions::default() }).await.expect("created");
+    for megabytes in [2, 15] {
+        node.insert([doc! { "_id": megabytes, "text": "x".repeat((megabytes as usize) << 20) }]).await;
+    }
+    for projection in [None, Some(encode(&doc! { "text": 1 }))] {
+        for tailable in [None, Some(Tailable { waits: false })] {
+            let read = ReadSpec { projection: projection.clone(), ..ReadSpec::default() };
+            let first = node.find(FindCommand { tailable, ..FindCommand::new(things(), read) }).await;
+            assert_eq!(ids(&first.batch), [2]);
+            assert_eq!(ids(&more(&node, first.cursor.expect("open")).await.expect("open").batch), [15]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_merge_validates_a_row_only_if_it_inserts_it() {
+    let node = Node::new().await;
+    let validation = validated(doc! { "stock": { "$gte": 0 } });
+    create(&node, CollectionOptions { validation, ..CollectionOptions::default() }).await.expect("created");
+    node.insert([doc! { "_id": 1, "stock": 4 }]).await;
+    for (name, id, sold, is_refused) in [("fits", 1, 3, false), ("exceeds", 1, 2, true), ("new", 2, 0, true)]
+    {
+        node.insert_into(name, [doc! { "_id": id, "sold": sold }]).await;
+        let change = doc! { "$set": { "stock": { "$subtract": ["$stock", "$$new.sold"] } } };
+        let merge = doc! { "$merge": { "into": "things", "whenMatched": [change] } };
+        let error = node.try_aggregate(named(name), vec![merge]).await.err();
+        assert_eq!(error.map(|error| error.code), is_refused.then_some(Code::DOCUMENT_VALIDATION_FAILURE));
+        assert_eq!(node.all(doc! {}).await, [doc! { "_id": 1, "stock": 1 }]);
+    }
 }

@@ -240,9 +240,9 @@ fn ignoring_case() -> Collation {
 }
 
 /// The paths of an index with their directions, and its options.
-type Index<'a> = (&'a [(&'a str, i32)], IndexOptions);
+pub(crate) type Index<'a> = (&'a [(&'a str, i32)], IndexOptions);
 
-async fn create_indexes(node: &Node, keys: &[Index<'_>]) {
+pub(crate) async fn create_indexes(node: &Node, keys: &[Index<'_>]) {
     let index = |(number, (key, options)): (usize, &Index<'_>)| {
         let direction =
             |sign: i32| if sign > 0 { SortDirection::Ascending } else { SortDirection::Descending };
@@ -328,7 +328,8 @@ async fn compare_random_queries(seed: u64, key: &str, shards: u32) {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("PSDB_PLAN_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number"))
+    let first = crate::seed::seed();
+    first..first + std::env::var("PSDB_PLAN_SEEDS").map_or(1_u64, |seeds| seeds.parse().expect("a number"))
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use router::{DefinitionBackend, ReadBackend, WriteBackend};
 
 use crate::support::{Node, encode, insertion, matching, named, things};
 
-async fn create(node: &Node, name: &str, view_on: &str, stages: Vec<Document>) -> Result<()> {
+pub(crate) async fn create(node: &Node, name: &str, view_on: &str, stages: Vec<Document>) -> Result<()> {
     let pipeline = stages.into_iter().map(Into::into).collect();
     let collation = Collation::default();
     let command =
@@ -136,4 +136,18 @@ async fn a_view_has_a_collation_of_its_own() {
     assert_eq!(refused.code, Code::OPTION_NOT_SUPPORTED_ON_VIEW);
     let joined = node.try_aggregate(things(), vec![doc! { "$unionWith": "any_case" }]).await;
     assert_eq!(joined.expect_err("another collation").code, Code::OPTION_NOT_SUPPORTED_ON_VIEW);
+}
+
+#[tokio::test]
+async fn views_and_their_catalog_are_read_in_reverse_natural_order() {
+    let node = node_with_view().await;
+    create(&node, "whole", "things", Vec::new()).await.expect("created");
+    for name in ["large", "system.views"] {
+        let read = |direction: i32| {
+            let sort = Some(encode(&doc! { "$natural": direction }));
+            node.find(FindCommand::new(named(name), ReadSpec { sort, ..ReadSpec::default() }))
+        };
+        let (forward, backward) = (read(1).await.batch, read(-1).await.batch);
+        assert!(forward.len() > 1 && forward.iter().rev().eq(&backward), "{name}");
+    }
 }

@@ -174,10 +174,12 @@ impl Lookup {
 
     /// Removes the field of the array, for a `$unwind` that keeps rows without documents.
     pub fn detach(&self, row: &mut Document) {
+        // The array would have created the documents on its path.
+        self.attach(row, Vec::new());
         remove_path(row, self.as_field.parts());
     }
 
-    /// Whether the pipeline returns the same documents for every row.
+    /// Whether the pipeline uses nothing of the row.
     pub fn is_uncorrelated(&self) -> bool {
         let uses_row = |pipeline: &SubPipeline| pipeline.mentions(self.variables.names());
         self.fields.is_none() && !self.pipeline.as_ref().is_some_and(uses_row)

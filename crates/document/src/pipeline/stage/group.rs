@@ -81,7 +81,14 @@ fn parse_id(value: &Value<'_>, vars: &Variables) -> Result<Expression> {
         let message = "$group does not support inclusion-style expressions: use {$literal: …} for a constant";
         return Err(Error::new(Code(17390), message));
     }
-    Expression::parse(value, vars)
+    let id = Expression::parse(value, vars)?;
+    // The only field of a constant key is null if it is missing, as it is in other keys.
+    let is_empty = id.as_constant().and_then(Bson::as_document).is_some_and(Document::is_empty);
+    let single = value.as_document().filter(|key| is_empty && !is_operator(*key) && key.iter().count() == 1);
+    Ok(match single.and_then(|key| key.iter().next()) {
+        Some((name, _)) => Expression::constant(bson::bson!({ name: null })),
+        None => id,
+    })
 }
 
 /// Parses one computed field.
@@ -243,7 +250,11 @@ impl GroupStep {
             Some(fields) => {
                 let mut values: SmallVec<[(&String, Operand<'_>); 4]> = SmallVec::new();
                 for (name, field) in fields {
-                    let value = field.borrow(document, cx)?;
+                    let mut value = field.borrow(document, cx)?;
+                    // As in MongoDB, a key with one field is grouped like the value of this field.
+                    if fields.len() == 1 {
+                        value.get_or_insert(Operand::Borrowed(Value::Null));
+                    }
                     self.encoded.push(u8::from(value.is_some()));
                     if let Some(value) = value {
                         encode(&value, &mut self.encoded)?;

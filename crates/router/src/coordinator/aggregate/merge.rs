@@ -3,6 +3,7 @@
 //! Each row becomes a statement of an unordered write, which travels like one of a client: to the shard that owns the
 //! document, with retries. Always holds: the documents of earlier rows stay written when a later one fails.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::limits::{DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX};
@@ -58,7 +59,7 @@ pub(super) struct OnFields {
 #[derive(Default)]
 struct Writes {
     statements: Vec<WriteStatement>,
-    /// For each statement, the update to execute if it fails because the document exists.
+    /// For each statement, the update to execute if it fails. A row that matches a document need not be fit for an insert.
     otherwise: Vec<Option<WriteStatement>>,
     bytes: usize,
 }
@@ -191,30 +192,21 @@ impl Coordinator {
         let cx = &writing_context(cx);
         let command = WriteCommand { ordered: false, ..WriteCommand::new(into.clone(), writes.statements) };
         let reply = self.write(cx, command).await?;
-        let (mut updates, mut existed, mut failure) = (Vec::new(), None, None);
-        let mut otherwise = writes.otherwise;
+        let (mut otherwise, mut updates, mut refusals) = (writes.otherwise, Vec::new(), BTreeMap::new());
         for (position, error) in reply.write_errors {
-            match otherwise.get_mut(position).and_then(Option::take) {
-                Some(update) if error.code == Code::DUPLICATE_KEY => {
-                    updates.push(update);
-                    existed.get_or_insert(error);
-                }
-                _ => {
-                    failure.get_or_insert(error);
-                }
-            }
+            let Some(update) = otherwise.get_mut(position).and_then(Option::take) else { return Err(error) };
+            refusals.insert(updates.len(), error);
+            updates.push(update);
         }
-        if let Some(error) = failure {
-            return Err(error);
-        }
-        if let Some(existed) = existed {
-            let wanted = updates.len() as u64;
-            let reply = self.write(cx, WriteCommand::new(into.clone(), updates)).await?;
-            if let Some((_, error)) = reply.write_errors.into_iter().next() {
-                return Err(error);
+        if !updates.is_empty() {
+            let command = WriteCommand { counts: true, ..WriteCommand::new(into.clone(), updates) };
+            let reply = self.write(cx, command).await?;
+            for matched in reply.counts.iter().filter(|count| count.n > 0) {
+                refusals.remove(&matched.at);
             }
-            // The document with the same key is not the one that the row stands for.
-            return if reply.n < wanted { Err(existed) } else { Ok(()) };
+            // A row that matches no document keeps the error of its insert.
+            refusals.extend(reply.write_errors);
+            return refusals.into_values().next().map_or(Ok(()), Err);
         }
         if not_matched == WhenNotMatched::Fail && reply.n < count {
             let message = "$merge could not find a matching document in the target collection for at least one \

@@ -149,7 +149,8 @@ impl Coordinator {
             return after(RowStream::Rows(VecDeque::new()), parsed);
         };
         if is_catalog_view(&namespace) {
-            let rows = self.config_documents(cx, &namespace).await?.into_iter().map(Row::Tree).collect();
+            let hint = read.and_then(|read| read.hint);
+            let rows = self.config_scan(cx, &namespace, hint).await?.into_iter().map(Row::Tree).collect();
             return after(RowStream::Rows(rows), parsed);
         }
         let Some(record) = self.cluster.collection_for(cx, &namespace).await? else {

@@ -164,7 +164,7 @@ fn stages_of(read: &ReadSpec) -> Vec<Bson> {
     if let Some(filter) = read.filter.as_ref().and_then(whole) {
         add("$match", filter.into());
     }
-    // The documents of a view have no natural order.
+    // The natural order is that of the collection, for which the read gets a hint.
     let sort = read.sort.as_ref().and_then(whole).filter(|sort| !sort.contains_key("$natural"));
     if let Some(sort) = sort {
         add("$sort", sort.into());
@@ -182,6 +182,9 @@ fn stages_of(read: &ReadSpec) -> Vec<Bson> {
 }
 
 /// The options of a read that are not in its stages.
-fn rest_of(read: ReadSpec) -> ReadSpec {
+fn rest_of(mut read: ReadSpec) -> ReadSpec {
+    if let Ok((_, hint)) = read.parse_order() {
+        read.hint = hint;
+    }
     ReadSpec { filter: None, sort: None, projection: None, skip: 0, limit: None, ..read }
 }
