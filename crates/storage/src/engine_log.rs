@@ -143,6 +143,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             let folder = LogFolder { system: options.file_system.clone(), path: path.to_owned() };
             let recorder = Arc::new(Recorder::open(&folder)?);
             let ends = check::prepare(&folder, recorder.get().as_ref(), &options.progress)?;
+            recorder.confirm()?;
             options.progress.begin("reading the Raft log", 1);
             let files = Arc::new(RecordedFiles {
                 inner: file_system,
@@ -150,6 +151,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
                 budget: options.budget.clone(),
             });
             let engine = caught("opening", || raft_engine::Engine::open_with_file_system(config, files))?;
+            check::sync_ends(&folder, ends)?;
             let files = Arc::new(LogFiles::new(engine, folder, recorder, ends));
             Ok((RecordThread::start(files.clone())?, files))
         };
@@ -167,6 +169,7 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             damaged: Mutex::default(),
         };
         log.ensure_eviction_entry()
+            .and_then(|()| log.repeat_compactions())
             .and_then(|()| log.find_damage())
             .map_err(|fault| fault.context(context()))?;
         Ok(log)
@@ -206,6 +209,27 @@ impl<F: FileSystem + 'static> EngineRaftLog<F> {
             extents.insert(*replica, check_entries(*replica, before, writes)?);
         }
         Ok(())
+    }
+
+    /// `raft-engine` forgets a compaction when it purges the file with that command. Entries that it had rewritten before are then back
+    /// after a start, and a gap may follow them.
+    fn repeat_compactions(&self) -> Result<()> {
+        let mut batch = raft_engine::LogBatch::default();
+        for replica in self.replicas()? {
+            let (Some(state), Some((first, last))) = (self.state(replica)?, self.bounds(replica)?) else {
+                continue;
+            };
+            if first <= state.truncated_index {
+                // Terms ascend, so a lower one is that of entries which a later leader has replaced.
+                let is_replaced = self
+                    .entries(replica, last, last.next(), 0)?
+                    .iter()
+                    .any(|entry| entry.term < state.truncated_term);
+                let to = if is_replaced { last } else { state.truncated_index };
+                batch.add_command(replica.get(), Command::Compact { index: to.get() + 1 });
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { self.files.append(&mut batch) }
     }
 
     /// Compares the entries of each replica with its state, which was written with them or after them.

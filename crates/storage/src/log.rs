@@ -72,7 +72,7 @@ pub trait RaftLog: Send + Sync + 'static {
     /// A replica's state; `None` when it has none.
     fn state(&self, replica: ReplicaId) -> Result<Option<ReplicaLogState>>;
 
-    /// What the store must have before the first entry. `None` after entries were removed.
+    /// What the store must have before the first entry. After entries were removed, it is `None` or outdated.
     fn initial(&self, replica: ReplicaId) -> Result<Option<Bytes>>;
 
     /// Index of the first and the last entry kept; `None` when there is none.

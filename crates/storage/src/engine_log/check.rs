@@ -25,6 +25,8 @@ const TORN_FILES_MAX: usize = 4;
 struct Newest {
     file: LogFile,
     end: Point,
+    /// Up to where the record says that it is synced.
+    synced_bytes: u64,
     /// What follows its last intact batch, without the zeros of unused space.
     torn: Vec<u8>,
 }
@@ -56,6 +58,16 @@ pub(super) fn prepare(
         }
     }
     Ok(ends)
+}
+
+/// Makes the newest files and their names durable, once the engine has opened them. A killed process may not have done that, and the
+/// engine does not do it for the first files of a new log.
+pub(super) fn sync_ends(folder: &LogFolder, ends: [Point; 2]) -> Result<()> {
+    for (queue, end) in QUEUES.into_iter().zip(ends) {
+        let path = format::path_of(folder, queue, end.file);
+        synced(&path, io("opening", &path, folder.system.open_writable(&path))?.sync())?;
+    }
+    synced(&folder.path, folder.system.sync_folder(&folder.path))
 }
 
 /// Checks the batches of a file from `start` on, which must be intact up to `end`, or to the file's end. Stops after about
@@ -120,15 +132,17 @@ fn check_queue(
     }
     torn.truncate(torn.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1));
     progress.step();
-    Ok(Some(Newest { file, end, torn }))
+    Ok(Some(Newest { file, end, synced_bytes: synced(last), torn }))
 }
 
 fn damage(file: &LogFile, offset: u64, why: &str) -> Fault {
     Fault::corruption(format!("{} is damaged at byte {offset}: {why}", file.path.display()))
 }
 
-/// Ends a file after its last intact batch, and syncs it: a killed process may not have done that.
-fn cut_off(folder: &LogFolder, Newest { file, end, torn }: Newest) -> Result<Point> {
+/// Ends a file after its last intact batch. Batches beyond the record are written again: after a failed fsync, Linux still shows
+/// them, but no later fsync writes them.
+fn cut_off(folder: &LogFolder, Newest { mut file, end, synced_bytes, torn }: Newest) -> Result<Point> {
+    let unrecorded = file.read(synced_bytes, end.offset)?;
     let path = &file.path;
     if !torn.is_empty() {
         let kept = keep_torn(folder, &torn)?;
@@ -142,7 +156,7 @@ fn cut_off(folder: &LogFolder, Newest { file, end, torn }: Newest) -> Result<Poi
     if !file.has_header() {
         io("writing", path, writable.write_at(&format::file_header(2), 0))?;
     }
-    synced(path, writable.sync())?;
+    io("writing", path, writable.write_at(&unrecorded, synced_bytes))?;
     Ok(Point { offset: end.offset.max(FILE_HEADER_BYTES), ..end })
 }
 

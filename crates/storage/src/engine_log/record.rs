@@ -76,6 +76,11 @@ impl Recorder {
         Ok(recorder)
     }
 
+    /// Makes both copies durable. The last process may have left the second one torn, and the next write could tear the first.
+    pub(super) fn confirm(&self) -> Result<()> {
+        self.written.lock().iter().try_for_each(|record| self.write_copies(record))
+    }
+
     pub(super) fn get(&self) -> Option<Record> {
         self.written.lock().clone()
     }
@@ -128,17 +133,22 @@ impl Recorder {
         if written.as_ref() == Some(&record) {
             return Ok(());
         }
-        let contents = encode(&record);
+        self.write_copies(&record)?;
+        *written = Some(record);
+        Ok(())
+    }
+
+    fn write_copies(&self, record: &Record) -> Result<()> {
+        let contents = encode(record);
         for path in COPIES.map(|name| self.folder.path.join(name)) {
             let file = io("opening", &path, if_present(self.folder.system.open_writable(&path)))?;
-            let Some(file) = file.filter(|_| written.is_some()) else {
+            let Some(file) = file else {
                 self.folder.system.replace_file(&path, &contents, PRIVATE_FILE)?;
                 continue;
             };
             io("writing", &path, file.write_at(&contents, 0))?;
             synced(&path, file.sync())?;
         }
-        *written = Some(record);
         Ok(())
     }
 

@@ -95,6 +95,27 @@ fn a_power_failure_after_files_were_recycled_loses_nothing_synced() {
     }
 }
 
+#[test]
+fn rewritten_entries_of_an_idle_replica_stay_compacted_after_a_start() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let log = EngineRaftLog::open(directory.path(), &small_log()).expect("a new log");
+    for (index, rounds) in [(1, 0..40), (2, 40..80)] {
+        let (state, compact_to) = (Some(state(index, 2 * index - 2)), Some(LogIndex(2 * index - 2)));
+        log.write(append(1, vec![entry(index, 1)])).expect("synced");
+        log.write(writes(1, ReplicaWrites { state, compact_to, ..ReplicaWrites::default() }))
+            .expect("synced");
+        for round in rounds {
+            log.write(batch(round * 50 + 1, 50)).expect("synced");
+            compact(&log, round * 50);
+            purge(&log);
+        }
+    }
+    drop(log);
+    let log = EngineRaftLog::open(directory.path(), &small_log()).expect("intact");
+    assert_eq!(log.bounds(ReplicaId(1)), Ok(None));
+    log.write(append(1, vec![entry(3, 1)])).expect("the log goes on");
+}
+
 /// Drops the entries up to `to`.
 pub(crate) fn compact(log: &dyn RaftLog, to: u64) {
     let mut batch = LogBatch::default();
