@@ -149,9 +149,9 @@ impl<M: StateMachine> Applier<M> {
                 Change::Data(data) => {
                     let entry =
                         entry::decode(data).map_err(|fault| fault.context(format!("entry {index}")))?;
-                    match batch.ops.is_empty() {
+                    match batch.is_empty() {
                         true => batch = entry.batch,
-                        false => batch.ops.extend(entry.batch.ops),
+                        false => batch.append(entry.batch),
                     }
                 }
                 Change::Membership(stored) => batch.put(MEMBERSHIP_KEY, stored.clone()),

@@ -90,6 +90,9 @@ impl StateMachine for CatalogMachine {
     }
 
     fn check(batch: &KvBatch) -> storage::Result<()> {
+        if !batch.deleted_ranges.is_empty() {
+            return Err(storage::Fault::corruption("the catalog deletes no ranges"));
+        }
         Catalog::default().apply(batch)
     }
 }

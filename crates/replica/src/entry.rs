@@ -14,7 +14,7 @@ use std::ops::Range;
 use base::Timestamp;
 use base::limits::{PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX};
 use bytes::Bytes;
-use storage::{Fault, KvBatch, KvOp};
+use storage::{Fault, KeyRange, KvBatch, KvOp};
 
 use self::quotes::Sources;
 
@@ -35,6 +35,8 @@ const CHECKSUM_END: usize = 1 + 4;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const PUT_WITH_QUOTES: u8 = 3;
+/// Nodes read it from the cluster version `RANGE_DELETES` on. An empty end stands for none.
+const DELETE_RANGE: u8 = 4;
 
 /// A decoded entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +82,11 @@ impl EntryBuilder {
         let bytes: usize = plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum();
         // The margin is for events and for the entry's end, which would otherwise double a large entry.
         self.bytes.reserve(bytes + bytes / 8);
+        for range in batch.deleted_ranges.iter().filter(|range| !range.is_empty()) {
+            self.bytes.push(DELETE_RANGE);
+            self.push_slice(&range.start);
+            self.push_slice(range.end.as_deref().unwrap_or_default());
+        }
         for op in &batch.ops {
             match op {
                 KvOp::Put { key, value } => self.put(key, value),
@@ -210,6 +217,11 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
         let op = match reader.byte()? {
             PUT => KvOp::Put { key: reader.slice()?, value: reader.slice()? },
             DELETE => KvOp::Delete { key: reader.slice()? },
+            DELETE_RANGE => {
+                let (start, end) = (reader.slice()?, reader.slice()?);
+                batch.delete_range(KeyRange { start, end: Some(end).filter(|end| !end.is_empty()) });
+                continue;
+            }
             PUT_WITH_QUOTES if let Some(bytes_left) = &mut quoting => {
                 KvOp::Put { key: reader.slice()?, value: quotes::read(&mut reader, bytes_left)? }
             }
@@ -319,6 +331,18 @@ mod tests {
     }
 
     #[test]
+    fn a_deleted_range_takes_the_keys_of_earlier_commands_and_not_those_of_later_ones() {
+        let (mut builder, mut second) = (EntryBuilder::default(), KvBatch::default());
+        let put = |key: &'static str| KvOp::Put { key: key.into(), value: "1".into() };
+        builder.push(&vec![put("d1"), put("i1")].into());
+        second.delete_range(KeyRange::prefix("i"));
+        second.ops.push(put("i2"));
+        builder.push(&second);
+        let Entry { batch, .. } = decode(&builder.finish(Timestamp::default()).into()).expect("intact");
+        assert_eq!(batch, KvBatch { ops: vec![put("d1"), put("i2")], ..second });
+    }
+
+    #[test]
     fn the_events_of_inserts_do_not_repeat_their_documents() {
         let documents: Vec<_> =
             (0..100).map(|n| (vec![100 + n; 1_000], (n % 10 != 0).then_some(40))).collect();
@@ -353,7 +377,7 @@ mod tests {
 
         #[test]
         fn an_entry_reads_back_as_written(ops in prop::collection::vec(op(), 0..20), stamp: u64) {
-            let batch = KvBatch { ops };
+            let batch = KvBatch::from(ops);
             let mut builder = EntryBuilder::default();
             builder.push(&batch);
             let timestamp = Timestamp::from_u64(stamp);
@@ -370,7 +394,7 @@ mod tests {
             ops in prop::collection::vec(op(), 1..5), at: prop::sample::Index, flip in 1u8..,
         ) {
             let mut builder = EntryBuilder::default();
-            builder.push(&KvBatch { ops });
+            builder.push(&KvBatch::from(ops));
             let good = builder.finish(Timestamp::default());
             let at = at.index(good.len());
             let mut bad = good.clone();

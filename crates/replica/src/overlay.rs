@@ -23,6 +23,8 @@ pub struct Overlay {
     /// Large batches with ascending keys, as those of an index build, in log order. Each is made and dropped as a whole. If `changes`
     /// has one of their keys, it has the newer value.
     sorted: VecDeque<(LogIndex, BTreeMap<Bytes, KeyChange>)>,
+    /// Deleted ranges, in log order. They hide keys of the store. The changes that are kept within them are newer.
+    deleted: VecDeque<(LogIndex, KeyRange)>,
 }
 
 #[derive(Debug)]
@@ -43,6 +45,11 @@ impl Overlay {
             // Usually the counters of the shard follow.
             self.entries.push_back((index, Vec::with_capacity(batch.ops.len() + 1)));
         }
+        for range in &batch.deleted_ranges {
+            let layers = self.sorted.iter_mut().map(|(_, changes)| changes).chain([&mut self.changes]);
+            layers.for_each(|changes| changes.retain(|key, _| !range.contains(key)));
+            self.deleted.push_back((index, range.clone()));
+        }
         if batch.ops.len() >= SORTED_MIN && batch.ops.is_sorted_by(|a, b| a.key() < b.key()) {
             let changes = batch
                 .ops
@@ -62,6 +69,7 @@ impl Overlay {
 
     /// Removes the changes of entries up to `applied`. A view that is taken after that index was read contains them.
     pub fn remove_applied(&mut self, applied: LogIndex) {
+        while self.deleted.pop_front_if(|(index, _)| *index <= applied).is_some() {}
         while self.sorted.pop_front_if(|(index, _)| *index <= applied).is_some() {}
         while let Some((_, keys)) = self.entries.pop_front_if(|(index, _)| *index <= applied) {
             for key in keys {
@@ -79,11 +87,16 @@ impl Overlay {
         self.changes.clear();
         self.entries.clear();
         self.sorted.clear();
+        self.deleted.clear();
     }
 
     /// Whether all proposed changes are applied.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        !self.deleted.is_empty() && self.deleted.iter().any(|(_, range)| range.contains(key))
     }
 
     /// All changes, the oldest first.
@@ -122,6 +135,7 @@ impl<'a> OverlayReader<'a> {
     pub fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
         match self.overlay.layers().rev().find_map(|changes| changes.get(key)) {
             Some(change) => Ok(change.value.clone()),
+            None if self.overlay.hides(key) => Ok(None),
             None => self.view.get(key),
         }
     }
@@ -129,7 +143,10 @@ impl<'a> OverlayReader<'a> {
     /// The keys of `range` with their values.
     pub fn scan(&self, range: KeyRange, direction: Direction) -> Pairs<'a> {
         let layers = self.overlay.layers().map(|changes| within(changes, &range));
-        let view: Pairs<'a> = self.view.scan(range.clone(), direction);
+        let (overlay, mut view): (_, Pairs<'a>) = (self.overlay, self.view.scan(range.clone(), direction));
+        if !overlay.deleted.is_empty() {
+            view = Box::new(view.filter(|pair| !pair.as_ref().is_ok_and(|(key, _)| overlay.hides(key))));
+        }
         layers.filter(|changes| changes.clone().next().is_some()).fold(view, |view, changes| {
             Box::new(Merge {
                 view,
@@ -249,10 +266,14 @@ mod tests {
             Some(byte) => KvOp::Put { key, value: vec![byte].into() },
             None => KvOp::Delete { key },
         });
-        prop::collection::vec(op, 1..5).prop_map(|ops| KvBatch { ops })
+        let range =
+            prop::option::weighted(0.2, (key(), key()).prop_map(|(start, end)| KeyRange::new(start, end)));
+        (range, prop::collection::vec(op, 1..5))
+            .prop_map(|(range, ops)| KvBatch { deleted_ranges: Vec::from_iter(range), ops })
     }
 
     fn apply(map: &mut BTreeMap<Bytes, Bytes>, batch: &KvBatch) {
+        batch.deleted_ranges.iter().for_each(|range| map.retain(|key, _| !range.contains(key)));
         for op in &batch.ops {
             match op.value() {
                 Some(value) => map.insert(op.key().clone(), value.clone()),

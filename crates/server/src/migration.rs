@@ -1,12 +1,12 @@
-//! Migrates the data directory of a serving node from format 1 to format 2.
+//! Migrates the data directory of a serving node from format 1 to format 2, and from there to format 3, which needs no copy.
 //!
-//! Invariant: it begins only when the cluster's version has risen. Until then, the operator can go back to the earlier program.
+//! Invariant: each step begins only when the cluster's version has risen. Until then, the operator can go back to the earlier program.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::versions::SELF_REPAIR;
+use base::versions::{RANGE_DELETES, SELF_REPAIR};
 use router::Host;
 use storage::{DataDirectory, Format, MigrationLimits};
 use tracing::info;
@@ -34,20 +34,27 @@ impl Drop for StopOnDrop {
 }
 
 impl Migration {
-    /// Ends when the directory has format 2.
+    /// Ends when the directory has the newest format.
     pub(crate) async fn run(self, host: Host, warnings: Arc<Warnings>) {
         let (migration, stop) = (Arc::new(self), StopOnDrop(Arc::default()));
-        while migration.engines.store.needs_migration() {
-            if host.catalog_state().is_none_or(|catalog| catalog.cluster().version < SELF_REPAIR) {
+        loop {
+            let copies = migration.engines.store.needs_migration();
+            let version = if copies { SELF_REPAIR } else { RANGE_DELETES };
+            if host.catalog_state().is_none_or(|catalog| catalog.cluster().version < version) {
                 tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
                 continue;
             }
-            info!("migrating the data directory to format 2; the node serves meanwhile");
             let (migration, stop) = (migration.clone(), stop.0.clone());
-            let attempt =
-                tokio::task::spawn_blocking(move || migration.attempt(&stop).map_err(|fault| fault.message));
+            let attempt = tokio::task::spawn_blocking(move || {
+                if copies { migration.copy_store(&stop) } else { migration.allow_edits() }
+                    .map_err(|fault| fault.message)
+            });
             match attempt.await.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok(()) => info!("the data directory has format 2"),
+                Ok(()) if copies => {
+                    warnings.clear(WARNING);
+                    info!("the data directory has format 2");
+                }
+                Ok(()) => break,
                 Err(why) => {
                     warnings.set(
                         WARNING,
@@ -62,7 +69,12 @@ impl Migration {
         warnings.clear(WARNING);
     }
 
-    fn attempt(&self, stop: &AtomicBool) -> storage::Result<()> {
+    fn allow_edits(&self) -> storage::Result<()> {
+        self.directory.raise_format(Format::EDITS).map(|()| self.engines.store.allow_edits())
+    }
+
+    fn copy_store(&self, stop: &AtomicBool) -> storage::Result<()> {
+        info!("migrating the data directory to format 2; the node serves meanwhile");
         let limits = MigrationLimits { reserve_bytes: self.disk_reserve_bytes, stop };
         self.engines.store.migrate(&limits, || {
             self.directory.raise_format(Format::LSM)?;

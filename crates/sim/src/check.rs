@@ -203,6 +203,7 @@ pub(crate) fn check_replay(
 }
 
 fn apply(model: &mut BTreeMap<Bytes, Bytes>, batch: KvBatch) {
+    batch.deleted_ranges.iter().for_each(|range| model.retain(|key, _| !range.contains(key)));
     for op in batch.ops {
         match op.value() {
             Some(value) => model.insert(op.key().clone(), value.clone()),

@@ -7,7 +7,9 @@
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::{Fault, KeyspaceName, KvBatch, KvOp, LogBatch, LogEntry, ReplicaLogState, ReplicaWrites, Result};
+use crate::{
+    Fault, KeyRange, KeyspaceName, KvBatch, KvOp, LogBatch, LogEntry, ReplicaLogState, ReplicaWrites, Result,
+};
 
 /// Size of the header that [`seal`] puts before a record: version and CRC-32.
 pub(crate) const SEAL_BYTES: usize = 5;
@@ -107,6 +109,25 @@ pub(crate) fn put_blob(out: &mut Vec<u8>, bytes: &[u8]) {
     let length = u32::try_from(bytes.len()).expect("no key, value or entry comes near 4 GiB");
     out.put_u32_le(length);
     out.put_slice(bytes);
+}
+
+/// Appends the number of ranges (u32), and each one: its start, whether it has an end, and that.
+pub(crate) fn put_ranges(out: &mut Vec<u8>, ranges: &[KeyRange]) {
+    out.put_u32_le(u32::try_from(ranges.len()).expect("ranges are few"));
+    for range in ranges {
+        put_blob(out, &range.start);
+        out.put_u8(u8::from(range.end.is_some()));
+        range.end.iter().for_each(|end| put_blob(out, end));
+    }
+}
+
+/// Reads what [`put_ranges`] wrote.
+pub(crate) fn ranges(reader: &mut Reader<'_>) -> Result<Vec<KeyRange>> {
+    let count = reader.u32()?;
+    let range = |_| {
+        Ok(KeyRange { start: reader.blob()?, end: (reader.u8()? != 0).then(|| reader.blob()).transpose()? })
+    };
+    (0..count).map(range).collect()
 }
 
 /// Appends a keyspace's name: shard, replica, generation.
@@ -223,6 +244,7 @@ fn decode_replica_writes(reader: &mut Reader<'_>) -> Result<ReplicaWrites> {
 
 /// Encodes a key-value batch, without a seal.
 pub(crate) fn encode_kv_batch(batch: &KvBatch, out: &mut Vec<u8>) {
+    put_ranges(out, &batch.deleted_ranges);
     for op in &batch.ops {
         out.put_u8(u8::from(op.value().is_some()));
         put_blob(out, op.key());
@@ -234,7 +256,7 @@ pub(crate) fn encode_kv_batch(batch: &KvBatch, out: &mut Vec<u8>) {
 
 /// Decodes a key-value batch that fills the rest of a record.
 pub(crate) fn decode_kv_batch(mut reader: Reader<'_>) -> Result<KvBatch> {
-    let mut batch = KvBatch::default();
+    let mut batch = KvBatch { deleted_ranges: ranges(&mut reader)?, ops: Vec::new() };
     while !reader.is_empty() {
         let put = reader.u8()? != 0;
         let key = reader.blob()?;

@@ -67,6 +67,16 @@ impl DiskStore {
         self.either(LsmStore::statistics, |earlier| earlier.store.statistics())
     }
 
+    /// Lets the manifest record edits, as in data directory format 3. Call it after the migration from format 1.
+    pub fn allow_edits(&self) {
+        self.either(LsmStore::allow_edits, |_| ());
+    }
+
+    /// Does the next background work of a store without threads. Returns whether there was any.
+    pub fn step(&self) -> Result<bool> {
+        self.either(LsmStore::step, |_| Ok(false))
+    }
+
     fn open_engine(&self) -> Result<()> {
         self.options.file_system.ensure_folder(&self.folder)?;
         if fjall_store::exists(&self.folder) && !self.folder.join(MIGRATED_FILE).exists() {
@@ -187,6 +197,10 @@ impl Store for DiskStore {
             Some(store) => store.compact(name, done),
             None => done(Ok(())),
         }
+    }
+
+    fn pinned_bytes(&self) -> u64 {
+        self.current.get().map_or(0, LsmStore::pinned_bytes)
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {

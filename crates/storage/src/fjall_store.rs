@@ -161,6 +161,7 @@ impl FjallStore {
             journals: db.journal_count() as u64,
             compactions_active: db.active_compactions() as u64,
             compactions: db.compactions_completed() as u64,
+            ..StoreStatistics::default()
         }
     }
 
@@ -237,6 +238,7 @@ impl Store for FjallStore {
 
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
         check_keys(name, batch)?;
+        let batch = &*crate::store::without_ranges(self, name, batch)?;
         let shared = &self.shared;
         let keyspace = shared.get(name)?;
         let applying = keyspace.applying.lock();
@@ -260,6 +262,7 @@ impl Store for FjallStore {
 
     fn fill(&self, name: KeyspaceName, batch: &KvBatch) -> Result<()> {
         check_keys(name, batch)?;
+        let batch = &*crate::store::without_ranges(self, name, batch)?;
         let shared = &self.shared;
         let keyspace = shared.get(name)?;
         let applying = keyspace.applying.lock();

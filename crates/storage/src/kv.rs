@@ -40,8 +40,16 @@ impl KvOp {
 /// Changes applied atomically, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KvBatch {
+    /// Ranges whose keys are removed before the changes. That takes about the same time for any number of keys.
+    pub deleted_ranges: Vec<KeyRange>,
     /// The changes; a later one of the same key wins.
     pub ops: Vec<KvOp>,
+}
+
+impl From<Vec<KvOp>> for KvBatch {
+    fn from(ops: Vec<KvOp>) -> KvBatch {
+        KvBatch { deleted_ranges: Vec::new(), ops }
+    }
 }
 
 impl KvBatch {
@@ -55,14 +63,27 @@ impl KvBatch {
         self.ops.push(KvOp::Delete { key: key.into() });
     }
 
+    /// Removes the keys of a range, also those that the batch has set so far.
+    pub fn delete_range(&mut self, range: KeyRange) {
+        self.ops.retain(|op| !range.contains(op.key()));
+        self.deleted_ranges.push(range);
+    }
+
+    /// Adds a batch that is applied after this one.
+    pub fn append(&mut self, later: KvBatch) {
+        later.deleted_ranges.into_iter().for_each(|range| self.delete_range(range));
+        self.ops.extend(later.ops);
+    }
+
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
-        self.ops.is_empty()
+        self.ops.is_empty() && self.deleted_ranges.is_empty()
     }
 
     /// The value that the batch leaves a key with, which is `None` if it deletes it. `None` if it does not write the key.
     pub fn last_write(&self, key: &[u8]) -> Option<Option<&Bytes>> {
-        self.ops.iter().rev().find(|op| op.key() == key).map(KvOp::value)
+        let written = self.ops.iter().rev().find(|op| op.key() == key).map(KvOp::value);
+        written.or_else(|| self.deleted_ranges.iter().any(|range| range.contains(key)).then_some(None))
     }
 
     /// Bytes of all keys and values.
@@ -106,6 +127,12 @@ impl KeyRange {
         key >= &self.start[..] && self.end.as_ref().is_none_or(|end| key < &end[..])
     }
 
+    /// Whether it has all keys of another range.
+    pub fn covers(&self, other: &KeyRange) -> bool {
+        self.start <= other.start
+            && self.end.as_ref().is_none_or(|end| other.end.as_ref().is_some_and(|other| other <= end))
+    }
+
     /// Whether no key can lie in the range.
     pub fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
@@ -129,6 +156,11 @@ impl KeyHead {
         let head = u128::from_be_bytes(head);
         KeyHead((head >> 64) as u64, head as u64)
     }
+}
+
+/// The lowest key above `key`.
+pub(crate) fn key_after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }
 
 /// The first key after all that start with `prefix`; `None` when there is none (all bytes 0xFF).

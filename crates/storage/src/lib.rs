@@ -20,6 +20,7 @@ pub mod log;
 // Files, their encoding, and the data directory.
 mod codec;
 pub mod file_system;
+mod memory_file_system;
 mod files;
 pub mod directory;
 pub mod temporary;
@@ -47,6 +48,7 @@ pub use fjall_store::{FjallOptions, FjallStore};
 pub use group_commit::{GroupCommitOptions, GroupCommitStatistics, GroupCommitWriter};
 pub use kv::{Direction, KeyRange, KvBatch, KvOp};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
+pub use lsm::fuzz;
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
 pub use store::{CompactionDone, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};

@@ -4,30 +4,37 @@
 //! 1. A batch goes to the keyspace's `memtable`, and nowhere else. The Raft log has it already, and replays it after a crash.
 //! 2. A flush writes memtables to `table`s, which are sequences of checksummed `block`s. The small tables of many
 //!    keyspaces share a `file`.
-//! 3. The `manifest` then names the new tables and the applied indexes, in one commit.
+//! 3. The `manifest` then names the new tables and the applied indexes, in one `commit`.
 //! 4. A `compaction` will `merge` the `runs` of tables that the `policy` chooses, or in which a `survey` finds much that is no
 //!    longer needed. Flushes and compactions are `job`s.
-//! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened.
+//! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
+//!    keys, and jump over the `gaps` that earlier ones have found.
 //!
 //! Invariants: opening changes no file of an existing store, and reads only the manifest. Every byte that is read has passed a
 //! checksum. Damage of a table concerns only its keyspace, whose other blocks stay readable. After a failed write or fsync,
-//! every later write returns the same fault.
+//! every later write returns the same fault. Only a job that lacks disk space is tried again.
 
 mod background;
 mod block;
+mod commit;
 mod compaction;
 mod file;
 mod filter;
+pub mod fuzz;
+mod gaps;
 mod job;
 mod keyspace;
+mod live;
 mod lookup;
 mod manifest;
 mod memtable;
 mod merge;
+mod output;
 mod policy;
 mod run_cursor;
 mod runs;
 mod sample;
+mod signal;
 mod survey;
 mod table;
 mod verify;
@@ -43,17 +50,18 @@ use std::thread::JoinHandle;
 use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
-use self::background::Signal;
 use self::file::{FileNumber, Files, TableFile};
 use self::job::Job;
 use self::keyspace::Keyspace;
 use self::manifest::{KeyspaceRecord, Manifest};
+use self::signal::{Activity, Signal};
 use self::table::{Run, Table, TableFacts};
 use self::view::LsmView;
 use crate::files::io;
 use crate::store::{check_keys, no_keyspace, not_ascending, not_empty};
 use crate::{
-    CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
+    CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics,
+    View,
 };
 
 /// Writers of a keyspace with more layers wait for compactions.
@@ -86,8 +94,12 @@ struct Shared {
     compactions_active: AtomicU64,
     compactions: AtomicU64,
     flush_wanted: Signal,
-    /// Raised after each job, and when the store fails or stops.
-    changed: Signal,
+    activity: Arc<Activity>,
+    /// Whether the manifest is known to be durable. The one that a start finds may not be.
+    is_durable: AtomicBool,
+    /// Whether the last flush has found the disk full.
+    lacks_space: AtomicBool,
+    stopped: Signal,
     stopping: AtomicBool,
     poison: OnceLock<Fault>,
 }
@@ -112,7 +124,9 @@ impl LsmStore {
             let bytes = present.get(&number).map_or(0, |(bytes, _)| *bytes);
             used.entry(number).or_insert_with(|| files.existing(number, bytes)).clone()
         };
-        let keyspaces = records.into_iter().map(|(name, record)| (name, restore(name, record, &mut file_of)));
+        let activity = Arc::<Activity>::default();
+        let keyspaces =
+            records.into_iter().map(|(name, record)| (name, restore(name, record, &activity, &mut file_of)));
         let keyspaces = RwLock::new(keyspaces.collect());
         let leftovers = present.into_iter().filter(|(number, _)| !used.contains_key(number));
         let shared = Arc::new(Shared {
@@ -121,6 +135,7 @@ impl LsmStore {
             keyspaces,
             flushing: Mutex::new(()),
             large_merge: Mutex::new(()),
+            is_durable: manifest.is_durable().into(),
             manifest: Mutex::new(manifest),
             dropped: Mutex::default(),
             leftovers: Mutex::new(leftovers.map(|(_, (_, path))| path).collect()),
@@ -128,12 +143,16 @@ impl LsmStore {
             compactions_active: 0.into(),
             compactions: 0.into(),
             flush_wanted: Signal::default(),
-            changed: Signal::default(),
+            activity,
+            lacks_space: false.into(),
+            stopped: Signal::default(),
             stopping: false.into(),
             poison: OnceLock::new(),
         });
         let mut store = LsmStore { shared, threads: Vec::new(), verified: Mutex::default() };
-        background::start(&store.shared, &mut store.threads)?;
+        if store.shared.options.has_threads {
+            background::start(&store.shared, &mut store.threads)?;
+        }
         Ok(store)
     }
 
@@ -148,7 +167,17 @@ impl LsmStore {
             journals: 0,
             compactions_active: shared.compactions_active.load(Ordering::Relaxed),
             compactions: shared.compactions.load(Ordering::Relaxed),
+            pinned_bytes: self.pinned_bytes(),
+            tombstones_skipped: shared.activity.tombstones_skipped.load(Ordering::Relaxed),
         }
+    }
+
+    pub(crate) fn allow_edits(&self) {
+        self.shared.manifest.lock().allows_edits = true;
+    }
+
+    pub(crate) fn step(&self) -> Result<bool> {
+        background::step(&self.shared)
     }
 
     /// Makes every later write fail.
@@ -186,8 +215,7 @@ impl LsmStore {
             return Err(no_keyspace(name));
         }
         check(keyspace.applied())?;
-        keyspace.insert(batch, applied);
-        let (bytes, half) = (memtable::bytes_of(batch), shared.options.memtable_bytes_max / 2);
+        let (bytes, half) = (keyspace.insert(batch, applied), shared.options.memtable_bytes_max / 2);
         let before = shared.memtable_bytes.fetch_add(bytes, Ordering::AcqRel);
         drop(writing);
         if before < half && before + bytes >= half {
@@ -205,11 +233,16 @@ fn ascends(name: KeyspaceName, applied: LogIndex) -> impl FnOnce(LogIndex) -> Re
 impl Drop for LsmStore {
     fn drop(&mut self) {
         self.shared.stopping.store(true, Ordering::Release);
+        self.shared.stopped.raise();
         self.shared.flush_wanted.raise();
-        self.shared.changed.raise();
+        self.shared.activity.changed.raise();
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
-        // If this fails, the Raft log replays the rest.
-        let _ = self.flush();
+        if self.shared.all().iter().any(|keyspace| keyspace.is_unflushed())
+            || !self.shared.dropped.lock().is_empty()
+        {
+            // If this fails, the Raft log replays the rest.
+            let _ = self.flush();
+        }
     }
 }
 
@@ -217,7 +250,7 @@ impl Store for LsmStore {
     fn create_keyspace(&self, name: KeyspaceName) -> Result<()> {
         self.shared.check_poison()?;
         self.shared.keyspaces.write().entry(name).or_insert_with(|| {
-            let keyspace = Keyspace::new(name, LogIndex(0), Vec::new());
+            let keyspace = Keyspace::new(name, LogIndex(0), Vec::new(), self.shared.activity.clone());
             keyspace.is_dirty.store(true, Ordering::Release);
             Arc::new(keyspace)
         });
@@ -235,12 +268,12 @@ impl Store for LsmStore {
         shared.dropped.lock().push(keyspace.clone());
         shared.keyspaces.write().remove(&name);
         drop(writing);
-        shared.memtable_bytes.fetch_sub(keyspace.unsealed_bytes(), Ordering::AcqRel);
+        let released = keyspace.release_memtables();
+        shared.memtable_bytes.fetch_sub(released, Ordering::AcqRel);
         // A keyspace without tables frees nothing on disk. Its drop can wait for the next flush.
-        if keyspace.layers_len() > 0 || keyspace.unsealed_bytes() >= shared.options.small_table_bytes() {
+        if keyspace.layers_len() > 0 || released >= shared.options.small_table_bytes() {
             shared.flush_wanted.raise();
         }
-        keyspace.change(|version| version.memtables[0] = Arc::default());
         keyspace.upkeep.lock().waiting.clear();
         Ok(())
     }
@@ -275,16 +308,20 @@ impl Store for LsmStore {
     }
 
     fn durable_index(&self, name: KeyspaceName) -> Result<LogIndex> {
-        Ok(LogIndex(self.shared.get(name)?.durable.load(Ordering::Acquire)))
+        let in_manifest = self.shared.get(name)?.durable.load(Ordering::Acquire);
+        Ok(LogIndex(if self.shared.is_durable.load(Ordering::Acquire) { in_manifest } else { 0 }))
     }
 
     fn flush(&self) -> Result<()> {
         let shared = &self.shared;
         let _flushing = shared.flushing.lock();
         shared.check_poison()?;
-        let dirty = shared.all().into_iter().filter(|keyspace| keyspace.is_dirty.load(Ordering::Acquire));
-        let jobs = dirty.filter_map(|keyspace| Job::flush(shared, keyspace)).collect();
-        shared.poison_on_fault(job::execute(shared, jobs))
+        // A memtable that an earlier flush has left goes first, and the newer one of its keyspace in a second round.
+        let rounds = if shared.lacks_space.load(Ordering::Acquire) { 2 } else { 1 };
+        (0..rounds).try_for_each(|_| {
+            let unflushed = shared.all().into_iter().filter(|keyspace| keyspace.is_unflushed());
+            shared.flush_jobs(unflushed.filter_map(|keyspace| Job::flush(shared, keyspace)).collect())
+        })
     }
 
     fn view(&self, name: KeyspaceName) -> Result<Arc<dyn View>> {
@@ -311,7 +348,11 @@ impl Store for LsmStore {
             Err(fault) => done(Err(fault)),
         }
         self.shared.refuse_waiting();
-        self.shared.changed.raise();
+        self.shared.activity.changed.raise();
+    }
+
+    fn pinned_bytes(&self) -> u64 {
+        self.shared.activity.pinned_bytes.load(Ordering::Relaxed)
     }
 
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)> {
@@ -333,19 +374,36 @@ impl Shared {
         self.keyspaces.read().values().cloned().collect()
     }
 
-    /// Whether writes must wait for a flush or a compaction.
+    /// The caller holds `flushing`, and has a job for each sealed memtable.
+    fn flush_jobs(&self, jobs: Vec<Job>) -> Result<()> {
+        let result = commit::execute(self, jobs);
+        let shortage = result.as_ref().err().filter(|fault| fault.kind == FaultKind::Full);
+        if !self.lacks_space.swap(shortage.is_some(), Ordering::AcqRel)
+            && let Some(fault) = shortage
+        {
+            tracing::warn!(%fault, "the store keeps changes in memory until the disk has room for them");
+            self.flush_wanted.raise();
+            self.activity.changed.raise();
+        }
+        result
+    }
+
+    /// Whether writes must wait for a flush or a compaction. On a full disk they do not: the budget admits only those that make room.
     fn is_behind(&self, keyspace: &Keyspace) -> bool {
-        self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
-            || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX
+        let is_behind = self.memtable_bytes.load(Ordering::Acquire) > self.options.memtable_bytes_max
+            || self.compactions_active.load(Ordering::Acquire) > 0 && keyspace.layers_len() > LAYERS_MAX;
+        is_behind && !self.lacks_space.load(Ordering::Acquire)
     }
 
     fn wait_for_room(&self, keyspace: &Keyspace) -> Result<()> {
         while self.is_behind(keyspace) {
-            let seen = self.changed.count();
+            let seen = self.activity.changed.count();
             self.check_poison()?;
-            if self.is_behind(keyspace) {
+            if !self.options.has_threads {
+                background::step(self)?;
+            } else if self.is_behind(keyspace) {
                 self.flush_wanted.raise();
-                self.changed.wait(seen);
+                self.activity.changed.wait(seen);
             }
         }
         Ok(())
@@ -356,7 +414,7 @@ impl Shared {
         if bytes > 0 && left >= self.options.memtable_bytes_max / 2 {
             self.flush_wanted.raise();
         }
-        self.changed.raise();
+        self.activity.changed.raise();
     }
 
     /// After a fault, no thread compacts any more.
@@ -378,8 +436,10 @@ impl Shared {
     /// Records a fault, so that every later write fails with it.
     fn poison_on_fault<T>(&self, result: Result<T>) -> Result<T> {
         result.map_err(|fault| {
+            // Callers take a lack of space for something that passes.
+            let fault = if fault.kind == FaultKind::Full { Fault::io(fault.message) } else { fault };
             let first = self.poison.get_or_init(|| fault.context("writing the store")).clone();
-            self.changed.raise();
+            self.activity.changed.raise();
             first
         })
     }
@@ -389,6 +449,7 @@ impl Shared {
 fn restore(
     name: KeyspaceName,
     record: KeyspaceRecord,
+    activity: &Arc<Activity>,
     file_of: &mut impl FnMut(FileNumber) -> Arc<TableFile>,
 ) -> Arc<Keyspace> {
     let mut table = |facts: TableFacts| {
@@ -397,10 +458,10 @@ fn restore(
     };
     let runs: Vec<Run> =
         record.runs.into_iter().map(|run| Run(run.into_iter().map(&mut table).collect())).collect();
-    runs.iter().for_each(job::hold);
+    runs.iter().for_each(commit::hold);
     let mut tables = runs.iter().flat_map(|run| run.0.iter());
     let lost = tables.find(|table| table.file.bytes.load(Ordering::Relaxed) < table.facts.end()).cloned();
-    let keyspace = Keyspace::new(name, record.applied, runs);
+    let keyspace = Keyspace::new(name, record.applied, runs, activity.clone());
     if let Some(table) = lost {
         keyspace.note(Fault::corruption(format!("{} is missing or truncated", table.file.path().display())));
     }

@@ -11,12 +11,11 @@
 //! Invariant: nothing here reads a clock, draws a random number or starts a thread, and equal calls give equal results.
 
 mod disk;
-mod file_system;
 mod raft_log;
 mod store;
 
+pub use crate::memory_file_system::{Accident, MemoryFileSystem, SyncSite};
 pub use disk::{DiskPart, MemoryDisk};
-pub use file_system::{Accident, MemoryFileSystem, SyncSite};
 pub use raft_log::{MemoryLogWriter, MemoryRaftLog};
 pub use store::MemoryStore;
 

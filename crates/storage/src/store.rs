@@ -1,5 +1,6 @@
 //! The interface of the state store: keyspaces of ordered keys, one for each replica and generation.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
@@ -78,7 +79,8 @@ pub trait Store: Send + Sync + 'static {
     /// The applied index that is certain to survive a crash.
     fn durable_index(&self, name: KeyspaceName) -> Result<LogIndex>;
 
-    /// Makes everything durable that was applied before the call. Blocks on disk.
+    /// Makes everything durable that was applied before the call. Blocks on disk. A fault of the kind `Full` loses nothing, and a
+    /// later call may succeed.
     fn flush(&self) -> Result<()>;
 
     /// A consistent read view of the keyspace's current state.
@@ -97,6 +99,11 @@ pub trait Store: Send + Sync + 'static {
     /// that cannot hurry its compactions calls it at once.
     fn compact(&self, _name: KeyspaceName, done: CompactionDone) {
         done(Ok(()));
+    }
+
+    /// The memory of changes that the store has written to disk or dropped, and keeps only for open views.
+    fn pinned_bytes(&self) -> u64 {
+        0
     }
 
     /// The keyspaces in which the store has found damage. Their reads may fail, and they can be dropped.
@@ -190,6 +197,23 @@ pub(crate) fn check_keys(name: KeyspaceName, batch: &KvBatch) -> Result<()> {
             op.key().get(..op.key().len().min(40)).unwrap_or_default().escape_ascii()
         ))),
     }
+}
+
+/// The same changes with a delete for each key of a deleted range, for an engine that cannot delete ranges.
+pub(crate) fn without_ranges<'a>(
+    store: &dyn Store,
+    name: KeyspaceName,
+    batch: &'a KvBatch,
+) -> Result<Cow<'a, KvBatch>> {
+    if batch.deleted_ranges.is_empty() {
+        return Ok(Cow::Borrowed(batch));
+    }
+    let (view, mut plain) = (store.view(name)?, KvBatch::default());
+    for pair in batch.deleted_ranges.iter().flat_map(|range| view.scan(range.clone(), Direction::Forward)) {
+        plain.delete(pair?.0);
+    }
+    plain.ops.extend_from_slice(&batch.ops);
+    Ok(Cow::Owned(plain))
 }
 
 pub(crate) fn no_keyspace(name: KeyspaceName) -> Fault {

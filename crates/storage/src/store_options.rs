@@ -21,6 +21,8 @@ pub struct StoreOptions {
     pub calm_after: Duration,
     /// Number of files of tables that stay open.
     pub open_tables_max: usize,
+    /// Whether it flushes and compacts in threads of its own. A test that must be repeatable calls `DiskStore::step` instead.
+    pub has_threads: bool,
     /// Where its files are. A store of format 1 is always on that of the operating system.
     pub file_system: Arc<dyn FileSystem>,
     /// Where opening reports what it does.
@@ -38,6 +40,7 @@ impl Default for StoreOptions {
             table_bytes: 32 << 20,
             calm_after: Duration::from_secs(10),
             open_tables_max: 900,
+            has_threads: true,
             file_system: Arc::new(OsFileSystem),
             progress: Arc::default(),
             budget: DiskBudget::default(),
@@ -74,4 +77,8 @@ pub struct StoreStatistics {
     pub compactions_active: u64,
     /// Completed compactions since the start.
     pub compactions: u64,
+    /// See `Store::pinned_bytes`.
+    pub pinned_bytes: u64,
+    /// About the number of tombstones that reads have stepped over since the start.
+    pub tombstones_skipped: u64,
 }

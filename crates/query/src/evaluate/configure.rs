@@ -5,15 +5,16 @@
 use std::sync::Arc;
 
 use base::limits::ENTRY_BYTES_MAX;
+use base::versions::RANGE_DELETES;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
-use storage::{Direction, Fault, KvBatch};
+use storage::{Direction, Fault, KeyRange, KvBatch};
 
 use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
-use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, split};
+use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, WriteContext, split};
 use crate::encoding;
 use crate::staged::Area;
 use crate::state::{ShardIndex, ShardState};
@@ -141,13 +142,14 @@ fn fill_all(
 
 pub(super) fn purge(
     state: &ShardState,
+    cx: &WriteContext,
     reader: &dyn Reader,
     index: IndexId,
     limit: usize,
 ) -> Result<Evaluation, Fault> {
     match state.index(index).map(|index| index.state) {
         None => {
-            let reply = ShardReply::Purged { entries: 0, done: true };
+            let reply = ShardReply::Purged { done: true };
             return Ok(Evaluation::new(KvBatch::default(), Ok(reply)));
         }
         Some(IndexState::Dropping) => {}
@@ -156,23 +158,35 @@ pub(super) fn purge(
             return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
         }
     }
-    let mut batch = KvBatch::default();
-    let (mut done, mut bytes) = (true, 0);
-    for entry in reader.scan(encoding::index_range(index), Direction::Forward) {
-        let (key, _) = entry?;
-        if batch.ops.len() >= limit.max(1) || bytes >= ENTRY_BYTES_MAX / 2 {
-            done = false;
-            break;
-        }
-        bytes += key.len();
-        batch.delete(key);
-    }
-    let entries = batch.ops.len() as u64;
+    let (batch, done) = delete_range(cx, reader, encoding::index_range(index), limit)?;
     let mut new = state.clone();
     if done {
         Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);
     }
-    Ok(with_state(state, new, batch, ShardReply::Purged { entries, done }))
+    Ok(with_state(state, new, batch, ShardReply::Purged { done }))
+}
+
+/// The batch that deletes a range, and whether it deletes all of it. While the cluster has older programs, it has at most `limit` keys.
+pub(super) fn delete_range(
+    cx: &WriteContext,
+    reader: &dyn Reader,
+    range: KeyRange,
+    limit: usize,
+) -> Result<(KvBatch, bool), Fault> {
+    let (mut batch, mut bytes) = (KvBatch::default(), 0);
+    for pair in reader.scan(range.clone(), Direction::Forward) {
+        let (key, _) = pair?;
+        if cx.cluster_version >= RANGE_DELETES {
+            batch.delete_range(range);
+            break;
+        }
+        if batch.ops.len() >= limit.max(1) || bytes >= ENTRY_BYTES_MAX / 2 {
+            return Ok((batch, false));
+        }
+        bytes += key.len();
+        batch.delete(key);
+    }
+    Ok((batch, true))
 }
 
 /// An evaluation that changes the state, if `new` differs from `old`.

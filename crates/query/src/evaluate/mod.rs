@@ -99,7 +99,7 @@ pub enum ShardCommand {
     PurgeIndex {
         /// The index.
         index: IndexId,
-        /// The maximum number of entries to remove.
+        /// The maximum number of entries to remove, in a cluster that cannot delete ranges.
         limit: usize,
     },
     /// Receives documents and retry records of a shard that this one replaces.
@@ -108,7 +108,7 @@ pub enum ShardCommand {
     Probe(Probe),
     /// Removes change notes that are not needed any more.
     PurgeNotes {
-        /// The maximum number of notes to remove.
+        /// The maximum number of notes to remove, in a cluster that cannot delete ranges.
         limit: usize,
     },
     /// Removes the oldest records of change logs.
@@ -343,8 +343,6 @@ pub enum ShardReply {
     },
     /// To `PurgeIndex`.
     Purged {
-        /// The number of entries that were removed.
-        entries: u64,
         /// Whether all entries and the index are removed.
         done: bool,
     },
@@ -470,11 +468,11 @@ fn evaluate(
         ShardCommand::Backfill { namespace, index, document_keys } => {
             configure::backfill(state, derived, reader, namespace, *index, document_keys)
         }
-        ShardCommand::PurgeIndex { index, limit } => configure::purge(state, reader, *index, *limit),
+        ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
         ShardCommand::Receive(batch) => receive::evaluate(state, derived.count, reader, batch),
         ShardCommand::Probe(probe) => probe::evaluate(state, records, cx, reader, probe),
-        ShardCommand::PurgeNotes { limit } => notes::purge(state, reader, *limit),
+        ShardCommand::PurgeNotes { limit } => notes::purge(state, cx, reader, *limit),
     }
 }
 

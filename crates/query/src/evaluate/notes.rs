@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 
 use base::{Code, Error, Timestamp};
 use bytes::Bytes;
-use storage::{Direction, Fault, KvBatch};
+use storage::{Fault, KvBatch};
 
-use super::{Evaluation, Reader, ShardReply};
+use super::configure::delete_range;
+use super::{Evaluation, Reader, ShardReply, WriteContext};
 use crate::encoding;
 use crate::state::ShardState;
 
@@ -40,17 +41,16 @@ impl Changed {
 }
 
 /// Removes notes that are not needed any more.
-pub(super) fn purge(state: &ShardState, reader: &dyn Reader, limit: usize) -> Result<Evaluation, Fault> {
+pub(super) fn purge(
+    state: &ShardState,
+    cx: &WriteContext,
+    reader: &dyn Reader,
+    limit: usize,
+) -> Result<Evaluation, Fault> {
     if state.noting.is_some() {
         let message = "The change notes of the shard are in use and cannot be purged";
         return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
     }
-    let mut batch = KvBatch::default();
-    for entry in
-        reader.scan(encoding::notes_after(Timestamp::default()), Direction::Forward).take(limit.max(1))
-    {
-        batch.delete(entry?.0);
-    }
-    let done = batch.ops.len() < limit.max(1);
+    let (batch, done) = delete_range(cx, reader, encoding::notes_after(Timestamp::default()), limit)?;
     Ok(Evaluation::new(batch, Ok(ShardReply::NotesPurged { done })))
 }

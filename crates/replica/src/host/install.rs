@@ -56,7 +56,7 @@ impl SnapshotReceiver {
             return Err(Fault::corruption("it has a key that only the store uses"));
         }
         let of_machine = batch.ops.iter().filter(|op| op.key() != MEMBERSHIP_KEY);
-        (self.check)(&KvBatch { ops: of_machine.cloned().collect() })
+        (self.check)(&Vec::from_iter(of_machine.cloned()).into())
     }
 }
 

@@ -64,7 +64,9 @@ fn check_entry<M: StateMachine>(data: &Bytes, time_max: Timestamp) -> storage::R
         return Err(Fault::corruption(format!("its time {} lies in the future", entry.timestamp)));
     }
     let is_own = |key: &[u8]| key.first() > MEMBERSHIP_KEY.first() && key.len() <= KEY_BYTES_MAX;
-    if !entry.batch.ops.iter().all(|op| is_own(op.key())) {
+    let ranges = &entry.batch.deleted_ranges;
+    if !entry.batch.ops.iter().all(|op| is_own(op.key())) || !ranges.iter().all(|range| is_own(&range.start))
+    {
         return Err(Fault::corruption("it changes a key that is not one of the state machine"));
     }
     M::check(&entry.batch)

@@ -80,7 +80,7 @@ impl<M: StateMachine> Owner<M> {
             let reply = evaluated?;
             count(&self.context.metrics.commands_evaluated, 1);
             if reply.is_err() {
-                batch.ops.clear();
+                batch = KvBatch::default();
             }
             if batch.is_empty() {
                 if self.context.has_bug(Bug::DuplicateFromUncommitted) {

@@ -6,7 +6,7 @@
 
 use base::Timestamp;
 use bytes::Bytes;
-use query::encoding::{STATE_KEY, TAG_EVENT, TAG_RETRY, check_value};
+use query::encoding::{STATE_KEY, TAG_CHANGE, TAG_EVENT, TAG_INDEX, TAG_RETRY, check_value};
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
 use query::state::ShardState;
@@ -90,6 +90,13 @@ impl StateMachine for ShardMachine {
     }
 
     fn check(batch: &KvBatch) -> storage::Result<()> {
+        let is_disposable =
+            |range| [TAG_INDEX, TAG_CHANGE].into_iter().any(|tag| KeyRange::prefix(vec![tag]).covers(range));
+        if !batch.deleted_ranges.iter().all(is_disposable) {
+            return Err(storage::Fault::corruption(
+                "only index entries and change notes are deleted as ranges",
+            ));
+        }
         batch.ops.iter().try_for_each(|op| {
             ShardState::check_record(op.key(), op.value())?;
             op.value().map_or(Ok(()), |value| check_value(op.key(), value))

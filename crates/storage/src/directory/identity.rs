@@ -25,8 +25,10 @@ impl Format {
     pub const FJALL: Format = Format(1);
     /// The store has the engine `lsm`, and the Raft log has a record of what is durable.
     pub const LSM: Format = Format(2);
+    /// The store's manifest records edits, and its tables can have holes.
+    pub const EDITS: Format = Format(3);
     /// The newest format that this program reads.
-    pub const NEWEST: Format = Format::LSM;
+    pub const NEWEST: Format = Format::EDITS;
 }
 
 /// The owner of a data directory.

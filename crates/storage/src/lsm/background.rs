@@ -1,56 +1,25 @@
 //! The threads of the store: one writes memtables to tables when they take too much memory, and others compact.
 //!
-//! They sleep until the store changes, so a store that is only opened and read stays as it is. After a fault they end.
+//! They sleep until the store changes, so a store that is only opened and read stays as it is. After a fault they end. If they
+//! only lack space, they try again later.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::Duration;
-
-use parking_lot::{Condvar, Mutex};
 
 use super::compaction::Room;
-use super::job::{self, Job};
-use super::{Shared, compaction};
-use crate::{Fault, Result};
+use super::job::Job;
+use super::signal::Signal;
+use super::{Shared, commit, compaction};
+use crate::budget::Purpose;
+use crate::{Fault, FaultKind, Result};
 
 /// With two, small runs are merged while a large compaction takes its time.
 const COMPACTION_THREADS: usize = 2;
 /// Only one thread at a time merges more than so many full tables.
 const SMALL_MERGE_TABLES_MAX: u64 = 16;
-
-/// Wakes threads.
-#[derive(Default)]
-pub(super) struct Signal {
-    raised: Mutex<u64>,
-    changed: Condvar,
-}
-
-impl Signal {
-    pub(super) fn raise(&self) {
-        *self.raised.lock() += 1;
-        self.changed.notify_all();
-    }
-
-    /// How often it was raised.
-    pub(super) fn count(&self) -> u64 {
-        *self.raised.lock()
-    }
-
-    /// Waits until it was raised more often than `seen`, and returns how often.
-    pub(super) fn wait(&self, seen: u64) -> u64 {
-        let mut raised = self.raised.lock();
-        self.changed.wait_while(&mut raised, |raised| *raised == seen);
-        *raised
-    }
-
-    /// The same, but for no longer than `limit`.
-    fn wait_at_most(&self, seen: u64, limit: Duration) -> u64 {
-        let mut raised = self.raised.lock();
-        self.changed.wait_while_for(&mut raised, |raised| *raised == seen, limit);
-        *raised
-    }
-}
+/// A pause for space is this part of `StoreOptions::calm_after`.
+const PAUSES_PER_CALM: u32 = 10;
 
 /// What a thread does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,6 +27,8 @@ enum Next {
     Work,
     /// It looks again after a signal, or when a keyspace may have become calm.
     Look,
+    /// The disk was full. It waits for a while, whatever signals come.
+    Pause,
     /// Nothing before a signal.
     Sleep,
 }
@@ -65,9 +36,22 @@ enum Next {
 pub(super) fn start(shared: &Arc<Shared>, threads: &mut Vec<JoinHandle<()>>) -> Result<()> {
     threads.push(spawn(shared, "store-flush", |shared| &shared.flush_wanted, flush_largest)?);
     for _ in 0..COMPACTION_THREADS {
-        threads.push(spawn(shared, "store-compact", |shared| &shared.changed, compact)?);
+        threads.push(spawn(shared, "store-compact", |shared| &shared.activity.changed, compact)?);
     }
     Ok(())
+}
+
+/// Does once what the threads do. Returns whether there was any work.
+pub(super) fn step(shared: &Shared) -> Result<bool> {
+    Ok([attempt(shared, flush_largest)?, attempt(shared, compact)?].contains(&Next::Work))
+}
+
+fn attempt(shared: &Shared, work: fn(&Shared) -> Result<Next>) -> Result<Next> {
+    shared.check_poison()?;
+    match caught(|| work(shared)) {
+        Err(fault) if fault.kind == FaultKind::Full => Ok(Next::Pause),
+        result => shared.poison_on_fault(result),
+    }
 }
 
 /// Starts a thread that works after each signal, until `work` has nothing left to do.
@@ -84,10 +68,14 @@ fn spawn(
             seen = match next {
                 Next::Work => signal(&shared).count(),
                 Next::Look => signal(&shared).wait_at_most(seen, shared.options.calm_after),
+                Next::Pause => {
+                    shared.stopped.wait_at_most(0, shared.options.calm_after / PAUSES_PER_CALM);
+                    signal(&shared).count()
+                }
                 Next::Sleep => signal(&shared).wait(seen),
             };
             if !shared.is_stopping() {
-                next = shared.poison_on_fault(caught(|| work(&shared))).unwrap_or(Next::Sleep);
+                next = attempt(&shared, work).unwrap_or(Next::Sleep);
             }
         }
         shared.refuse_waiting();
@@ -112,13 +100,14 @@ fn flush_largest(shared: &Shared) -> Result<Next> {
     let limit = shared.options.memtable_bytes_max;
     let goal = if shared.memtable_bytes.load(Ordering::Acquire) >= limit / 2 { limit / 8 } else { u64::MAX };
     let mut jobs = Vec::new();
-    while let Some((bytes, keyspace)) = keyspaces.pop().filter(|_| left > goal) {
-        left -= bytes;
-        jobs.extend(Job::flush(shared, keyspace));
+    for (bytes, keyspace) in keyspaces.into_iter().rev() {
+        if left > goal || keyspace.has_sealed() {
+            left -= bytes;
+            jobs.extend(Job::flush(shared, keyspace));
+        }
     }
-    drop(keyspaces);
     let next = if jobs.is_empty() { Next::Sleep } else { Next::Work };
-    job::execute(shared, jobs)?;
+    shared.flush_jobs(jobs)?;
     Ok(next)
 }
 
@@ -126,9 +115,10 @@ fn flush_largest(shared: &Shared) -> Result<Next> {
 fn compact(shared: &Shared) -> Result<Next> {
     let mut keyspaces = shared.all();
     keyspaces.sort_by_cached_key(|keyspace| std::cmp::Reverse(keyspace.layers_len()));
-    // Flushes and the Raft log must still find space.
-    let free = crate::directory::free_bytes(&shared.files.folder)?;
-    let room = free.saturating_sub(2 * shared.options.memtable_bytes_max) / COMPACTION_THREADS as u64;
+    shared.options.budget.measure()?;
+    let room = shared.options.budget.room(Purpose::Compaction);
+    // The flushes and the Raft log of clients' writes must still find space.
+    let room = room - (room / 4).min(2 * shared.options.memtable_bytes_max);
     let (turn, small_bytes) =
         (shared.large_merge.try_lock(), SMALL_MERGE_TABLES_MAX * shared.options.table_bytes);
     let merged_bytes = if turn.is_some() { u64::MAX } else { small_bytes };
@@ -152,10 +142,10 @@ fn compact(shared: &Shared) -> Result<Next> {
     let turn = turn.filter(|_| bytes > small_bytes);
     let count = jobs.len() as u64;
     shared.compactions_active.fetch_add(1, Ordering::AcqRel);
-    let result = job::execute(shared, jobs);
+    let result = commit::execute(shared, jobs);
     shared.compactions_active.fetch_sub(1, Ordering::AcqRel);
     shared.compactions.fetch_add(count, Ordering::Relaxed);
     drop(turn);
-    shared.changed.raise();
+    shared.activity.changed.raise();
     result.map(|()| Next::Work)
 }

@@ -18,6 +18,7 @@ use crate::KeyRange;
 const TOMBSTONE: u32 = 1 << 31;
 const PLAIN: u8 = 1;
 const LZ4: u8 = 2;
+const LZ4_RATIO_MAX: usize = 255;
 const SAMPLE_BYTES: usize = 64 << 10;
 
 /// A key with its value. A tombstone has none: it hides older entries of the key.
@@ -64,6 +65,17 @@ impl Block {
         &self.bytes
     }
 
+    /// A copy with the entries that `keeps` selects by their positions and keys.
+    pub(super) fn filtered(&self, keeps: impl Fn(usize, &[u8]) -> bool) -> Block {
+        let mut builder = BlockBuilder::default();
+        for position in 0..self.count {
+            if let Some((key, value)) = self.entry(position).filter(|(key, _)| keeps(position, key)) {
+                builder.push(&key, value.as_deref());
+            }
+        }
+        Block::new(builder.finish(Bytes::copy_from_slice)).expect("a builder makes blocks")
+    }
+
     /// The positions of the keys in a range.
     pub(super) fn within(&self, range: &KeyRange) -> Range<usize> {
         let is_below = |position: usize, bound: &[u8]| self.key(position).is_some_and(|key| key < bound);
@@ -108,7 +120,7 @@ impl Block {
     }
 
     #[inline]
-    fn key(&self, position: usize) -> Option<&[u8]> {
+    pub(super) fn key(&self, position: usize) -> Option<&[u8]> {
         self.bytes.get(self.key_range(position)?)
     }
 
@@ -195,12 +207,15 @@ pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
     stored.truncate(stored.len() - 4);
     match stored.pop()? {
         PLAIN => Some(stored.into()),
-        LZ4 => lz4_flex::decompress_size_prepended(&stored).ok().map(Bytes::from),
+        // The library allocates the declared length before it reads anything.
+        LZ4 if u32::from_le_bytes(*stored.first_chunk()?) as usize / LZ4_RATIO_MAX <= stored.len() => {
+            lz4_flex::decompress_size_prepended(&stored).ok().map(Bytes::from)
+        }
         _ => None,
     }
 }
 
-fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
+pub(super) fn checksum(place: Place, parts: &[&[u8]]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.file.0.to_le_bytes());
     hasher.update(&place.offset.to_le_bytes());

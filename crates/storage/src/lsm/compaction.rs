@@ -1,15 +1,18 @@
-//! Chooses the next compaction of a keyspace: the one that a caller waits for, one of the `policy`, or one that returns space.
+//! Chooses the next compaction of a keyspace: the one that a caller waits for, one of the `policy`, one that spares reads their
+//! tombstones, or one that returns space. If a merge does not fit on the disk, space is returned a table at a time.
 //!
 //! Invariant: a compaction begins only if its result is expected to fit on the disk, and is given up if it does not.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::job::Job;
-use super::keyspace::Keyspace;
-use super::policy::{Policy, RunSize};
+use super::keyspace::{Keyspace, SKIPPED_NOTABLE};
+use super::policy::{self, Policy, RunSize};
 use super::table::Run;
 use super::{LAYERS_MAX, runs, survey};
+use crate::budget::Purpose;
 use crate::{FaultKind, Result, StoreOptions};
 
 /// Without load, a keyspace is surveyed this many times less often.
@@ -34,7 +37,9 @@ pub(super) fn next(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room)
     // A request waits until no run is busy, but writers must not stall for that.
     let follows_policy =
         keyspace.damage().is_none() && (!is_requested || keyspace.layers_len() > LAYERS_MAX / 2);
-    let chosen = match follows_policy.then(|| by_policy(keyspace, options, policy, room)).flatten() {
+    let planned =
+        || by_policy(keyspace, options, policy, room).or_else(|| for_reads(keyspace, options, room));
+    let chosen = match follows_policy.then(planned).flatten() {
         Some(job) => Ok(Some(job)),
         None if is_requested => requested(keyspace, options, room),
         None if follows_policy => by_survey(keyspace, options, policy, room),
@@ -69,13 +74,13 @@ fn requested(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Re
     drop(upkeep);
     let hidden = keyspace.damage().map_or_else(|| survey::hidden_bytes(job.runs()), Err);
     let needed = hidden
-        .map(|hidden| needed_bytes(&job, hidden))
+        .map(|hidden| needed_bytes(job.rewritten_bytes(), hidden))
         .inspect_err(|fault| job.answer(Err(fault.clone())))?;
     if needed > room.disk_bytes {
         job.refuse_for_space();
         return Ok(None);
     }
-    job.written_bytes_max = room.disk_bytes;
+    job.expected_bytes = Some(needed);
     Ok(Some(job))
 }
 
@@ -94,18 +99,46 @@ fn by_policy(keyspace: &Arc<Keyspace>, options: &StoreOptions, policy: Policy, r
         !is_divided || !is_trivial(part) || part.iter().any(|run| size_of(run, divides).needs_rewrite)
     });
     parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+    let bytes_max = room.disk_bytes.min(room.merged_bytes);
     parts.into_iter().find_map(|part| {
         let free = part.iter().take_while(|run| !run.is_busy());
         let sizes: Vec<RunSize> = free.map(|run| size_of(run, divides)).collect();
         // If all runs do not fit, the newer ones may.
         let mut choices =
             [sizes.len() == part.len(), false].into_iter().filter_map(|all| policy.choose(&sizes, all));
-        let chosen = choices.find(|chosen| {
-            sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>()
-                <= room.disk_bytes.min(room.merged_bytes)
-        })?;
+        let chosen = choices
+            .find(|chosen| sizes[chosen.clone()].iter().map(|run| run.bytes).sum::<u64>() <= bytes_max);
+        let Some(chosen) = chosen else {
+            // A run may be too large for the disk, while its table with a hole is not.
+            let mut tables = part.iter().take(sizes.len()).flat_map(|run| run.0.iter());
+            let table =
+                tables.find(|table| !table.facts.holes.is_empty() && table.facts.bytes() <= bytes_max)?;
+            return Some(Job::compaction(
+                keyspace,
+                &upkeep,
+                options,
+                vec![Run([table.clone()].into())],
+                false,
+            ));
+        };
         let is_oldest = chosen.end == part.len();
         Some(Job::compaction(keyspace, &upkeep, options, part[chosen].to_vec(), is_oldest))
+    })
+}
+
+/// The merge of a part whose tombstones are in the way of reads.
+fn for_reads(keyspace: &Arc<Keyspace>, options: &StoreOptions, room: Room) -> Option<Job> {
+    let skipped = |runs: &[Run]| -> u64 {
+        runs.iter().flat_map(|run| run.0.iter()).map(|table| table.skipped.load(Ordering::Relaxed)).sum()
+    };
+    let upkeep = keyspace.upkeep.lock();
+    let version = Some(keyspace.version()).filter(|version| skipped(&version.runs) >= SKIPPED_NOTABLE)?;
+    let parts = runs::parts(&version.runs).into_iter();
+    let free = parts.filter(|part| skipped(part) >= SKIPPED_NOTABLE && !part.iter().any(Run::is_busy));
+    free.map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).find(|job| {
+        let rewritten = job.rewritten_bytes();
+        policy::is_paid_by_reads(skipped(job.runs()), rewritten)
+            && rewritten <= room.disk_bytes.min(room.merged_bytes)
     })
 }
 
@@ -116,9 +149,12 @@ fn by_survey(
     policy: Policy,
     room: Room,
 ) -> Result<Option<Job>> {
-    let interval = options.calm_after * if policy.is_under_load { 1 } else { CALM_SURVEY_FACTOR };
+    let is_in_need = !options.budget.allows(Purpose::Background);
+    let interval =
+        options.calm_after * if policy.is_under_load || is_in_need { 1 } else { CALM_SURVEY_FACTOR };
     let mut upkeep = keyspace.upkeep.lock();
-    if upkeep.is_settled || upkeep.surveyed.is_some_and(|at| at.elapsed() < interval) {
+    let is_settled = upkeep.is_settled && (upkeep.was_in_need || !is_in_need);
+    if is_settled || upkeep.surveyed.is_some_and(|at| at.elapsed() < interval) {
         return Ok(None);
     }
     let mut parts = runs::parts(&keyspace.version().runs);
@@ -130,26 +166,50 @@ fn by_survey(
     let jobs: Vec<_> =
         parts.into_iter().map(|part| Job::compaction(keyspace, &upkeep, options, part, true)).collect();
     (upkeep.surveyed, upkeep.is_settled) = (Some(Instant::now()), !policy.is_under_load);
+    upkeep.was_in_need = is_in_need;
     drop(upkeep);
     for mut job in jobs {
         let hidden = survey::hidden_bytes(job.runs())?;
-        if !policy.reclaims(hidden, job.rewritten_bytes(), job.bytes()) {
-            continue;
+        let is_worth = policy.reclaims(hidden, job.rewritten_bytes(), job.bytes());
+        let needed = needed_bytes(job.rewritten_bytes(), hidden);
+        if is_worth {
+            keyspace.upkeep.lock().is_settled = false;
         }
-        keyspace.upkeep.lock().is_settled = false;
-        if needed_bytes(&job, hidden) <= room.disk_bytes && job.bytes() <= room.merged_bytes {
-            // The other parts are next.
-            keyspace.upkeep.lock().surveyed = None;
-            job.written_bytes_max = room.disk_bytes;
-            return Ok(Some(job));
+        let chosen = if is_worth && needed <= room.disk_bytes {
+            job.expected_bytes = Some(needed);
+            Some(job).filter(|job| job.bytes() <= room.merged_bytes)
+        } else if hidden > 0 && (is_worth || is_in_need) {
+            one_table_of(job, room)?
+        } else {
+            None
+        };
+        if chosen.is_some() {
+            // The other parts and tables are next.
+            let mut upkeep = keyspace.upkeep.lock();
+            (upkeep.surveyed, upkeep.is_settled) = (None, false);
+            return Ok(chosen);
         }
     }
     Ok(None)
 }
 
+/// Narrows the merge of a part to the rewrite of one table, which needs little space.
+fn one_table_of(mut job: Job, room: Room) -> Result<Option<Job>> {
+    let is_worth = |bytes, hidden| {
+        policy::reclaims_in_need(hidden, bytes) && needed_bytes(bytes, hidden) <= room.disk_bytes
+    };
+    let Some(((table, newer), hidden)) = survey::wasteful_table(job.runs(), is_worth)? else {
+        return Ok(None);
+    };
+    let (table, newer) = (table.clone(), newer.to_vec());
+    job.expected_bytes = Some(needed_bytes(table.facts.bytes(), hidden));
+    job.narrow_to(table, newer);
+    Ok(Some(job))
+}
+
 /// What a job writes at most, if the estimate of the hidden bytes is a fifth too high.
-fn needed_bytes(job: &Job, hidden: u64) -> u64 {
-    job.rewritten_bytes().saturating_sub(hidden - hidden / 5)
+fn needed_bytes(rewritten: u64, hidden: u64) -> u64 {
+    rewritten.saturating_sub(hidden - hidden / 5)
 }
 
 fn size_of(run: &Run, divides: bool) -> RunSize {

@@ -144,6 +144,9 @@ impl TableFile {
 
     /// The plain bytes of a block, not from the cache.
     pub(super) fn read_from(&self, file: &dyn OpenFile, extent: Extent) -> Result<Bytes> {
+        if extent.offset.saturating_add(extent.bytes.into()) > self.bytes.load(Ordering::Relaxed) {
+            return Err(self.damage(extent.offset));
+        }
         let mut stored = vec![0; extent.bytes as usize];
         file.read_at(&mut stored, extent.offset).map_err(|error| self.read_fault(&error))?;
         block::restore(stored, self.place(extent.offset)).ok_or_else(|| self.damage(extent.offset))

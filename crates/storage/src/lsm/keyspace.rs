@@ -2,18 +2,27 @@
 //!
 //! Invariant: a [`Version`] never changes, except that its first memtable gets more batches. Flushes and compactions make a
 //! new one, so a view is a pointer and a sequence number.
+//!
+//! A deleted range becomes tombstones for the keys in memtables, and holes in the tables that views read. The flush of its memtable
+//! makes the same holes in the tables of the manifest.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use base::LogIndex;
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use super::gaps::{Gap, Gaps};
 use super::memtable::{Memtable, Sequence};
 use super::runs;
-use super::table::Run;
-use crate::{CompactionDone, Fault, FaultKind, KeyspaceName, KvBatch};
+use super::signal::Activity;
+use super::table::{Run, Table};
+use crate::{CompactionDone, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch};
+
+/// Reads wake the compactions whenever they have stepped over so many more tombstones of a table.
+pub(super) const SKIPPED_NOTABLE: u64 = 4_096;
 
 pub(super) struct Keyspace {
     pub(super) name: KeyspaceName,
@@ -22,12 +31,15 @@ pub(super) struct Keyspace {
     current: RwLock<Current>,
     /// The applied index in the manifest.
     pub(super) durable: AtomicU64,
-    /// Whether it has changed since its memtable was last sealed.
+    /// Whether it has changed since a memtable was last sealed.
     pub(super) is_dirty: AtomicBool,
     pub(super) is_dropped: AtomicBool,
     /// Locked while a job takes its tables.
     pub(super) upkeep: Mutex<Upkeep>,
     damage: Mutex<Option<Fault>>,
+    /// They change only while `writing` is locked.
+    gaps: RwLock<Gaps>,
+    activity: Arc<Activity>,
 }
 
 /// What the choice of compactions depends on, besides the runs.
@@ -39,6 +51,8 @@ pub(super) struct Upkeep {
     pub(super) surveyed: Option<Instant>,
     /// Whether that was without load, and its runs are still the same.
     pub(super) is_settled: bool,
+    /// Whether the disk was nearly full then.
+    pub(super) was_in_need: bool,
     /// The callers of `Store::compact` whose job has not begun.
     pub(super) waiting: Vec<CompactionDone>,
 }
@@ -59,6 +73,19 @@ pub(super) struct Version {
     /// Its tables by their age, and the same ones as they are read (`runs`).
     pub(super) runs: Vec<Run>,
     pub(super) layers: Vec<Run>,
+    pub(super) sealed: Option<Sealed>,
+    /// The ranges that the batches of the memtables have deleted, oldest first. The layers lack them, and the runs do not.
+    deleted: Vec<KeyRange>,
+}
+
+/// A memtable that gets no more batches. If its flush lacks space, it waits for the next one.
+#[derive(Clone)]
+pub(super) struct Sealed {
+    pub(super) memtable: Arc<Memtable>,
+    /// The applied index that it ends with.
+    pub(super) applied: LogIndex,
+    /// The ranges that its batches have deleted.
+    pub(super) deleted: Vec<KeyRange>,
 }
 
 impl Version {
@@ -68,9 +95,14 @@ impl Version {
 }
 
 impl Keyspace {
-    pub(super) fn new(name: KeyspaceName, applied: LogIndex, runs: Vec<Run>) -> Keyspace {
-        let version =
-            Arc::new(Version { memtables: vec![Arc::default()], layers: runs::layers(&runs), runs });
+    pub(super) fn new(
+        name: KeyspaceName,
+        applied: LogIndex,
+        runs: Vec<Run>,
+        activity: Arc<Activity>,
+    ) -> Keyspace {
+        let (memtables, layers) = (vec![Arc::default()], runs::layers(&runs));
+        let version = Arc::new(Version { memtables, runs, layers, sealed: None, deleted: Vec::new() });
         Keyspace {
             name,
             writing: Mutex::new(()),
@@ -80,6 +112,8 @@ impl Keyspace {
             is_dropped: false.into(),
             upkeep: Mutex::default(),
             damage: Mutex::new(None),
+            gaps: RwLock::default(),
+            activity,
         }
     }
 
@@ -100,30 +134,116 @@ impl Keyspace {
         self.current.read().version.memtables[0].bytes()
     }
 
-    /// Inserts a batch, and then shows it to new views. The caller holds `writing`.
-    pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) {
+    /// Inserts a batch, and then shows it to new views. Returns the memory that it takes. The caller holds `writing`.
+    pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) -> u64 {
         let Current { version, sequence, .. } = self.current.read().clone();
         let sequence = Sequence(sequence.0 + 1);
-        version.memtables[0].insert(batch, sequence);
+        let (mut bytes, mut deleted) = (0, Vec::new());
+        for range in batch.deleted_ranges.iter().filter(|range| !range.is_empty()) {
+            let mut deletes = KvBatch::default();
+            version.memtables.iter().for_each(|memtable| memtable.add_deletes(range, &mut deletes));
+            bytes += version.memtables[0].insert(&deletes, sequence);
+            // Slices would keep their Raft entry in memory.
+            deleted.push(KeyRange {
+                start: Bytes::copy_from_slice(&range.start),
+                end: range.end.as_deref().map(Bytes::copy_from_slice),
+            });
+        }
+        bytes += version.memtables[0].insert(batch, sequence);
+        self.gaps.write().cut(batch);
         self.is_dirty.store(true, Ordering::Release);
         let mut current = self.current.write();
         (current.sequence, current.applied) = (sequence, applied);
+        if !deleted.is_empty() {
+            let version = Arc::make_mut(&mut current.version);
+            version.layers = runs::without(&version.layers, &deleted);
+            version.deleted.extend(deleted);
+        }
+        bytes
     }
 
-    /// Begins a new memtable. Returns the earlier one and its applied index, unless the keyspace was dropped.
-    pub(super) fn seal(&self) -> Option<(Arc<Memtable>, LogIndex)> {
+    /// The memtable to flush. Begins a new one, unless a sealed one is waiting. `None` if the keyspace was dropped.
+    pub(super) fn seal(&self) -> Option<Sealed> {
         let _writing = self.writing.lock();
         if self.is_dropped.load(Ordering::Acquire) {
             return None;
         }
-        self.is_dirty.store(false, Ordering::Release);
-        let sealed = self.version().memtables[0].clone();
-        self.change(|version| version.memtables.insert(0, Arc::default()));
-        Some((sealed, self.applied()))
+        if !self.has_sealed() {
+            self.is_dirty.store(false, Ordering::Release);
+            let applied = self.applied();
+            self.change(|version| {
+                let (memtable, deleted) = (version.memtables[0].clone(), version.deleted.clone());
+                version.sealed = Some(Sealed { memtable, applied, deleted });
+                version.memtables.insert(0, Arc::default());
+            });
+        }
+        self.version().sealed.clone()
+    }
+
+    pub(super) fn is_unflushed(&self) -> bool {
+        self.is_dirty.load(Ordering::Acquire) || self.has_sealed()
+    }
+
+    pub(super) fn has_sealed(&self) -> bool {
+        self.current.read().version.sealed.is_some()
+    }
+
+    /// Shows the runs of a commit to new views. After a flush, they have the sealed memtable. Returns the memory that this releases.
+    pub(super) fn set_runs(&self, runs: Vec<Run>, is_flush: bool) -> u64 {
+        let (layers, mut released) = (runs::layers(&runs), 0);
+        self.change(|version| {
+            if let Some(sealed) = version.sealed.take_if(|_| is_flush) {
+                version.memtables.truncate(1);
+                version.deleted.drain(..sealed.deleted.len());
+                sealed.memtable.retire(&self.activity);
+                released = sealed.memtable.bytes();
+            }
+            (version.runs, version.layers) = (runs, runs::without(&layers, &version.deleted));
+        });
+        released
+    }
+
+    /// Lets go of the memtables of a dropped keyspace, and returns their memory.
+    pub(super) fn release_memtables(&self) -> u64 {
+        let mut released = Vec::new();
+        self.change(|version| {
+            version.sealed = None;
+            released = std::mem::replace(&mut version.memtables, vec![Arc::default()]);
+        });
+        released.iter().for_each(|memtable| memtable.retire(&self.activity));
+        released.iter().map(|memtable| memtable.bytes()).sum()
+    }
+
+    pub(super) fn gap_around(&self, key: &[u8], sequence: Sequence) -> Option<Gap> {
+        self.gaps.read().around(key, sequence)
+    }
+
+    /// Remembers a gap that a view has found, if it is certain that no batch has filled it since. The reader does not wait for a writer.
+    pub(super) fn add_gap(&self, gap: Gap, seen: &Version) {
+        let Some(_writing) = self.writing.try_lock().filter(|_| gap.start < gap.end) else { return };
+        let (now, memtable) = (self.current(), &seen.memtables[0]);
+        let is_unchanged = || {
+            Arc::ptr_eq(&now.version.memtables[0], memtable) && !memtable.has_changed(&gap.range(), gap.since)
+        };
+        if now.sequence == gap.since || is_unchanged() {
+            self.gaps.write().add(gap);
+        }
+    }
+
+    /// Notes that a read has stepped over tombstones, of a table or of a memtable.
+    pub(super) fn count_skipped(&self, count: u64, table: Option<&Table>) {
+        self.activity.tombstones_skipped.fetch_add(count, Ordering::Relaxed);
+        let Some(before) = table.map(|table| table.skipped.fetch_add(count, Ordering::Relaxed)) else {
+            return;
+        };
+        // A store that was only opened and read stays as it is.
+        if before % SKIPPED_NOTABLE + count >= SKIPPED_NOTABLE && self.activity.changed.count() > 0 {
+            self.activity.changed.raise();
+        }
     }
 
     /// Replaces the version by a changed copy.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Version)) {
+    fn change(&self, change: impl FnOnce(&mut Version)) {
         let mut current = self.current.write();
         let mut version = Version::clone(&current.version);
         change(&mut version);

@@ -60,12 +60,12 @@ impl Kept {
         }
         let index = match &mut self.index {
             Some(index) => index,
-            none => none.insert(table.block(table.facts.index, true)?),
+            none => none.insert(table.index(true)?),
         };
         let position = index.below(key);
         let (_, block) = match &mut self.block {
             Some(kept) if kept.0 == position => kept,
-            other => other.insert((position, table.block(table.extent(index, position)?, true)?)),
+            other => other.insert((position, table.data(index, position, true)?)),
         };
         Ok(block.get(key))
     }

@@ -1,47 +1,59 @@
 //! The manifest: which keyspaces exist, their applied indexes, and their tables. Nothing else makes a change of the store
 //! durable.
 //!
-//! It is a header and a list of records. A record has the whole state of one keyspace, or says that it was dropped. The
+//! It is a header and a list of records. A `record` has the state of one keyspace, or says that it was dropped. The
 //! header has the length and the checksum of the list, so a list that lost its end is damaged, and not merely older.
 //!
 //! There are two copies. A commit appends to the first, changes its header and fsyncs it, and then does the same with the
 //! second. Invariant: at every moment one copy is intact and has every commit that has returned. At rest, both have.
+//!
+//! What a process finds at its start may not be durable: the one before may have ended before an fsync, or after a failed one. So
+//! its first commit replaces the copies, and appends to none.
+
+mod record;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
-use super::file::{Extent, FileNumber};
-use super::table::TableFacts;
+pub(super) use self::record::KeyspaceRecord;
 use crate::codec::{self, Reader};
 use crate::file_system::FileSystem;
-use crate::files::{PRIVATE_FILE, io, synced};
-use crate::{Fault, FaultKind, KeyspaceName, Result, StoreOptions};
+use crate::files::{PRIVATE_FILE, if_present, io, synced};
+use crate::{DiskBudget, Fault, FaultKind, KeyspaceName, Result, StoreOptions};
 
 const COPIES: [&str; 2] = ["manifest.1", "manifest.2"];
 const HEADER_BYTES: usize = codec::SEAL_BYTES + 20;
 /// The list is written anew when it is longer than this, and than three times its current records.
 const LIST_BYTES_MIN: u64 = 256 << 10;
+/// Also after so many commits: for each edit, a start visits all tables of its keyspace.
+const COMMITS_PER_LIST_MAX: u64 = 4_096;
 
-/// The durable state of a keyspace.
-pub(super) struct KeyspaceRecord {
-    pub(super) applied: LogIndex,
-    /// Newest first.
-    pub(super) runs: Vec<Vec<TableFacts>>,
-}
+pub(super) type Records = BTreeMap<KeyspaceName, KeyspaceRecord>;
 
 pub(super) struct Manifest {
     system: Arc<dyn FileSystem>,
+    budget: DiskBudget,
     folder: PathBuf,
     header: Header,
-    /// The newest record of each keyspace, encoded.
-    records: BTreeMap<KeyspaceName, Bytes>,
+    records: Records,
     records_bytes: u64,
-    /// Whether both copies are known to have the header and its list.
-    is_whole: bool,
+    copies: Copies,
+    /// Whether programs of data directory format 2 need not read it any more.
+    pub(super) allows_edits: bool,
+}
+
+/// What is known about the two copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Copies {
+    /// One is damaged, missing or older.
+    Different,
+    /// They were found equal, so the first one is durable.
+    Equal,
+    /// This process has made both durable.
+    Written,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -53,17 +65,16 @@ struct Header {
 
 impl Manifest {
     /// Reads the newest intact copy, and changes no file. A folder without tables gets an empty manifest if it has none.
-    pub(super) fn open(
-        folder: &Path,
-        options: &StoreOptions,
-    ) -> Result<(Manifest, BTreeMap<KeyspaceName, KeyspaceRecord>)> {
+    pub(super) fn open(folder: &Path, options: &StoreOptions) -> Result<(Manifest, Records)> {
         let mut manifest = Manifest {
             system: options.file_system.clone(),
+            budget: options.budget.clone(),
             folder: folder.to_owned(),
             header: Header::default(),
             records: BTreeMap::new(),
             records_bytes: 0,
-            is_whole: false,
+            copies: Copies::Different,
+            allows_edits: false,
         };
         let copies = manifest.read_copies()?;
         let Some((header, list)) = copies.iter().flatten().max_by_key(|(header, _)| header.commits) else {
@@ -77,36 +88,48 @@ impl Manifest {
             return Ok((manifest, BTreeMap::new()));
         };
         manifest.header = *header;
-        manifest.is_whole = manifest.matches(&copies);
-        let mut reader = Reader::new(list.clone(), "the manifest");
-        while !reader.is_empty() {
-            manifest.set(codec::keyspace(&mut reader)?, Bytes::copy_from_slice(&reader.blob()?));
+        if manifest.matches(&copies) {
+            manifest.copies = Copies::Equal;
         }
-        let decoded = manifest.records.iter().map(|(name, record)| Ok((*name, decode(record.clone())?)));
-        let keyspaces = decoded.collect::<Result<_>>()?;
-        Ok((manifest, keyspaces))
+        let records = replay(list.clone())?;
+        manifest.records_bytes = records.values().map(KeyspaceRecord::size_bytes).sum();
+        manifest.records = records.clone();
+        Ok((manifest, records))
+    }
+
+    /// Whether the records are certain to survive a power loss. They are after any commit.
+    pub(super) fn is_durable(&self) -> bool {
+        self.copies != Copies::Different
     }
 
     /// Makes changes durable, all or none. A keyspace without a record is dropped.
-    pub(super) fn commit(&mut self, changes: &[(KeyspaceName, Option<KeyspaceRecord>)]) -> Result<()> {
+    pub(super) fn commit(&mut self, changes: Vec<(KeyspaceName, Option<KeyspaceRecord>)>) -> Result<()> {
         let mut added = Vec::new();
         for (name, record) in changes {
-            let record = record.as_ref().map(encode).unwrap_or_default();
-            put_record(&mut added, *name, &record);
-            self.set(*name, record);
+            let previous = self.records.remove(&name);
+            self.records_bytes += record.as_ref().map_or(0, KeyspaceRecord::size_bytes);
+            self.records_bytes -= previous.as_ref().map_or(0, KeyspaceRecord::size_bytes);
+            let encoded = record.as_ref().map(|record| self.encode(record, &previous.unwrap_or_default()));
+            put_record(&mut added, name, &encoded.unwrap_or_default());
+            self.records.extend(record.map(|record| (name, record)));
         }
-        if !self.is_whole || self.header.list_bytes > LIST_BYTES_MIN.max(3 * self.records_bytes) {
+        if self.copies != Copies::Written
+            || self.header.list_bytes > LIST_BYTES_MIN.max(3 * self.records_bytes)
+            || self.header.commits.is_multiple_of(COMMITS_PER_LIST_MAX)
+        {
             return self.rewrite();
         }
         let end = HEADER_BYTES as u64 + self.header.list_bytes;
         self.header = self.header.after(&added);
         for path in self.paths() {
-            let Ok(file) = self.system.open_writable(&path) else {
-                self.is_whole = false;
+            let Some(file) =
+                self.with_space(|| io("opening", &path, if_present(self.system.open_writable(&path))))?
+            else {
+                self.copies = Copies::Different;
                 return self.rewrite();
             };
-            io("writing", &path, file.write_at(&added, end))?;
-            io("writing", &path, file.write_at(&self.header.encode(), 0))?;
+            self.with_space(|| io("writing", &path, file.write_at(&added, end)))?;
+            self.with_space(|| io("writing", &path, file.write_at(&self.header.encode(), 0)))?;
             synced(&path, file.sync())?;
         }
         Ok(())
@@ -114,35 +137,52 @@ impl Manifest {
 
     /// Reads both copies, and restores them if one is damaged.
     pub(super) fn verify(&mut self) -> Result<()> {
-        self.is_whole = self.matches(&self.read_copies()?);
-        if self.is_whole { Ok(()) } else { self.rewrite() }
+        if self.matches(&self.read_copies()?) {
+            return Ok(());
+        }
+        self.copies = Copies::Different;
+        self.rewrite()
     }
 
-    fn set(&mut self, name: KeyspaceName, record: Bytes) {
-        self.records_bytes += record.len() as u64;
-        let earlier =
-            if record.is_empty() { self.records.remove(&name) } else { self.records.insert(name, record) };
-        self.records_bytes -= earlier.map_or(0, |record| record.len() as u64);
+    /// Holes need an edit in any case. Only a cluster that has left the earlier programs behind deletes ranges.
+    fn encode(&self, record: &KeyspaceRecord, previous: &KeyspaceRecord) -> Vec<u8> {
+        let whole = (!self.allows_edits).then(|| record.encode_whole()).flatten();
+        whole.unwrap_or_else(|| record.encode_edit(previous))
     }
 
     /// Replaces both copies by the current records. A damaged copy is kept under another name.
     fn rewrite(&mut self) -> Result<()> {
         let mut list = Vec::new();
-        self.records.iter().for_each(|(name, record)| put_record(&mut list, *name, record));
+        for (name, record) in &self.records {
+            put_record(&mut list, *name, &self.encode(record, &KeyspaceRecord::default()));
+        }
         self.header = Header { commits: self.header.commits, ..Header::default() }.after(&list);
         let contents = [self.header.encode(), list].concat();
+        let replace = |path: &Path, contents: &[u8]| {
+            self.with_space(|| self.system.replace_file(path, contents, PRIVATE_FILE))
+        };
         for path in self.paths() {
-            if !self.is_whole
+            if self.copies == Copies::Different
                 && let Some(found) = self.system.read_if_present(&path)?
                 && let Err(fault) = read_copy(&*self.system, &path)
             {
                 tracing::warn!(%fault, "a copy of the manifest is restored");
-                self.system.replace_file(&path.with_added_extension("damaged"), &found, PRIVATE_FILE)?;
+                replace(&path.with_added_extension("damaged"), &found)?;
             }
-            self.system.replace_file(&path, &contents, PRIVATE_FILE)?;
+            replace(&path, &contents)?;
         }
-        self.is_whole = true;
+        self.copies = Copies::Written;
         Ok(())
+    }
+
+    /// Repeats a step until the disk has room for it. A commit that has begun cannot be given up.
+    fn with_space<T>(&self, step: impl Fn() -> Result<T>) -> Result<T> {
+        loop {
+            match step() {
+                Err(fault) if fault.kind == FaultKind::Full && self.budget.wait_for_space() => {}
+                result => return result,
+            }
+        }
     }
 
     fn paths(&self) -> [PathBuf; 2] {
@@ -200,45 +240,20 @@ fn put_record(out: &mut Vec<u8>, name: KeyspaceName, record: &[u8]) {
     codec::put_blob(out, record);
 }
 
-fn encode(record: &KeyspaceRecord) -> Bytes {
-    let mut out = Vec::new();
-    out.put_u64_le(record.applied.get());
-    for run in &record.runs {
-        out.put_u64_le(run.len() as u64);
-        for table in run {
-            out.put_u64_le(table.file.0);
-            out.put_u64_le(table.start);
-            for extent in [table.index, table.filter] {
-                out.put_u64_le(extent.offset);
-                out.put_u32_le(extent.bytes);
-            }
-            out.put_u64_le(table.entries);
-            out.put_u64_le(table.tombstones);
-            codec::put_blob(&mut out, &table.first);
-            codec::put_blob(&mut out, &table.last);
+/// The last record of each keyspace in a list.
+fn replay(list: Bytes) -> Result<Records> {
+    let (mut reader, mut records) = (Reader::new(list, "the manifest"), Records::new());
+    while !reader.is_empty() {
+        let (name, record) = (codec::keyspace(&mut reader)?, reader.blob()?);
+        let previous = records.remove(&name).unwrap_or_default();
+        if !record.is_empty() {
+            records.insert(name, KeyspaceRecord::decode(record, previous)?);
         }
     }
-    out.into()
+    Ok(records)
 }
 
-fn decode(record: Bytes) -> Result<KeyspaceRecord> {
-    let mut reader = Reader::new(record, "a record of the manifest");
-    let (applied, mut runs) = (LogIndex(reader.u64()?), Vec::new());
-    while !reader.is_empty() {
-        runs.push((0..reader.u64()?).map(|_| decode_table(&mut reader)).collect::<Result<_>>()?);
-    }
-    Ok(KeyspaceRecord { applied, runs })
-}
-
-fn decode_table(reader: &mut Reader<'_>) -> Result<TableFacts> {
-    Ok(TableFacts {
-        file: FileNumber(reader.u64()?),
-        start: reader.u64()?,
-        index: Extent { offset: reader.u64()?, bytes: reader.u32()? },
-        filter: Extent { offset: reader.u64()?, bytes: reader.u32()? },
-        entries: reader.u64()?,
-        tombstones: reader.u64()?,
-        first: reader.blob()?,
-        last: reader.blob()?,
-    })
+/// The name and the contents of a copy that has this list.
+pub(super) fn copy_with(list: &[u8]) -> (&'static str, Vec<u8>) {
+    (COPIES[0], [&Header::default().after(list).encode(), list].concat())
 }

@@ -8,13 +8,14 @@ use std::borrow::Borrow;
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::block::Entry;
+use super::signal::Activity;
 use crate::kv::KeyHead;
 use crate::{Direction, KeyRange, KvBatch};
 
@@ -37,6 +38,8 @@ impl Sequence {
 pub(super) struct Memtable {
     keys: RwLock<BTreeMap<Key, Versions>>,
     bytes: AtomicU64,
+    /// Where it is counted, once only views keep it.
+    pinned_in: OnceLock<Arc<Activity>>,
 }
 
 /// It has the order of its bytes. An insert compares it with dozens of others, mostly by the heads alone.
@@ -72,18 +75,32 @@ pub(super) struct MemtableCursor {
     keys_per_read: usize,
 }
 
-/// The memory that a batch takes in a memtable.
-pub(super) fn bytes_of(batch: &KvBatch) -> u64 {
-    batch.size_bytes() as u64 + CHANGE_BYTES * batch.ops.len() as u64
-}
-
 impl Memtable {
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Inserts a batch whose number is above all earlier ones.
-    pub(super) fn insert(&self, batch: &KvBatch, sequence: Sequence) {
+    /// Counts it as pinned until it is freed. It gets no more batches.
+    pub(super) fn retire(&self, activity: &Arc<Activity>) {
+        if self.pinned_in.set(activity.clone()).is_ok() {
+            activity.pinned_bytes.fetch_add(self.bytes(), Ordering::Relaxed);
+        }
+    }
+
+    /// Adds a delete to a batch for each key of a range that has a value here.
+    pub(super) fn add_deletes(&self, range: &KeyRange, batch: &mut KvBatch) {
+        let keys = self.keys.read();
+        let live = keys.range::<[u8], _>(bounds(range)).filter(|(_, versions)| versions.newest.1.is_some());
+        live.for_each(|(key, _)| batch.delete(Bytes::copy_from_slice(&key.bytes)));
+    }
+
+    /// Whether a batch after `sequence` has changed a key of a range.
+    pub(super) fn has_changed(&self, range: &KeyRange, sequence: Sequence) -> bool {
+        self.keys.read().range::<[u8], _>(bounds(range)).any(|(_, versions)| versions.newest.0 > sequence)
+    }
+
+    /// Inserts the changes of single keys in a batch whose number is the highest so far. Returns the memory that they take.
+    pub(super) fn insert(&self, batch: &KvBatch, sequence: Sequence) -> u64 {
         for ops in batch.ops.chunks(KEYS_PER_LOCK) {
             let mut keys = self.keys.write();
             for op in ops {
@@ -97,7 +114,9 @@ impl Memtable {
                 }
             }
         }
-        self.bytes.fetch_add(bytes_of(batch), Ordering::Relaxed);
+        let bytes = batch.size_bytes() as u64 + CHANGE_BYTES * batch.ops.len() as u64;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        bytes
     }
 
     /// The value of a key, which is `None` for a tombstone. `None` if the memtable has no entry of the key.
@@ -154,6 +173,15 @@ impl Memtable {
     }
 }
 
+impl Drop for Memtable {
+    fn drop(&mut self) {
+        if let Some(activity) = self.pinned_in.get() {
+            activity.pinned_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// The range must not be empty.
 fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(&range.start), range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
 }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::block::Entry;
 use super::memtable::{Memtable, MemtableCursor, Sequence};
 use super::run_cursor::RunCursor;
-use super::table::Run;
+use super::table::{Run, Table};
 use crate::{Direction, KeyRange, Pair, Result};
 
 /// The entries of several sources in a range, tombstones included. It must not be used after a fault.
@@ -24,6 +24,8 @@ pub(super) struct Merge {
     heads: SmallVec<[usize; 8]>,
     /// The sources that must step to their next entry. They do so only when it is wanted.
     unread: SmallVec<[usize; 8]>,
+    /// The tombstones that a read has stepped over.
+    pub(super) skipped: u64,
 }
 
 enum Source {
@@ -64,6 +66,7 @@ impl Merge {
             current: None,
             heads: SmallVec::new(),
             unread: SmallVec::new(),
+            skipped: 0,
         }
     }
 
@@ -81,6 +84,27 @@ impl Merge {
                 Source::Run(cursor) => cursor.restart(),
             }
         }
+    }
+
+    /// Leaves out the entries from here to a bound: those below it, or in reverse, those from it on.
+    pub(super) fn jump_to(&mut self, bound: Bytes) {
+        // Only a table whose keys are out of order could lead back to a bound.
+        let is_ahead = match self.direction {
+            Direction::Forward => bound > self.range.start,
+            Direction::Reverse => self.range.end.as_ref().is_none_or(|end| bound < *end),
+        };
+        if !is_ahead {
+            return;
+        }
+        let rest = match self.direction {
+            Direction::Forward => KeyRange { start: bound, end: self.range.end.take() },
+            Direction::Reverse => KeyRange::new(std::mem::take(&mut self.range.start), bound),
+        };
+        self.seek(rest, self.direction);
+    }
+
+    pub(super) fn direction(&self) -> Direction {
+        self.direction
     }
 
     /// Steps to the next entry. Returns false at the end.
@@ -120,10 +144,24 @@ impl Merge {
     /// Steps to the next entry, and returns it.
     pub(super) fn next(&mut self) -> Result<Option<Entry>> {
         self.advance()?;
-        Ok(self.current.map(|source| match &self.sources[source] {
+        Ok(self.entry())
+    }
+
+    /// The current entry.
+    #[inline]
+    pub(super) fn entry(&self) -> Option<Entry> {
+        self.current.map(|source| match &self.sources[source] {
             Source::Memtable(cursor) => cursor.entry().clone(),
             Source::Run(cursor) => cursor.entry(),
-        }))
+        })
+    }
+
+    /// The table of the current entry, unless that is in a memtable.
+    pub(super) fn table(&self) -> Option<&Table> {
+        match &self.sources[self.current?] {
+            Source::Memtable(_) => None,
+            Source::Run(cursor) => cursor.table(),
+        }
     }
 
     /// The order in which the entries of two sources are returned.

@@ -14,6 +14,8 @@ const RUNS_MAX_UNDER_LOAD: usize = 16;
 const TIER_FACTOR: u64 = 3;
 /// Without load, a part of this many tables is cheap enough to be kept in one large run.
 const CHEAP_TABLES_MAX: u64 = 16;
+/// A read's step over a tombstone counts like the merge of so many bytes.
+const BYTES_PER_SKIP: u64 = 64;
 
 /// What the policy knows about a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,6 +58,16 @@ impl Policy {
         // The second condition is for a log, which loses its oldest entries one by one: not each of them is worth a table.
         hidden * if self.is_under_load { 3 } else { 5 } >= rewritten && hidden * 16 >= bytes
     }
+}
+
+/// Whether a full disk makes it worth to rewrite so many bytes for the `hidden` ones among them.
+pub(super) fn reclaims_in_need(hidden: u64, rewritten: u64) -> bool {
+    hidden > 0 && hidden * 20 >= rewritten
+}
+
+/// Whether reads have spent about as much on stepping over tombstones as the merge costs that removes them.
+pub(super) fn is_paid_by_reads(skipped: u64, rewritten: u64) -> bool {
+    skipped >= rewritten / BYTES_PER_SKIP
 }
 
 fn tier_from(runs: &[RunSize], first: usize) -> Range<usize> {

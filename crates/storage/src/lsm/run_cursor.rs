@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::block::{Block, Entry};
-use super::table::Run;
+use super::table::{Run, Table};
 use crate::{Direction, KeyRange, Pair, Result};
 
 /// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
@@ -89,6 +89,11 @@ impl RunCursor {
         (bytes.slice(self.key.clone()), self.value.clone().map(|value| bytes.slice(value)))
     }
 
+    /// The table of the current entry.
+    pub(super) fn table(&self) -> Option<&Table> {
+        self.run.0.get(self.table?).map(|table| &**table)
+    }
+
     /// Enters the next block that may have keys in the range. Returns false if there is none.
     fn enter_block(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
         let position = match std::mem::replace(&mut self.reach, Reach::None) {
@@ -101,7 +106,7 @@ impl RunCursor {
             return Ok(false);
         };
         if self.position != Some(position) {
-            self.block = table.block(table.extent(&self.index, position)?, self.keep)?;
+            self.block = table.data(&self.index, position, self.keep)?;
             self.position = Some(position);
         }
         self.entries = self.block.within(range);
@@ -155,7 +160,7 @@ impl RunCursor {
         let table = position.and_then(|position| self.run.0.get(position));
         let Some(table) = table.filter(|table| table.overlaps(range)) else { return Ok(false) };
         if self.table != position {
-            self.index = table.block(table.facts.index, self.keep)?;
+            self.index = table.index(self.keep)?;
             (self.table, self.position) = (position, None);
         }
         Ok(true)

@@ -10,7 +10,11 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use super::filter::KeyHash;
 use super::table::{Run, Table};
+use crate::{KeyRange, Result};
 
 /// The runs of each group of kinds that no table connects with another one.
 pub(super) fn parts(runs: &[Run]) -> Vec<Vec<Run>> {
@@ -52,6 +56,24 @@ pub(super) fn layers(runs: &[Run]) -> Vec<Run> {
         }
     }
     layers.into_iter().rev().map(|layer| Run(layer.into())).collect()
+}
+
+/// What is left of runs after some ranges are deleted.
+pub(super) fn without(runs: &[Run], ranges: &[KeyRange]) -> Vec<Run> {
+    if ranges.is_empty() {
+        return runs.to_vec();
+    }
+    let rest = |table: &Arc<Table>| ranges.iter().try_fold(table.clone(), Table::without);
+    runs.iter()
+        .map(|run| Run(run.0.iter().filter_map(rest).collect()))
+        .filter(|run| !run.0.is_empty())
+        .collect()
+}
+
+/// The newest entry of a key in some runs, which is `None` for a tombstone.
+pub(super) fn get(runs: &[Run], key: &[u8]) -> Result<Option<Option<Bytes>>> {
+    let hash = KeyHash::of(key);
+    runs.iter().find_map(|run| run.get(key, hash).transpose()).transpose()
 }
 
 /// The runs with the result of a job in place of its inputs, which are neighbours within their part. Without inputs, the result

@@ -80,7 +80,7 @@ impl Population<'_> {
         let mut all = Vec::new();
         for (run, tables) in self.runs.iter().enumerate() {
             for table in tables.0.iter().filter(|table| table.overlaps(self.range)) {
-                let index = table.block(table.facts.index, true)?;
+                let index = table.index(true)?;
                 // The index has last keys, so the first block that ends after the range may begin in it.
                 let inside = index.within(self.range);
                 all.push(Blocks {
@@ -119,7 +119,7 @@ impl Population<'_> {
     ) -> Result<Option<(usize, Entry)>> {
         for Blocks { run, table, index, positions } in tables {
             if block < positions.len() {
-                let block = table.block(table.extent(index, positions.start + block)?, true)?;
+                let block = table.data(index, positions.start + block, true)?;
                 let mut entries = block.within(self.range);
                 *fullest = entries.len().max(*fullest);
                 let entry = entries.nth(slot).and_then(|position| block.entry(position));

@@ -3,31 +3,64 @@
 //! Counts of entries cannot tell that. A load only adds keys, and one small tombstone can hide megabytes. So blocks are drawn by
 //! their bytes, and a key of each is looked up in the newer runs.
 
-use super::filter::KeyHash;
+use std::sync::Arc;
+
+use super::runs;
 use super::table::{Run, Table};
 use crate::Result;
 
 /// The error is about five percent of the bytes that newer tables overlap.
 const SAMPLES: u64 = 96;
 
+/// A table, and the runs that are newer.
+type Overlapped<'a> = (&'a Arc<Table>, &'a [Run]);
+
 /// The runs are given newest first.
 pub(super) fn hidden_bytes(runs: &[Run]) -> Result<u64> {
-    let mut overlapped: Vec<(&Table, &[Run])> = Vec::new();
+    Ok(estimate(overlapped(runs))?.iter().map(|(_, hidden)| hidden).sum())
+}
+
+/// A table that `is_worth` rewriting alone, by its bytes and its hidden ones. Those with the most hidden bytes are tried first.
+pub(super) fn wasteful_table(
+    runs: &[Run],
+    is_worth: impl Fn(u64, u64) -> bool,
+) -> Result<Option<(Overlapped<'_>, u64)>> {
+    let mut suspects = estimate(overlapped(runs))?;
+    suspects.sort_by_key(|(_, hidden)| std::cmp::Reverse(*hidden));
+    for (suspect, _) in suspects {
+        let found =
+            estimate(vec![suspect])?.pop().filter(|(_, hidden)| is_worth(suspect.0.facts.bytes(), *hidden));
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
+fn overlapped(runs: &[Run]) -> Vec<Overlapped<'_>> {
+    let mut overlapped = Vec::new();
     for (position, run) in runs.iter().enumerate() {
         let newer = &runs[..position];
         let tables = run.0.iter().filter(|table| newer.iter().any(|run| table.overlaps_any(&run.0)));
-        overlapped.extend(tables.map(|table| (&**table, newer)));
+        overlapped.extend(tables.map(|table| (table, newer)));
     }
+    overlapped
+}
+
+/// The tables in which the samples have found hidden bytes, and how many.
+fn estimate(overlapped: Vec<Overlapped<'_>>) -> Result<Vec<(Overlapped<'_>, u64)>> {
     let step = overlapped.iter().map(|(table, _)| table.facts.bytes()).sum::<u64>().div_ceil(SAMPLES);
-    let (mut offset, mut hidden) = (step / 2, 0);
+    let (mut offset, mut found) = (step / 2, Vec::new());
     for (table, newer) in overlapped {
+        let mut hidden = 0;
         while offset < table.facts.bytes() {
             hidden += if is_hidden(table, offset, newer)? { step } else { 0 };
             offset += step;
         }
         offset -= table.facts.bytes();
+        found.extend((hidden > 0).then_some(((table, newer), hidden)));
     }
-    Ok(hidden)
+    Ok(found)
 }
 
 /// Whether a newer run has a key of the block at an offset of the table.
@@ -45,6 +78,5 @@ fn is_hidden(table: &Table, offset: u64, newer: &[Run]) -> Result<bool> {
     // Not by a fixed rule: documents of equal size, of which every fourth was deleted, would fool it.
     let drawn = xxhash_rust::xxh3::xxh3_64_with_seed(&offset.to_le_bytes(), table.facts.file.0) as usize;
     let Some((key, _)) = block.entry(drawn % block.len().max(1)) else { return Ok(false) };
-    let hash = KeyHash::of(&key);
-    newer.iter().find_map(|run| run.get(&key, hash).transpose()).transpose().map(|found| found.is_some())
+    Ok(runs::get(newer, &key)?.is_some())
 }

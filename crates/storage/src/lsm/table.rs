@@ -2,10 +2,13 @@
 //!
 //! A table is a sequence of blocks, then an index of the blocks, then a Bloom filter. The manifest has its place and its
 //! first and last key, so opening a store reads no table. A run is a sequence of tables whose keys do not overlap.
+//!
+//! Deleting a range of keys writes no table. Tables within the range are dropped, and those that reach into it get a hole: their
+//! entries there are left out of every block that is read, until a compaction rewrites them.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 
@@ -30,6 +33,8 @@ pub(super) struct TableFacts {
     pub(super) tombstones: u64,
     pub(super) first: Bytes,
     pub(super) last: Bytes,
+    /// Ranges that were deleted after it was written. The other facts include their entries.
+    pub(super) holes: Vec<KeyRange>,
 }
 
 pub(super) struct Table {
@@ -37,6 +42,12 @@ pub(super) struct Table {
     pub(super) file: Arc<TableFile>,
     /// Whether a job is replacing it. It is set while the upkeep of its keyspace is locked.
     is_busy: AtomicBool,
+    /// Whether the manifest has dropped or replaced it for a deleted range. A compaction that has read it must be given up.
+    pub(super) is_cut: AtomicBool,
+    /// How often reads have stepped over one of its tombstones.
+    pub(super) skipped: AtomicU64,
+    /// If it has holes: its index without the blocks that lie within one.
+    index_around_holes: OnceLock<Block>,
 }
 
 /// Tables in the order of their keys.
@@ -56,7 +67,24 @@ impl TableFacts {
 
 impl Table {
     pub(super) fn new(facts: TableFacts, file: Arc<TableFile>) -> Arc<Table> {
-        Arc::new(Table { facts, file, is_busy: false.into() })
+        Arc::new(Table {
+            facts,
+            file,
+            is_busy: false.into(),
+            is_cut: false.into(),
+            skipped: 0.into(),
+            index_around_holes: OnceLock::new(),
+        })
+    }
+
+    /// What is left of it after a range is deleted.
+    pub(super) fn without(self: Arc<Table>, range: &KeyRange) -> Option<Arc<Table>> {
+        if !self.overlaps(range) || self.facts.holes.iter().any(|hole| hole.covers(range)) {
+            return Some(self);
+        }
+        let mut facts = self.facts.clone();
+        facts.holes.push(range.clone());
+        (!self.is_within(range)).then(|| Table::new(facts, self.file.clone()))
     }
 
     /// The first bytes of its keys.
@@ -65,10 +93,11 @@ impl Table {
         kind(&self.facts.first)..=kind(&self.facts.last)
     }
 
-    /// Whether most of its file is unused, or whether it has several kinds of keys although its keyspace `divides` them.
+    /// Whether it has holes, its file is mostly unused, or it has several kinds of keys although its keyspace `divides` them.
     pub(super) fn needs_rewrite(&self, divides: bool) -> bool {
         let live = self.file.live_bytes.load(Ordering::Relaxed);
         self.file.bytes.load(Ordering::Relaxed).saturating_sub(live) > live.max(UNUSED_BYTES_MIN)
+            || !self.facts.holes.is_empty()
             || divides && self.kinds().len() > 1
     }
 
@@ -97,13 +126,54 @@ impl Table {
 
     /// The bytes of the blocks that end within a range, or of the table if it lies there.
     pub(super) fn bytes_in(&self, range: &KeyRange) -> Result<u64> {
-        if range.contains(&self.facts.first) && range.contains(&self.facts.last) {
+        if self.is_within(range) && self.facts.holes.is_empty() {
             return Ok(self.facts.bytes());
         }
-        let index = self.block(self.facts.index, true)?;
+        let index = self.index(true)?;
         index.within(range).map(|position| Ok(u64::from(self.extent(&index, position)?.bytes))).sum()
     }
 
+    /// The index of its blocks. `keep` says whether it goes to the cache.
+    #[inline]
+    pub(super) fn index(&self, keep: bool) -> Result<Block> {
+        if self.facts.holes.is_empty() {
+            self.block(self.facts.index, keep)
+        } else {
+            self.index_around_holes()
+        }
+    }
+
+    /// The block at a position of [`Table::index`].
+    #[inline]
+    pub(super) fn data(&self, index: &Block, position: usize, keep: bool) -> Result<Block> {
+        let (block, holes) = (self.block(self.extent(index, position)?, keep)?, &self.facts.holes);
+        if holes.iter().all(|hole| block.within(hole).is_empty()) {
+            return Ok(block);
+        }
+        Ok(block.filtered(|_, key| !holes.iter().any(|hole| hole.contains(key))))
+    }
+
+    #[cold]
+    fn index_around_holes(&self) -> Result<Block> {
+        if let Some(index) = self.index_around_holes.get() {
+            return Ok(index.clone());
+        }
+        let whole = self.block(self.facts.index, false)?;
+        let is_needed = |position: usize, high: &[u8]| {
+            let low =
+                position.checked_sub(1).and_then(|before| whole.key(before)).unwrap_or(&self.facts.first);
+            // A search for any key of the table must end at a block.
+            position + 1 == whole.len()
+                || !self.facts.holes.iter().any(|hole| hole.contains(low) && hole.contains(high))
+        };
+        Ok(self.index_around_holes.get_or_init(|| whole.filtered(is_needed)).clone())
+    }
+
+    fn is_within(&self, range: &KeyRange) -> bool {
+        range.contains(&self.facts.first) && range.contains(&self.facts.last)
+    }
+
+    /// A block as it is stored, with the entries of holes.
     pub(super) fn block(&self, extent: Extent, keep: bool) -> Result<Block> {
         Block::new(self.file.read(extent, keep)?).ok_or_else(|| self.file.damage(extent.offset))
     }
@@ -112,12 +182,12 @@ impl Table {
         if !filter::may_contain(&self.file.read(self.facts.filter, true)?, hash) {
             return Ok(None);
         }
-        let index = self.block(self.facts.index, true)?;
-        Ok(self.block(self.extent(&index, index.below(key))?, true)?.get(key))
+        let index = self.index(true)?;
+        Ok(self.data(&index, index.below(key), true)?.get(key))
     }
 }
 
-/// The value of a block's entry in the index. Its key is the block's last one.
+/// The value of a block's entry in the index. Its key is the block's last one, or a shorter one before the next block.
 pub(super) fn index_value(extent: Extent) -> [u8; 12] {
     let mut value = [0; 12];
     let mut out = value.as_mut_slice();

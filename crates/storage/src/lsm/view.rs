@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::filter::KeyHash;
 use super::keyspace::{Current, Keyspace};
+use super::live;
 use super::lookup::RunLookup;
 use super::merge::Merge;
 use super::sample::Population;
@@ -63,17 +64,14 @@ impl View for LsmView {
     fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
         let mut merge = self.merge();
         merge.seek(range, direction);
-        let mut keyspace = Some(self.keyspace.clone());
+        let mut view = Some((self.keyspace.clone(), self.current.clone()));
         Box::new(std::iter::from_fn(move || {
-            // After a fault, older runs would show what the damaged one has replaced.
-            while keyspace.is_some() {
-                match merge.next().transpose()? {
-                    Ok((key, Some(value))) => return Some(Ok((key, value))),
-                    Ok((_, None)) => {}
-                    Err(fault) => return Some(Err(keyspace.take()?.note(fault))),
-                }
+            let (keyspace, current) = view.as_ref()?;
+            match live::advance(&mut merge, keyspace, current) {
+                Ok(()) => merge.entry().and_then(|(key, value)| Some(Ok((key, value?)))),
+                // The scan ends: older runs would show what the damaged one has replaced.
+                Err(fault) => Some(Err(view.take()?.0.note(fault))),
             }
-            None
         }))
     }
 
@@ -113,11 +111,8 @@ impl Cursor for LsmCursor {
 
     fn next(&mut self) -> Result<Option<Pair<'_>>> {
         let Some(merge) = &mut self.merge else { return Ok(None) };
-        while merge.advance().map_err(|fault| self.view.keyspace.note(fault))? {
-            if merge.pair().is_some() {
-                break;
-            }
-        }
+        let LsmView { keyspace, current } = &*self.view;
+        live::advance(merge, keyspace, current).map_err(|fault| keyspace.note(fault))?;
         Ok(merge.pair())
     }
 

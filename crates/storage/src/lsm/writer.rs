@@ -2,6 +2,8 @@
 //!
 //! Invariant: a file is fsynced when it is finished, and it is removed again unless the manifest comes to name it.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,13 +13,16 @@ use super::block::{self, BlockBuilder, Entry};
 use super::file::{Extent, Files, TableFile};
 use super::filter::{self, KeyHash};
 use super::table::{Table, TableFacts, index_value};
+use crate::budget::DiskReservation;
 use crate::file_system::OpenFile;
 use crate::files::{PRIVATE_FILE, io, synced};
-use crate::{Result, StoreOptions};
+use crate::{Fault, Result, StoreOptions};
 
 /// Index and filter are read as a whole when they are not cached. These limits keep them small.
 const TABLE_ENTRIES_MAX: usize = 1 << 17;
 const INDEX_BYTES_MAX: usize = 256 << 10;
+/// The index has shorter keys than this whole.
+const LONG_KEY_BYTES: usize = 256;
 const BUFFER_BYTES: usize = 256 << 10;
 /// The most blocks that are stored without a try to compress them, because the ones before did not shrink.
 const UNTRIED_BLOCKS_MAX: u32 = 32;
@@ -29,6 +34,7 @@ pub(super) struct FileWriter {
     buffer: Vec<u8>,
     /// The bytes before those of the buffer.
     written: u64,
+    space: Rc<RefCell<DiskReservation>>,
 }
 
 /// A table that is being written. It has at least one entry.
@@ -38,6 +44,8 @@ pub(super) struct TableWriter<'a> {
     start: u64,
     block: BlockBuilder,
     index: BlockBuilder,
+    /// The block that has ended with the last key. Its key in the index depends on the next one.
+    unindexed: Option<Extent>,
     hashes: Vec<KeyHash>,
     tombstones: u64,
     first: Bytes,
@@ -48,11 +56,17 @@ pub(super) struct TableWriter<'a> {
 }
 
 impl FileWriter {
-    pub(super) fn create(files: &Arc<Files>) -> Result<FileWriter> {
+    pub(super) fn create(files: &Arc<Files>, space: Rc<RefCell<DiskReservation>>) -> Result<FileWriter> {
         let table_file = files.add();
         let path = table_file.path();
         let file = files.system.create(&path, PRIVATE_FILE);
-        Ok(FileWriter { table_file, file: io("creating", &path, file)?, buffer: Vec::new(), written: 0 })
+        Ok(FileWriter {
+            table_file,
+            file: io("creating", &path, file)?,
+            buffer: Vec::new(),
+            written: 0,
+            space,
+        })
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -70,6 +84,7 @@ impl FileWriter {
         let (body, end) = block::store(plain, self.table_file.place(offset), compress);
         if body.len() >= BUFFER_BYTES {
             self.write_buffer()?;
+            self.space.borrow_mut().spend(body.len() as u64)?;
             io("writing", &self.table_file.path(), self.file.write_at(&body, self.written))?;
             self.written += body.len() as u64;
         } else {
@@ -84,6 +99,7 @@ impl FileWriter {
     }
 
     fn write_buffer(&mut self) -> Result<()> {
+        self.space.borrow_mut().spend(self.buffer.len() as u64)?;
         io("writing", &self.table_file.path(), self.file.write_at(&self.buffer, self.written))?;
         self.written += self.buffer.len() as u64;
         self.buffer.clear();
@@ -99,6 +115,7 @@ impl<'a> TableWriter<'a> {
             options,
             block: BlockBuilder::default(),
             index: BlockBuilder::default(),
+            unindexed: None,
             hashes: Vec::new(),
             tombstones: 0,
             // A slice would keep the whole block or Raft entry in memory for as long as the table exists.
@@ -113,10 +130,15 @@ impl<'a> TableWriter<'a> {
 
     /// Adds an entry whose key is above all earlier ones.
     pub(super) fn push(&mut self, (key, value): Entry) -> Result<()> {
-        assert!(key > self.last, "the keys of a table ascend");
+        if key <= self.last {
+            return Err(Fault::corruption("the keys of a table that is being merged do not ascend"));
+        }
         // A large value gets a block of its own, so that reads of its neighbours do not pay for it.
         if value.as_ref().is_some_and(|value| value.len() >= self.options.block_bytes) {
             self.end_block()?;
+        }
+        if let Some(extent) = self.unindexed.take() {
+            self.index.push(separator(&self.last, &key), Some(&index_value(extent)));
         }
         self.block.push(&key, value.as_deref());
         self.hashes.push(KeyHash::of(&key));
@@ -143,6 +165,9 @@ impl<'a> TableWriter<'a> {
 
     pub(super) fn finish(mut self) -> Result<Arc<Table>> {
         self.end_block()?;
+        if let Some(extent) = self.unindexed {
+            self.index.push(&self.last, Some(&index_value(extent)));
+        }
         let index = self.index.finish(|plain| self.out.append(plain, false))?;
         let filter = self.out.append(&filter::build(&self.hashes), false)?;
         let facts = TableFacts {
@@ -154,6 +179,7 @@ impl<'a> TableWriter<'a> {
             tombstones: self.tombstones,
             first: self.first,
             last: Bytes::copy_from_slice(&self.last),
+            holes: Vec::new(),
         };
         Ok(Table::new(facts, self.out.table_file.clone()))
     }
@@ -168,8 +194,17 @@ impl<'a> TableWriter<'a> {
                 true if (extent.bytes as usize) < plain_bytes => (0, 0),
                 true => (self.untried_next, (2 * self.untried_next).clamp(1, UNTRIED_BLOCKS_MAX)),
             };
-            self.index.push(&self.last, Some(&index_value(extent)));
+            self.unindexed = Some(extent);
         }
         Ok(())
     }
+}
+
+/// A key from `last` on and below `next`. With long keys, whole ones would fill the index after a few blocks.
+fn separator<'k>(last: &'k [u8], next: &'k [u8]) -> &'k [u8] {
+    if last.len() < LONG_KEY_BYTES {
+        return last;
+    }
+    let length = last.iter().zip(next).take_while(|(one, two)| one == two).count() + 1;
+    if length < last.len().min(next.len()) { &next[..length] } else { last }
 }

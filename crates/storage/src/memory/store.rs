@@ -273,6 +273,14 @@ impl Keyspace {
     fn apply(&mut self, batch: &KvBatch, applied: LogIndex) {
         self.sequence += 1;
         self.applied = applied;
+        for range in &batch.deleted_ranges {
+            for (key, versions) in
+                self.versions.range_mut(range.start.clone()..).take_while(|(key, _)| range.contains(key))
+            {
+                versions.push(Version { sequence: self.sequence, value: None });
+                self.stale.push(key.clone());
+            }
+        }
         for op in &batch.ops {
             let value = op.value().cloned().map(Checked::new);
             let versions = self.versions.entry(op.key().clone()).or_default();

@@ -369,3 +369,18 @@ fn when_tables_cannot_be_written_every_later_write_fails_with_the_same_fault() {
     assert_eq!(store.flush(), Err(fault.clone()));
     assert_eq!(store.create_keyspace(keyspace(2)), Err(fault));
 }
+
+#[test]
+fn the_seeds_of_the_fuzz_targets_are_read_and_no_change_of_a_byte_panics() {
+    let seed = |name: &str| {
+        std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name))
+            .expect("a seed")
+    };
+    let (table, manifest) = (seed("table/two-blocks"), seed("manifest/record-and-edit"));
+    assert_eq!((storage::fuzz::table(&table), storage::fuzz::manifest(&manifest)), (Some(4), true));
+    let changed = |seed: &[u8], at: usize| [&seed[..at], &[!seed[at]], &seed[at + 1..]].concat();
+    assert!(
+        (0..table.len()).filter(|at| storage::fuzz::table(&changed(&table, *at)) != Some(4)).count() > 20
+    );
+    assert!((0..manifest.len()).filter(|at| !storage::fuzz::manifest(&changed(&manifest, *at))).count() > 20);
+}

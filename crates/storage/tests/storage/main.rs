@@ -16,3 +16,4 @@ mod model;
 mod scripts;
 mod support;
 mod views;
+mod wear;

@@ -123,5 +123,5 @@ impl StateMachine for KvMachine {
 
 /// A batch with one put.
 pub(crate) fn initial() -> KvBatch {
-    KvBatch { ops: vec![KvOp::Put { key: STATE_KEY.into(), value: Bytes::from_static(b"new") }] }
+    vec![KvOp::Put { key: STATE_KEY.into(), value: Bytes::from_static(b"new") }].into()
 }

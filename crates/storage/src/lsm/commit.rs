@@ -1,0 +1,135 @@
+//! Does many jobs together, and makes them durable with one commit of the manifest. So a flush takes four fsyncs, however many
+//! keyspaces have changed a little.
+//!
+//! Invariants: the manifest names a file only when its bytes and its name are durable. A job that lacks space changes nothing, and
+//! keeps neither smaller jobs nor the drops of keyspaces from their commit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use base::LogIndex;
+
+use super::job::Job;
+use super::manifest::KeyspaceRecord;
+use super::table::Run;
+use super::{Shared, output, runs};
+use crate::files::synced;
+use crate::{FaultKind, Result};
+
+/// Does jobs of different keyspaces, and makes them durable together with the drops of keyspaces. Any fault but a lack of space
+/// poisons the store.
+pub(super) fn execute(shared: &Shared, mut jobs: Vec<Job>) -> Result<()> {
+    let memtable_bytes: u64 = jobs.iter().map(Job::memtable_bytes).sum();
+    let (options, files) = (&shared.options, &shared.files);
+    for job in jobs.iter().filter(|_| memtable_bytes >= options.memtable_bytes_max / 4) {
+        if job.memtable_bytes() >= options.small_table_bytes() {
+            job.keyspace.upkeep.lock().loaded = Some(Instant::now());
+        }
+    }
+    shared.poison_on_fault(remove_leftovers(shared))?;
+    jobs.sort_by_cached_key(Job::bytes);
+    let (mut results, mut shortage) = (Vec::new(), Ok(()));
+    for group in jobs.chunk_by_mut(|_, next| output::is_small(shared, next)) {
+        match output::write(shared, group) {
+            Err(fault) if fault.kind == FaultKind::Full => {
+                group.iter_mut().filter(|job| job.sealed.is_none()).for_each(Job::refuse_for_space);
+                results.resize(results.len() + group.len(), None);
+                shortage = Err(fault);
+            }
+            written => results.extend(shared.poison_on_fault(written)?),
+        }
+    }
+    if results.iter().any(Option::is_some) {
+        shared.poison_on_fault(synced(&files.folder, files.system.sync_folder(&files.folder)))?;
+    }
+    let released = shared.poison_on_fault(commit(shared, &jobs, &mut results))?;
+    for (mut job, result) in jobs.into_iter().zip(results) {
+        let (keyspace, mut waiting) = (job.keyspace.clone(), std::mem::take(&mut job.waiting));
+        let is_repeated = result.is_none() && job.is_outdated();
+        // This removes the files that were replaced, and lets a survey have the tables that were kept.
+        drop(job);
+        let mut upkeep = keyspace.upkeep.lock();
+        upkeep.is_settled = false;
+        if is_repeated && !keyspace.is_dropped.load(Ordering::Acquire) {
+            upkeep.waiting.append(&mut waiting);
+        }
+        drop(upkeep);
+        waiting.into_iter().filter(|_| result.is_some()).for_each(|done| done(Ok(())));
+    }
+    shared.release_memtable_bytes(released);
+    shortage
+}
+
+/// Takes away the results that are outdated, and commits the others. Returns the memory of the memtables that they replace.
+fn commit(shared: &Shared, jobs: &[Job], results: &mut [Option<Run>]) -> Result<u64> {
+    let mut manifest = shared.manifest.lock();
+    shared.check_poison()?;
+    // Drops come first: a keyspace may have been created again. A keyspace is marked before it is listed here.
+    let dropped = std::mem::take(&mut *shared.dropped.lock());
+    let mut changes: Vec<_> = dropped.iter().map(|keyspace| (keyspace.name, None)).collect();
+    let mut committed = Vec::new();
+    for (job, result) in jobs.iter().zip(results) {
+        result.take_if(|_| job.is_outdated());
+        let Some(result) = result.as_ref().filter(|_| !job.keyspace.is_dropped.load(Ordering::Acquire))
+        else {
+            continue;
+        };
+        let (applied, deleted) = match &job.sealed {
+            Some(sealed) => (sealed.applied, &sealed.deleted[..]),
+            None => (LogIndex(job.keyspace.durable.load(Ordering::Acquire)), &[][..]),
+        };
+        let before = job.keyspace.version().runs.clone();
+        for table in before.iter().filter(|_| !deleted.is_empty()).flat_map(|run| run.0.iter()) {
+            let is_kept = |range| table.clone().without(range).is_some_and(|rest| Arc::ptr_eq(&rest, table));
+            table.is_cut.store(!deleted.iter().all(is_kept), Ordering::Release);
+        }
+        let runs = runs::replace(&runs::without(&before, deleted), job.runs(), result);
+        let facts = runs.iter().map(|run| run.0.iter().map(|table| table.facts.clone()).collect()).collect();
+        changes.push((job.keyspace.name, Some(KeyspaceRecord { applied, runs: facts })));
+        // From here on the manifest may name the files, even if the commit fails.
+        runs.iter().for_each(hold);
+        committed.push((job, applied, before, runs));
+    }
+    if !changes.is_empty() || !manifest.is_durable() {
+        // Before the lock is released: the manifest in memory may be ahead of its files.
+        shared.poison_on_fault(manifest.commit(changes))?;
+        shared.is_durable.store(true, Ordering::Release);
+    }
+    let mut released = 0;
+    for (job, applied, before, runs) in &mut committed {
+        released += job.keyspace.set_runs(std::mem::take(runs), job.sealed.is_some());
+        job.keyspace.durable.store(applied.get(), Ordering::Release);
+        // Waits for whoever chooses a job from the earlier runs, while the replaced ones are still busy.
+        drop(job.keyspace.upkeep.lock());
+        before.iter().for_each(release);
+    }
+    dropped.iter().for_each(|keyspace| keyspace.version().runs.iter().for_each(release));
+    drop(manifest);
+    remove_leftovers(shared)?;
+    Ok(released)
+}
+
+/// They may be what has filled the disk. But a manifest that is not durable may give way to an older one, which names them.
+fn remove_leftovers(shared: &Shared) -> Result<()> {
+    if !shared.is_durable.load(Ordering::Acquire) {
+        return Ok(());
+    }
+    let leftovers = std::mem::take(&mut *shared.leftovers.lock());
+    leftovers.iter().try_for_each(|path| shared.files.system.remove_if_present(path))
+}
+
+/// Counts the tables of a run as named by the manifest.
+pub(super) fn hold(run: &Run) {
+    for table in run.0.iter() {
+        table.file.live_bytes.fetch_add(table.facts.bytes(), Ordering::Relaxed);
+        table.file.is_obsolete.store(false, Ordering::Relaxed);
+    }
+}
+
+fn release(run: &Run) {
+    for table in run.0.iter() {
+        let before = table.file.live_bytes.fetch_sub(table.facts.bytes(), Ordering::Relaxed);
+        table.file.is_obsolete.store(before == table.facts.bytes(), Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,240 @@
+//! What the store's work costs after much was deleted or written, and on a full disk. The tests count steps and bytes.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::LogIndex;
+use bytes::Bytes;
+use storage::file_system::FileSystem;
+use storage::memory::MemoryFileSystem;
+use storage::{
+    Direction, DiskBudget, DiskStore, FaultKind, KeyRange, KvBatch, KvOp, Store, StoreOptions, Volume,
+};
+
+use crate::lsm::read_all;
+use crate::support::{chooser, keyspace, put, small_store};
+
+const FOLDER: &str = "/store-in-memory";
+
+#[derive(Debug)]
+struct Disk {
+    system: MemoryFileSystem,
+    bytes: AtomicU64,
+}
+
+impl Disk {
+    fn used_bytes(&self) -> u64 {
+        let files = self.system.list(&Path::new(FOLDER).join("lsm")).unwrap_or_default();
+        files.iter().map(|path| self.system.file_bytes(path).expect("a file")).sum()
+    }
+
+    fn leave(&self, bytes: u64) {
+        self.bytes.store(self.used_bytes() + bytes, Ordering::Relaxed);
+    }
+}
+
+impl Volume for Disk {
+    fn free_bytes(&self) -> storage::Result<u64> {
+        Ok(self.bytes.load(Ordering::Relaxed).saturating_sub(self.used_bytes()))
+    }
+
+    fn ballast_bytes(&self) -> u64 {
+        0
+    }
+
+    fn release_ballast(&self) -> bool {
+        false
+    }
+}
+
+fn open() -> (DiskStore, Arc<Disk>) {
+    let disk = Arc::new(Disk { system: MemoryFileSystem::default(), bytes: (1 << 40).into() });
+    let options = StoreOptions {
+        calm_after: Duration::ZERO,
+        has_threads: false,
+        file_system: Arc::new(disk.system.clone()),
+        budget: DiskBudget::new(disk.clone(), 0).expect("measured"),
+        ..small_store()
+    };
+    let store = DiskStore::open(Path::new(FOLDER), options).expect("it opens");
+    store.allow_edits();
+    store.create_keyspace(keyspace(0)).expect("created");
+    (store, disk)
+}
+
+fn key(number: u64) -> Bytes {
+    format!("d{number:06}").into()
+}
+
+fn puts(numbers: impl Iterator<Item = u64>, bytes: usize) -> KvBatch {
+    let mut choose = chooser(1);
+    Vec::from_iter(
+        numbers.map(|number| KvOp::Put {
+            key: key(number),
+            value: (0..bytes).map(|_| choose(256) as u8).collect(),
+        }),
+    )
+    .into()
+}
+
+fn deletes(numbers: impl Iterator<Item = u64>) -> KvBatch {
+    Vec::from_iter(numbers.map(|number| KvOp::Delete { key: key(number) })).into()
+}
+
+fn apply(store: &DiskStore, batch: KvBatch) {
+    store
+        .apply(keyspace(0), &batch, store.applied_index(keyspace(0)).expect("it exists").next())
+        .expect("applied");
+}
+
+fn settle(store: &DiskStore) {
+    store.flush().expect("flushed");
+    while store.step().expect("compacted") {}
+}
+
+fn first_key(view: &dyn storage::View, direction: Direction) -> Bytes {
+    view.scan(KeyRange::prefix("d"), direction).next().expect("a key").expect("readable").0
+}
+
+#[test]
+fn a_queue_does_not_cross_the_tombstones_of_earlier_jobs() {
+    for direction in [Direction::Forward, Direction::Reverse] {
+        let (store, _) = open();
+        let job = |taken| if direction == Direction::Forward { taken } else { 2_999 - taken };
+        let view = || store.view(keyspace(0)).expect("a view");
+        apply(&store, puts(0..3_000, 1));
+        let mut older = view();
+        for taken in 0..2_000 {
+            assert_eq!(first_key(&*view(), direction), key(job(taken)));
+            // Another worker, whose view lacks the last delete.
+            assert_eq!(
+                first_key(&*std::mem::replace(&mut older, view()), direction),
+                key(job(taken.max(1) - 1))
+            );
+            apply(&store, deletes([job(taken)].into_iter()));
+            if taken % 700 == 0 {
+                store.flush().expect("flushed");
+            }
+        }
+        assert!(
+            (4_000..4_000 * 32).contains(&store.statistics().tombstones_skipped),
+            "{:?}",
+            store.statistics()
+        );
+        apply(&store, put(key(job(1_000)), "again"));
+        assert_eq!(first_key(&*view(), direction), key(job(1_000)));
+    }
+}
+
+#[test]
+fn what_a_view_finds_deleted_is_not_hidden_from_older_or_newer_views() {
+    for is_flushed in [false, true] {
+        let (store, _) = open();
+        apply(&store, puts(0..200, 1));
+        settle(&store);
+        let changes = [deletes(0..50), deletes(50..150), puts(100..101, 1)];
+        let views = changes.map(|batch| {
+            apply(&store, batch);
+            if is_flushed {
+                store.flush().expect("flushed");
+            }
+            store.view(keyspace(0)).expect("a view")
+        });
+        for (view, first) in [(1, 150), (2, 100), (0, 50)] {
+            assert_eq!(first_key(&*views[view], Direction::Forward), key(first));
+        }
+    }
+}
+
+#[test]
+fn tombstones_that_reads_keep_crossing_are_compacted() {
+    let (store, _) = open();
+    for batch in [puts(0..20_000, 1), deletes((0..800).filter(|number| number % 8 > 0))] {
+        apply(&store, batch);
+        settle(&store);
+    }
+    let skipped_by_a_read = || {
+        let (view, before) =
+            (store.view(keyspace(0)).expect("a view"), store.statistics().tombstones_skipped);
+        assert_eq!(view.scan(KeyRange::new(key(0), key(800)), Direction::Forward).count(), 100);
+        settle(&store);
+        store.statistics().tombstones_skipped - before
+    };
+    assert_eq!([(); 8].map(|()| skipped_by_a_read()), [696, 696, 696, 696, 696, 696, 0, 0]);
+}
+
+#[test]
+fn deleting_a_range_writes_little_and_returns_its_space() {
+    let (store, disk) = open();
+    apply(&store, puts(0..20_000, 50));
+    settle(&store);
+    let (written, mut batch) = (disk.system.written_bytes(), KvBatch::default());
+    batch.delete_range(KeyRange::new(key(10), key(19_990)));
+    apply(&store, batch);
+    assert_eq!(read_all(&store, 0).expect("intact").len(), 20);
+    settle(&store);
+    assert_eq!(read_all(&store, 0).expect("intact").len(), 20);
+    assert_eq!(store.statistics().tombstones_skipped, 0);
+    assert!(
+        disk.system.written_bytes() - written < 5_000 && disk.used_bytes() < 15_000,
+        "{}",
+        disk.used_bytes()
+    );
+}
+
+#[test]
+fn a_flush_writes_in_proportion_to_what_has_changed() {
+    let (store, disk) = open();
+    (0..400).for_each(|number| apply(&store, put(format!("i{number:5000}"), "")));
+    settle(&store);
+    let written = disk.system.written_bytes();
+    for number in 0..30 {
+        apply(&store, puts(number..number + 1, 10));
+        settle(&store);
+    }
+    assert!(disk.system.written_bytes() - written < 30 * 2_000, "{}", disk.system.written_bytes() - written);
+}
+
+#[test]
+fn a_memtable_counts_as_pinned_from_its_flush_to_the_end_of_its_last_view() {
+    let (store, _) = open();
+    apply(&store, puts(0..10, 1_000));
+    let (view, bytes) = (store.view(keyspace(0)), store.statistics().memtable_bytes);
+    assert_eq!(store.pinned_bytes(), 0);
+    settle(&store);
+    assert_eq!((store.pinned_bytes(), store.statistics().memtable_bytes), (bytes, 0));
+    drop(view);
+    assert_eq!(store.pinned_bytes(), 0);
+}
+
+#[test]
+fn a_flush_that_lacks_space_loses_nothing_and_a_drop_makes_room_for_it() {
+    let (store, disk) = open();
+    store.create_keyspace(keyspace(1)).expect("created");
+    store.apply(keyspace(1), &puts(0..300, 1_000), LogIndex(1)).expect("applied");
+    settle(&store);
+    disk.leave(10_000);
+    for first in [0, 100] {
+        apply(&store, puts(first..first + 100, 1_000));
+        assert_eq!(store.flush().map_err(|fault| fault.kind), Err(FaultKind::Full));
+    }
+    assert_eq!(store.durable_index(keyspace(0)), Ok(LogIndex(0)));
+    store.drop_keyspace(keyspace(1)).and_then(|()| store.step()).expect("dropped");
+    settle(&store);
+    assert_eq!(store.durable_index(keyspace(0)), Ok(LogIndex(2)));
+    assert_eq!(read_all(&store, 0).expect("intact").len(), 200);
+}
+
+#[test]
+fn deletes_return_their_space_although_what_stays_does_not_fit_twice() {
+    let (store, disk) = open();
+    apply(&store, puts(0..2_000, 500));
+    settle(&store);
+    disk.leave(70_000);
+    apply(&store, deletes((0..2_000).step_by(2)));
+    settle(&store);
+    assert!(disk.used_bytes() < 750_000, "{}", disk.used_bytes());
+    assert!(read_all(&store, 0).expect("intact").into_keys().eq((1..2_000).step_by(2).map(key)));
+}
