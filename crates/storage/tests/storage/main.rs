@@ -13,7 +13,10 @@ mod libraries;
 mod lsm;
 mod migration;
 mod model;
+mod power_loss;
 mod scripts;
+#[path = "../../../document/tests/support/seed.rs"]
+mod seed;
 mod support;
 mod views;
 mod wear;
