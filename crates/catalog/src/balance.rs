@@ -12,7 +12,7 @@
 //! return a shard to its previous node in exchange for a better one, and leadership may return after replicas have
 //! moved.
 //!
-//! Each group of rules has its own file: `repair` (dead and draining nodes), `spread` (zones, replicas, bytes),
+//! Each group of rules has its own file: `repair` (dead and draining nodes), `surplus` (a lowered factor), `spread` (zones, replicas, bytes),
 //! `primaries` (primaries, operations), `resize` (splits, merges). They work on a `model` of the cluster, to which each
 //! proposal is applied before the next one is made.
 
@@ -21,6 +21,7 @@ mod primaries;
 mod repair;
 mod resize;
 mod spread;
+mod surplus;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,6 +134,7 @@ pub struct Proposal {
 pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
     let mut model = Model::observed(catalog, observed);
     let mut proposals = repair::plan(&mut model);
+    proposals.extend(surplus::plan(&mut model));
     if catalog.cluster().balancer.enabled {
         let (apart, waits) = spread::separate_zones(&mut model);
         proposals.extend(apart);

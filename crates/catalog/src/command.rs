@@ -145,6 +145,21 @@ pub enum Command {
         /// The node.
         node: NodeId,
     },
+    /// Records whether a node lacks disk space. Fails with `NodeNotFound` when it is not in the cluster.
+    MarkSpace {
+        /// The node.
+        node: NodeId,
+        /// Whether its disk has no room for background work.
+        lacks_space: bool,
+    },
+    /// Changes the number of replicas of each shard. Fails with `BadValue` (2) if it is out of range, and with `WriteConflict` if
+    /// it was changed since the proposer read the catalog: a delayed duplicate must not remove replicas.
+    SetReplicationFactor {
+        /// The new number.
+        factor: u32,
+        /// The number of changes when the proposer read the catalog.
+        changes_seen: u32,
+    },
     /// Moves a replica to another node. The old replica leaves its group once the new one can replace it. Has no effect
     /// if this was already done. Errors:
     ///

@@ -66,6 +66,8 @@ impl Catalog {
             | Command::RemoveNode { .. }
             | Command::MarkDead { .. }
             | Command::MarkAlive { .. }
+            | Command::MarkSpace { .. }
+            | Command::SetReplicationFactor { .. }
             | Command::MoveReplica { .. }
             | Command::CancelMove { .. }
             | Command::RetireReplica { .. }

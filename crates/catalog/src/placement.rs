@@ -9,13 +9,16 @@
 use std::collections::BTreeSet;
 
 use base::id::CATALOG_SHARD;
+use base::versions::REPLICATION_CHANGES;
 use base::{NodeId, ReplicaId, ShardId};
 
 use crate::balance::Model;
-use crate::{Catalog, ReplicaPlacement};
+use crate::{Catalog, NodeState, ReplicaPlacement};
 
-/// Largest number of the catalog's voters, regardless of the number of nodes: each change waits for a majority of them.
-const CATALOG_VOTERS_MAX: usize = 3;
+/// Largest replication factor.
+pub const REPLICATION_FACTOR_MAX: u32 = 7;
+/// The number of the catalog's voters, unless the replication factor is higher: each change waits for a majority of them.
+const CATALOG_VOTERS: usize = 3;
 
 /// A membership change that brings a group closer to its placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +51,8 @@ pub struct GroupWanted<'a> {
     pub placed: &'a [ReplicaPlacement],
     /// Nodes whose replicas do not vote if others can: [`unfit_voters`].
     pub unfit: &'a BTreeSet<NodeId>,
+    /// See [`voters_max`].
+    pub voters_max: usize,
 }
 
 /// The current state of a group, as known to its leader.
@@ -68,6 +73,20 @@ pub struct GroupNow<'a> {
 pub fn unfit_voters(catalog: &Catalog, shard: ShardId) -> BTreeSet<NodeId> {
     let nodes = catalog.nodes().filter(|node| shard == CATALOG_SHARD && !node.may_vote());
     nodes.map(|node| node.id).collect()
+}
+
+/// The most voters that a group may have. The catalog survives the loss of as many nodes as a shard does, and needs no vote of a
+/// node that is being drained.
+pub fn voters_max(catalog: &Catalog, shard: ShardId) -> usize {
+    let cluster = catalog.cluster();
+    match shard {
+        CATALOG_SHARD if cluster.version < REPLICATION_CHANGES => CATALOG_VOTERS,
+        CATALOG_SHARD => {
+            let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
+            staying.count().clamp(1, CATALOG_VOTERS.max(cluster.replication_factor as usize))
+        }
+        _ => usize::MAX,
+    }
 }
 
 /// The next step towards the `wanted` state, or `None` if the group has reached it or must wait for learners. No step
@@ -166,7 +185,7 @@ impl Votes {
     /// The change that brings the group closest to the wanted state, using the replicas that have caught up.
     fn chosen(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Votes {
         let members = Members::sorted(wanted, now);
-        let count = voters_wanted(wanted.shard, wanted.placed.len());
+        let count = voters_among(wanted.placed.len().min(wanted.voters_max));
         let is_fit = |(_, node): &&(ReplicaId, NodeId)| !wanted.unfit.contains(node);
         let fit = members.staying.iter().filter(is_fit).count().min(count);
         let stand_ins = members.ready.iter().filter(is_fit).count().min(count - fit);
@@ -216,10 +235,8 @@ impl Votes {
 }
 
 /// The number of voters among `replicas` replicas, which is odd.
-fn voters_wanted(shard: ShardId, replicas: usize) -> usize {
-    let most = if shard == CATALOG_SHARD { CATALOG_VOTERS_MAX } else { usize::MAX };
-    let all = replicas.min(most);
-    if all.is_multiple_of(2) { all.saturating_sub(1) } else { all }
+pub fn voters_among(replicas: usize) -> usize {
+    if replicas.is_multiple_of(2) { replicas.saturating_sub(1) } else { replicas }
 }
 
 /// The nodes for `count` shards that are created at once. The shards are evenly distributed over the nodes that accept
@@ -233,7 +250,7 @@ pub fn for_new_shards(catalog: &Catalog, count: usize) -> Vec<Vec<NodeId>> {
         nodes => nodes,
     };
     let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
-    let replicas = voters_wanted(ShardId(u64::MAX), nodes.min(factor));
+    let replicas = voters_among(nodes.min(factor));
     (0..count).map(|_| model.place_shard(replicas)).collect()
 }
 
@@ -284,7 +301,12 @@ mod tests {
         let caught_up: Vec<_> = ids(caught_up).into_iter().chain(voters.iter().copied()).collect();
         let unfit = unfit.iter().copied().map(NodeId).collect();
         let placed = placed(wanted);
-        let wanted = GroupWanted { shard, placed: &placed, unfit: &unfit };
+        let wanted = GroupWanted {
+            shard,
+            placed: &placed,
+            unfit: &unfit,
+            voters_max: voters_max(&Catalog::default(), shard),
+        };
         let leader = voters[0];
         next_step(&wanted, &GroupNow { leader, voters: &voters, learners: &learners, caught_up: &caught_up })
     }

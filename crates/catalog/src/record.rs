@@ -50,6 +50,9 @@ pub struct NodeRecord {
     /// Whether the catalog's leader has marked it as dead, so that its replicas are rebuilt on other nodes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub dead: bool,
+    /// Whether its disk has no room for background work. It then gets new replicas only if no other node can.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub lacks_space: bool,
     /// Whether it has a certificate of the cluster's authority, and so accepts connections with TLS.
     #[serde(default, skip_serializing_if = "is_false")]
     pub certified: bool,
@@ -81,6 +84,7 @@ impl NodeRecord {
             state: NodeState::InUse,
             drain_total: 0,
             dead: false,
+            lacks_space: false,
             certified: false,
             given_up: false,
         }
@@ -142,6 +146,9 @@ pub struct ClusterRecord {
     pub name: String,
     /// The number of replicas of each shard, if there are enough nodes.
     pub replication_factor: u32,
+    /// How often that was changed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub factor_changes: u32,
     /// The replicas of the catalog itself: one on each node.
     pub catalog: Vec<ReplicaPlacement>,
     /// Replicas of the catalog that must leave its group and are still members.
@@ -174,6 +181,7 @@ impl Default for ClusterRecord {
         ClusterRecord {
             name: "psdb".to_owned(),
             replication_factor: 3,
+            factor_changes: 0,
             catalog: vec![first],
             leaving: Vec::new(),
             balancer: BalancerSettings::default(),

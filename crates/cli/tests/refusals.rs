@@ -34,7 +34,6 @@ fn below_the_disk_reserve_only_writes_are_refused() {
         &["insert", "a.b", "{_id: 2}"][..],
         &["update", "a.b", "{_id: 1}", "{$set: {x: 1}}"],
         &["update", "a.b", "{_id: 3}", "{$set: {x: 1}}", "--upsert"],
-        &["delete", "a.b", "{_id: 1}"],
     ] {
         let output = node.run(write, "");
         assert_eq!(output.code, 1, "{write:?}");
@@ -43,6 +42,8 @@ fn below_the_disk_reserve_only_writes_are_refused() {
         assert!(said.contains("writes are refused") && said.contains("kept in reserve"), "{said}");
     }
     assert_eq!(node.ok(&["find", "a.b"]), "{\"_id\":1}\n");
+    node.ok(&["delete", "a.b", "{_id: 1}"]);
+    assert_eq!(node.ok(&["count", "a.b"]), "0\n");
     assert_eq!(node.shell(&[], "use a\ndb.b.drop()\n").code, 0);
     assert_eq!(node.ok(&["count", "a.b"]), "0\n");
     let node = NodeProcess::start_in(&node.stop(), &[]);

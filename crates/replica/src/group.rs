@@ -309,6 +309,22 @@ impl Group {
         Ok((state, added))
     }
 
+    /// Sends a follower only heartbeats, until [`Group::resume`] or the end of the term. For the library, it waits for a snapshot.
+    pub(crate) fn pause(&mut self, replica: ReplicaId) {
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(replica.get()) {
+            progress.become_snapshot(u64::MAX);
+        }
+    }
+
+    /// Ends a pause. The follower's log is probed from the end of this one, as in a new term.
+    pub(crate) fn resume(&mut self, replica: ReplicaId) {
+        let last = self.last_index().get();
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(replica.get()) {
+            progress.become_snapshot(last);
+            progress.become_probe();
+        }
+    }
+
     /// Transfers leadership to another voter, which campaigns as soon as it has every entry.
     pub(crate) fn transfer_to(&mut self, replica: ReplicaId) {
         self.raw.transfer_leader(replica.get());

@@ -6,6 +6,7 @@
 
 mod compact;
 mod read_at;
+mod space;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

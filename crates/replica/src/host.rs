@@ -354,6 +354,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.options.bug
     }
 
+    /// The budget of the node's disk space.
+    pub fn disk(&self) -> &storage::DiskBudget {
+        &self.inner.context.disk
+    }
+
     /// Counters.
     pub fn metrics(&self) -> Arc<HostMetrics> {
         self.inner.context.metrics.clone()
@@ -398,7 +403,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             if let Some(fault) = self.inner.context.latch.get() {
                 return Err(fault);
             }
-            self.inner.context.blocking(|store| store.flush()).await
+            self.inner.context.blocking(crate::host_context::try_flush).await.map(drop)
         })
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
-use storage::{KeyspaceName, LogBatch, LogWriter, RaftLog, Store};
+use storage::{DiskBudget, FaultKind, KeyspaceName, LogBatch, LogWriter, RaftLog, Store};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -77,6 +77,7 @@ impl Default for CompactionPolicy {
 /// See the module's comment.
 pub(crate) struct HostContext {
     pub(crate) options: HostOptions,
+    pub(crate) disk: DiskBudget,
     pub(crate) metrics: Arc<HostMetrics>,
     pub(crate) latch: Arc<FaultLatch>,
     pub(crate) damages: Damages,
@@ -99,6 +100,7 @@ pub(crate) struct HostContext {
 impl HostContext {
     pub(crate) fn new(options: HostOptions) -> HostContext {
         HostContext {
+            disk: options.raft_log.budget(),
             options,
             metrics: Arc::default(),
             latch: Arc::default(),
@@ -166,5 +168,13 @@ impl HostContext {
             let _ = tell.send(work(store.as_ref()));
         }));
         told.await.unwrap_or_else(|_| Err(storage::Fault::io("work on the store was abandoned")))
+    }
+}
+
+/// Flushes the store. Returns false if the disk has no room for that. The Raft log then keeps what the store lacks.
+pub(crate) fn try_flush(store: &dyn Store) -> storage::Result<bool> {
+    match store.flush() {
+        Err(fault) if fault.kind == FaultKind::Full => Ok(false),
+        flushed => flushed.map(|()| true),
     }
 }

@@ -51,6 +51,7 @@ mod catalog_machine;
 pub mod spawn;
 pub mod pace;
 pub mod transport;
+mod space;
 pub mod trace;
 pub mod history;
 

@@ -20,7 +20,7 @@ use crate::entry::{self, EntryBuilder};
 use crate::group::Group;
 use crate::group::log_store::{LogStore, LogStoreOptions};
 use crate::handle::ReplicaHandle;
-use crate::host_context::HostContext;
+use crate::host_context::{HostContext, try_flush};
 use crate::inbox::Inbox;
 use crate::machine::StateMachine;
 use crate::membership::{Membership, stored_membership};
@@ -95,13 +95,19 @@ pub(crate) async fn replace(
     // After a crash, `remove_orphans` must not take this keyspace for one that was in use.
     let note = (INSTALLING_KEY.to_owned(), name.to_string().into());
     context.write_log(LogBatch { replicas: Vec::new(), node: vec![note] }).await?;
+    let disk = context.disk.clone();
     let forgets = context.has_bug(Bug::SnapshotWithoutIndex);
     context
         .blocking(move |store| {
             if !forgets {
                 store.apply(name, &KvBatch::default(), index)?;
             }
-            store.flush()
+            while !try_flush(store)? {
+                if !disk.wait_for_space() {
+                    return Err(Fault::full("the disk has no room for the end of a snapshot"));
+                }
+            }
+            Ok(())
         })
         .await?;
     let before = context.options.raft_log.state(name.replica)?;
@@ -132,8 +138,7 @@ pub(crate) async fn replace(
 /// Removes a replica whose owner loop has ended. On return, the removal is fsynced.
 pub(crate) async fn remove(context: &Arc<HostContext>, name: KeyspaceName) -> storage::Result<()> {
     let mut removed = context.options.raft_log.node_value(REMOVED_KEY)?.unwrap_or_default().to_vec();
-    if removed.len() >= REMOVED_BYTES_MAX {
-        context.blocking(|store| store.flush()).await?;
+    if removed.len() >= REMOVED_BYTES_MAX && context.blocking(try_flush).await? {
         removed.clear();
     }
     removed.extend(name.replica.get().to_be_bytes());
@@ -178,7 +183,7 @@ pub(crate) async fn remove_orphans(
         }
         leftovers.iter().try_for_each(|name| store.drop_keyspace(*name))?;
         // The records may be replaced from now on.
-        if leftovers.is_empty() { Ok(()) } else { store.flush() }
+        if leftovers.is_empty() { Ok(()) } else { try_flush(store).map(drop) }
     })
     .await
 }

@@ -25,6 +25,7 @@ mod proofs;
 mod quiesce;
 mod role;
 mod snapshots;
+mod space;
 mod ticks;
 mod transfer;
 mod upkeep;
@@ -45,6 +46,7 @@ use self::peers::Peers;
 use self::quiesce::Quiescence;
 use self::role::Role;
 use self::snapshots::Sending;
+use self::space::GroupSpace;
 use self::ticks::{TickCounts, Ticks};
 use self::upkeep::EntryTimes;
 use crate::activity::{Applied, Slot};
@@ -70,6 +72,7 @@ pub(crate) struct Owner<M: StateMachine> {
     inbox: Inbox<M>,
     peers: Peers,
     sending: Sending,
+    space: GroupSpace,
     memberships: MembershipHistory,
     ticks: TickCounts,
     quiescence: Quiescence,
@@ -116,6 +119,7 @@ impl<M: StateMachine> Owner<M> {
             inbox,
             peers: Peers::new(),
             sending: Sending::default(),
+            space: GroupSpace::default(),
             memberships: MembershipHistory::new(applied, membership, durable_membership),
             ticks: TickCounts::default(),
             quiescence: Quiescence::default(),

@@ -10,7 +10,7 @@ mod lease;
 mod wanted_views;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use base::{LogIndex, MonoTime, ReplicaId, Term, Timestamp};
@@ -100,6 +100,10 @@ pub(crate) struct Shared<S> {
     pub(crate) awaits_applied: AtomicBool,
     /// Whether the Raft log should be compacted whatever its size.
     pub(crate) compaction_wanted: AtomicBool,
+    /// The last purpose that the group has no disk space for, if this replica leads. See `space::encode_stopped`.
+    pub(crate) refused_purpose: AtomicU8,
+    /// A follower that lacks the disk space for what this leader has to send. 0 for none.
+    pub(crate) waits_for_space: AtomicU64,
     /// Whether the owner loop should finish its proposals and end.
     pub(crate) stopping: AtomicBool,
     /// Whether it should end at once, because the replica is being dropped.
@@ -149,6 +153,8 @@ impl<S> Shared<S> {
             unflushed: AtomicBool::new(true),
             awaits_applied: AtomicBool::new(true),
             compaction_wanted: AtomicBool::new(false),
+            refused_purpose: AtomicU8::new(0),
+            waits_for_space: AtomicU64::new(0),
             stopping: AtomicBool::new(false),
             being_dropped: AtomicBool::new(false),
             stopped: AtomicBool::new(false),

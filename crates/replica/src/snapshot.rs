@@ -199,6 +199,8 @@ pub enum NotInstalled {
     NotNeeded(Box<Message>),
     /// The snapshot is damaged, incomplete or outdated. It may be sent again.
     Damaged,
+    /// The disk of the receiving node has no room for it.
+    NoSpace,
     /// The receiving node has a fault and stops.
     Fault(Fault),
 }

@@ -50,6 +50,7 @@ pub use controller::administer::NodeProgress;
 pub use controller::compact::Compacted;
 pub use controller::copy_shard::CopyCounts;
 pub use controller::nodes::{FIRST_NODE, found_cluster};
+pub use controller::replication::ReplicationProgress;
 pub use controller::sharding::{self, ShardRequest, ShardSelector};
 pub use coordinator::advice::leading_read;
 pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};

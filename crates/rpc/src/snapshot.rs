@@ -199,6 +199,9 @@ fn answer(installed: Result<raft::eraftpb::Message, NotInstalled>) -> Result<Sna
         Ok(message) => message,
         Err(NotInstalled::NotNeeded(message)) => *message,
         Err(NotInstalled::Damaged) => return Ok(SnapshotAnswer::Damaged),
+        Err(NotInstalled::NoSpace) => {
+            return Err(Status::resource_exhausted("its disk has no room for the snapshot"));
+        }
         // The host stops this node. The other node does not need to know the reason.
         Err(NotInstalled::Fault(Fault { .. })) => return Err(Status::unavailable("the node is stopping")),
     };

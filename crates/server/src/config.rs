@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use catalog::placement::REPLICATION_FACTOR_MAX;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -29,9 +30,6 @@ use crate::{Failure, LogFormat, SecurityOptions, TlsMode};
 
 /// The default replication factor.
 const REPLICATION_FACTOR_DEFAULT: u32 = 3;
-
-/// Largest replication factor.
-const REPLICATION_FACTOR_MAX: u32 = 7;
 
 /// The whole file.
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -1,15 +1,13 @@
-//! Monitors the free space on the disk. Below the reserve, the node transfers its leadership to other nodes and refuses
-//! clients' writes, until there is enough space again.
-//!
-//! Writes must stop before the disk is full, because a storage engine fails permanently on a full disk.
+//! Measures the free space for the node's budget (`storage::budget`), keeps the ballast complete, and warns of what is stopped.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use router::Router;
-use storage::DataDirectory;
-use tracing::{info, warn};
+use storage::directory::DirectoryVolume;
+use storage::{DataDirectory, DiskBudget, Fault, Purpose};
+use tokio::time::Instant;
+
+use crate::warnings::Warnings;
 
 /// Interval of the checks while there is plenty of space.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -18,68 +16,61 @@ const INTERVAL_NEAR_RESERVE: Duration = Duration::from_millis(50);
 /// There is plenty if this many times the reserve is free, and at least this many bytes.
 const PLENTY_RESERVES: u64 = 4;
 const PLENTY_BYTES: u64 = 2 << 30;
-/// Writes are accepted again when the free space exceeds the reserve by this many sixteenths of it. This avoids rapid
-/// changes.
-const HYSTERESIS_SIXTEENTHS: u64 = 1;
+const REFILL_INTERVAL: Duration = Duration::from_secs(2);
+const WARNING: &str = "disk space";
 
-/// Interval at which a node below the reserve transfers the leadership that it has received again. It is long, because
-/// other nodes may have no space either.
-const TELL_AGAIN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The free space at the last check, for callers that must not wait for the disk.
-#[derive(Debug)]
-pub(crate) struct FreeBytes(AtomicU64);
-
-impl FreeBytes {
-    pub(crate) fn new(free_bytes: u64) -> FreeBytes {
-        FreeBytes(AtomicU64::new(free_bytes))
-    }
-
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    fn set(&self, free_bytes: u64) {
-        self.0.store(free_bytes, Ordering::Relaxed);
-    }
+/// The disk of a node.
+pub(crate) struct Disk {
+    pub(crate) budget: DiskBudget,
+    volume: Arc<DirectoryVolume>,
 }
 
-/// The result of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Space {
-    Enough,
-    Low,
-}
-
-/// Monitors the disk until the task is dropped. Ends with a fault when the free space cannot be determined.
-pub(crate) async fn watch(
-    directory: Arc<DataDirectory>,
-    reserve_bytes: u64,
-    router: Arc<Router>,
-    seen: Arc<FreeBytes>,
-) -> storage::Fault {
-    match directory.disk_bytes() {
-        Ok(bytes) => router.set_disk_size(bytes),
-        Err(fault) => return fault,
+impl Disk {
+    pub(crate) fn open(directory: &DataDirectory, reserve_bytes: u64) -> storage::Result<Disk> {
+        let volume = Arc::new(directory.volume(DiskBudget::ballast_bytes_for(reserve_bytes)));
+        Ok(Disk { budget: DiskBudget::new(volume.clone(), reserve_bytes)?, volume })
     }
-    let mut space = Space::Enough;
-    let mut told = tokio::time::Instant::now();
-    loop {
-        match directory.free_bytes() {
-            Ok(free_bytes) => {
-                seen.set(free_bytes);
-                let next = judge(space, free_bytes, reserve_bytes);
-                let again = next == Space::Low && told.elapsed() >= TELL_AGAIN_INTERVAL;
-                if next != space || again {
-                    tell(&router, next, free_bytes, reserve_bytes, &directory).await;
-                    told = tokio::time::Instant::now();
-                }
-                space = next;
-                tokio::time::sleep(interval(free_bytes, reserve_bytes)).await;
+
+    /// Monitors the disk until the task is dropped. Ends with a fault when the free space cannot be determined.
+    pub(crate) async fn watch(self, directory: Arc<DataDirectory>, warnings: Arc<Warnings>) -> Fault {
+        let (reserve_bytes, mut refilled) = (self.budget.reserve_bytes(), Instant::now());
+        let mut refilling: Option<tokio::task::JoinHandle<()>> = None;
+        loop {
+            let free_bytes = match self.budget.measure() {
+                Ok(free_bytes) => free_bytes,
+                Err(fault) => return fault,
+            };
+            match self.budget.stopped() {
+                Some(stopped) => warnings.set(WARNING, warning(&directory, reserve_bytes, stopped)),
+                None => warnings.clear(WARNING),
             }
-            Err(fault) => return fault,
+            if refilled.elapsed() >= REFILL_INTERVAL
+                && refilling.as_ref().is_none_or(|task| task.is_finished())
+            {
+                let volume = self.volume.clone();
+                (refilling, refilled) =
+                    (Some(tokio::task::spawn_blocking(move || volume.refill())), Instant::now());
+            }
+            tokio::time::sleep(interval(free_bytes, reserve_bytes)).await;
         }
     }
+}
+
+fn warning(directory: &DataDirectory, reserve_bytes: u64, stopped: Purpose) -> String {
+    let consequence = match stopped {
+        Purpose::Background => "splits, moves, index builds and large sorts stop on this node",
+        Purpose::Write => "writes are refused unless they delete, or another node can take them",
+        Purpose::Replication => "writes are refused unless they delete, and replication to this node pauses",
+        Purpose::Delete | Purpose::Compaction => {
+            "writes are refused, and only reads and drops work on this node"
+        }
+    };
+    format!(
+        "the free space on the disk of {} is {} the reserve of {} MiB: {consequence}. This ends when space is freed",
+        directory.path().display(),
+        if stopped == Purpose::Background { "close to" } else { "below" },
+        reserve_bytes >> 20
+    )
 }
 
 fn interval(free_bytes: u64, reserve_bytes: u64) -> Duration {
@@ -87,49 +78,9 @@ fn interval(free_bytes: u64, reserve_bytes: u64) -> Duration {
     if plenty { INTERVAL } else { INTERVAL_NEAR_RESERVE }
 }
 
-fn judge(space: Space, free_bytes: u64, reserve_bytes: u64) -> Space {
-    let wanted = match space {
-        Space::Enough => reserve_bytes,
-        Space::Low => reserve_bytes.saturating_add(reserve_bytes / 16 * HYSTERESIS_SIXTEENTHS),
-    };
-    if free_bytes < wanted { Space::Low } else { Space::Enough }
-}
-
-async fn tell(router: &Router, space: Space, free_bytes: u64, reserve_bytes: u64, directory: &DataDirectory) {
-    const MIB: u64 = 1024 * 1024;
-    match space {
-        Space::Low => {
-            let path = directory.path().display();
-            let reason = format!(
-                "writes are refused: {} MiB are free on the disk of {path}, and {} MiB are kept in reserve. Free some \
-                 space there, or drop collections or indexes; then writes are accepted again",
-                free_bytes / MIB,
-                reserve_bytes / MIB
-            );
-            warn!(free_bytes, reserve_bytes, "{reason}");
-            router.set_disk_space(Some(reason)).await;
-        }
-        Space::Enough => {
-            info!(
-                free_bytes,
-                reserve_bytes, "there is enough free space on the disk again: writes are accepted"
-            );
-            router.set_disk_space(None).await;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn writes_stop_below_the_reserve_and_resume_above_it_with_a_margin() {
-        assert_eq!(judge(Space::Enough, 1_600, 1_600), Space::Enough);
-        assert_eq!(judge(Space::Enough, 1_599, 1_600), Space::Low);
-        assert_eq!(judge(Space::Low, 1_699, 1_600), Space::Low);
-        assert_eq!(judge(Space::Low, 1_700, 1_600), Space::Enough);
-    }
 
     #[test]
     fn the_free_space_is_checked_more_often_near_the_reserve() {

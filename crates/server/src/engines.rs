@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use storage::{
-    DataDirectory, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter, LogOptions,
-    Progress, StoreOptions,
+    DataDirectory, DiskBudget, DiskStore, EngineRaftLog, Format, GroupCommitOptions, GroupCommitWriter,
+    LogOptions, Progress, StoreOptions,
 };
 
 use crate::Failure;
@@ -25,15 +25,17 @@ impl Engines {
         directory: &DataDirectory,
         settings: &Settings,
         files: FileLimits,
+        budget: DiskBudget,
         progress: Arc<Progress>,
     ) -> Result<Engines, Failure> {
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
             open_tables_max: files.tables,
             progress: progress.clone(),
+            budget: budget.clone(),
             ..StoreOptions::default()
         };
-        let log_options = LogOptions { progress, ..LogOptions::default() };
+        let log_options = LogOptions { progress, budget, ..LogOptions::default() };
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
         if !store.needs_migration() {

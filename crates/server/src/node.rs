@@ -89,8 +89,8 @@ impl Server {
             () = &mut locating => {}
             fault = host.faulted() => return Err(fault.into()),
         }
-        let reserve = ground.settings.disk_reserve_bytes;
-        let spill = TemporaryFiles::open(&ground.directory, limits::TEMPORARY_FILES_BYTES_MAX, reserve)?;
+        let budget = ground.disk.budget.clone();
+        let spill = TemporaryFiles::open(&ground.directory, limits::TEMPORARY_FILES_BYTES_MAX, budget)?;
         let described = Arc::new(OnceLock::new());
         let router = Router::new(RouterOptions {
             node: place.identity.node_id,
@@ -165,6 +165,7 @@ impl Server {
                 self.host.transfer_leadership().await;
             }
             self.state.stop();
+            self.host.disk().close();
             self.background.iter().for_each(JoinHandle::abort);
             self.watching.abort();
             self.serving.await.map_err(|error| Failure::Start(format!("the listener ended: {error}")))?;

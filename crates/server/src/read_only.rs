@@ -59,8 +59,8 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         .map_err(|error| Failure::Listen(format!("cannot listen on {}: {error}", settings.listen)))?;
     let address = listener.local_addr().map_err(cannot("listen"))?;
     let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
-    let spill =
-        TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, settings.disk_reserve_bytes)?;
+    let budget = storage::DiskBudget::new(Arc::new(directory.volume(0)), settings.disk_reserve_bytes)?;
+    let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget)?;
     let (clock, described) = (host.clock().clone(), directory.clone());
     let started = clock.monotonic();
     let router = Router::new(RouterOptions {

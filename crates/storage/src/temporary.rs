@@ -15,13 +15,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::{Code, Error, SpillArea, SpillFile};
 
-use crate::directory::free_bytes;
-use crate::{DataDirectory, Fault, Result};
+use crate::{DataDirectory, DiskBudget, DiskReservation, Fault, Purpose, Result};
 
 /// Bytes that a file reads or writes at a time. A large sort reads many files at the same time.
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Bytes that a file takes from the limit at a time.
 const GRANT_BYTES: u64 = 16 * 1024 * 1024;
+/// Bytes that a file reserves on the disk at a time.
+const RESERVATION_BYTES: u64 = 1024 * 1024;
 /// The length of a record and its checksum.
 const HEAD_BYTES: usize = 8;
 
@@ -33,8 +34,7 @@ pub struct TemporaryFiles {
 struct Shared {
     folder: PathBuf,
     bytes_max: u64,
-    /// Free space that the files must leave on the disk.
-    reserve_bytes: u64,
+    budget: DiskBudget,
     /// The bytes that all files have taken from the limit.
     granted: AtomicU64,
     /// The number of files that were created.
@@ -42,12 +42,12 @@ struct Shared {
 }
 
 impl TemporaryFiles {
-    /// Empties the folder, which has what a crashed process left. All files together have at most `bytes_max`, and leave
-    /// `reserve_bytes` of the disk free. A node calls it once, because the value is never freed (see [`SpillArea`]).
+    /// Empties the folder, which has what a crashed process left. All files together have at most `bytes_max`, and count
+    /// as background work in the budget. A node calls it once, because the value is never freed (see [`SpillArea`]).
     pub fn open(
         directory: &DataDirectory,
         bytes_max: u64,
-        reserve_bytes: u64,
+        budget: DiskBudget,
     ) -> Result<&'static TemporaryFiles> {
         let folder = directory.path().join("temporary");
         let failed = |what: &str, error: std::io::Error| {
@@ -59,7 +59,7 @@ impl TemporaryFiles {
         }
         std::fs::create_dir(&folder).map_err(|error| failed("creating", error))?;
         let (granted, created) = (AtomicU64::new(0), AtomicU64::new(0));
-        let shared = Arc::new(Shared { folder, bytes_max, reserve_bytes, granted, created });
+        let shared = Arc::new(Shared { folder, bytes_max, budget, granted, created });
         Ok(Box::leak(Box::new(TemporaryFiles { shared })))
     }
 
@@ -83,12 +83,12 @@ impl SpillArea for TemporaryFiles {
         let file = file.map_err(|error| failed(&path, &error))?;
         let shared = Arc::clone(&self.shared);
         let content = Content::Written(BufWriter::with_capacity(BUFFER_BYTES, file));
-        Ok(Box::new(TemporaryFile { shared, path, content, written: 0, granted: 0 }))
+        Ok(Box::new(TemporaryFile { shared, path, content, written: 0, granted: 0, space: None }))
     }
 }
 
 impl Shared {
-    /// Takes more space for a file. Fails if the limit or the disk's reserve is reached.
+    /// Takes more space for a file. Fails if the limit is reached.
     fn grant(&self, bytes: u64) -> base::Result<()> {
         let (limit, mebibyte) = (self.bytes_max, 1024 * 1024);
         let within = |granted: u64| granted.checked_add(bytes).filter(|sum| *sum <= limit);
@@ -100,20 +100,16 @@ impl Shared {
             );
             return Err(Error::new(Code::OUT_OF_DISK_SPACE, message));
         }
-        let free =
-            free_bytes(&self.folder).map_err(|fault| Error::new(Code::INTERNAL_ERROR, fault.to_string()));
-        let free = free.inspect_err(|_| self.give_back(bytes))?;
-        if free < self.reserve_bytes.saturating_add(bytes) {
-            self.give_back(bytes);
-            let message = format!(
-                "The disk of this node has too little free space for a large sort or group: {} MiB, and {} MiB must stay \
-                 free",
-                free / mebibyte,
-                self.reserve_bytes / mebibyte
-            );
-            return Err(Error::new(Code::OUT_OF_DISK_SPACE, message));
-        }
         Ok(())
+    }
+
+    /// Reserves disk space for the next writes of a file. Fails if they would come close to the disk's reserve.
+    fn reserve(&self, bytes: u64) -> base::Result<DiskReservation> {
+        self.budget.measure().map_err(|fault| Error::new(Code::INTERNAL_ERROR, fault.to_string()))?;
+        let reserved = self.budget.reserve(Purpose::Background, bytes);
+        reserved.map_err(|shortage| {
+            shortage.error("This node has too little free space for a large sort or group")
+        })
     }
 
     fn give_back(&self, bytes: u64) {
@@ -128,6 +124,8 @@ struct TemporaryFile {
     written: u64,
     /// What the file has taken from the limit.
     granted: u64,
+    /// The disk space for its next writes, and the size of the file at which that is used up.
+    space: Option<(DiskReservation, u64)>,
 }
 
 enum Content {
@@ -183,6 +181,13 @@ impl SpillFile for TemporaryFile {
             self.shared.grant(more)?;
             self.granted += more;
         }
+        if self.space.as_ref().is_none_or(|(_, end)| self.written > *end) {
+            self.space = None;
+            self.space = Some((
+                self.shared.reserve(u64::from(len) + RESERVATION_BYTES)?,
+                self.written + RESERVATION_BYTES,
+            ));
+        }
         let Content::Written(writer) = &mut self.content else {
             return Err(Error::new(Code::INTERNAL_ERROR, "A temporary file was written after it was read"));
         };
@@ -223,7 +228,7 @@ mod tests {
     fn open(bytes_max: u64) -> (tempfile::TempDir, DataDirectory, &'static TemporaryFiles) {
         let folder = tempfile::tempdir().expect("a folder");
         let directory = DataDirectory::open(folder.path()).expect("opens");
-        let files = TemporaryFiles::open(&directory, bytes_max, 0).expect("opens");
+        let files = TemporaryFiles::open(&directory, bytes_max, DiskBudget::default()).expect("opens");
         (folder, directory, files)
     }
 
@@ -261,11 +266,20 @@ mod tests {
     }
 
     #[test]
+    fn files_leave_the_reserve() {
+        let (_folder, directory, _) = open(u64::MAX);
+        let budget = DiskBudget::new(Arc::new(directory.volume(0)), u64::MAX).expect("measures");
+        let mut file =
+            TemporaryFiles::open(&directory, u64::MAX, budget).expect("opens").create().expect("creates");
+        assert_eq!(file.append(&[1]).map_err(|error| error.code), Err(Code::OUT_OF_DISK_SPACE));
+    }
+
+    #[test]
     fn a_start_removes_what_a_crash_has_left() {
         let (_folder, directory, files) = open(u64::MAX);
         std::mem::forget(files.create().expect("creates"));
         assert_eq!(entries(&directory), 1);
-        TemporaryFiles::open(&directory, u64::MAX, 0).expect("opens");
+        TemporaryFiles::open(&directory, u64::MAX, DiskBudget::default()).expect("opens");
         assert_eq!(entries(&directory), 0);
     }
 }

@@ -191,13 +191,14 @@ impl<'a> Model<'a> {
     }
 
     /// The best node for an additional replica of a shard, or for one that replaces the replica on `from`: the one with
-    /// the fewest of the shard's replicas in its zone, and then with the fewest replicas.
+    /// the fewest of the shard's replicas in its zone, and then with the fewest replicas. Nodes that lack disk space come last.
     pub(super) fn best_node(&self, shard: usize, from: Option<usize>, may_wait: bool) -> Option<usize> {
         let free = (0..self.nodes.len()).filter(|&node| self.can_take(shard, node));
         let rank = |&node: &usize| {
             let carries = &self.nodes[node];
             let is_late = !may_wait && self.is_full(node);
             (
+                carries.record.lacks_space,
                 self.replicas_in_zone(shard, carries.zone, from),
                 is_late,
                 carries.replicas,
@@ -295,13 +296,13 @@ impl<'a> Model<'a> {
                 let replicas_in_zone =
                     chosen.iter().filter(|other| self.nodes[**other].zone == carries.zone).count();
                 let shared: u32 = chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
-                (replicas_in_zone, carries.replicas, shared, carries.record.id)
+                (carries.record.lacks_space, replicas_in_zone, carries.replicas, shared, carries.record.id)
             };
             chosen.extend(free.min_by_key(rank));
         }
         let first = (0..chosen.len()).min_by_key(|position| {
             let carries = &self.nodes[chosen[*position]];
-            (carries.first_replicas, carries.replicas, *position)
+            (carries.record.lacks_space, carries.first_replicas, carries.replicas, *position)
         });
         if let Some(first) = first {
             let first = chosen.remove(first);

@@ -21,10 +21,7 @@ fn rebuild(model: &mut Model<'_>) -> Vec<Proposal> {
         model.shards[shard].replicas.iter().filter(|node| !model.nodes[**node].record.dead).count()
     };
     let factor = model.factor();
-    let lacks = |shard: &usize| {
-        let held = &model.shards[*shard].replicas;
-        held.len() < factor || held.iter().any(|node| model.nodes[*node].record.dead)
-    };
+    let lacks = |shard: &usize| live(model, *shard) < factor;
     let mut short: Vec<usize> = (0..model.shards.len()).filter(lacks).collect();
     short.sort_by_key(|shard| (live(model, *shard), model.shards[*shard].placement.shard));
     let mut proposals = Vec::new();

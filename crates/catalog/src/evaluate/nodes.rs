@@ -8,6 +8,7 @@ use base::{Code, Error, NodeId, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
 use crate::balance::Model;
+use crate::placement::REPLICATION_FACTOR_MAX;
 use crate::record::encode;
 use crate::state::{CLUSTER_KEY, COUNTERS_KEY, Catalog, Counters, collection_key, put_collection, put_node};
 use crate::{
@@ -25,6 +26,12 @@ impl Catalog {
             Command::RemoveNode { node } => self.remove_node(batch, *node)?,
             Command::MarkDead { node } => self.change_node(batch, *node, |node| node.dead = true)?,
             Command::MarkAlive { node } => self.change_node(batch, *node, |node| node.dead = false)?,
+            Command::MarkSpace { node, lacks_space } => {
+                self.change_node(batch, *node, |node| node.lacks_space = *lacks_space)?
+            }
+            Command::SetReplicationFactor { factor, changes_seen } => {
+                self.set_replication_factor(batch, *factor, *changes_seen)?
+            }
             Command::PlaceReplica { shard, node } => self.place_replica(batch, *shard, *node)?,
             Command::MoveReplica { shard, from, to, cancels_seen } => {
                 self.move_replica(batch, *shard, *from, *to, *cancels_seen)?
@@ -77,7 +84,8 @@ impl Catalog {
             // With fewer nodes than the replication factor, fewer replicas were accepted already.
             if left < factor && kept >= factor {
                 let message = format!(
-                    "without {name}, {left} nodes would be left for {factor} replicas of each shard: add a node first"
+                    "without {name}, {left} nodes would be left for {factor} replicas of each shard: add a node first, or lower \
+                     the replication factor with `psdb node replication {left}`"
                 );
                 return Err(illegal(message));
             }
@@ -342,6 +350,28 @@ impl Catalog {
             forget_retired(&mut record, |placed| placed.replica == replica);
             put_collection(batch, &record);
         }
+    }
+
+    fn set_replication_factor(&self, batch: &mut KvBatch, factor: u32, changes_seen: u32) -> Result<()> {
+        if !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
+            return Err(Error::bad_value(format!(
+                "the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {factor}"
+            )));
+        }
+        if factor == self.cluster.replication_factor {
+            return Ok(());
+        }
+        if changes_seen != self.cluster.factor_changes {
+            let message = "the replication factor was changed since the proposer read the catalog";
+            return Err(Error::new(Code::WRITE_CONFLICT, message));
+        }
+        let cluster = ClusterRecord {
+            replication_factor: factor,
+            factor_changes: changes_seen + 1,
+            ..self.cluster.as_ref().clone()
+        };
+        batch.put(CLUSTER_KEY, encode(&cluster));
+        Ok(())
     }
 
     fn change_balancer(&self, batch: &mut KvBatch, settings: BalancerSettings) -> Result<()> {

@@ -93,7 +93,12 @@ impl Group {
 
     fn next(&self) -> Option<Step> {
         let caught_up: Vec<_> = self.caught_up.iter().copied().collect();
-        let wanted = GroupWanted { shard: self.shard, placed: &self.placed, unfit: &self.unfit };
+        let wanted = GroupWanted {
+            shard: self.shard,
+            placed: &self.placed,
+            unfit: &self.unfit,
+            voters_max: voters_wanted(self.shard, usize::MAX),
+        };
         let (voters, learners) = (&self.voters, &self.learners);
         next_step(&wanted, &GroupNow { leader: self.leader, voters, learners, caught_up: &caught_up })
     }
@@ -151,6 +156,10 @@ impl Group {
         );
         true
     }
+}
+
+fn voters_wanted(shard: ShardId, replicas: usize) -> usize {
+    voters_among(replicas.min(voters_max(&Catalog::default(), shard)))
 }
 
 proptest! {

@@ -122,7 +122,7 @@ pub(super) struct Arguments {
     /// Most simultaneous connections of clients [default: 65536].
     #[arg(long, env = "PSDB_MAX_CONNECTIONS", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
-    /// Free disk space in bytes below which the node transfers its primaries and refuses writes [default: 1 GiB].
+    /// Free disk space in bytes below which the node transfers its primaries and only deletes and drops [default: 1 GiB].
     #[arg(long, env = "PSDB_DISK_RESERVE_BYTES", value_name = "BYTES")]
     disk_reserve_bytes: Option<u64>,
     /// Turn the change log off for the whole cluster, and with it change streams. This sets the server parameter changeLogEnabled to

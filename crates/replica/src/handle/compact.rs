@@ -49,6 +49,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     fn nothing_or_error(&self, fault: Fault) -> base::Result<u64> {
         match self.context.options.store.contains(self.shared.name) {
             Ok(false) => Ok(0),
+            _ if fault.kind == FaultKind::Full => Err(Error::new(Code::OUT_OF_DISK_SPACE, fault.to_string())),
             // The store reports its own faults to the next flush.
             _ => Err(Error::new(Code::OPERATION_FAILED, fault.to_string())),
         }

@@ -10,15 +10,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use storage::fault::FaultKind;
-use storage::{Fault, KeyspaceName};
+use storage::{Fault, KeyspaceName, Purpose};
 
 use crate::clock_bound;
-use crate::host_context::HostContext;
+use crate::host_context::{HostContext, try_flush};
 use crate::metrics::count;
 use crate::shared::Shared;
 
 /// For so many rounds after the last write, the Raft log removes files that the owner loops have freed meanwhile.
 const IDLE_PURGES: u32 = 3;
+/// The interval on a disk that is nearly full, where each flush lets the Raft log shrink.
+const SCARCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the task needs of a replica, of any state machine.
 pub(crate) trait Flushed: Send + Sync {
@@ -26,6 +28,8 @@ pub(crate) trait Flushed: Send + Sync {
     fn name(&self) -> KeyspaceName;
     /// Whether something was applied since the last call.
     fn take_unflushed(&self) -> bool;
+    /// A flush has not taken place after all.
+    fn keep_unflushed(&self);
     /// The store is durable up to `index`.
     fn note_durable(&self, index: base::LogIndex);
     /// The node's Raft log cannot free disk space until this replica compacts its part.
@@ -43,6 +47,10 @@ impl<S: Send + Sync> Flushed for Shared<S> {
 
     fn take_unflushed(&self) -> bool {
         self.unflushed.swap(false, Ordering::SeqCst)
+    }
+
+    fn keep_unflushed(&self) {
+        self.unflushed.store(true, Ordering::SeqCst);
     }
 
     fn note_durable(&self, index: base::LogIndex) {
@@ -78,6 +86,8 @@ pub(crate) async fn run(
         let interval = Duration::from_millis(context.options.compaction.flush_interval_ms);
         let mut idle_rounds = 0;
         loop {
+            let is_scarce = !context.disk.allows(Purpose::Background);
+            let interval = if is_scarce { interval.min(SCARCE_INTERVAL) } else { interval };
             tokio::select! {
                 biased;
                 () = context.flush_wanted.notified() => {}
@@ -124,7 +134,7 @@ async fn flush(
     if !unflushed.is_empty() {
         make_durable(context, &unflushed).await?;
     }
-    if *idle_rounds <= IDLE_PURGES {
+    if *idle_rounds <= IDLE_PURGES || !context.disk.allows(Purpose::Background) {
         let log = context.options.raft_log.clone();
         let (_, pinning) = context.blocking(move |_| log.usage()).await?;
         if !pinning.is_empty() {
@@ -137,9 +147,9 @@ async fn flush(
 
 async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]) -> storage::Result<()> {
     let names: Vec<_> = unflushed.iter().map(|replica| replica.name()).collect();
-    let durable = context
+    let (is_flushed, durable) = context
         .blocking(move |store| {
-            store.flush()?;
+            let is_flushed = try_flush(store)?;
             // A replica may be dropped meanwhile. A missing keyspace is not a fault then.
             let durable = |name: KeyspaceName| match store.durable_index(name) {
                 Ok(index) => Ok(Some(index)),
@@ -148,10 +158,13 @@ async fn make_durable(context: &Arc<HostContext>, unflushed: &[Arc<dyn Flushed>]
                 Err(fault) if store.contains(name)? => Err(fault),
                 Err(_) => Ok(None),
             };
-            names.into_iter().map(durable).collect::<storage::Result<Vec<_>>>()
+            Ok((is_flushed, names.into_iter().map(durable).collect::<storage::Result<Vec<_>>>()?))
         })
         .await?;
-    count(&context.metrics.flushes, 1);
+    match is_flushed {
+        true => count(&context.metrics.flushes, 1),
+        false => unflushed.iter().for_each(|replica| replica.keep_unflushed()),
+    }
     for (replica, index) in unflushed.iter().zip(durable) {
         if let Some(index) = index {
             replica.note_durable(index);

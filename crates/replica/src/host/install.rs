@@ -11,17 +11,20 @@ use base::limits::CLOCK_AHEAD_MS_MAX;
 use base::{LogIndex, NodeId, ReplicaId, ShardId, Timestamp};
 use raft::eraftpb::{Message, MessageType};
 use storage::fault::FaultKind;
-use storage::{Fault, KEY_BYTES_MAX, KeyspaceName, KvBatch, LogBatch, RaftLog, ReplicaLogState, View};
+use storage::{
+    Fault, KEY_BYTES_MAX, KeyspaceName, KvBatch, LogBatch, Purpose, RaftLog, ReplicaLogState, View,
+};
 use tokio::sync::oneshot;
 
 use super::HostOf;
 use crate::group::term_max;
-use crate::host_context::HostContext;
+use crate::host_context::{HostContext, try_flush};
 use crate::machine::StateMachine;
 use crate::membership::{MEMBERSHIP_KEY, Membership, stored_membership};
 use crate::metrics::count;
 use crate::open;
 use crate::snapshot::{Chunk, NotInstalled, SnapshotHeader};
+use crate::space::encode_room;
 use crate::transport::Urgency;
 
 /// The name by which `PSDB_LOG` selects the messages of this file.
@@ -35,12 +38,17 @@ pub struct SnapshotReceiver {
     name: KeyspaceName,
     /// Faults if the state machine could not read keys and values.
     check: fn(&KvBatch) -> storage::Result<()>,
+    /// When this is stopped, the snapshot is given up. That of the catalog never is.
+    purpose: Option<Purpose>,
     installed: bool,
 }
 
 impl SnapshotReceiver {
     /// Adds the next chunk. Fails with `Damaged` if its checksum is wrong, or if it cannot be part of a snapshot.
     pub async fn add(&mut self, chunk: Chunk) -> Result<(), NotInstalled> {
+        if self.purpose.is_some_and(|purpose| !self.context.disk.allows(purpose)) {
+            return Err(NotInstalled::NoSpace);
+        }
         let name = self.name;
         let bytes: usize = chunk.pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
         let batch = chunk.into_batch().ok_or(NotInstalled::Damaged)?;
@@ -134,7 +142,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if here.is_some_and(|replica| replica > to) || self.is_dropped(to) {
             return;
         }
-        if let Some(answer) = response_of_missing_replica(&message) {
+        let room_bytes = self.disk().room(Purpose::Background);
+        if let Some(answer) = response_of_missing_replica(&message, room_bytes) {
             self.inner.context.options.transport.send(from, shard, vec![answer], Urgency::Now);
         }
     }
@@ -149,20 +158,23 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
         }
-        let current = match self.present(header.shard) {
+        let (current, purpose) = match self.present(header.shard) {
             Some(present) if present.name.replica == header.to => {
                 check_needed(&header, present.commit)?;
-                present.name.generation
+                // It frees the replica that it replaces, and the leader has compared its size with the room here.
+                (present.name.generation, Purpose::Delete)
             }
             Some(present) if present.name.replica > header.to => return Err(NotInstalled::Damaged),
             // The first generation is reserved for `create_replica`, which may be running now.
-            _ => open::FIRST_GENERATION,
+            _ => (open::FIRST_GENERATION, Purpose::Background),
         };
+        let purpose = (header.shard != CATALOG_SHARD).then_some(purpose);
         let generation = self.inner.new_generation(header.to, current);
         let name = KeyspaceName { shard: header.shard, replica: header.to, generation };
         let context = self.inner.context.clone();
         let check = if header.shard == CATALOG_SHARD { C::check } else { S::check };
-        let receiver = SnapshotReceiver { context: context.clone(), header, name, check, installed: false };
+        let receiver =
+            SnapshotReceiver { context: context.clone(), header, name, check, purpose, installed: false };
         context.receiving.lock().insert(name, 0);
         context
             .blocking(move |store| store.create_keyspace(name))
@@ -188,6 +200,13 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     async fn install(&self, mut receiver: SnapshotReceiver) -> Result<Message, NotInstalled> {
         let (header, name) = (receiver.header.clone(), receiver.name);
         self.check_complete(&header, name)?;
+        // Later, the installation would have to wait for space, and no replica could be dropped meanwhile.
+        let context = &self.inner.context;
+        if !context.disk.allows(Purpose::Background)
+            && !context.blocking(try_flush).await.map_err(|fault| stop(context, fault))?
+        {
+            return Err(NotInstalled::NoSpace);
+        }
         let _changing = self.inner.changing.lock().await;
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
@@ -210,7 +229,6 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if self.is_dropped(header.to) {
             return Err(NotInstalled::Damaged);
         }
-        let context = &self.inner.context;
         if older.is_none() && self.reopen_if_newer(&header).await.map_err(|fault| stop(context, fault))? {
             return Err(NotInstalled::NotNeeded(Box::new(header.acknowledgement())));
         }
@@ -291,7 +309,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 }
 
-fn response_of_missing_replica(message: &Message) -> Option<Message> {
+fn response_of_missing_replica(message: &Message, room_bytes: u64) -> Option<Message> {
     let answer = |msg_type| Message {
         msg_type,
         from: message.to,
@@ -303,7 +321,9 @@ fn response_of_missing_replica(message: &Message) -> Option<Message> {
         MessageType::MsgAppend => {
             Some(Message { index: message.index, reject: true, ..answer(MessageType::MsgAppendResponse) })
         }
-        MessageType::MsgHeartbeat => Some(answer(MessageType::MsgHeartbeatResponse)),
+        MessageType::MsgHeartbeat => {
+            Some(Message { index: encode_room(room_bytes), ..answer(MessageType::MsgHeartbeatResponse) })
+        }
         _ => None,
     }
 }

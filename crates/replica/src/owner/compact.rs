@@ -74,6 +74,10 @@ impl<M: StateMachine> Owner<M> {
             let matched = self.group.matched(replica).filter(|matched| *matched >= truncated);
             matched.or_else(|| self.sending.index(replica))
         };
-        self.responding().filter_map(has).min().unwrap_or(LogIndex(u64::MAX))
+        self.responding()
+            .filter(|replica| !self.is_paused(*replica))
+            .filter_map(has)
+            .min()
+            .unwrap_or(LogIndex(u64::MAX))
     }
 }

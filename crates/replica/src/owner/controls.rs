@@ -51,7 +51,7 @@ impl<M: StateMachine> Owner<M> {
     fn progress_of_live(&self) -> BTreeMap<ReplicaId, LogIndex> {
         let own = self.shared.name.replica;
         let mut progress = self.progress();
-        progress.retain(|replica, _| *replica == own || self.is_live(*replica));
+        progress.retain(|replica, _| *replica == own || self.is_live(*replica) && !self.is_paused(*replica));
         progress
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use base::id::CATALOG_SHARD;
 use base::{LogIndex, NodeId, ReplicaId, Term};
 use raft::eraftpb::{Message, MessageType};
+use storage::Purpose;
 
 use super::{Owner, ticks};
 use crate::group;
@@ -70,6 +71,7 @@ impl<M: StateMachine> Owner<M> {
         let sender = ReplicaId(message.from);
         if self.memberships.current().nodes.contains_key(&sender) {
             self.peers.last_heard.insert(sender, self.ticks.now());
+            self.note_space(&message);
         } else {
             // A replica that is behind must answer members that it does not know yet.
             if self.peers.unknown_senders.len() >= UNKNOWN_SENDERS_MAX {
@@ -87,7 +89,9 @@ impl<M: StateMachine> Owner<M> {
         }
         let commit = LogIndex(message.commit);
         self.group.step(message, self.context.options.entropy.as_ref());
-        if self.group.other_leader() == Some(sender) {
+        // A leader announces no more than it has sent, and it may send nothing to a full node.
+        let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
+        if self.group.other_leader() == Some(sender) && !may_be_paused {
             self.note_leader_commit(commit);
         }
     }
@@ -107,6 +111,7 @@ impl<M: StateMachine> Owner<M> {
                 is_superseded
             });
             messages.retain_mut(|message| self.make_sendable(message));
+            messages.iter_mut().for_each(|message| self.report_space(message));
             let is_urgent = messages.iter().filter(|message| self.is_urgent(message)).count() > 0;
             messages.iter().for_each(|message| self.trace(|| Event::sent(message, is_urgent)));
             let members = &self.memberships.current().nodes;

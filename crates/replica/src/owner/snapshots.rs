@@ -56,7 +56,7 @@ impl<M: StateMachine> Owner<M> {
     pub(super) fn send_snapshots(&mut self, output: &GroupOutput) -> storage::Result<()> {
         for &to in &output.behind {
             let Some(&node) = self.memberships.current().nodes.get(&to) else { continue };
-            if !self.group.leads() || self.sending.index(to).is_some() {
+            if !self.group.leads() || self.sending.index(to).is_some() || !self.has_room_for_snapshot(to) {
                 continue;
             }
             let view = self.context.options.store.view(self.shared.name)?;

@@ -85,6 +85,7 @@ impl<M: StateMachine> Owner<M> {
             self.prove(false);
         }
         self.watch_log();
+        self.watch_space();
     }
 }
 

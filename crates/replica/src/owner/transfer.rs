@@ -50,7 +50,9 @@ impl<M: StateMachine> Owner<M> {
     fn most_advanced_voter(&self) -> Option<ReplicaId> {
         let own = self.shared.name.replica;
         let others = self.memberships.current().voters.iter().copied().filter(|voter| *voter != own);
-        others.max_by_key(|voter| (self.is_responding(*voter), self.group.matched(*voter)))
+        others.max_by_key(|voter| {
+            (self.is_responding(*voter), !self.is_paused(*voter), self.group.matched(*voter))
+        })
     }
 
     /// Transfers leadership when the disk of the Raft log is stalled: no client of this leader gets an answer, although

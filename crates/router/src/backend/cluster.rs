@@ -7,7 +7,7 @@ use catalog::{BalancerSettings, SettingChange, Settings};
 use futures::future::BoxFuture;
 
 use crate::command::OperationContext;
-use crate::{Members, NodeProgress, Router};
+use crate::{Members, NodeProgress, ReplicationProgress, Router};
 
 /// The part of [`Backend`](super::Backend) for the cluster.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -22,6 +22,9 @@ pub trait ClusterBackend: Send + Sync + 'static {
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>>;
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>>;
+    /// Returns before replicas were added or removed.
+    fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>>;
+    fn replication_progress(&self) -> BoxFuture<'_, Result<ReplicationProgress>>;
     /// The nodes and the catalog's leader, as this node knows them.
     fn members(&self) -> Members;
     /// Waits until they may differ from `known`.
@@ -65,6 +68,14 @@ impl ClusterBackend for Router {
 
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>> {
         Box::pin(async move { self.controller.node_progress(self.controller.node_named(node).await?).await })
+    }
+
+    fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.controller.set_replication_factor(factor))
+    }
+
+    fn replication_progress(&self) -> BoxFuture<'_, Result<ReplicationProgress>> {
+        Box::pin(self.controller.replication_progress())
     }
 
     fn members(&self) -> Members {

@@ -21,6 +21,7 @@ impl Cluster {
                 | Command::PutView { .. }
                 | Command::ChangeAccess { .. }
                 | Command::ChangeSettings { .. }
+                | Command::SetReplicationFactor { .. }
                 | Command::SetBalancer { .. }
                 | Command::ChangeBalancerSettings { .. }
                 | Command::JoinNode { .. }

@@ -18,8 +18,10 @@ use catalog::{Catalog, Command, ReshardPlan};
 use document::HashRange;
 use futures::future::BoxFuture;
 use query::execute::collection_count;
+use storage::Purpose;
 
 use super::Controller;
+use super::replication::complete_copies;
 use crate::ShardHandle;
 use crate::peer::{PeerReply, PeerRequest};
 
@@ -40,6 +42,27 @@ pub(crate) struct Memory {
     /// For each shard and each node that has led it: the number of operations that the node had counted, when, and
     /// their mean per second.
     operations: BTreeMap<(ShardId, NodeId), (u64, MonoTime, u64)>,
+}
+
+/// The answers of the nodes to a request for their load.
+pub(super) type Loads = BTreeMap<NodeId, ReportedNode>;
+
+pub(super) struct ReportedNode {
+    /// Whether its disk allows background work, and how much of it.
+    pub(super) has_room: bool,
+    pub(super) room_bytes: u64,
+    /// The shards that it leads.
+    pub(super) shards: Vec<ReportedShard>,
+}
+
+pub(super) struct ReportedShard {
+    pub(super) shard: ShardId,
+    pub(super) load: ShardLoad,
+    is_settled: bool,
+    /// The size of the replica on disk.
+    pub(super) stored_bytes: u64,
+    /// See [`complete_copies`].
+    pub(super) copies: u64,
 }
 
 impl Controller {
@@ -63,16 +86,21 @@ impl Controller {
     /// reason. Only the catalog's leader knows the load of the shards.
     pub(crate) async fn explain_balancer(&self) -> Result<Vec<String>> {
         let catalog = self.cluster.catalog_now().await?;
-        let (observed, _) = self.observe(&catalog).await;
-        Ok(plan(&catalog, &observed).into_iter().map(|proposal| proposal.reason).collect())
+        let loads = self.survey_loads(&catalog).await;
+        let mut proposals = plan(&catalog, &self.observe(&catalog, &loads));
+        let postponed = self.postpone(&catalog, &loads, &mut proposals);
+        Ok(proposals.into_iter().map(|proposal| proposal.reason).chain(postponed).collect())
     }
 
     async fn balance_once(&self) -> Result<()> {
         let catalog = self.cluster.catalog_copy();
-        let (observed, answered) = self.observe(&catalog).await;
-        self.note_silent(&catalog, &answered).await?;
+        let loads = self.survey_loads(&catalog).await;
+        let observed = self.observe(&catalog, &loads);
+        self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
         self.raise_version(&catalog).await?;
-        let proposals = plan(&catalog, &observed);
+        self.mark_space(&catalog, &loads).await?;
+        let mut proposals = plan(&catalog, &observed);
+        self.postpone(&catalog, &loads, &mut proposals);
         for Proposal { action, reason } in proposals {
             tracing::info!(%reason, "the balancer acts");
             if let Err(error) = self.act(&catalog, action).await {
@@ -115,22 +143,24 @@ impl Controller {
         self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
     }
 
-    /// Asks every node for its load. Also returns the nodes that have answered. A node whose disk is nearly full gets
-    /// no more replicas, as if it were not there, but it has answered.
-    async fn observe(&self, catalog: &Catalog) -> (Observed, BTreeSet<NodeId>) {
+    /// Asks every node for its load.
+    pub(super) async fn survey_loads(&self, catalog: &Catalog) -> Loads {
         let nodes: Vec<NodeId> =
             catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
         let answers = futures::future::join_all(nodes.iter().map(|node| self.ask_loads(*node))).await;
+        nodes.into_iter().zip(answers).filter_map(|(node, answer)| Some((node, loads_of(&answer?)))).collect()
+    }
+
+    /// A node whose disk is nearly full gets no more replicas, as if it were not there.
+    fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
         let resharding = catalog.active().filter(|record| record.reshard.is_some()).map(|record| record.id);
         let mut observed = Observed { resharding: resharding.collect(), ..Observed::default() };
-        let (mut led, mut answered) = (BTreeSet::new(), BTreeSet::new());
-        for (node, answer) in nodes.into_iter().zip(answers) {
-            let Some(answer) = answer else { continue };
-            answered.insert(node);
-            if answer.get_bool("hasRoom").unwrap_or(true) {
+        let mut led = BTreeSet::new();
+        for (&node, answer) in loads {
+            if answer.has_room {
                 observed.alive.insert(node);
             }
-            for (shard, load, is_settled) in loads_of(&answer) {
+            for &ReportedShard { shard, load, is_settled, .. } in &answer.shards {
                 let operations_per_s = self.mean_operations(shard, node, load.operations_per_s);
                 observed.shards.insert(shard, ShardLoad { operations_per_s, primary: Some(node), ..load });
                 led.insert(shard);
@@ -147,7 +177,7 @@ impl Controller {
             .map(|placement| placement.shard);
         observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));
         self.balancer.lock().operations.retain(|(shard, _), _| led.contains(shard));
-        (observed, answered)
+        observed
     }
 
     async fn ask_loads(&self, node: NodeId) -> Option<Document> {
@@ -219,8 +249,8 @@ impl Controller {
         self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
     }
 
-    /// The load of this node: `hasRoom` on its disk, and the `shards` that it leads, each as
-    /// `[id, bytes, documents, operations, settled]`.
+    /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
+    /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`.
     pub(crate) async fn loads_here(&self) -> Document {
         let catalog = self.cluster.catalog_copy();
         let mut shards = Vec::new();
@@ -239,9 +269,13 @@ impl Controller {
                 long(documents),
                 long(replica.operations()),
                 is_settled.into(),
+                long(replica.size_bytes().unwrap_or(bytes)),
+                long(complete_copies(&replica).await),
             ]));
         }
-        doc! { "hasRoom": self.shards.check_disk_space().is_ok(), "shards": shards }
+        let disk = self.cluster.host.disk();
+        let (has_room, room_bytes) = (disk.allows(Purpose::Background), long(disk.room(Purpose::Background)));
+        doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards }
     }
 
     /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
@@ -252,8 +286,8 @@ impl Controller {
     }
 }
 
-/// The load of each shard in a node's reply. Invalid items are left out.
-fn loads_of(answer: &Document) -> Vec<(ShardId, ShardLoad, bool)> {
+/// Parses a node's reply. Invalid shards are left out. Older programs send no sizes on disk and no copies.
+fn loads_of(answer: &Document) -> ReportedNode {
     let shards = answer.get_array("shards").map(Vec::as_slice).unwrap_or_default();
     let load = |shard: &Bson| {
         let fields = shard.as_array()?;
@@ -264,9 +298,19 @@ fn loads_of(answer: &Document) -> Vec<(ShardId, ShardLoad, bool)> {
             operations_per_s: number(3)?,
             primary: None,
         };
-        Some((ShardId(number(0)?), load, fields.get(4)?.as_bool()?))
+        Some(ReportedShard {
+            shard: ShardId(number(0)?),
+            load,
+            is_settled: fields.get(4)?.as_bool()?,
+            stored_bytes: number(5).unwrap_or(load.bytes),
+            copies: number(6).unwrap_or(0),
+        })
     };
-    shards.iter().filter_map(load).collect()
+    ReportedNode {
+        has_room: answer.get_bool("hasRoom").unwrap_or(true),
+        room_bytes: answer.get_i64("roomBytes").map_or(u64::MAX, i64::unsigned_abs),
+        shards: shards.iter().filter_map(load).collect(),
+    }
 }
 
 fn long(value: u64) -> Bson {

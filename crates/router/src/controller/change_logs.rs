@@ -207,8 +207,10 @@ impl Controller {
 
     fn node_bytes_max(&self, catalog: &Catalog) -> u64 {
         match bytes_of(catalog, CHANGE_LOG_NODE_MIB) {
-            0 => (self.log_sizes.disk_bytes.load(Ordering::Relaxed) / DISK_PART)
-                .clamp(*NODE_BYTES.start(), *NODE_BYTES.end()),
+            0 => default_node_bytes(
+                self.log_sizes.disk_bytes.load(Ordering::Relaxed),
+                self.cluster.host.disk().reserve_bytes(),
+            ),
             bytes => bytes,
         }
     }
@@ -217,6 +219,15 @@ impl Controller {
 /// The time after which backups need the records.
 fn held_after_ms(catalog: &Catalog, now_ms: i64) -> i64 {
     catalog.held_since(now_ms).map_or(i64::MAX, |held| held.millis() - 1)
+}
+
+/// The limit of a node's logs. On a small disk, they get a quarter of what clients may fill, because no delete frees them.
+fn default_node_bytes(disk_bytes: u64, reserve_bytes: u64) -> u64 {
+    let usual = (disk_bytes / DISK_PART).clamp(*NODE_BYTES.start(), *NODE_BYTES.end());
+    disk_bytes
+        .checked_sub(reserve_bytes)
+        .filter(|usable| *usable > 0)
+        .map_or(usual, |usable| usual.min(usable / 4))
 }
 
 fn retention_ms(catalog: &Catalog) -> i64 {
@@ -243,6 +254,12 @@ fn share_of(mut sizes: Vec<u64>, bytes_max: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn logs_leave_most_of_a_small_disk_to_documents() {
+        let limit_mib = |disk_gib: u64| default_node_bytes(disk_gib << 30, 1 << 30) >> 20;
+        assert_eq!([0, 2, 10, 100].map(limit_mib), [1024, 256, 1024, 5120]);
+    }
 
     #[test]
     fn the_largest_logs_share_what_the_small_ones_leave() {

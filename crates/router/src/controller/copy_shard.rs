@@ -25,8 +25,10 @@ use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardR
 use query::staged::Area;
 use query::state::{Driver, Origin, Reached, ShardState};
 use replica::bugs::Bug;
+use storage::{DiskReservation, Purpose};
 
 use super::Controller;
+use super::disk_space::reshard_bytes;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::{Attempts, ends_command};
 use crate::controller::reconcile::PENDING_INTERVAL;
@@ -86,7 +88,9 @@ impl Controller {
 
     /// Aborts a reshard that cannot succeed. After other errors, the current leader of the source tries again.
     async fn end_copying(&self, collection: CollectionId, reshard: base::ReshardId, error: Error) {
-        if ends_command(&error) || error.code == Code::ILLEGAL_OPERATION {
+        if error.code == Code::OUT_OF_DISK_SPACE {
+            tracing::warn!(%error, "a reshard is given up, which frees the space of its copies");
+        } else if ends_command(&error) || error.code == Code::ILLEGAL_OPERATION {
             tracing::debug!(%error, "the copy of a shard was interrupted");
             tokio::time::sleep(PENDING_INTERVAL).await;
             return;
@@ -183,7 +187,28 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
+    /// Reserves this node's share of a copy that begins. Fails with `OutOfDiskSpace` (14031).
+    async fn reserve_space(&self) -> Result<DiskReservation> {
+        let (cluster, targets) = (&self.controller.cluster, &self.reshard.targets);
+        let here = targets
+            .iter()
+            .filter(|target| target.members().any(|placed| placed.node == cluster.node))
+            .count();
+        let mut bytes = 0;
+        if here > 0 && self.reached == Reached::default() {
+            self.source.check_space(|| Purpose::Background)?;
+            let (_, document_bytes) = self.controller.size_of(&self.source).await.unwrap_or_default();
+            bytes =
+                reshard_bytes(self.source.size_bytes()?, document_bytes) / targets.len() as u64 * here as u64;
+        }
+        let reserved = cluster.host.disk().reserve(Purpose::Background, bytes);
+        reserved.map_err(|shortage| {
+            shortage.error(format_args!("shard {} cannot be copied", self.source.shard()))
+        })
+    }
+
     async fn run(mut self) -> Result<()> {
+        let mut space = self.reserve_space().await?;
         while !self.reached.all_scanned {
             if !self.should_continue() {
                 return Ok(());
@@ -192,8 +217,11 @@ impl<'a> Copier<'a> {
             let piece = self.copy.scan(view.as_ref(), &self.reached, PIECE);
             drop(view);
             let piece = self.controller.cluster.step(self.source.shard(), piece)?;
+            // It goes to the Raft log and to the store.
+            space.give_back(2 * bytes_of(&piece.pairs));
             self.send_at_pace(piece).await?;
         }
+        drop(space);
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
         loop {

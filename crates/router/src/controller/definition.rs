@@ -81,7 +81,7 @@ impl Controller {
         check_not_catalog_view(namespace)?;
         check_not_buckets(namespace)?;
         check_system_name(namespace)?;
-        self.shards.check_disk_space()?;
+        self.check_space_for_shards()?;
         let uuid = self.cluster.random_uuid();
         let created = self.change_seen_catalog(|catalog| {
             if options.concern_change_log() {
@@ -297,7 +297,6 @@ impl Controller {
         cx: &OperationContext,
         command: CreateIndexesCommand,
     ) -> Result<CreateIndexesReply> {
-        self.shards.check_disk_space()?;
         let created_collection = self.cluster.collection(&command.namespace).await?.is_none();
         self.collection_or_create(&command.namespace).await?;
         let before = self.cluster.existing_collection(&command.namespace).await?;

@@ -5,7 +5,7 @@
 //! adds what the leader knows about its followers.
 
 use base::{Code, LogIndex, ReplicaId, Result, ShardId};
-use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters};
+use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
 use catalog::{Command, ReplicaPlacement};
 use replica::{MemberChange, ReplicaHandle, StateMachine};
 
@@ -44,7 +44,11 @@ impl Controller {
         };
         // A group has an even number of voters only between two steps.
         let is_odd = !membership.voters.len().is_multiple_of(2);
-        if settled(placed) && membership.learners.is_empty() && is_odd {
+        if settled(placed)
+            && membership.learners.is_empty()
+            && is_odd
+            && membership.voters.len() <= wanted.voters_max
+        {
             return Ok(false);
         }
         let caught_up = self.caught_up(replica).await;
@@ -85,9 +89,10 @@ impl Controller {
 
     async fn current_step(&self, shard: ShardId, group: &GroupNow<'_>) -> Result<Option<Step>> {
         let catalog = self.cluster.catalog_now().await?;
-        let unfit = unfit_voters(&catalog, shard);
+        let (unfit, voters_max) = (unfit_voters(&catalog, shard), voters_max(&catalog, shard));
         let placed = catalog.placed(shard);
-        Ok(placed.and_then(|placed| next_step(&GroupWanted { shard, placed, unfit: &unfit }, group)))
+        Ok(placed
+            .and_then(|placed| next_step(&GroupWanted { shard, placed, unfit: &unfit, voters_max }, group)))
     }
 
     /// The members that may get a vote. A member that does not answer is not among them, even if it has all entries,

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::index::{ChangedDocuments, Run, RunBuilder};
+use storage::Purpose;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::Controller;
@@ -44,6 +45,10 @@ pub(crate) type BuildKey = (ShardId, CollectionId, IndexId);
 impl Controller {
     /// Builds an index in the background, unless this is already in progress.
     pub(crate) fn build_index(&self, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
+        // No client would repeat the build of an implicit index, so it waits for space instead of failing.
+        if spec.options.is_implicit && shard.check_space(|| Purpose::Background).is_err() {
+            return;
+        }
         let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
         let builder = self.builder(record, spec, shard);
         let (controller, collection) = (self.shared(), record.id);
@@ -55,6 +60,10 @@ impl Controller {
             let index = builder.spec.id;
             let command = match built {
                 Ok(()) => Command::IndexReady { collection, index, shard: builder.shard.shard() },
+                Err(error) if error.code == Code::OUT_OF_DISK_SPACE && !builder.spec.options.is_implicit => {
+                    tracing::warn!(%error, index = %builder.spec.name, "an index build is given up");
+                    Command::IndexFailed { collection, failure: IndexFailure::new(index, &error) }
+                }
                 Err(error) if ends_command(&error) => {
                     tracing::debug!(%error, index = %builder.spec.name, "an index build was interrupted");
                     // Without a pause, a shard that is being removed would fail again and again.
@@ -85,6 +94,9 @@ impl Controller {
         spec: &IndexSpec,
         shard: &ShardHandle,
     ) {
+        if shard.check_space(|| Purpose::Background).is_err() {
+            return;
+        }
         let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
         let builder = self.builder(record, spec, shard);
         self.cluster.spawner.spawn(Box::pin(async move {
@@ -215,6 +227,7 @@ impl Builder {
     /// Sends a command until no transaction that is being committed keeps the shard from executing it.
     async fn write_unlocked(&self, command: ShardCommand) -> Result<ShardReply> {
         loop {
+            self.shard.check_space(|| Purpose::Background)?;
             match self.shards.write_unique(&OperationContext::default(), &self.shard, command.clone()).await {
                 Err(error) if error.code == Code::LOCK_BUSY => tokio::time::sleep(LOCKED_PAUSE).await,
                 done => return done,

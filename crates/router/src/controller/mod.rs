@@ -22,6 +22,7 @@ pub(crate) mod compact;
 mod copies;
 pub(crate) mod copy_shard;
 mod definition;
+mod disk_space;
 mod expire;
 mod expiry_clock;
 mod group_steps;
@@ -33,6 +34,7 @@ mod options;
 mod reconcile;
 mod rename;
 mod repair;
+pub(crate) mod replication;
 mod scrub;
 mod search_indexes;
 pub mod sharding;
@@ -80,6 +82,7 @@ pub(crate) struct Controller {
     expiry_counts: ExpiryCounts,
     balancer: Mutex<balancing::Memory>,
     health_memory: Mutex<health::HealthMemory>,
+    space: Mutex<disk_space::SpaceMemory>,
     scrub: scrub::Scrub,
     reconciling: tokio::sync::Mutex<()>,
 }
@@ -112,6 +115,7 @@ impl Controller {
             expiry_counts: ExpiryCounts::default(),
             balancer: Mutex::default(),
             health_memory: Mutex::default(),
+            space: Mutex::default(),
             scrub: scrub::Scrub::default(),
             reconciling: tokio::sync::Mutex::new(()),
         })

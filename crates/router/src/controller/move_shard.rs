@@ -46,7 +46,7 @@ impl Controller {
     /// Makes the replica of a shard on `to` its primary. If there is none, the replica on the primary's node first
     /// moves there, after other moves of the shard have ended. On return, this node knows that the new primary leads.
     /// Fails with `NodeNotFound` (74), with `ShardNotFound` (70), with `IllegalOperation` (20) if the node must not
-    /// have a replica, and with `Interrupted` (11601) if a move of the shard is cancelled.
+    /// have a replica, with `OutOfDiskSpace` (14031), and with `Interrupted` (11601) if a move of the shard is cancelled.
     pub(crate) async fn move_shard(
         &self,
         cx: &OperationContext,
@@ -56,7 +56,8 @@ impl Controller {
     ) -> Result<()> {
         let to = self.node_named(to).await?;
         let record = self.cluster.existing_collection(namespace).await?;
-        let &ShardPlacement { shard, cancels, .. } = select(&record, selector)?;
+        let placement @ &ShardPlacement { shard, cancels, .. } = select(&record, selector)?;
+        self.check_space_on(to, shard, !is_placed_on(placement, to)).await?;
         loop {
             let catalog = self.cluster.catalog_now().await?;
             let placement = catalog.kept(shard).ok_or_else(|| replaced(shard))?;

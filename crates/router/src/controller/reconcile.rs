@@ -72,6 +72,7 @@ impl Controller {
     pub(crate) async fn reconcile(&self) -> Result<bool> {
         let _one_at_a_time = self.reconciling.lock().await;
         let catalog = self.cluster.catalog_copy();
+        self.follow_disk().await;
         self.drop_forgotten_replicas(&catalog).await?;
         let mut pending = false;
         for record in catalog.collections() {
@@ -113,6 +114,7 @@ impl Controller {
                     shard: placement.shard,
                     placed: &placement.replicas,
                     unfit: &BTreeSet::new(),
+                    voters_max: usize::MAX,
                 };
                 let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
@@ -277,7 +279,12 @@ impl Controller {
         }
         let cluster = catalog.cluster();
         let unfit = placement::unfit_voters(catalog, CATALOG_SHARD);
-        let wanted = GroupWanted { shard: CATALOG_SHARD, placed: &cluster.catalog, unfit: &unfit };
+        let wanted = GroupWanted {
+            shard: CATALOG_SHARD,
+            placed: &cluster.catalog,
+            unfit: &unfit,
+            voters_max: placement::voters_max(catalog, CATALOG_SHARD),
+        };
         // Moves of the catalog's replicas are never cancelled.
         let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };
         let mut pending = self.step_group(&wanted, leaving, &replica).await?;

@@ -200,7 +200,7 @@ impl Controller {
         namespace: &Namespace,
         plan: impl Fn(&Catalog, &CollectionRecord) -> Result<ReshardPlan> + Send + Sync,
     ) -> Result<()> {
-        self.shards.check_disk_space()?;
+        self.check_space_for_shards()?;
         let record = self.cluster.existing_collection(namespace).await?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(BALANCER_TOKEN + 1);

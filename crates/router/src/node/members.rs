@@ -90,12 +90,6 @@ impl Router {
         Box::pin(self.controller.node_progress(node))
     }
 
-    /// Reports that the disk of this node is nearly full, with the reason, or has enough space again. Repeat the
-    /// report while the disk is full, because this node may have become a primary.
-    pub fn set_disk_space(&self, low_disk_space: Option<String>) -> BoxFuture<'_, ()> {
-        Box::pin(self.shards.set_disk_space(low_disk_space))
-    }
-
     /// What this node has copied for reshards since it started.
     pub fn copy_counts(&self) -> &CopyCounts {
         self.controller.copy_counts()

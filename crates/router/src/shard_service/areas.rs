@@ -13,7 +13,7 @@ use query::staged::{Area, Layer, Owner, Phase, discarded};
 use query::state::ShardState;
 use query::transaction::{ShardAddress, TransactionId};
 use replica::ReadView;
-use storage::View;
+use storage::{Purpose, View};
 
 use super::ShardService;
 use super::transaction::address_of;
@@ -54,7 +54,7 @@ impl ShardService {
     ) -> Result<Target> {
         while !items.is_empty() {
             cx.check(self.cluster.clock.monotonic())?;
-            self.check_disk_space_for(replica)?;
+            replica.check_space(|| super::disk_space::of_items(items))?;
             let piece = Piece {
                 owner,
                 target: target.clone(),
@@ -102,8 +102,14 @@ impl ShardService {
         let Snapshot { view: snapshot, state: seen, .. } =
             self.snapshot(cx, place, at, Footprint::Everything).await?;
         let seen = self.state_with(place, seen, &writes.changes_of(place.shard).unwrap_or_default())?;
+        let _space;
         if replica.state().area(&staging.layer).is_some_and(|area| area.phase == Phase::Open) {
             self.check_not_awaiting_seal(place)?;
+            // After the decision, nothing can refuse the copy of the area, to the Raft log and to the store.
+            let purpose =
+                if staging.size.document_bytes == 0 { Purpose::Delete } else { Purpose::Replication };
+            let reserved = self.cluster.host.disk().reserve(purpose, staging.size.bytes.saturating_mul(2));
+            _space = reserved.map_err(|shortage| shortage.error("the transaction cannot be committed"))?;
         }
         send(&replica, AreaCommand::Lock(staging.clone())).await?;
         let Some((layer, (view, state))) = locked(&replica, &staging.layer).await? else { return Ok(()) };

@@ -150,7 +150,7 @@ impl ShardService {
 
     /// Adds records to the archive. Fails with `OutOfDiskSpace` (14031).
     pub(super) async fn archive_here(&self, archive: &ShardHandle, batch: Box<ArchiveBatch>) -> Result<()> {
-        self.check_disk_space_for(archive)?;
+        archive.check_space(|| storage::Purpose::Background)?;
         archive.write_internal(ShardCommand::Archive(batch)).await.map(drop)
     }
 }

@@ -64,7 +64,6 @@ use crate::context::read_time::{Cutoff, ReadAt};
 use crate::context::transaction::WriteBuffer;
 use crate::cursor::Registry;
 use crate::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
-use arc_swap::ArcSwapOption;
 use scan::ScanCursor;
 
 /// Bits of a connection's number. The id of its node is above them, so that connections of different nodes are
@@ -77,8 +76,6 @@ pub(crate) struct ShardService {
     others: Weak<dyn unique::OtherShards>,
     /// The cursors of routers.
     cursors: Registry<ScanCursor>,
-    /// Why the node refuses writes. `None` if the disk has enough space.
-    low_disk_space: ArcSwapOption<disk_space::LowDiskSpace>,
     index_uses: index_uses::IndexUses,
     unions: members::Unions,
     prepared_documents: undecided::PreparedDocuments,
@@ -92,12 +89,11 @@ impl ShardService {
         // The coordinator limits the cursors of its clients. Each of them has at most one here for each shard.
         let cursors = Registry::new(usize::MAX, usize::MAX);
         let index_uses = index_uses::IndexUses::new(Arc::clone(&cluster.clock));
-        let (low_disk_space, counters) = (ArcSwapOption::empty(), metrics::QueryCounters::default());
+        let counters = metrics::QueryCounters::default();
         ShardService {
             cluster,
             others,
             cursors,
-            low_disk_space,
             index_uses,
             unions: Default::default(),
             prepared_documents: Default::default(),
@@ -193,12 +189,9 @@ impl ShardService {
                     OperationReply::Document(self.validate_here(cx, place, &namespace).await?)
                 }
                 Operation::Receive(batch) => {
-                    match self
-                        .cluster
-                        .shard_of(existing()?)?
-                        .write_internal(ShardCommand::Receive(batch))
-                        .await?
-                    {
+                    let target = self.cluster.shard_of(existing()?)?;
+                    target.check_space(|| disk_space::of_copy(&batch))?;
+                    match target.write_internal(ShardCommand::Receive(batch)).await? {
                         ShardReply::Received(source) => OperationReply::Received(source),
                         other => unreachable!("a shard replied to Receive with {other:?}"),
                     }

@@ -42,7 +42,7 @@ impl ShardService {
     ) -> Result<Vec<StatementResult>> {
         if !writes.only_inserts() {
             check_collection(place)?;
-            self.check_disk_space_for(&self.cluster.shard_of(place)?)?;
+            self.cluster.shard_of(place)?.check_space(|| super::disk_space::of_request(&request))?;
         }
         let mut request = WriteRequest { session: None, fence: None, ..request };
         let mut results = self.write_part(cx, place, &request, writes).await?;
@@ -245,8 +245,8 @@ impl ShardService {
             stores_apart: self.cluster.catalog_copy().cluster().version >= TRANSACTIONS_RECORD,
         };
         let shard = self.cluster.shard_of(place)?;
-        if command.changes.is_some() {
-            self.check_disk_space_for(&shard)?;
+        if let Some(changes) = &command.changes {
+            shard.check_space(|| super::disk_space::of_changes(changes))?;
         }
         if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
             shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;

@@ -537,7 +537,7 @@ impl ShardService {
             (_, Some(writes)) => {
                 self.write_apart(context.cx, place, request, writes).boxed().await.map(ShardReply::Write)
             }
-            (Ok(shard), None) => match self.check_disk_space_for(&shard) {
+            (Ok(shard), None) => match shard.check_space(|| super::disk_space::of_request(&request)) {
                 Ok(()) => match shard.write(ShardCommand::Write(request)).await {
                     Ok(ShardReply::Reserved(reserved)) => {
                         self.write_reserved(context.cx, &shard, reserved).boxed().await

@@ -67,7 +67,7 @@ async fn a_full_disk_refuses_transactions_like_other_writes() {
     let node = sharded(CollectionOptions::default(), doc! { "_id": "hashed" }).await;
     let inserts = || (0..100).map(|id| insertion(&doc! { "_id": id })).collect();
     let (earlier, _) = node.begin(1, inserts()).await;
-    node.router.set_disk_space(Some("the disk is full".to_owned())).await;
+    node.disk.set_free_bytes(900 << 20);
     let at = ReadAt::Transaction(TransactionStatement { number: 2, starts: true });
     node.router.commit_transaction(&earlier, None).await.expect_err("is aborted");
     for cx in [node.cx.clone(), router::OperationContext { at, ..earlier }] {

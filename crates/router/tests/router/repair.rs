@@ -2,6 +2,10 @@
 
 #[path = "repair/cluster.rs"]
 mod cluster;
+#[path = "repair/full_disks.rs"]
+mod full_disks;
+#[path = "repair/replication.rs"]
+mod replication;
 
 use std::ops::Range;
 use std::sync::Arc;

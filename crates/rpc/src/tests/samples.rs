@@ -435,6 +435,11 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         token: "t".to_owned(),
         facts: facts(),
     })));
+    let of_nodes = [
+        catalog::Command::MarkSpace { node: base::NodeId(2), lacks_space: true },
+        catalog::Command::SetReplicationFactor { factor: 5, changes_seen: 1 },
+    ];
+    requests.extend(of_nodes.map(|command| PeerRequest::CatalogWrite(Box::new(command))));
     requests.push(PeerRequest::CatalogIndex);
     requests.push(PeerRequest::ShardIndex(ShardId(COUNTER_MAX)));
     requests.push(PeerRequest::Loads);

@@ -12,7 +12,6 @@ use rpc::Network;
 use storage::{DiskStore, GroupCommitWriter};
 
 use super::page;
-use crate::disk::FreeBytes;
 use crate::startup::Startup;
 
 /// The state of the node.
@@ -35,8 +34,7 @@ pub(crate) struct Running {
     pub(crate) network: Network,
     pub(crate) log_writer: Arc<GroupCommitWriter>,
     pub(crate) store: Arc<DiskStore>,
-    pub(crate) free_bytes: Arc<FreeBytes>,
-    pub(crate) disk_reserve_bytes: u64,
+    pub(crate) disk: storage::DiskBudget,
 }
 
 impl NodeView {

@@ -271,7 +271,7 @@ fn store(out: &mut Exposition, running: &Running) {
     out.gauge("psdb_store_journals", "Journal files of the store.", number(store.journals));
     out.gauge("psdb_store_compactions_active", "Running compactions.", number(store.compactions_active));
     out.counter("psdb_store_compactions_total", "Completed compactions.", number(store.compactions));
-    let free_bytes = running.free_bytes.get();
+    let free_bytes = running.disk.free_bytes();
     out.gauge(
         "psdb_disk_free_bytes",
         "Free space on the disk of the data directory, checked at least every second unless the disk stalls.",
@@ -280,7 +280,7 @@ fn store(out: &mut Exposition, running: &Running) {
     out.gauge(
         "psdb_disk_reserve_bytes",
         "Free space below which the node transfers leadership and refuses writes.",
-        number(running.disk_reserve_bytes),
+        number(running.disk.reserve_bytes()),
     );
 }
 

@@ -19,6 +19,7 @@ use tracing::info;
 use crate::admin::{Admin, ClientPort, NodeView};
 use crate::advertise::Published;
 use crate::certificates::{self, now_s};
+use crate::disk::Disk;
 use crate::files::FileLimits;
 use crate::options::Settings;
 use crate::peers::PeerService;
@@ -32,6 +33,7 @@ pub(super) struct Foundation {
     pub(super) settings: Settings,
     /// The memory for clients.
     pub(super) memory: MemoryBudget,
+    pub(super) disk: Disk,
     pub(super) files: FileLimits,
     pub(super) clock: Arc<HybridClock>,
     pub(super) entropy: Arc<dyn Entropy>,
@@ -125,6 +127,7 @@ impl Foundation {
         };
         let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
         let ground = Foundation {
+            disk: Disk::open(&directory, settings.disk_reserve_bytes)?,
             settings,
             memory,
             files,

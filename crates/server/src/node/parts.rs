@@ -93,10 +93,12 @@ impl Foundation {
 
     pub(super) async fn open_engines(&self) -> Result<Engines, Failure> {
         let (directory, settings, files) = (self.directory.clone(), self.settings.clone(), self.files);
-        let progress = self.view.startup.progress.clone();
+        let (progress, budget) = (self.view.startup.progress.clone(), self.disk.budget.clone());
         self.view
             .startup
-            .run("opening the data directory", move || Engines::open(&directory, &settings, files, progress))
+            .run("opening the data directory", move || {
+                Engines::open(&directory, &settings, files, budget, progress)
+            })
             .await
     }
 

@@ -15,13 +15,12 @@ use super::background::follow_settings;
 use super::foundation::Foundation;
 use super::recorder::Recorder;
 use crate::admin::{Admin, Running};
-use crate::disk::FreeBytes;
 use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
 use crate::migration::Migration;
-use crate::{Failure, disk, password_reset};
+use crate::{Failure, password_reset};
 
 impl Foundation {
     /// The state of the service for clients. From now on, the router answers from it what other nodes ask about clients.
@@ -84,7 +83,7 @@ impl Foundation {
             disk_reserve_bytes: reserve,
         };
         background.push(tokio::spawn(migration.run(host.clone(), self.warnings.clone())));
-        let free_bytes = Arc::new(FreeBytes::new(self.directory.free_bytes()?));
+        router.set_disk_size(self.directory.disk_bytes()?);
         self.view.set_running(Running {
             node: identity.node_id,
             state: state.clone(),
@@ -92,8 +91,7 @@ impl Foundation {
             network: network.clone(),
             log_writer: engines.writer,
             store: engines.store,
-            free_bytes: free_bytes.clone(),
-            disk_reserve_bytes: reserve,
+            disk: self.disk.budget.clone(),
         });
         if founding.is_abandoned() {
             state.stop();
@@ -103,7 +101,7 @@ impl Foundation {
             peer_address: self.peer_address,
             admin: self.admin,
             recorder: Recorder::start(state.clone(), self.directory.clone()),
-            watching: tokio::spawn(disk::watch(self.directory, reserve, router, free_bytes)),
+            watching: tokio::spawn(self.disk.watch(self.directory, self.warnings)),
             serving: tokio::spawn(wire::serve(state.clone(), self.clients)),
             state,
             host,

@@ -271,7 +271,7 @@ impl World {
         let answer = match installed {
             Ok(message) => message,
             Err(NotInstalled::NotNeeded(message)) => *message,
-            Err(NotInstalled::Damaged | NotInstalled::Fault(_)) => return,
+            Err(NotInstalled::Damaged | NotInstalled::NoSpace | NotInstalled::Fault(_)) => return,
         };
         if self.transmit(to, from).await {
             // The answer to a snapshot has no time.

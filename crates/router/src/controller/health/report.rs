@@ -54,9 +54,13 @@ impl Controller {
             }
             let receiving =
                 self.cluster.host.receiving().into_iter().map(|(shard, _, bytes)| (shard, bytes)).collect();
-            let disk_full_s = self.shards.disk_full_for().map(|duration| duration.as_secs());
+            let disk_full_s = self.disk_full_for().map(|duration| duration.as_secs());
             let mut process = (self.describe)();
             process.extend(self.describe_copies());
+            let waiting = self.waiting_for_space();
+            if !waiting.is_empty() {
+                process.insert("waitingForSpace", waiting);
+            }
             Box::new(NodeReport { process, primaries, receiving, disk_full_s })
         })
     }

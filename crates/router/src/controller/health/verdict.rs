@@ -22,6 +22,8 @@ const BACKUP_AGE_MS_MAX: u64 = 5 * 60 * 1000;
 /// Most names in a sentence.
 const NAMES_MAX: usize = 4;
 
+const SPACE_ADVICE: &str = "Free some space, delete documents, drop collections or indexes, or add a node.";
+
 struct Problem {
     is_critical: bool,
     /// A sentence without its full stop.
@@ -49,6 +51,7 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         without_primary(picture, sightings),
         catalog_without_leader(picture, sightings),
         full_disks(picture),
+        waiting_for_space(picture, sightings),
         damaged(picture),
         differing(picture, sightings),
         degraded(picture, sightings),
@@ -258,14 +261,30 @@ fn full_disks(picture: &Picture<'_>) -> Option<Problem> {
     let full_s = |seen: &SeenNode<'_>| seen.report.as_ref().ok()?.disk_full_s;
     let duration = Duration::from_secs(picture.nodes.iter().filter_map(full_s).max()?);
     let full = Vec::from_iter(picture.nodes.iter().filter(|seen| full_s(seen).is_some()));
-    let refuses_writes =
-        picture.primaries.values().any(|(node, _)| picture.node(*node).and_then(full_s).is_some());
+    let mut of_shards = picture.primaries.iter().filter(|(shard, _)| **shard != CATALOG_SHARD);
+    let refuses_writes = full.len() == picture.nodes.len()
+        || of_shards.any(|(_, (node, _))| picture.node(*node).and_then(full_s).is_some());
     let consequence = if refuses_writes { ": writes are refused" } else { "" };
     Some(Problem {
         is_critical: refuses_writes,
         what: format!("The disk is nearly full on {}{consequence}", names(&full)),
         duration,
-        advice: "Free some space, drop collections or indexes, or add a node.".to_owned(),
+        advice: SPACE_ADVICE.to_owned(),
+        command: None,
+    })
+}
+
+/// Splits, merges, moves and replicas that wait for disk space.
+fn waiting_for_space(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem> {
+    let reports = picture.nodes.iter().filter_map(|seen| seen.report.as_ref().ok());
+    let lists = reports.filter_map(|report| report.process.get_array("waitingForSpace").ok());
+    let mut sentences = lists.flatten().filter_map(Bson::as_str);
+    let first = sentences.next()?;
+    Some(Problem {
+        is_critical: false,
+        what: format!("{first}{}", sentences.next().map_or("", |_| "; other work waits too")),
+        duration: sightings.see("waiting for space", 0).0,
+        advice: SPACE_ADVICE.to_owned(),
         command: None,
     })
 }

@@ -123,6 +123,15 @@ impl Cluster {
         self.running.lock().values().for_each(|other| other.host().peer_lost(process.node));
     }
 
+    pub(super) fn set_free_mib(&self, number: u32, mebibytes: u64) {
+        self.disks.lock()[&NodeId(number)].set_free_bytes(mebibytes << 20);
+    }
+
+    /// Starts the balancer on the nodes that run.
+    pub(super) fn balance(&self) {
+        self.running.lock().values().for_each(|process| process.spawn(process.router().keep_balanced()));
+    }
+
     pub(super) fn node(&self, number: u32) -> Arc<Process> {
         self.running.lock().get(&NodeId(number)).cloned().expect("it runs")
     }
