@@ -1,4 +1,4 @@
-//! `psdb node`: shows, invites, drains and removes the nodes of a cluster.
+//! `psdb node`: shows, invites, drains and removes the nodes of a cluster, and changes its replication factor.
 
 use std::time::{Duration, Instant};
 
@@ -17,8 +17,11 @@ const POLL: Duration = Duration::from_millis(500);
 /// How long the other nodes may take to replace a node's vote in the catalog.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(60);
 const TEMPLATE: &str = "{bar:30} {pos} of {len} replicas have left {msg}, {eta} left";
+const REPLICATION_TEMPLATE: &str = "{bar:30} {pos} of {len} shards have their replicas";
+/// After this time without progress, a command that waits for replicas prints the problems of the cluster.
+const STALL: Duration = Duration::from_secs(15);
 
-/// Show, invite, drain and remove nodes.
+/// Show, invite, drain and remove nodes; change the replication factor.
 #[derive(clap::Args)]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -69,6 +72,15 @@ enum Action {
         #[arg(long)]
         cancel: bool,
     },
+    /// Show or change the replication factor: the number of nodes that have a replica of each shard.
+    #[command(after_help = "Examples:\n  psdb node replication\n  psdb node replication 5\n\n\
+        A change waits until all shards have their replicas. It goes on if the command is interrupted.")]
+    Replication {
+        #[command(flatten)]
+        target: Target,
+        /// The new factor, from 1 to 7. It takes 3 to keep serving without a node.
+        factor: Option<u32>,
+    },
     /// Remove a drained or dead node from the cluster. It can be stopped then.
     #[command(after_help = "Examples:\n  psdb node remove n3 --uri 127.0.0.1:27017")]
     Remove {
@@ -89,6 +101,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
             output::say(format!("{name} is no longer being drained"))
         }
         Action::Drain { target, name, cancel: false } => drain(&target.connect()?, &name).await,
+        Action::Replication { target, factor } => replication(&target.connect()?, factor).await,
         Action::Remove { target, name } => remove(&target.connect()?, &name).await,
     }
 }
@@ -115,6 +128,7 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
 async fn drain(client: &Client, name: &str) -> Result<(), Failure> {
     let mut progress = ask(client, "drain", name).await?;
     let bar = output::progress(Some(0), TEMPLATE).with_message(name.to_owned());
+    let mut stall = Stall::default();
     let mut empty_since: Option<Instant> = None;
     loop {
         let (left, total) =
@@ -133,11 +147,67 @@ async fn drain(client: &Client, name: &str) -> Result<(), Failure> {
                 break;
             }
         }
+        stall.explain(client, left, &bar).await;
         tokio::time::sleep(POLL).await;
         progress = ask(client, "progress", name).await?;
     }
     bar.finish_and_clear();
     output::say(format!("{name} is empty; remove it from the cluster with: psdb node remove {name}"))
+}
+
+async fn replication(client: &Client, factor: Option<u32>) -> Result<(), Failure> {
+    let wanted = factor.map(i64::from);
+    let mut command = doc! { "psdbReplication": 1 };
+    command.extend(wanted.map(|factor| doc! { "factor": factor }).unwrap_or_default());
+    let (bar, mut stall) = (output::progress(Some(0), REPLICATION_TEMPLATE), Stall::default());
+    let [factor, copies, shards, pending] = loop {
+        let reply = client.run_command("admin", command.clone()).await?;
+        command.remove("factor");
+        let progress = ["factor", "copies", "shards", "pending"].map(|name| execute::number(&reply, name));
+        let [factor, _, shards, pending] = progress;
+        if pending == 0 || wanted != Some(factor) {
+            break progress;
+        }
+        bar.set_length(shards.unsigned_abs());
+        bar.set_position((shards - pending).unsigned_abs());
+        stall.explain(client, pending, &bar).await;
+        tokio::time::sleep(POLL).await;
+    };
+    bar.finish_and_clear();
+    if wanted.is_some_and(|wanted| wanted != factor) {
+        return Err(Failure::refused(format!(
+            "another client has changed the replication factor to {factor}"
+        )));
+    }
+    let replicas = if copies == 1 { "1 replica".to_owned() } else { format!("{copies} replicas") };
+    let state = match pending {
+        0 if copies < factor => format!("every shard has {replicas}, and gets more when nodes are added"),
+        0 => format!("every shard has {replicas}"),
+        _ => format!("{pending} of {shards} shards do not have {replicas} yet"),
+    };
+    output::say(format!("The replication factor is {factor}; {state}"))
+}
+
+/// The work that was left at the last progress, and when that was. The time is taken out once the wait was explained.
+#[derive(Default)]
+struct Stall {
+    left: i64,
+    since: Option<Instant>,
+}
+
+impl Stall {
+    /// Prints the problems of the cluster, such as a full disk or a silent node, if nothing has moved for a while.
+    async fn explain(&mut self, client: &Client, left: i64, bar: &indicatif::ProgressBar) {
+        if left != self.left {
+            *self = Stall { left, since: Some(Instant::now()) };
+        } else if self.since.take_if(|since| since.elapsed() > STALL).is_some() {
+            // The user may not be allowed to read the health.
+            let health = client.run_command("admin", doc! { "psdbHealth": 1 }).await.unwrap_or_default();
+            bar.suspend(|| {
+                documents(&health, "problems").for_each(|problem| output::warn(text(problem, "what")))
+            });
+        }
+    }
 }
 
 async fn remove(client: &Client, name: &str) -> Result<(), Failure> {

@@ -229,3 +229,9 @@ pub(crate) fn psdb_node(call: &Call<'_>, authority: &Authority) -> Result<bool> 
     let only_shows = call.fields.element("progress").is_some();
     Ok(authority.allows(Target::Cluster, if only_shows { LIST_SHARDS } else { REMOVE_SHARD }))
 }
+
+/// `psdbReplication`: a change can remove replicas, as the removal of a node does.
+pub(crate) fn psdb_replication(call: &Call<'_>, authority: &Authority) -> Result<bool> {
+    let changes = call.fields.element("factor").is_some();
+    Ok(authority.allows(Target::Cluster, if changes { REMOVE_SHARD } else { LIST_SHARDS }))
+}

@@ -108,6 +108,7 @@ pub(crate) static TABLE: &[&Spec] = &[
     &cluster::psdb_move::SPEC,
     &cluster::psdb_node::SPEC,
     &diagnostics::psdb_operations::SPEC,
+    &cluster::psdb_replication::SPEC,
     &cluster::psdb_reshard::SPEC,
     &backups::restore_access::SPEC,
     &backups::reads::SCAN,

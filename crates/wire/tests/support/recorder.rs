@@ -474,6 +474,18 @@ impl ClusterBackend for Recorder {
         Box::pin(async move { self.record(&OperationContext::default(), format!("drain {node}")) })
     }
 
+    fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.record(&OperationContext::default(), format!("set the replication factor to {factor}"))
+        })
+    }
+
+    fn replication_progress(&self) -> BoxFuture<'_, Result<router::ReplicationProgress>> {
+        Box::pin(
+            async move { Ok(router::ReplicationProgress { factor: 5, copies: 4, shards: 9, pending: 2 }) },
+        )
+    }
+
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(
             async move { self.record(&OperationContext::default(), format!("cancel the drain of {node}")) },

@@ -1,0 +1,37 @@
+//! `psdbReplication`: changes the replication factor, and returns how far the shards have followed. For `psdb node replication`.
+
+use base::{Error, Result};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use protocol::reply::Reply;
+
+use crate::call::{Call, Needs, Spec};
+use crate::command::rules;
+use crate::fields::{Accepts, Field, field};
+
+const FIELDS: &[Field] = &[field("factor", Accepts::Integer)];
+
+pub(crate) const SPEC: Spec = Spec {
+    fields: FIELDS,
+    admin_only: true,
+    needs: Needs::Rule(rules::psdb_replication),
+    ..Spec::asynchronous("psdbReplication", "Reads or changes the replication factor. Specific to PSDB.", run)
+};
+
+fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
+    async move {
+        let backend = &call.state.backend;
+        if let Some(factor) = call.fields.non_negative("factor")? {
+            let factor = u32::try_from(factor).map_err(|_| Error::bad_value("factor is too large"))?;
+            backend.set_replication_factor(factor).await?;
+        }
+        let progress = backend.replication_progress().await?;
+        let mut reply = Reply::new();
+        reply.count("factor", u64::from(progress.factor));
+        reply.count("copies", progress.copies as u64);
+        reply.count("shards", progress.shards as u64);
+        reply.count("pending", progress.pending as u64);
+        Ok(reply.ok())
+    }
+    .boxed()
+}
