@@ -223,6 +223,15 @@ fn cannot_sign(error: rcgen::Error) -> Error {
 pub(crate) mod tests {
     use super::*;
 
+    /// A certificate as releases up to cluster version 10 have issued it in this year.
+    pub(crate) fn former_credential(authority: &Authority, name: String, year: i32) -> Credential {
+        let (key, mut params) = (new_key().expect("a key"), CertificateParams::new([name]).expect("valid"));
+        params.not_before = rcgen::date_time_ymd(year, 1, 1);
+        params.not_after = params.not_before + CERTIFICATE_LIFETIME;
+        let certificate = params.signed_by(&key, &authority.issuer().expect("valid")).expect("signed");
+        Credential::new(vec![certificate.der().to_vec()], key.serialize_der()).expect("valid")
+    }
+
     /// An authority as releases up to cluster version 10 have made it in this year.
     pub(crate) fn former_authority(year: i32) -> Authority {
         let key = new_key().expect("a key");

@@ -22,6 +22,7 @@ mod credential;
 mod invitation;
 mod authority;
 mod server_check;
+mod node_check;
 
 // Connections.
 mod nodes;

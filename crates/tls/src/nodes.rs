@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::credential::{read_authorities, trusted};
+use crate::node_check::NodeCheck;
 use crate::provider::provider;
 use crate::server_check::{ServerCheck, Trust};
 use crate::{Authority, Credential, Error, Fingerprint, Result, Stream};
@@ -307,7 +308,9 @@ fn acceptor(
         .map_err(cannot_use)?;
     let config = match trusted.is_empty() {
         true => config.with_no_client_auth(),
-        false => config.with_client_cert_verifier(optional_client_check(Arc::new(trusted))?),
+        false => {
+            config.with_client_cert_verifier(Arc::new(NodeCheck(optional_client_check(Arc::new(trusted))?)))
+        }
     };
     let mut config = config.with_cert_resolver(Arc::new(certificates));
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -322,7 +325,7 @@ fn client_config(check: ServerCheck, credential: Option<&Credential>) -> Result<
         .with_protocol_versions(&[&TLS13])
         .map_err(cannot_use)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(check));
+        .with_custom_certificate_verifier(Arc::new(NodeCheck(check)));
     let mut config = match credential {
         Some(credential) => config
             .with_client_auth_cert(credential.chain.clone(), credential.key.clone_key())

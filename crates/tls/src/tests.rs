@@ -193,6 +193,17 @@ async fn an_expired_certificate_of_the_operator_is_replaced_without_a_restart() 
     assert!(member.admits(&meet(&joining, Expected::Admitted, &member).await.expect("accepted")));
 }
 
+#[tokio::test]
+async fn a_node_of_an_earlier_release_is_accepted_with_a_certificate_from_the_future() {
+    let (ours, theirs) = (authority(), authority());
+    for (issuer, is_accepted) in [(&ours, true), (&theirs, false)] {
+        let credential = crate::authority::tests::former_credential(issuer, name(2), 2200);
+        let (new, old) = (node(1, &[&ours]), with_credential(&credential, &[&ours]));
+        assert_eq!(meet(&new, Expected::Node(name(2)), &old).await.is_ok(), is_accepted);
+        assert_eq!(meet(&old, Expected::Node(name(1)), &new).await.is_ok(), is_accepted);
+    }
+}
+
 fn write(path: &Path, credential: &Credential) {
     std::fs::write(path, credential.to_pem()).expect("written");
 }
