@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 const TOLERANCE_MS: u64 = 1_000;
 /// If the readings around a date disagree by more, the operator has to choose.
 const DISAGREEMENT_MS_MAX: u64 = 10_000;
+/// Restarts and the usual differences between machines put timestamps less far ahead.
+const FAR_AHEAD_MS: i64 = 60_000;
 
 /// A timestamp, and the wall clock of a node at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,6 +37,11 @@ impl Reading {
     /// How far the timestamp is ahead.
     pub(crate) fn offset_ms(self) -> i64 {
         self.time.millis().saturating_sub(self.wall_ms)
+    }
+
+    /// Whether a clock must have been wrong.
+    pub(crate) fn is_far_ahead(self) -> bool {
+        self.offset_ms() > FAR_AHEAD_MS
     }
 
     /// `None` if both agree.
@@ -124,6 +131,8 @@ impl DateSearch {
             false => uncertain,
         };
         match (self.before, self.after) {
+            // Later dates before the last reading are from a clock that was ahead.
+            (Some((number, last)), _) if number == self.count => beyond(last, true),
             (Some((number, before)), Some((next, after))) => {
                 if number + 1 != next && before.offset_ms().abs_diff(after.offset_ms()) > DISAGREEMENT_MS_MAX
                 {
@@ -133,7 +142,7 @@ impl DateSearch {
                 let (one, other) = (before.next(), after.time);
                 Found::Before(nearer.time_after(date_ms).clamp(one.min(other), one.max(other)))
             }
-            (Some((number, last)), None) => beyond(last, number == self.count),
+            (Some((_, last)), None) => beyond(last, false),
             (None, Some((number, first))) => beyond(first, number == 1),
             (None, None) => uncertain,
         }
@@ -166,7 +175,10 @@ mod tests {
     fn wall_clocks_decide_where_timestamps_have_stood_still() {
         for ahead in [300, YEAR] {
             let changes = [(0, 0), (10, 10), (ahead, ahead), (ahead, 30), (ahead, 40), (ahead, 50)];
-            assert_eq!([5, 30, 39, 45].map(|date| changes_before(date, &changes)), [1, 4, 4, 5].map(Some));
+            assert_eq!(
+                [5, 30, 39, 45, 50].map(|date| changes_before(date, &changes)),
+                [1, 4, 4, 5, 6].map(Some)
+            );
             assert_eq!(changes_before(20, &changes), None, "the third change may be earlier or later");
         }
     }

@@ -24,9 +24,15 @@ impl Repository {
         let (Wanted::At(date_ms), all) = (wanted, &self.manifest.generations) else {
             return self.choose(wanted, selection);
         };
+        // Changes without a wall clock do not show since when the timestamps are ahead.
+        let is_any_doubted = all.iter().any(Generation::is_undated)
+            && all
+                .iter()
+                .flat_map(|generation| self.manifest.readings(generation))
+                .any(Reading::is_far_ahead);
         let is_skewed = |generation: &Generation| {
             let skews = self.manifest.readings(generation).map(Reading::skew);
-            skews.fold(generation.skew, Skew::union).is_some_and(|skew| skew.has(date_ms))
+            is_any_doubted || skews.fold(generation.skew, Skew::union).is_some_and(|skew| skew.has(date_ms))
         };
         let skewed = all.iter().position(is_skewed).zip(all.iter().rposition(is_skewed));
         let Some(generations) = skewed.and_then(|(first, last)| all.get(first..=last)) else {

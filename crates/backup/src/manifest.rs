@@ -178,8 +178,7 @@ impl Manifest {
 
     /// The readings of a generation that are known without its segments.
     pub(crate) fn readings(&self, generation: &Generation) -> impl Iterator<Item = Reading> {
-        let is_undated = generation.readings.first().is_none_or(|first| first.time > generation.from.time);
-        let first = is_undated.then(|| Reading::new(generation.from.time, None));
+        let first = generation.is_undated().then(|| Reading::new(generation.from.time, None));
         first.into_iter().chain(generation.readings.iter().copied()).chain(self.end_of(generation).reading)
     }
 
@@ -234,6 +233,11 @@ impl Manifest {
 }
 
 impl Generation {
+    /// Whether an earlier release has begun it, whose changes have no wall clock.
+    pub(crate) fn is_undated(&self) -> bool {
+        self.readings.first().is_none_or(|first| first.time > self.from.time)
+    }
+
     /// Follows the change of a definition.
     fn note(
         &mut self,

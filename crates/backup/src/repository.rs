@@ -31,8 +31,6 @@ pub(crate) const BASES: &str = "bases";
 const COPIES: [&str; 2] = ["a", "b"];
 /// How many segments are read at a time. Most are small.
 const SEGMENTS_AT_A_TIME: usize = 8;
-/// How far the clock of a writer may be behind the timestamps of its cluster, before these are doubted.
-const WRITER_BEHIND_MS_MAX: i64 = 60_000;
 
 /// Where a backup is, and what it takes to use it.
 #[derive(Clone)]
@@ -346,7 +344,7 @@ impl Repository {
             repository.head.as_ref().map(|head| Reading::new(head.log.until.time, Some(head.wall_ms)));
         let log = &mut repository.manifest.log;
         log.reading = log.reading.or(written.filter(|reading| {
-            reading.offset_ms() > WRITER_BEHIND_MS_MAX
+            reading.is_far_ahead()
                 && repository.manifest.generations.iter().all(|generation| generation.readings.is_empty())
         }));
         Ok(Some(repository))
