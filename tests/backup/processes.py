@@ -66,7 +66,8 @@ class Processes:
 
 
 class Cluster:
-    def __init__(self, processes, name, count=1, options=()):
+    def __init__(self, processes, name, count=1, options=(), environments=None):
+        self.environments = environments or [{}] * count
         self.processes, self.name, self.options = processes, name, options
         self.nodes, self.ports, self.peers = [None] * count, free_ports(count), [f"127.0.0.1:{port}" for port in free_ports(count)]
         for number in range(count):
@@ -83,7 +84,7 @@ class Cluster:
         port_file.unlink(missing_ok=True)
         words = [PROGRAM, "start", "--data", self.data(number), "--name", name, "--port-file", port_file, *self.options]
         words += ["--listen", f"127.0.0.1:{self.ports[number]}", "--peer-listen", self.peers[number]]
-        self.nodes[number] = self.processes.start(name, words + (["--join", self.peers[0]] if number else []))
+        self.nodes[number] = self.processes.start(name, words + (["--join", self.peers[0]] if number else []), self.environments[number])
         until(lambda: port_file.exists() and port_file.read_text().endswith("\n"), f"the start of {name}")
 
     def kill(self, number):

@@ -131,6 +131,7 @@ impl Service for Recorder {
                 | PeerRequest::ClientOperations(_)
                 | PeerRequest::Loads
                 | PeerRequest::Health
+                | PeerRequest::WallClock
                 | PeerRequest::Report(_)
                 | PeerRequest::ReadLogs(_)
                 | PeerRequest::Copies(_)
