@@ -4,6 +4,7 @@
 //! Invariant: while a [`DataDirectory`] exists, no other process has the same directory open.
 
 mod ballast;
+mod as_found;
 mod credentials;
 mod identity;
 mod mailbox;

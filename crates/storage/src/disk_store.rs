@@ -14,7 +14,7 @@ use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
 use crate::fjall_store::{self, FjallStore};
-use crate::lsm::LsmStore;
+use crate::lsm::{LsmStore, SalvagedStore};
 use crate::{
     CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
 };
@@ -55,6 +55,12 @@ impl DiskStore {
             .open_engine()
             .map_err(|fault| fault.context(format!("opening the store in {}", folder.display())))?;
         Ok(store)
+    }
+
+    /// Reads all of the store in `folder`, and opens what is intact. Changes no file. `None` for a store of format 1.
+    pub fn salvage(folder: &Path, options: &StoreOptions) -> Result<Option<SalvagedStore>> {
+        let is_earlier = fjall_store::exists(folder) && !folder.join(MIGRATED_FILE).exists();
+        (!is_earlier).then(|| SalvagedStore::open(&folder.join(LSM_FOLDER), options)).transpose()
     }
 
     /// Whether the store has format 1.

@@ -14,6 +14,7 @@ mod check;
 mod format;
 mod record;
 mod shrink;
+mod salvage;
 mod upkeep;
 mod waiting;
 
@@ -33,6 +34,7 @@ use raft_engine::{Command, MessageExt, ReadableSize, RecoveryMode};
 
 use self::format::LogFolder;
 use self::record::{RecordedFiles, Recorder};
+pub use self::salvage::SalvagedLog;
 use self::upkeep::{LogFiles, RecordThread};
 use crate::file_system::OsFileSystem;
 use crate::log::{LogExtent, check_entries, check_range};

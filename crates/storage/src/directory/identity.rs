@@ -76,6 +76,16 @@ pub(super) fn read(directory: &Path) -> Result<Option<(Identity, Format)>> {
     }
 }
 
+/// The identity in the file or in its spare, if one can be read. Restores nothing. Fails for a newer format.
+pub(super) fn peek(directory: &Path) -> Result<Option<Identity>> {
+    let file = read_if_present(&directory.join(IDENTITY_FILE)).ok().flatten();
+    let mut parsed =
+        file.into_iter().chain(saved::peek(directory, SPARE)).map(|text| parse(directory, &text));
+    let found =
+        parsed.find(|parsed| !parsed.as_ref().is_err_and(|fault| fault.kind == FaultKind::Corruption));
+    Ok(found.transpose()?.map(|(identity, _)| identity))
+}
+
 /// Writes the file and its spare, durably.
 pub(super) fn write(directory: &Path, identity: &Identity, format: Format) -> Result<()> {
     let file = IdentityFile {

@@ -61,6 +61,11 @@ pub(super) fn load(directory: &Path, name: &str) -> Result<Option<Vec<u8>>> {
     Ok(Some(intact.to_vec()))
 }
 
+pub(super) fn peek(directory: &Path, name: &str) -> Option<Vec<u8>> {
+    let read = |path: &PathBuf| codec::unseal(read_if_present(path).ok()??.into(), name).ok();
+    copies(directory, name).iter().find_map(read).map(Vec::from)
+}
+
 pub(super) fn remove(directory: &Path, name: &str) -> Result<()> {
     create_folder(&directory.join(FOLDER))?;
     copies(directory, name).iter().rev().try_for_each(|path| remove_if_present(path))?;

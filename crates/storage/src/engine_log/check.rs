@@ -22,7 +22,7 @@ const TORN_PREFIX: &str = "torn.";
 const TORN_FILES_MAX: usize = 4;
 
 /// The newest file of a queue.
-struct Newest {
+pub(super) struct Newest {
     file: LogFile,
     end: Point,
     /// Up to where the record says that it is synced.
@@ -87,7 +87,7 @@ pub(super) fn check_file(
     Ok((reached < end).then_some(reached))
 }
 
-fn check_queue(
+pub(super) fn check_queue(
     folder: &LogFolder,
     queue: LogQueue,
     numbers: &[u64],

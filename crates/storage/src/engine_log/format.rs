@@ -18,7 +18,7 @@ use crate::{Fault, Result};
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 pub(super) const FILE_HEADER_BYTES: u64 = MAGIC.len() as u64 + 16;
-const BATCH_HEADER_BYTES: usize = 16;
+pub(super) const BATCH_HEADER_BYTES: usize = 16;
 const BUFFER_BYTES: u64 = 256 << 10;
 
 pub(super) const QUEUES: [LogQueue; 2] = [LogQueue::Append, LogQueue::Rewrite];
@@ -132,7 +132,7 @@ impl LogFile {
 }
 
 /// The offset of the footer and the length of the batch at the start of `bytes`. Batches are never compressed.
-fn layout(bytes: &[u8]) -> Option<(usize, usize)> {
+pub(super) fn layout(bytes: &[u8]) -> Option<(usize, usize)> {
     let (header, rest) = bytes.split_first_chunk()?;
     let header = u64::from_be_bytes(*header);
     let footer = usize::try_from(u64::from_be_bytes(*rest.first_chunk()?)).ok()?;
@@ -141,7 +141,7 @@ fn layout(bytes: &[u8]) -> Option<(usize, usize)> {
 }
 
 /// Whether `bytes` begin with an intact batch.
-fn is_batch(bytes: &[u8], signature: u32) -> bool {
+pub(super) fn is_batch(bytes: &[u8], signature: u32) -> bool {
     let is_intact = |part: Option<&[u8]>, signature: u32| {
         let parts = part.and_then(<[u8]>::split_last_chunk);
         parts.is_some_and(|(body, sum)| {

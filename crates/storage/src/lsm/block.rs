@@ -16,8 +16,10 @@ use crate::KeyRange;
 
 /// The bit of an offset that marks a tombstone.
 const TOMBSTONE: u32 = 1 << 31;
-const PLAIN: u8 = 1;
-const LZ4: u8 = 2;
+pub(super) const PLAIN: u8 = 1;
+pub(super) const LZ4: u8 = 2;
+/// What follows the bytes of a stored block: one of these two, and the checksum.
+pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
 const SAMPLE_BYTES: usize = 64 << 10;
 

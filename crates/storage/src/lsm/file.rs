@@ -5,8 +5,8 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
@@ -53,6 +53,8 @@ pub(super) struct TableFile {
     pub(super) live_bytes: AtomicU64,
     /// Whether it is removed with its last reference.
     pub(super) is_obsolete: AtomicBool,
+    /// Only in a salvage: plain blocks that are read instead of stored ones.
+    pub(super) substitutes: OnceLock<Vec<(Extent, Bytes)>>,
 }
 
 #[derive(Clone)]
@@ -104,7 +106,14 @@ impl Files {
 
     pub(super) fn existing(self: &Arc<Files>, number: FileNumber, bytes: u64) -> Arc<TableFile> {
         let (bytes, live_bytes, is_obsolete) = (bytes.into(), 0.into(), false.into());
-        Arc::new(TableFile { number, files: self.clone(), bytes, live_bytes, is_obsolete })
+        Arc::new(TableFile {
+            number,
+            files: self.clone(),
+            bytes,
+            live_bytes,
+            is_obsolete,
+            substitutes: OnceLock::new(),
+        })
     }
 
     /// The size of the cached blocks, and the capacity of the cache.
@@ -128,6 +137,11 @@ impl TableFile {
         let cached = if keep { self.files.blocks.get(&place) } else { self.files.blocks.peek(&place) };
         if let Some(plain) = cached {
             return Ok(plain);
+        }
+        if let Some((_, plain)) =
+            self.substitutes.get().and_then(|all| all.iter().find(|(of, _)| *of == extent))
+        {
+            return Ok(plain.clone());
         }
         let file = self.files.descriptors.get_or_insert_with(&self.number, || self.open().map(Arc::from))?;
         let plain = self.read_from(&*file, extent)?;

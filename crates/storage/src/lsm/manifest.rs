@@ -221,6 +221,13 @@ impl Header {
     }
 }
 
+/// The records of the newest copy that can be read, for a salvage.
+pub(super) fn read(system: &dyn FileSystem, folder: &Path) -> Result<Records> {
+    let [first, second] = COPIES.map(|name| read_copy(system, &folder.join(name)));
+    let commits = |copy: &Result<(Header, Bytes)>| copy.as_ref().ok().map(|(header, _)| header.commits);
+    replay(std::cmp::max_by_key(second, first, commits)?.1)
+}
+
 fn read_copy(system: &dyn FileSystem, path: &Path) -> Result<(Header, Bytes)> {
     let what = path.display().to_string();
     let contents =

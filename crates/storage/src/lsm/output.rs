@@ -15,7 +15,7 @@ use super::memtable::Sequence;
 use super::merge::Merge;
 use super::table::{Run, Table};
 use super::writer::{FileWriter, TableWriter};
-use super::{Shared, runs};
+use super::{Shared, label, runs};
 use crate::budget::{DiskReservation, Purpose};
 use crate::kv::key_after;
 use crate::{Direction, FaultKind, KeyRange, Result};
@@ -105,7 +105,13 @@ impl Output<'_> {
                     other => break other,
                 }
             };
-            tables.push(table.finish()?);
+            let table = table.finish()?;
+            let age = match &job.sealed {
+                Some(sealed) => sealed.applied,
+                None => label::merged_age(&table.facts, job.runs())?,
+            };
+            file.append(&label::encode(job.keyspace.name, age, &table.facts), false)?;
+            tables.push(table);
             let full = place.take_if(|file| file.bytes() >= bytes_max);
             full.map(FileWriter::finish).transpose()?;
         }

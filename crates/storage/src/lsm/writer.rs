@@ -79,7 +79,7 @@ impl FileWriter {
         synced(&self.table_file.path(), self.file.sync())
     }
 
-    fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
+    pub(super) fn append(&mut self, plain: &[u8], compress: bool) -> Result<Extent> {
         let offset = self.bytes();
         let (body, end) = block::store(plain, self.table_file.place(offset), compress);
         if body.len() >= BUFFER_BYTES {

@@ -14,6 +14,7 @@ mod lsm;
 mod migration;
 mod model;
 mod power_loss;
+mod salvage;
 mod scripts;
 #[path = "../../../document/tests/support/seed.rs"]
 mod seed;

@@ -1,0 +1,75 @@
+//! Finds the blocks of a table whose index is lost.
+//!
+//! A stored block does not begin with its length. But it ends with a checksum of its place and its bytes, so its end is the first
+//! position at which that checksum follows. After damage, each position that looks like the start of a block is tried.
+//!
+//! Invariant: the work is linear in the size of the table.
+
+use super::block::{self, Block, END_BYTES, LZ4, PLAIN, Place};
+use super::file::Extent;
+use super::table::TableFacts;
+
+/// How many times the bytes of a table may be searched in vain, and how many bytes besides.
+const PASSES_MAX: usize = 64;
+const SPARE_BYTES: usize = 256 << 20;
+
+/// The intact blocks in the bytes of a table before its index.
+pub(super) fn blocks<'a>(
+    facts: &'a TableFacts,
+    bytes: &'a [u8],
+) -> impl Iterator<Item = (Extent, Block)> + 'a {
+    let (mut start, mut is_certain, mut budget) = (0, true, PASSES_MAX * bytes.len() + SPARE_BYTES);
+    std::iter::from_fn(move || {
+        loop {
+            let (before, rest) = bytes.split_at_checked(start)?;
+            let follows_end = matches!(before.last_chunk::<END_BYTES>(), Some([PLAIN | LZ4, ..]));
+            let length_max = if is_certain {
+                Some(rest.len())
+            } else {
+                follows_end.then(|| guess_length_max(facts, rest)).flatten()
+            };
+            if let Some(searched) = length_max.and_then(|length| rest.get(..length.min(rest.len()))) {
+                let place = Place { file: facts.file, offset: facts.start + start as u64 };
+                if let Some((length, found)) = first_block(searched, place) {
+                    (start, is_certain) = (start + length, true);
+                    return Some((Extent { offset: place.offset, bytes: length.try_into().ok()? }, found));
+                }
+                budget = budget.checked_sub(searched.len())?;
+            }
+            (start, is_certain) = (start + 1, false);
+        }
+    })
+}
+
+/// The most bytes of a block that begins here. `None` if no key of the table begins it, plain or compressed.
+fn guess_length_max(facts: &TableFacts, bytes: &[u8]) -> Option<usize> {
+    let (key_bytes, rest) = bytes.split_first_chunk()?;
+    let key = rest.get(..usize::from(u16::from_le_bytes(*key_bytes)));
+    if key.is_some_and(|key| *facts.first <= *key && *key <= *facts.last) {
+        return Some(bytes.len());
+    }
+    // LZ4 begins with the number of its first literals. From 15 on, it continues up to a byte below 255.
+    let (plain_bytes, rest) = bytes.split_first_chunk()?;
+    let (token, rest) = rest.split_first()?;
+    let literals = if token >> 4 == 15 { rest.iter().position(|byte| *byte < 255)? + 1 } else { 0 };
+    let plain_bytes = u32::from_le_bytes(*plain_bytes) as usize;
+    let is_kind = (facts.first.first()..=facts.last.first()).contains(&rest.get(literals + 2));
+    (is_kind && token >> 4 > 2 && plain_bytes <= base::limits::PEER_MESSAGE_BYTES_MAX)
+        .then_some(plain_bytes + END_BYTES)
+}
+
+/// The block at the start of some bytes, and its stored length.
+fn first_block(bytes: &[u8], place: Place) -> Option<(usize, Block)> {
+    let (mut hasher, mut hashed) = (crc32fast::Hasher::new_with_initial(block::checksum(place, &[])), 0);
+    loop {
+        let end = hashed + bytes.get(hashed..)?.iter().position(|byte| matches!(*byte, PLAIN | LZ4))? + 1;
+        hasher.update(bytes.get(hashed..end)?);
+        hashed = end;
+        let stored = bytes.get(..end - 1 + END_BYTES)?;
+        if stored.ends_with(&hasher.clone().finalize().to_le_bytes())
+            && let Some(found) = block::restore(stored.to_vec(), place).and_then(Block::new)
+        {
+            return Some((stored.len(), found));
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The label after each table, by which a salvage finds and orders the tables when the manifest is lost.
+//!
+//! The age of a flushed table is its keyspace's applied index. A merged table takes the highest age of the tables that it replaces.
+//! Invariant: no read of a running store depends on a label. Tables of earlier programs have none.
+
+use base::LogIndex;
+use bytes::{BufMut, Bytes};
+
+use super::block::{self, END_BYTES, Place};
+use super::file::{Extent, FileNumber};
+use super::table::{Run, TableFacts};
+use crate::codec::{self, Reader};
+use crate::{FaultKind, KeyspaceName, Result};
+
+const MAGIC: &[u8] = b"PSDBTABL";
+pub(super) const STORED_BYTES: usize = MAGIC.len() + 52 + END_BYTES;
+
+/// See the module's comment.
+pub(super) struct Label {
+    pub(super) keyspace: KeyspaceName,
+    pub(super) age: LogIndex,
+    /// With the places of its parts. Its keys may be any.
+    pub(super) table: TableFacts,
+}
+
+pub(super) fn encode(keyspace: KeyspaceName, age: LogIndex, table: &TableFacts) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    codec::put_keyspace(&mut out, keyspace);
+    [age.get(), table.start, table.index.offset].into_iter().for_each(|number| out.put_u64_le(number));
+    [table.index.bytes, table.filter.bytes].into_iter().for_each(|bytes| out.put_u32_le(bytes));
+    out
+}
+
+fn decode(plain: Bytes, place: Place) -> Option<Label> {
+    let mut reader = Reader::new(plain, "a label");
+    reader.take(MAGIC.len()).ok().filter(|magic| magic == MAGIC)?;
+    let (keyspace, age, start) =
+        (codec::keyspace(&mut reader).ok()?, LogIndex(reader.u64().ok()?), reader.u64().ok()?);
+    let index = Extent {
+        offset: reader.u64().ok().filter(|offset| (start..place.offset).contains(offset))?,
+        bytes: reader.u32().ok()?,
+    };
+    let filter = Extent { offset: index.offset + u64::from(index.bytes), bytes: reader.u32().ok()? };
+    let (first, last) = (Bytes::from_static(&[1]), Bytes::from_static(&[u8::MAX]));
+    let table = TableFacts {
+        file: place.file,
+        start,
+        index,
+        filter,
+        entries: 0,
+        tombstones: 0,
+        first,
+        last,
+        holes: Vec::new(),
+    };
+    (table.end() == place.offset).then_some(Label { keyspace, age, table })
+}
+
+/// The age of a table that was merged from these runs.
+pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> {
+    let mut age = LogIndex(0);
+    let tables = runs.iter().flat_map(|run| run.0.iter());
+    for table in tables.filter(|table| table.facts.first <= merged.last && merged.first <= table.facts.last) {
+        let offset = table.facts.end();
+        match table.file.read(Extent { offset, bytes: STORED_BYTES as u32 }, false) {
+            Ok(plain) => {
+                age = decode(plain, table.file.place(offset)).map_or(age, |label| label.age.max(age))
+            }
+            Err(fault) if fault.kind == FaultKind::Corruption => {}
+            Err(fault) => return Err(fault),
+        }
+    }
+    Ok(age)
+}
+
+/// The intact labels in the contents of a file.
+pub(super) fn find(file: FileNumber, contents: &[u8]) -> impl Iterator<Item = Label> {
+    let marked = (0..).zip(contents.windows(STORED_BYTES)).filter(|(_, stored)| stored.starts_with(MAGIC));
+    marked.filter_map(move |(offset, stored)| {
+        let place = Place { file, offset };
+        decode(block::restore(stored.to_vec(), place)?, place)
+    })
+}
