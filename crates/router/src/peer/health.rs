@@ -35,7 +35,7 @@ pub struct PrimaryReport {
     /// The nodes whose replicas vote.
     #[n(2)]
     pub voters: Vec<NodeId>,
-    /// Those of them that are up to date.
+    /// Those of them that are up to date, with the learner of an even number of replicas.
     #[n(3)]
     pub up_to_date: Vec<NodeId>,
     /// The number of documents.

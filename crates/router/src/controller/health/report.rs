@@ -78,7 +78,11 @@ impl Controller {
         let acknowledged = |voter: &ReplicaId| {
             Some((*voter, node(voter)?, replica.commit_index().min(*progress.get(voter)?)))
         };
-        let current = || membership.voters.iter().filter(is_current);
+        // With an even number of replicas, one stays a learner, and is a copy like the others.
+        let has_lasting_learner = membership.learners.len() == 1
+            && membership.nodes.len() == self.cluster.catalog_copy().replicas_wanted();
+        let learners = || membership.learners.iter().filter(|_| has_lasting_learner);
+        let current = || membership.voters.iter().chain(learners()).filter(is_current);
         (!progress.is_empty()).then(|| PrimaryReport {
             shard,
             term: replica.term().get(),
