@@ -78,7 +78,8 @@ class Node:
         self.log.write_bytes(b"")
 
     def files(self):
-        return sorted(path for path in self.data.rglob("*") if path.is_file())
+        # The ballast has no content to damage.
+        return sorted(path for path in self.data.rglob("*") if path.is_file() and path.parent.name != "ballast")
 
 
 def digest(path: pathlib.Path):

@@ -185,7 +185,7 @@ impl Read for FaultyFile {
 impl Write for FaultyFile {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
         if self.handle.faults.fail_next_write.swap(false, Ordering::SeqCst) {
-            return Err(Error::other("injected write failure"));
+            return Err(Error::new(std::io::ErrorKind::StorageFull, "injected write failure"));
         }
         self.handle.file.write_all_at(bytes, self.offset as u64)?;
         let change = Change::Write { offset: self.offset, bytes: bytes.to_vec() };

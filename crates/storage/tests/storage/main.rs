@@ -7,6 +7,7 @@ mod crash_store;
 mod damaged_log;
 mod directory;
 mod faulty_files;
+mod full_log;
 mod group_commit;
 mod keyspaces;
 mod libraries;
