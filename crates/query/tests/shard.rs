@@ -111,7 +111,7 @@ impl Shard {
         let (mut entry, mut replies) = (KvBatch::default(), Vec::new());
         for command in commands {
             let (batch, reply) = self.evaluator.evaluate(&cx, &view, command).expect("no fault");
-            entry.ops.extend(batch.ops);
+            entry.append(batch);
             replies.push(reply);
         }
         self.evaluator.complete(&mut entry);

@@ -339,6 +339,21 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.read_times.renew_open(time, self.clock().monotonic())
     }
 
+    /// Whether a read time is open.
+    pub fn keeps_read_time(&self, time: Timestamp) -> bool {
+        self.inner.context.read_times.is_open(time)
+    }
+
+    /// The memory that the store keeps only for read views.
+    pub fn pinned_bytes(&self) -> u64 {
+        self.inner.context.options.store.pinned_bytes()
+    }
+
+    /// Closes old read times while views pin more than this.
+    pub fn close_read_times_beyond(&self, pinned_bytes_max: u64) {
+        self.inner.context.read_times.close_while(|| self.pinned_bytes() > pinned_bytes_max);
+    }
+
     /// Keeps the read time of a large transaction open, however much was applied since. It has staged much of that itself.
     pub fn hold_read_time(&self, time: Timestamp) {
         self.inner.context.read_times.hold(time, self.clock().monotonic());

@@ -18,6 +18,9 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::machine::ReadView;
 
+/// A read time stays until so much was applied since, however much memory is pinned: other views must be the cause.
+const KEPT_BYTES_MIN: u64 = 32 << 20;
+
 /// A view of a replica with its published state, whose type depends on the replica's state machine.
 type Kept = ReadView<dyn Any + Send + Sync>;
 
@@ -117,6 +120,31 @@ impl ReadTimes {
         drop(kept);
     }
 
+    pub(crate) fn is_open(&self, time: Timestamp) -> bool {
+        self.open.lock().contains_key(&time)
+    }
+
+    /// Closes read times that keep old states, the least recently used first, for as long as memory is short.
+    pub(crate) fn close_while(&self, is_short: impl Fn() -> bool) {
+        if !is_short() {
+            return;
+        }
+        let is_costly =
+            |open: &OpenTime| !open.is_held && !open.kept.is_empty() && open.bytes_applied >= KEPT_BYTES_MIN;
+        let mut costly: Vec<_> = self
+            .open
+            .lock()
+            .iter()
+            .filter(|(_, open)| is_costly(open))
+            .map(|(time, open)| (open.used, *time))
+            .collect();
+        costly.sort_unstable();
+        for (_, time) in costly.into_iter().take_while(|_| is_short()) {
+            let closed = self.open.lock().remove(&time);
+            drop(closed);
+        }
+    }
+
     /// Closes read times that nobody has used for long, or that keep too much. `bytes_applied` were applied since the last
     /// call.
     pub(crate) fn expire(&self, now: MonoTime, bytes_applied: u64) {
@@ -145,6 +173,30 @@ fn insert(mut open: MutexGuard<'_, BTreeMap<Timestamp, OpenTime>>, time: Timesta
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_memory_closes_the_least_recently_used_of_the_old_read_times() {
+        use storage::Store;
+        let (times, time) = (ReadTimes::default(), Timestamp::from_u64);
+        let name = storage::KeyspaceName {
+            shard: ShardId(2),
+            replica: base::ReplicaId(1),
+            generation: base::Generation(1),
+        };
+        let (store, _) = storage::MemoryDisk::new().open().expect("it opens");
+        let view = store.create_keyspace(name).and_then(|()| store.view(name)).expect("a view");
+        let at = |seconds| MonoTime(Duration::from_secs(seconds));
+        [(1, 3), (2, 2), (3, 1)].into_iter().for_each(|(number, used)| times.renew(time(number), at(used)));
+        times.hold(time(3), at(1));
+        times.expire(at(4), KEPT_BYTES_MIN);
+        times.renew(time(4), at(0));
+        times.keep(name.shard, time(0), time(9), &(view, std::sync::Arc::new(())));
+        let open = || [1, 2, 3, 4].map(|number| times.is_open(time(number)));
+        times.close_while(|| open() == [true; 4]);
+        assert_eq!(open(), [true, false, true, true]);
+        times.close_while(|| true);
+        assert_eq!(open(), [false, false, true, true]);
+    }
 
     #[test]
     fn newer_read_times_do_not_push_out_one_that_is_held() {

@@ -396,6 +396,15 @@ impl<C> Registry<C> {
         self.slots.lock().timed_out += timed_out;
     }
 
+    /// Visits the cursors that no `getMore` is using, while the registry is locked.
+    pub(crate) fn visit_idle(&self, mut visit: impl FnMut(&mut C)) {
+        for slot in self.slots.lock().by_id.values_mut() {
+            if let Slot::Idle { open, .. } = slot {
+                visit(&mut open.cursor);
+            }
+        }
+    }
+
     /// The current metrics.
     pub(crate) fn metrics(&self) -> CursorMetrics {
         let slots = self.slots.lock();

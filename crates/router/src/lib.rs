@@ -58,3 +58,4 @@ pub use cursor::CursorMetrics;
 pub use node::{Router, RouterOptions};
 pub use peer::{ClientRequest, SessionSelection};
 pub use shard_service::metrics::QueryMetrics;
+pub use shard_service::pinned::PinnedMemory;

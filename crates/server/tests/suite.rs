@@ -9,3 +9,4 @@ mod node;
 mod peers;
 mod security;
 mod support;
+mod views;

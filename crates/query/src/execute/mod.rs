@@ -376,8 +376,11 @@ impl FindExecutor {
     }
 
     /// Releases the view. The read needs a new one to continue, unless it has finished sorting.
-    pub fn release_view(&mut self) {
+    /// Returns it, because dropping it may take time.
+    pub fn release_view(&mut self) -> Option<Arc<dyn View>> {
+        let view = self.source.view().cloned();
         self.source.release_view();
+        view
     }
 
     /// Whether the read has a view, or can continue without one.

@@ -18,6 +18,7 @@ use crate::coordinator::Coordinator;
 use crate::peer::Peers;
 use crate::shard_client::ShardClient;
 use crate::shard_service::ShardService;
+use crate::shard_service::pinned::PinnedMemory;
 use crate::{ClientOperations, Host};
 
 /// The parts that a router needs.
@@ -123,6 +124,16 @@ impl Router {
         self.coordinator.cursors.registry().expire(now);
         self.coordinator.transactions.expire(now);
         self.shards.cursors().expire(now);
+    }
+
+    /// The state of [`Router::limit_pinned`], before its first call.
+    pub fn pinned_memory(&self) -> PinnedMemory {
+        self.shards.pinned_memory()
+    }
+
+    /// Keeps what read views pin within the memory budget. Call it a few times a second, from a thread that may block.
+    pub fn limit_pinned(&self, pinned: &mut PinnedMemory) {
+        self.shards.limit_pinned(pinned);
     }
 
     /// The number of cursors that this node holds for routers. Each is for one shard.

@@ -26,6 +26,7 @@ mod index_options;
 mod index_uses;
 mod joint;
 pub(crate) mod metrics;
+pub(crate) mod pinned;
 mod prepare;
 mod members;
 mod output;

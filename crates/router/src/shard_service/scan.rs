@@ -41,10 +41,10 @@ pub(crate) struct ScanCursor {
     /// The pieces that have grouped later documents on other cores. Their results follow those of this one.
     pub(super) pieces: VecDeque<Box<Output>>,
     ranked: bool,
-    view_since: MonoTime,
+    pub(super) view_since: MonoTime,
     source: ReadSource,
     /// The time that the view shows. `None` if it may be replaced by a newer one.
-    read_time: Option<Timestamp>,
+    pub(super) read_time: Option<Timestamp>,
 }
 
 /// The read of a scan, and what becomes of its documents.
@@ -247,12 +247,14 @@ impl ShardService {
         Ok(reply)
     }
 
-    /// Replaces an old read view of a scan by a new one, so that the store can drop old versions.
+    /// Replaces the read view of a scan if it is old or was released, so that the store can drop old versions.
     async fn renew_view(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
         self.check_replicas(&scan.members)?;
         if let Some(time) = scan.read_time {
             // The view is the only one at this time. It ends when the store needs the space.
-            return match self.cluster.host.renew_read_time(time) {
+            return match (scan.is_grouped() || scan.executor.is_ready())
+                && self.cluster.host.renew_read_time(time)
+            {
                 true => Ok(()),
                 false => Err(self.cluster.not_kept(time, "the node no longer keeps it")),
             };
@@ -260,13 +262,10 @@ impl ShardService {
         let now = self.cluster.clock.monotonic();
         // Only a new view shows whether inserts have overtaken the scan of a capped collection.
         let is_capped = matches!(scan.executor.plan().access, Access::Collection { by_insertion: true, .. });
-        if scan.is_grouped()
-            || (!is_capped && now.since(scan.view_since) < Duration::from_millis(READ_VIEW_AGE_MS_MAX))
-        {
-            return Ok(());
+        if is_capped || now.since(scan.view_since) >= Duration::from_millis(READ_VIEW_AGE_MS_MAX) {
+            scan.executor.release_view();
         }
-        scan.executor.release_view();
-        if !scan.executor.is_ready() {
+        if !scan.is_grouped() && !scan.executor.is_ready() {
             let cx = &OperationContext { source: scan.source, ..cx.clone() };
             let request = Box::new(scan.executor.request().clone());
             let view = self.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;

@@ -267,6 +267,16 @@ fn store(out: &mut Exposition, running: &Running) {
         "Changes in memory that are not in a table yet.",
         number(store.memtable_bytes),
     );
+    out.gauge(
+        "psdb_store_pinned_bytes",
+        "Memory that the store keeps only for open cursors and snapshots.",
+        number(store.pinned_bytes),
+    );
+    out.counter(
+        "psdb_store_tombstones_skipped_total",
+        "Tombstones that reads have stepped over.",
+        number(store.tombstones_skipped),
+    );
     out.gauge("psdb_store_table_bytes", "Size of the store's tables on disk.", number(store.table_bytes));
     out.gauge("psdb_store_journals", "Journal files of the store.", number(store.journals));
     out.gauge("psdb_store_compactions_active", "Running compactions.", number(store.compactions_active));

@@ -23,6 +23,8 @@ use crate::{audit, surroundings};
 
 /// Interval for removing idle cursors.
 const CURSOR_SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// A node flushes about one set of memtables in this time at most.
+const PINNED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long it takes until a node uses the settings that a client of another node has changed.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before the next try to update the node's facts in the catalog.
@@ -43,6 +45,7 @@ pub(super) fn start(
         tokio::spawn(router.clone().keep_expired()),
         tokio::spawn(router.clone().keep_scrubbed()),
         tokio::spawn(sweep_cursors(router.clone())),
+        tokio::spawn(limit_pinned(router.clone())),
         tokio::spawn(follow_names(host.clone(), recent.clone())),
         tokio::spawn(watch_peers(host.clone(), network.clone())),
         tokio::spawn(super::rebuild::dismiss_given_up(host.clone(), network.clone())),
@@ -76,6 +79,19 @@ async fn sweep_cursors(router: Arc<Router>) {
     loop {
         tokio::time::sleep(CURSOR_SWEEP_INTERVAL).await;
         router.expire_cursors();
+    }
+}
+
+async fn limit_pinned(router: Arc<Router>) {
+    let mut state = Ok(router.pinned_memory());
+    while let Ok(mut pinned) = state {
+        tokio::time::sleep(PINNED_CHECK_INTERVAL).await;
+        let router = router.clone();
+        let check = move || {
+            router.limit_pinned(&mut pinned);
+            pinned
+        };
+        state = tokio::task::spawn_blocking(check).await;
     }
 }
 
