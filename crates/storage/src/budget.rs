@@ -243,18 +243,26 @@ impl Shared {
         floor.saturating_add(if self.is_stopped(purpose) { floor / 16 } else { 0 })
     }
 
+    /// What a job must leave. A flush that does not fit is tried again and again, and must not stop deletes each time.
+    fn job_floor(&self, purpose: Purpose) -> u64 {
+        match purpose == Purpose::Compaction && !self.is_stopped(Purpose::Delete) {
+            true => self.floor(Purpose::Delete) / 4 * 5,
+            false => self.floor(purpose),
+        }
+    }
+
     fn usable(&self, purpose: Purpose) -> u64 {
         let ballast = if purpose.may_use_ballast() { self.volume.ballast_bytes() } else { 0 };
         self.free_bytes.load(Ordering::Relaxed).saturating_add(ballast)
     }
 
     fn room(&self, purpose: Purpose, reserved: u64) -> u64 {
-        self.usable(purpose).saturating_sub(reserved).saturating_sub(self.floor(purpose))
+        self.usable(purpose).saturating_sub(reserved).saturating_sub(self.job_floor(purpose))
     }
 
     fn shortage(&self, purpose: Purpose, wanted_bytes: u64, reserved: u64) -> Shortage {
         let free_bytes = self.usable(purpose).saturating_sub(reserved);
-        Shortage { wanted_bytes, free_bytes, floor_bytes: self.floor(purpose) }
+        Shortage { wanted_bytes, free_bytes, floor_bytes: self.job_floor(purpose) }
     }
 
     fn take(&self, purpose: Purpose, bytes: u64) -> std::result::Result<(), Shortage> {
@@ -374,9 +382,11 @@ mod tests {
             budget.reserve(purpose, 0).expect("nothing").spend(mebibytes * MIB).map_err(|fault| fault.kind)
         };
         assert_eq!(spend(Purpose::Background, 1), Err(FaultKind::Full));
-        assert_eq!(spend(Purpose::Compaction, 57), Err(FaultKind::Full));
+        assert_eq!(spend(Purpose::Compaction, 45), Err(FaultKind::Full), "it would stop deletes");
         assert_eq!(*disk.0.lock(), (0, 64));
         assert_eq!(spend(Purpose::Compaction, 10), Ok(()));
         assert_eq!(*disk.0.lock(), (12, 52));
+        *disk.0.lock() = (0, 12);
+        assert_eq!([5, 4].map(|size| spend(Purpose::Compaction, size)), [Err(FaultKind::Full), Ok(())]);
     }
 }

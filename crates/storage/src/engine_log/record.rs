@@ -211,7 +211,11 @@ impl<F: FileSystem> FileSystem for RecordedFiles<F> {
     /// The engine recycles a file by renaming it.
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> std::io::Result<()> {
         self.recorder.release(from.as_ref())?;
-        self.inner.rename(from, to)
+        match self.inner.rename(from.as_ref(), to.as_ref()) {
+            // It was removed to free space. The engine would create a file too, after logging errors.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => self.create(to).map(drop),
+            renamed => renamed,
+        }
     }
 
     fn new_reader(&self, handle: Arc<F::Handle>) -> std::io::Result<F::Reader> {

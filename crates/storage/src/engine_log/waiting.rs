@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Result, Seek, SeekFrom, Write};
 
 use raft_engine::env::WriteExt;
 
-use crate::DiskBudget;
+use crate::{DiskBudget, Purpose};
 
 /// A file of the Raft log. After a failed write, the position of `inner` must be unchanged.
 pub(super) struct WaitingWriter<W> {
@@ -48,8 +48,8 @@ impl<W: WriteExt> WriteExt for WaitingWriter<W> {
         self.inner.truncate(offset)
     }
 
-    /// The engine goes on without the allocation if this fails.
+    /// This only makes writes faster, so a full disk does without it. The engine ignores a failure.
     fn allocate(&mut self, offset: usize, size: usize) -> Result<()> {
-        self.inner.allocate(offset, size)
+        if self.budget.allows(Purpose::Replication) { self.inner.allocate(offset, size) } else { Ok(()) }
     }
 }

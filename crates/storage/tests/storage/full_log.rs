@@ -35,12 +35,19 @@ impl Volume for Disk {
 
 fn on_disk() -> (Arc<Disk>, LogOptions) {
     let disk = Arc::new(Disk::default());
-    (disk.clone(), LogOptions { budget: DiskBudget::new(disk, RESERVE_BYTES).expect("measures"), ..small_log() })
+    (
+        disk.clone(),
+        LogOptions { budget: DiskBudget::new(disk, RESERVE_BYTES).expect("measures"), ..small_log() },
+    )
 }
 
 /// The files of the append queue, with those that wait to be recycled.
 fn appended_files(folder: &Path) -> usize {
-    files_in(folder).expect("a folder").iter().filter(|path| path.to_string_lossy().contains(".raftlog")).count()
+    files_in(folder)
+        .expect("a folder")
+        .iter()
+        .filter(|path| path.to_string_lossy().contains(".raftlog"))
+        .count()
 }
 
 #[test]
@@ -59,7 +66,8 @@ fn below_the_reserve_the_log_keeps_only_its_live_entries() {
             last += 200;
             for replica in [5, 6, 9] {
                 let (state, compact_to) = (Some(state(last, last - 5)), Some(LogIndex(last - 5)));
-                log.write(writes(replica, ReplicaWrites { state, compact_to, ..Default::default() })).expect("compacts");
+                log.write(writes(replica, ReplicaWrites { state, compact_to, ..Default::default() }))
+                    .expect("compacts");
             }
             purge(&log);
         }
@@ -77,7 +85,10 @@ fn below_the_reserve_the_log_keeps_only_its_live_entries() {
         }
         let killed = tempfile::tempdir().expect("a folder");
         copy_directory(folder.path(), &killed.path().join("raft"));
-        assert_eq!(check(&EngineRaftLog::open(&killed.path().join("raft"), &options).expect("is intact")), last);
+        assert_eq!(
+            check(&EngineRaftLog::open(&killed.path().join("raft"), &options).expect("is intact")),
+            last
+        );
     }
 }
 

@@ -2,7 +2,7 @@
 
 use base::{Code, Result};
 use catalog::{BalancerSettings, IndexSpec};
-use document::SortDirection;
+use document::sort::SortDirection;
 use router::command::{CreateIndexesCommand, WriteStatement};
 use router::{ClusterBackend, DefinitionBackend, ShardSelector, ShardingBackend};
 
