@@ -319,7 +319,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn put_collection(&mut self, record: CollectionRecord) {
+    pub(crate) fn put_collection(&mut self, record: CollectionRecord) {
         if let Some(former) = self.collections.get(&record.id).map(|known| &known.namespace)
             && *former != record.namespace
             && self.names.get(former) == Some(&record.id)

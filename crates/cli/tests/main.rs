@@ -22,6 +22,7 @@ mod process;
 mod recover;
 mod refusals;
 mod repair;
+mod salvage;
 mod scripts;
 mod shell;
 mod sign_in;

@@ -293,11 +293,11 @@ fn peer(node: &NodeProcess) -> String {
     address().expect("it was there")
 }
 
-fn recover(files: &NodeFiles, options: &[&str]) -> Finished {
+pub(crate) fn recover(files: &NodeFiles, options: &[&str]) -> Finished {
     run(&[&["recover", "--data", text(&files.data())], options].concat(), "")
 }
 
-fn copy_of(files: &NodeFiles, name: &str) -> NodeFiles {
+pub(crate) fn copy_of(files: &NodeFiles, name: &str) -> NodeFiles {
     let source = files.data();
     let copy = files.for_node(&format!("{name}-{}", source.file_stem().expect("a name").display()));
     assert!(Command::new("cp").arg("-Rp").arg(source).arg(copy.data()).status().expect("cp runs").success());
@@ -312,7 +312,7 @@ fn connect(uri: &str) -> Client {
     Client::new(ConnectionString::parse(uri).expect("a connection string"))
 }
 
-async fn ask(node: &NodeProcess, command: Document) -> Result<Document, ClientError> {
+pub(crate) async fn ask(node: &NodeProcess, command: Document) -> Result<Document, ClientError> {
     connect(&node.uri()).run_command("shop", command).await
 }
 

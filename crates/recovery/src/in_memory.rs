@@ -8,21 +8,45 @@ use std::sync::Arc;
 use base::LogIndex;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use query::encoding::{COUNT_KEY, Count, TAG_DOCUMENT};
 use query::layered::{Changes, EmptyView, LayeredView};
+use replica::offline;
 use storage::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, RaftLog, Result, Scan, Store, View};
 
+use crate::shard_copy::{salvage, salvaged_view};
+use crate::write::NewOrder;
 use crate::{Plan, Survivor};
 
 impl Plan {
     /// The survivor's part of the plan as a store. `log` must be empty.
     pub fn in_memory(&self, survivor: &Survivor, log: &dyn RaftLog) -> Result<Arc<dyn Store>> {
         let store = LayeredStore { keyspaces: Mutex::default(), _below: survivor.store.clone() };
-        self.write_with(survivor, &store, log, |_, name, view| {
+        self.write_with(survivor, &store, log, |shard, name, mut view| {
+            let mut derived = KvBatch::default();
+            if let Some(damaged) = shard.copy.as_ref().filter(|copy| copy.damage.is_some()) {
+                let after_documents = KeyRange { start: vec![TAG_DOCUMENT + 1].into(), end: None };
+                view = offline::without(salvaged_view(damaged, view), vec![after_documents]);
+                derived = derive(view.as_ref(), shard.state.options.capped.is_some());
+            }
             store.with(name, |keyspace| keyspace.below = view)?;
-            Ok(KvBatch::default())
+            Ok(derived)
         })?;
         Ok(Arc::new(store))
     }
+}
+
+/// The counters and the order that agree with the documents of a damaged copy.
+fn derive(view: &dyn View, is_capped: bool) -> KvBatch {
+    let (mut batch, mut count, mut order) = (KvBatch::default(), Count::default(), NewOrder::default());
+    for (key, _, stored) in salvage(view) {
+        count.documents += 1;
+        count.bytes += stored.document.bytes().len() as u64;
+        if is_capped {
+            order.place(&key, stored.commit).into_iter().for_each(|(key, value)| batch.put(key, value));
+        }
+    }
+    batch.put(COUNT_KEY, count.encode());
+    batch
 }
 
 struct LayeredStore {
@@ -67,6 +91,10 @@ impl Store for LayeredStore {
 
     fn apply(&self, name: KeyspaceName, batch: &KvBatch, applied: LogIndex) -> Result<()> {
         self.with(name, |keyspace| {
+            for range in &batch.deleted_ranges {
+                Arc::make_mut(&mut keyspace.changes).retain(|key, _| !range.contains(key));
+            }
+            keyspace.below = offline::without(keyspace.below.clone(), batch.deleted_ranges.clone());
             let changes = batch.ops.iter().map(|op| (op.key().clone(), op.value().cloned()));
             Arc::make_mut(&mut keyspace.changes).extend(changes);
             keyspace.applied = applied;

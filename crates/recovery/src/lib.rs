@@ -14,17 +14,23 @@
 // What survivors have, and what is lost.
 mod report;
 mod loss;
+mod spare;
 
 // The plan, a pure function of the reports.
 mod collection;
+mod orphans;
 mod plan;
 
 // Reading a survivor, and writing its part of the plan.
+mod replayed;
+mod catalog_copy;
+mod shard_copy;
 mod survivor;
 mod write;
 mod in_memory;
 
 pub use loss::Loss;
 pub use plan::{Member, Plan, Purpose, ShardPlan};
-pub use report::{Position, Report, ShardCopy};
-pub use survivor::Survivor;
+pub use report::{IdRange, Position, Report, ShardCopy};
+pub use spare::SpareCatalog;
+pub use survivor::{Findings, Survivor};

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use base::{Namespace, ShardId};
+use base::{Namespace, NodeId, ShardId};
+
+use crate::IdRange;
 
 /// One loss, besides the writes that no survivor has received.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +13,20 @@ pub enum Loss {
     NoCopy(Namespace, ShardId),
     /// Its only copies are damaged. This many documents can be read, and this is the damage.
     Damaged(Namespace, ShardId, u64, String),
+    /// Its damage concerns these documents.
+    Range(Namespace, ShardId, IdRange),
+    /// Its damage concerns no document.
+    NoRange(Namespace, ShardId),
+    /// Its damaged copy has prepared this many transactions.
+    PreparedDamaged(Namespace, ShardId, usize),
+    /// Every copy of the catalog is damaged. This is the damage of the newest.
+    CatalogDamaged(String),
+    /// The damaged catalog lacked shards of the collection, which has this many documents.
+    Adopted(Namespace, u64),
+    /// Other damage that a node has found, as a sentence.
+    Note(NodeId, String),
+    /// The unique index with this name is built from documents of different ages.
+    MaybeDuplicates(Namespace, String),
     /// Its newest copy had not received all documents of a reshard.
     Incomplete(Namespace, ShardId),
     /// The Raft log of its newest copy cannot be read to its end. The namespace is `None` for the catalog.
@@ -41,7 +57,39 @@ impl fmt::Display for Loss {
             Loss::Damaged(namespace, shard, documents, damage) => write!(
                 f,
                 "Shard {shard} of {namespace} has only a damaged copy ({damage}). It keeps the {documents} documents that \
-                 can be read, and any others are lost."
+                 can be read."
+            ),
+            Loss::Range(namespace, shard, IdRange { above, below, may_be_outdated }) => {
+                let ids = match (above, below) {
+                    (Some(above), Some(below)) => format!("an _id above {above} and below {below}"),
+                    (Some(above), None) => format!("an _id above {above}"),
+                    (None, Some(below)) => format!("an _id below {below}"),
+                    (None, None) => "any _id".to_owned(),
+                };
+                let fate = if *may_be_outdated { "missing, older, or back from deletion" } else { "missing" };
+                write!(f, "In shard {shard} of {namespace}, documents with {ids} may be {fate}.")
+            }
+            Loss::NoRange(namespace, shard) => {
+                write!(f, "In shard {shard} of {namespace}, the damage concerns no document.")
+            }
+            Loss::PreparedDamaged(namespace, shard, count) => write!(
+                f,
+                "Shard {shard} of {namespace} loses its part of the transactions that were being committed ({count})."
+            ),
+            Loss::CatalogDamaged(damage) => write!(
+                f,
+                "The catalog is damaged ({damage}). Names, indexes, views, settings, users and roles may be missing, older, \
+                 or back from deletion. Check the users before clients connect."
+            ),
+            Loss::Adopted(namespace, documents) => write!(
+                f,
+                "The catalog has lost a collection with {documents} documents. It comes back as {namespace}."
+            ),
+            Loss::Note(node, note) => write!(f, "On {node}: {note}"),
+            Loss::MaybeDuplicates(namespace, index) => write!(
+                f,
+                "Older documents may repeat a key of the unique index {index} of {namespace}. It is then not built: remove \
+                 the duplicates, and create it again."
             ),
             Loss::Incomplete(namespace, shard) => write!(
                 f,

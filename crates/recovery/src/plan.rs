@@ -16,14 +16,14 @@ use storage::KvBatch;
 
 use crate::collection::{self, Copies};
 use crate::report::CatalogCopy;
-use crate::{Loss, Position, Report, ShardCopy};
+use crate::{Loss, Position, Report, ShardCopy, orphans};
 
 /// What a plan is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A working cluster. A shard without a copy comes back empty.
     Recover,
-    /// Reading one directory. A shard without a whole copy gets no replica, so that it cannot pass for empty.
+    /// Reading one directory. A shard without a copy gets no replica, so that it cannot pass for empty.
     Read,
 }
 
@@ -81,21 +81,31 @@ impl Plan {
         reports.sort_by_key(|report| report.node);
         check_related(&reports)?;
         let with_catalog = reports.iter().filter_map(|report| Some((report.node, report.catalog.as_ref()?)));
-        let (catalog_node, newest) = with_catalog.max_by(|one, other| one.1.position.compare(other.1.position)).ok_or(
-            "no copy of the catalog can be read, so the collections and the other nodes are unknown. Add another \
-             survivor, or restore the directory from a backup",
+        let order = |one: &CatalogCopy, other: &CatalogCopy| {
+            one.damage.is_none().cmp(&other.damage.is_none()).then(one.position.compare(other.position))
+        };
+        let (catalog_node, newest) = with_catalog.max_by(|one, other| order(one.1, other.1)).ok_or(
+            "neither the catalog nor a shard can be read. Add another survivor, or restore a backup",
         )?;
-        let old = newest.load().map_err(|fault| fault.to_string())?;
+        let mut old = newest.load().map_err(|fault| fault.to_string())?;
         old.check_supports(SUPPORTED).map_err(|error| error.message)?;
-        let survivors = survivors(&reports, &old)?;
         let copies = best_copies(&reports, bug);
+        let notes = reports
+            .iter()
+            .flat_map(|report| report.notes.iter().map(|note| Loss::Note(report.node, note.clone())));
+        let mut losses = Vec::from_iter(notes);
+        if let Some(damage) = &newest.damage {
+            losses.push(Loss::CatalogDamaged(damage.clone()));
+            losses.extend(orphans::adopt(&mut old, &newest.logged, &reports, &copies));
+        }
+        let survivors = survivors(&reports, &old)?;
         let mut planner = Planner {
             purpose,
             copies: &copies,
             storing: survivors.iter().filter(|node| node.facts.storage).map(|node| node.id).collect(),
             ids: old.ids_after_recovery(),
             shards: Vec::new(),
-            losses: Vec::new(),
+            losses,
         };
         planner.losses.extend(newest.position.term.is_none().then_some(Loss::NoRaftLog(None, CATALOG_SHARD)));
         let collections: Vec<CollectionRecord> =
@@ -185,6 +195,8 @@ fn best_copies<'a>(reports: &[&'a Report], bug: InjectedBug) -> Copies<'a> {
                 copy.position.index.cmp(&known.position.index)
             }
             (None, None) => copy.position.compare(known.position),
+            // Without a manifest, the tables of a replica that was replaced may turn up.
+            (Some(_), Some(_)) if copy.node == known.node => copy.replica.cmp(&known.replica),
             (Some(_), Some(_)) => copy.documents.cmp(&known.documents),
             (own, others) => own.is_none().cmp(&others.is_none()),
         };
@@ -235,9 +247,9 @@ impl Planner<'_> {
         for placement in &mut placements {
             let (namespace, shard) = (record.namespace.clone(), placement.shard);
             let copy = self.copies.get(&shard).copied();
-            self.losses.extend(loss_of(&namespace, shard, copy));
+            self.losses.extend(losses_of(&namespace, shard, copy));
             (placement.replicas, placement.leaving) = (Vec::new(), Vec::new());
-            if self.purpose == Purpose::Read && !copy.is_some_and(ShardCopy::is_whole) {
+            if self.purpose == Purpose::Read && copy.is_none_or(ShardCopy::is_unfilled) {
                 continue;
             }
             let any = || self.storing.get(self.shards.len().checked_rem(self.storing.len())?).copied();
@@ -255,6 +267,13 @@ impl Planner<'_> {
         let states: Vec<ShardState> =
             self.shards.iter().skip(first).map(|shard| shard.state.clone()).collect();
         collection::settle_indexes(&mut record, &states, &mut self.losses);
+        let copies = self.shards.iter().skip(first).filter_map(|shard| shard.copy.as_ref());
+        if copies.flat_map(|copy| &copy.ranges).any(|range| range.may_be_outdated) {
+            let unique = record.indexes.iter().skip(1).filter(|(spec, _)| spec.options.refuses_duplicates());
+            self.losses.extend(
+                unique.map(|(spec, _)| Loss::MaybeDuplicates(record.namespace.clone(), spec.name.clone())),
+            );
+        }
         if self.purpose == Purpose::Read {
             // Their entries would have to be in memory.
             record.indexes.retain(|(_, state)| *state == IndexState::Ready);
@@ -289,12 +308,18 @@ impl Planner<'_> {
     }
 }
 
-fn loss_of(namespace: &Namespace, shard: ShardId, copy: Option<&ShardCopy>) -> Option<Loss> {
-    let namespace = namespace.clone();
-    let Some(copy) = copy else { return Some(Loss::NoCopy(namespace, shard)) };
-    match &copy.damage {
-        Some(damage) => Some(Loss::Damaged(namespace, shard, copy.documents, damage.clone())),
-        None if !copy.is_whole() => Some(Loss::Incomplete(namespace, shard)),
-        None => copy.position.term.is_none().then_some(Loss::NoRaftLog(Some(namespace), shard)),
+fn losses_of(namespace: &Namespace, shard: ShardId, copy: Option<&ShardCopy>) -> Vec<Loss> {
+    let name = || namespace.clone();
+    let Some(copy) = copy else { return vec![Loss::NoCopy(name(), shard)] };
+    let mut losses = Vec::new();
+    if let Some(damage) = &copy.damage {
+        losses.push(Loss::Damaged(name(), shard, copy.documents, damage.clone()));
+        losses.extend(copy.ranges.iter().map(|range| Loss::Range(name(), shard, range.clone())));
+        losses.extend(copy.ranges.is_empty().then(|| Loss::NoRange(name(), shard)));
+        let prepared = copy.state.as_ref().map_or(0, |state| state.prepared.len());
+        losses.extend((prepared > 0).then(|| Loss::PreparedDamaged(name(), shard, prepared)));
     }
+    losses.extend(copy.is_unfilled().then(|| Loss::Incomplete(name(), shard)));
+    losses.extend(copy.position.term.is_none().then(|| Loss::NoRaftLog(Some(name()), shard)));
+    losses
 }

@@ -5,9 +5,10 @@
 
 use std::cmp::Ordering;
 
-use base::{LogIndex, NodeId, ShardId, Term, Timestamp};
+use base::{CollectionId, LogIndex, NodeId, ShardId, Term, Timestamp};
 use bson::Binary;
 use bytes::Bytes;
+use catalog::log::Definition;
 use catalog::{Catalog, RecoveryId};
 use query::encoding::{decode_record, encode_record};
 use query::state::ShardState;
@@ -27,10 +28,13 @@ pub struct Report {
     pub(crate) nonce: i64,
     /// No time on the node is after this one.
     pub(crate) clock: Timestamp,
-    /// Its copy of the catalog, if it can be read completely.
+    /// Its copy of the catalog. `None` if the node has no data at all.
     pub(crate) catalog: Option<CatalogCopy>,
     /// Its copies of shards.
     pub(crate) shards: Vec<ShardCopy>,
+    /// Sentences about damage that its copies do not show.
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
 }
 
 /// How new a copy is: its last entry.
@@ -57,6 +61,12 @@ pub(crate) struct CatalogCopy {
     pub(crate) position: Position,
     /// Its keys and values.
     pub(crate) pairs: Vec<(Binary, Binary)>,
+    /// Why records may be missing or outdated.
+    #[serde(default)]
+    pub(crate) damage: Option<String>,
+    /// With damage: the last definitions in its change log, and `None` for dropped collections.
+    #[serde(default)]
+    pub(crate) logged: Vec<(CollectionId, Option<Definition>)>,
 }
 
 impl CatalogCopy {
@@ -86,11 +96,30 @@ pub struct ShardCopy {
     pub documents: u64,
     /// What is wrong with it, if a part cannot be read.
     pub damage: Option<String>,
+    /// The documents that its damage concerns.
+    #[serde(default)]
+    pub ranges: Vec<IdRange>,
     /// The shard's state, if it can be read.
     pub(crate) state: Option<ShardState>,
 }
 
+/// The documents between two intact ones, in the order of `_id`. Some of them may be missing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    /// The `_id` before them as text, if there is one.
+    pub above: Option<String>,
+    /// The `_id` after them.
+    pub below: Option<String>,
+    /// Whether they may also be older versions, or deleted ones.
+    pub may_be_outdated: bool,
+}
+
 impl ShardCopy {
+    /// Whether a reshard had not filled it yet.
+    pub(crate) fn is_unfilled(&self) -> bool {
+        self.damage.is_none() && !self.is_whole()
+    }
+
     /// Whether it has all documents of its shard as of some time.
     pub(crate) fn is_whole(&self) -> bool {
         self.damage.is_none() && self.state.as_ref().is_some_and(|state| state.receiving.is_empty())
@@ -126,8 +155,17 @@ impl Report {
         (&self.cluster_id, self.node) == (&other.cluster_id, other.node) && copies(self) == copies(other)
     }
 
-    /// The recoveries that led to the node's cluster. `None` if it has no catalog.
+    /// The recoveries that led to the node's cluster. `None` if it has no intact catalog.
     pub(crate) fn recoveries(&self) -> Option<Vec<RecoveryId>> {
-        Some(self.catalog.as_ref()?.load().ok()?.cluster().recoveries.clone())
+        Some(
+            self.catalog
+                .as_ref()
+                .filter(|copy| copy.damage.is_none())?
+                .load()
+                .ok()?
+                .cluster()
+                .recoveries
+                .clone(),
+        )
     }
 }

@@ -13,7 +13,8 @@ use query::state::ShardState;
 use replica::offline::{self, NewGroup};
 use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
 
-use crate::survivor::{everything, salvage, salvaged_view};
+use crate::replayed::everything;
+use crate::shard_copy::{salvage, salvaged_view};
 use crate::{Plan, ShardPlan, Survivor};
 
 /// Bytes of keys and values that are written at a time.
@@ -88,6 +89,22 @@ impl Plan {
     }
 }
 
+/// Gives the salvaged documents of a capped collection the order of their last writes.
+#[derive(Default)]
+pub(crate) struct NewOrder(BTreeMap<Timestamp, u32>);
+
+impl NewOrder {
+    /// The records of a document's place.
+    pub(crate) fn place(&mut self, key: &[u8], commit: Timestamp) -> [(Bytes, Bytes); 2] {
+        let number = self.0.entry(commit).and_modify(|number| *number += 1).or_default();
+        let place = encoding::order_key(commit, *number);
+        [
+            (encoding::place_key(key).into(), encoding::encode_record(&place)),
+            (place.into(), encoding::encode_record(key)),
+        ]
+    }
+}
+
 /// Fills one keyspace.
 struct Filler<'a> {
     store: &'a dyn Store,
@@ -119,15 +136,15 @@ impl Filler<'_> {
         Ok(())
     }
 
-    /// Copies the documents that can be read. Those of a capped collection get the order of their last writes.
+    /// Copies the documents that can be read.
     fn salvage(&mut self, view: &dyn View, state: &ShardState) -> storage::Result<()> {
-        let mut places: BTreeMap<Timestamp, u32> = BTreeMap::new();
+        let mut order = NewOrder::default();
         for (key, value, stored) in salvage(view) {
             if state.options.capped.is_some() {
-                let number = places.entry(stored.commit).and_modify(|number| *number += 1).or_default();
-                let place = encoding::order_key(stored.commit, *number);
-                self.put(encoding::place_key(&key).into(), encoding::encode_record(&place))?;
-                self.put(place.into(), encoding::encode_record(&key))?;
+                order
+                    .place(&key, stored.commit)
+                    .into_iter()
+                    .try_for_each(|(key, value)| self.put(key, value))?;
             }
             self.put_document(key, value, &stored)?;
         }

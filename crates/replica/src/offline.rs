@@ -2,17 +2,20 @@
 //!
 //! The crate `recovery` calls it. Always holds: reading changes neither the store nor the Raft log. What is read is the state
 //! after a prefix of the replica's log. That includes entries that it does not know to be committed, because the lost replicas
-//! may have acknowledged them.
+//! may have acknowledged them. If entries in between are lost, the later ones are still used, and the result says so.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{LogIndex, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
-use storage::{KeyspaceName, KvBatch, LogBatch, RaftLog, ReplicaLogState, ReplicaWrites, Store, View};
+use storage::{
+    Direction, KeyRange, KeyspaceName, KvBatch, LogBatch, LogEntry, RaftLog, ReplicaLogState, ReplicaWrites,
+    Scan, Store, View,
+};
 
 use crate::membership::MEMBERSHIP_KEY;
-use crate::open::FIRST_GENERATION;
+use crate::open::{FIRST_GENERATION, INITIAL_INDEX};
 use crate::{Membership, clock_bound, entry};
 
 /// Bytes of entries that are read at a time.
@@ -30,89 +33,180 @@ pub struct StoredReplica {
     pub term: Option<Term>,
     /// The time of its newest entry, as far as it is known.
     pub time: Timestamp,
+    /// Whether entries before the last one are lost. Any key may then be outdated.
+    pub lacks_entries: bool,
 }
 
 /// The keyspaces of a node's replicas, and those that the Raft log has lost. A keyspace that a snapshot has not filled completely
 /// is not among them.
-pub fn keyspaces(store: &dyn Store, log: Option<&dyn RaftLog>) -> storage::Result<Vec<KeyspaceName>> {
+pub fn keyspaces(store: &dyn Store, log: &dyn RaftLog) -> storage::Result<Vec<KeyspaceName>> {
     let mut names = BTreeMap::new();
     for name in store.keyspaces()? {
         if store.applied_index(name) != Ok(LogIndex(0)) {
             names.insert(name.replica, name);
         }
     }
-    if let Some(log) = log {
-        for replica in log.replicas()? {
-            if let Ok(Some(ReplicaLogState { shard, generation, .. })) = log.state(replica) {
-                names.insert(replica, KeyspaceName { shard, replica, generation });
+    for replica in log.replicas()? {
+        if let Ok(Some(ReplicaLogState { shard, generation, .. })) = log.state(replica) {
+            let name = KeyspaceName { shard, replica, generation };
+            // A damaged log may name a generation that a snapshot has replaced since.
+            if store.contains(name)? || names.get(&replica).is_none_or(|stored| *stored < name) {
+                names.insert(replica, name);
             }
         }
     }
     Ok(names.into_values().collect())
 }
 
-/// Reads a replica, whose keyspace may be known to be damaged. Faults if neither the store nor the Raft log has its beginning.
+/// Reads a replica, whose keyspace may be known to be damaged. Faults if neither the store nor the Raft log has any of it.
 pub fn read(
     store: &dyn Store,
-    log: Option<&dyn RaftLog>,
+    log: &dyn RaftLog,
     name: KeyspaceName,
     is_damaged: bool,
 ) -> storage::Result<StoredReplica> {
-    let logged = log.and_then(|log| Some((log, log.state(name.replica).ok()??)));
+    let stored = store.view(name).and_then(|view| Ok((view.applied_index()?, view)));
+    let applied = stored.as_ref().map_or(LogIndex(0), |(applied, _)| *applied);
     // A log that was never compacted does not depend on the keyspace, which may be damaged or not durable yet.
-    let from_log = logged.as_ref().and_then(|(log, state)| {
-        let mut replica = StoredReplica::at(None, state.truncated_index);
-        replica.add(entry::decode(&log.initial(name.replica).ok()??).ok()?.batch);
-        Some(replica)
-    });
-    let stored =
-        store.view(name).and_then(|view| Ok(StoredReplica::at(Some(view.clone()), view.applied_index()?)));
-    let mut replica = match (stored, from_log) {
-        (Ok(stored), Some(from_log)) if stored.index < from_log.index || is_damaged => from_log,
-        (Err(_), Some(from_log)) => from_log,
-        (stored, _) => stored?,
-    };
-    if let Some((log, state)) = logged {
-        replica.term = replica.replay(log, name.replica, &state).ok().flatten();
+    if (is_damaged || applied == LogIndex(0))
+        && name.generation == FIRST_GENERATION
+        && matches!(log.state(name.replica), Ok(Some(state)) if state.truncated_index == INITIAL_INDEX)
+        && let Some(initial) =
+            log.initial(name.replica).ok().flatten().and_then(|initial| entry::decode(&initial).ok())
+    {
+        let replica = read_after(log, name.replica, initial.batch, INITIAL_INDEX);
+        if applied == LogIndex(0) || !replica.lacks_entries && replica.index >= applied {
+            return Ok(replica);
+        }
     }
-    Ok(replica)
+    let mut replica = StoredReplica::at(stored.as_ref().ok().map(|(_, view)| view.clone()), applied);
+    if is_damaged {
+        replica.repeat_applied(log, name.replica);
+    }
+    replica.replay(log, name.replica);
+    match stored {
+        Err(fault) if replica.changes.is_empty() => Err(fault),
+        _ => Ok(replica),
+    }
+}
+
+/// Reads a replica without the store, from its whole state as of an index.
+pub fn read_after(log: &dyn RaftLog, replica: ReplicaId, state: KvBatch, index: LogIndex) -> StoredReplica {
+    let mut read = StoredReplica::at(None, index);
+    read.add(state);
+    read.replay(log, replica);
+    read
 }
 
 impl StoredReplica {
     fn at(view: Option<Arc<dyn View>>, index: LogIndex) -> StoredReplica {
-        StoredReplica { view, changes: BTreeMap::new(), index, term: None, time: Timestamp::default() }
+        StoredReplica {
+            view,
+            changes: BTreeMap::new(),
+            index,
+            term: None,
+            time: Timestamp::default(),
+            lacks_entries: false,
+        }
     }
 
     fn add(&mut self, batch: KvBatch) {
+        batch.deleted_ranges.iter().for_each(|range| self.changes.retain(|key, _| !range.contains(key)));
+        self.view = self.view.take().map(|view| without(view, batch.deleted_ranges));
         self.changes.extend(batch.ops.iter().map(|op| (op.key().clone(), op.value().cloned())));
     }
 
-    /// Adds the entries after the keyspace's. Returns the term of the last one, unless there is a gap between the two.
-    fn replay(
-        &mut self,
-        log: &dyn RaftLog,
-        replica: ReplicaId,
-        state: &ReplicaLogState,
-    ) -> storage::Result<Option<Term>> {
-        let last =
-            log.bounds(replica)?.map_or(state.truncated_index, |(_, last)| last.max(state.truncated_index));
-        if self.index < state.truncated_index || self.index > last {
-            return Ok(None);
-        }
-        while self.index < last {
-            for logged in log.entries(replica, self.index.next(), last.next(), CHUNK_BYTES)? {
-                // The other kinds change the membership, which ends with the group.
-                if logged.kind == 0 && !logged.data.is_empty() {
-                    self.add(entry::decode(&logged.data)?.batch);
-                }
-                self.index = logged.index;
+    /// Adds the entries that the keyspace has already, because its damaged blocks may have had their changes. Only those count
+    /// that reach its index without a break: a lost entry may have overwritten the others.
+    fn repeat_applied(&mut self, log: &dyn RaftLog, replica: ReplicaId) {
+        let mut repeated = StoredReplica::at(self.view.clone(), LogIndex(0));
+        for (index, _, batch) in
+            readable(log, replica, LogIndex(0)).take_while(|(index, ..)| *index <= self.index)
+        {
+            if index != repeated.index.next() {
+                repeated = StoredReplica::at(self.view.clone(), index);
             }
+            repeated.index = index;
+            repeated.add(batch);
         }
-        self.time = crate::open::newest_timestamp(log, replica, state, last)?;
-        if last == state.truncated_index {
-            return Ok(Some(state.truncated_term));
+        if repeated.index == self.index {
+            *self = repeated;
         }
-        Ok(log.entries(replica, last, last.next(), CHUNK_BYTES)?.first().map(|logged| logged.term))
+    }
+
+    /// Adds the entries after its index.
+    fn replay(&mut self, log: &dyn RaftLog, replica: ReplicaId) {
+        let state = log.state(replica).ok().flatten();
+        self.term = state
+            .as_ref()
+            .filter(|state| state.truncated_index == self.index)
+            .map(|state| state.truncated_term);
+        for (index, term, batch) in readable(log, replica, self.index) {
+            if index > self.index {
+                self.lacks_entries |= index != self.index.next();
+                self.add(batch);
+            }
+            (self.index, self.term) = (index, Some(term));
+        }
+        let last = log.bounds(replica).ok().flatten().map(|(_, last)| last);
+        if Some(self.index) < last.max(state.as_ref().map(|state| state.commit)) {
+            self.term = None;
+        }
+        let time =
+            state.and_then(|state| crate::open::newest_timestamp(log, replica, &state, self.index).ok());
+        self.time = time.unwrap_or_default();
+    }
+}
+
+/// The changes of the entries from an index on, without those that cannot be read.
+fn readable(
+    log: &dyn RaftLog,
+    replica: ReplicaId,
+    from: LogIndex,
+) -> impl Iterator<Item = (LogIndex, Term, KvBatch)> {
+    let (mut next, end) = log
+        .bounds(replica)
+        .ok()
+        .flatten()
+        .map_or((from, from), |(first, last)| (first.max(from), last.next()));
+    let chunks = std::iter::from_fn(move || {
+        let chunk = (next < end).then(|| log.entries(replica, next, end, CHUNK_BYTES).unwrap_or_default())?;
+        next = chunk.last().map_or(next, |last| last.index).next();
+        Some(chunk)
+    });
+    chunks.flatten().filter_map(|LogEntry { index, term, kind, data }| {
+        // The other kinds change the membership, which ends with the group.
+        let has_changes = kind == 0 && !data.is_empty();
+        Some((index, term, if has_changes { entry::decode(&data).ok()?.batch } else { KvBatch::default() }))
+    })
+}
+
+/// A view without the keys in some ranges.
+pub fn without(view: Arc<dyn View>, ranges: Vec<KeyRange>) -> Arc<dyn View> {
+    ranges.into_iter().fold(view, |view, hidden| Arc::new(Without { view, hidden }))
+}
+
+struct Without {
+    view: Arc<dyn View>,
+    hidden: KeyRange,
+}
+
+impl View for Without {
+    fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
+        if self.hidden.contains(key) { Ok(None) } else { self.view.get(key) }
+    }
+
+    fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
+        let hidden = self.hidden.clone();
+        Box::new(
+            self.view
+                .scan(range, direction)
+                .filter(move |pair| !pair.as_ref().is_ok_and(|(key, _)| hidden.contains(key))),
+        )
+    }
+
+    fn applied_index(&self) -> storage::Result<LogIndex> {
+        self.view.applied_index()
     }
 }
 

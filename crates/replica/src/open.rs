@@ -30,7 +30,7 @@ use crate::snapshot::SnapshotHeader;
 use crate::trace::Event;
 
 /// The applied index of a replica's initial state. The entries of its log begin after it.
-const INITIAL_INDEX: LogIndex = LogIndex(1);
+pub(crate) const INITIAL_INDEX: LogIndex = LogIndex(1);
 /// The key among the node's values in the Raft log that names the keyspace of the last installed snapshot.
 const INSTALLING_KEY: &str = "installing";
 /// The key of the list of replicas that were removed, and whose keyspaces a crash may bring back.

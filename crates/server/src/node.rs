@@ -10,6 +10,7 @@ mod parts;
 pub(crate) mod rebuild;
 mod recorder;
 mod serving;
+mod spare;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -27,6 +28,7 @@ use tracing::info;
 
 use self::foundation::Foundation;
 use self::recorder::Recorder;
+use self::spare::SpareKeeper;
 use crate::admin::Admin;
 use crate::founding::Founding;
 use crate::logging::RecentLog;
@@ -49,6 +51,7 @@ pub struct Server {
     serving: JoinHandle<()>,
     watching: JoinHandle<storage::Fault>,
     recorder: Recorder,
+    spare: SpareKeeper,
     /// Tasks that are stopped with the node.
     background: Vec<JoinHandle<()>>,
     /// Stops the service for other nodes when it is dropped.
@@ -169,6 +172,7 @@ impl Server {
             self.background.iter().for_each(JoinHandle::abort);
             self.watching.abort();
             self.serving.await.map_err(|error| Failure::Start(format!("the listener ended: {error}")))?;
+            let saving = self.spare.stop(&self.host).await;
             let stopped = self.host.shutdown().await;
             self.network.stop();
             drop(self.stop_peers);
@@ -186,6 +190,7 @@ impl Server {
             }
             let _ = self.watching.await;
             self.recorder.stop().await;
+            let _ = saving.await;
             stopped?;
             self.raft_log.record()?;
             info!("stopped");

@@ -43,6 +43,7 @@ pub fn read_only_main(options: &Options) -> Result<(), Failure> {
 
 fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
     // Until the handlers are installed, a signal ends the process at once. Nothing has to be completed.
+    info!("checking the files in {}", settings.data.display());
     let node = StoppedNode::open(&settings.data, Some(settings.cache_bytes))?;
     run_until_exit(serve(settings, node, recent))
 }
@@ -60,7 +61,9 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let address = listener.local_addr().map_err(cannot("listen"))?;
     let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
     let budget = storage::DiskBudget::new(Arc::new(directory.volume(0)), settings.disk_reserve_bytes)?;
-    let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget)?;
+    let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget);
+    let spill =
+        spill.inspect_err(|fault| warn!(%fault, "sorts and groups that exceed their memory will fail"));
     let (clock, described) = (host.clock().clone(), directory.clone());
     let started = clock.monotonic();
     let router = Router::new(RouterOptions {
@@ -71,7 +74,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         entropy: Arc::new(OsEntropy),
         spawner,
         memory,
-        spill: Some(spill),
+        spill: spill.ok().map(|files| files as _),
     });
     let wire_settings = wire::Settings {
         connections_max: settings.max_connections.min(FileLimits::claim()?.clients),
@@ -126,14 +129,12 @@ async fn start_host(
     let plan = Plan::new(&[report], Purpose::Read, Default::default()).map_err(Failure::Start)?;
     for loss in &plan.losses {
         match loss {
-            Loss::NoCopy(namespace, shard)
-            | Loss::Damaged(namespace, shard, ..)
-            | Loss::Incomplete(namespace, shard) => {
+            Loss::NoCopy(namespace, shard) | Loss::Incomplete(namespace, shard) => {
                 warn!(
                     "This directory has no whole copy of shard {shard} of {namespace}. Reads that need it fail."
                 );
             }
-            Loss::IndexIncomplete(..) | Loss::ReshardAborted(_) => {}
+            Loss::IndexIncomplete(..) | Loss::ReshardAborted(_) | Loss::MaybeDuplicates(..) => {}
             other => warn!("{other}"),
         }
     }

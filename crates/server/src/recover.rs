@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Entropy, NodeId};
-use recovery::{Member, Plan, Purpose, Report, Survivor};
+use recovery::{Member, Plan, Purpose, Report, SpareCatalog, Survivor};
 use rpc::Security;
 use storage::DataDirectory;
 use tls::NodeTls;
@@ -19,7 +19,7 @@ use tls::NodeTls;
 use crate::certificates::now_s;
 use crate::node::rebuild::{FENCED_FILE, SUCCESSOR_FILE};
 use crate::stopped::{self, StoppedNode};
-use crate::{Failure, OsEntropy};
+use crate::{Failure, OsEntropy, address_book};
 
 /// The saved file with the reports of the last plan that the directory began to follow.
 const REPORTS: &str = "recovery";
@@ -102,6 +102,7 @@ impl Recovery {
             // The recovered node must not wait to be rebuilt by the nodes that it has given up.
             [FENCED_FILE, SUCCESSOR_FILE].iter().try_for_each(|name| directory.unsave(name))?;
             kept.push(directory.replace(replacement, "psdb recover has replaced this data")?);
+            directory.unsave(SpareCatalog::FILE)?;
         }
         Ok(kept)
     }
@@ -137,13 +138,23 @@ impl Recovery {
             |node: NodeId| !is_here(node) && self.plan.survivors.iter().any(|kept| kept.id == node);
         let members =
             self.plan.given_up.iter().chain(self.plan.survivors.iter().filter(|kept| is_here(kept.id)));
+        // A damaged catalog may have lost members.
+        let saved =
+            self.pending.iter().flat_map(|node| address_book::load(&node.directory).unwrap_or_default());
+        let unlisted = saved.filter(|(id, _)| {
+            self.plan.given_up.iter().chain(&self.plan.survivors).all(|known| known.id != *id)
+        });
+        let unlisted = Vec::from_iter(unlisted.map(|(id, peer)| Member { id, name: id.to_string(), peer }));
         let ask = async |member: &Member| {
             let greeting = rpc::greet(&member.peer, &security, ANSWER_TIMEOUT).await.ok()?;
             let node = greeting.node.filter(|_| greeting.cluster_id.as_ref() == Some(cluster_id))?;
             (!is_elsewhere(node)).then(|| format!("{} answers at {}", member.name, member.peer))
         };
-        let answers: Vec<String> =
-            futures::future::join_all(members.map(ask)).await.into_iter().flatten().collect();
+        let answers: Vec<String> = futures::future::join_all(members.chain(&unlisted).map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
         if answers.is_empty() {
             return Ok(());
         }
@@ -172,7 +183,7 @@ fn read_reports(file: &Path) -> Result<Vec<Report>, Failure> {
 /// The reports of an earlier run of the same command, if it was interrupted, or if no node has served since.
 fn interrupted(nodes: &[StoppedNode], own: &[Report]) -> Result<Option<Vec<Report>>, Failure> {
     let Some(node) = nodes.first() else { return Ok(None) };
-    let Some(Ok(saved)) = node.directory.load(REPORTS)?.map(|saved| Report::decode(&saved)) else {
+    let Some(Ok(saved)) = node.directory.peek(REPORTS).map(|saved| Report::decode(&saved)) else {
         return Ok(None);
     };
     let Ok(plan) = Plan::new(&saved, Purpose::Recover, Default::default()) else { return Ok(None) };

@@ -6,8 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use recovery::Survivor;
-use storage::{DataDirectory, DiskStore, EngineRaftLog, FaultKind, LogOptions, RaftLog, Store, StoreOptions};
+use recovery::{Findings, SpareCatalog, Survivor};
+use storage::{
+    DataDirectory, DiskStore, EngineRaftLog, FaultKind, Identity, LogOptions, SalvagedLog, Store,
+    StoreOptions,
+};
 
 use crate::Failure;
 use crate::files::FileLimits;
@@ -22,23 +25,58 @@ pub(crate) struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Opens a directory, even if its Raft log is damaged or missing.
+    /// Opens a directory, whatever is damaged or missing in it. Reads all of its files.
     pub(crate) fn open(path: &Path, cache_bytes: Option<u64>) -> Result<StoppedNode, Failure> {
         check_owner(path)?;
-        let directory = DataDirectory::open(path).map_err(|fault| match fault.kind {
-            FaultKind::Directory => Failure::Start(fault.message),
-            _ => fault.into(),
-        })?;
-        let identity = directory.identity().cloned().ok_or_else(|| no_node(path))?;
-        let store = open_store(&directory, cache_bytes)?;
-        let log = match directory.check_raft_log().and_then(|()| open_log(&directory)) {
-            Ok(log) => Some(Arc::new(log) as Arc<dyn RaftLog>),
-            Err(fault) if fault.kind == FaultKind::Io => return Err(fault.into()),
-            Err(_) => None,
+        let directory =
+            DataDirectory::open_as_found(path, infer_identity).map_err(|fault| match fault.kind {
+                FaultKind::Directory => Failure::Start(fault.message),
+                _ => fault.into(),
+            })?;
+        let unknown = || {
+            Failure::Start(format!(
+                "no file in {} tells to which node it belongs: bring identity.json back from a copy",
+                path.display()
+            ))
         };
-        let survivor = Survivor { cluster_id: identity.cluster_id, node: identity.node_id, store, log };
-        Ok(StoppedNode { survivor, directory })
+        let Identity { cluster_id, node_id: node } = directory.identity().cloned().ok_or_else(unknown)?;
+        let mut findings = Findings { spare: spare_catalog(&directory), ..Findings::default() };
+        let store: Arc<dyn Store> =
+            match DiskStore::salvage(&directory.store_path(), &store_options(cache_bytes)?)? {
+                Some(store) => {
+                    (findings.lost_ranges, findings.notes) = (store.lost_ranges.clone(), store.notes.clone());
+                    Arc::new(store)
+                }
+                None => open_store(&directory, cache_bytes)?,
+            };
+        let log = Arc::new(SalvagedLog::open(&directory.raft_path(), &LogOptions::default())?);
+        if let Some(fault) = log.damage() {
+            findings.notes.push(format!(
+                "The Raft log is damaged ({fault}). Its intact parts are used. In any shard, the last changes that \
+                 had not reached the store may be lost."
+            ));
+        }
+        Ok(StoppedNode { survivor: Survivor { cluster_id, node, store, log, findings }, directory })
     }
+}
+
+fn spare_catalog(directory: &DataDirectory) -> Option<SpareCatalog> {
+    SpareCatalog::decode(&directory.peek(SpareCatalog::FILE)?)
+}
+
+/// The identity in the node's certificate, or in the spare of its catalog.
+fn infer_identity(directory: &DataDirectory) -> Option<Identity> {
+    let certified = || {
+        let (pem, _) = directory.credentials().ok()??;
+        tls::Credential::from_pem(&pem, &pem).ok()?.names().into_iter().find_map(|name| {
+            let mut labels = name.strip_prefix('n')?.split('.');
+            let (node, cluster_id) = (base::NodeId(labels.next()?.parse().ok()?), labels.next()?);
+            (tls::node_name(cluster_id, node) == name).then(|| (cluster_id.to_owned(), node))
+        })
+    };
+    let (cluster_id, node_id) =
+        certified().or_else(|| spare_catalog(directory).map(|spare| (spare.cluster_id, spare.node)))?;
+    Some(Identity { cluster_id, node_id })
 }
 
 /// Fails unless a node has used the directory, and as the user of this process. It could not read the files of another user.
@@ -66,10 +104,12 @@ pub(crate) fn open_store(
     directory: &DataDirectory,
     cache_bytes: Option<u64>,
 ) -> Result<Arc<dyn Store>, Failure> {
+    Ok(Arc::new(DiskStore::open(&directory.store_path(), store_options(cache_bytes)?)?))
+}
+
+fn store_options(cache_bytes: Option<u64>) -> Result<StoreOptions, Failure> {
     let cache_bytes = cache_bytes.unwrap_or(CACHE_BYTES);
-    let options =
-        StoreOptions { cache_bytes, open_tables_max: FileLimits::claim()?.tables, ..StoreOptions::default() };
-    Ok(Arc::new(DiskStore::open(&directory.store_path(), options)?))
+    Ok(StoreOptions { cache_bytes, open_tables_max: FileLimits::claim()?.tables, ..StoreOptions::default() })
 }
 
 pub(crate) fn open_log(directory: &DataDirectory) -> storage::Result<EngineRaftLog> {

@@ -87,6 +87,17 @@ impl Credential {
         validity(self.chain.first()?)
     }
 
+    /// The host names in its own certificate.
+    pub fn names(&self) -> Vec<String> {
+        let parsed = self.chain.first().and_then(|own| x509_parser::parse_x509_certificate(own).ok());
+        let extension = parsed.as_ref().and_then(|(_, own)| own.subject_alternative_name().ok().flatten());
+        let names = extension.iter().flat_map(|extension| &extension.value.general_names);
+        Vec::from_iter(names.filter_map(|name| match name {
+            x509_parser::extensions::GeneralName::DNSName(name) => Some(name.to_string()),
+            _ => None,
+        }))
+    }
+
     pub(crate) fn certified_key(&self) -> Result<Arc<CertifiedKey>> {
         if self.chain.is_empty() {
             return Err(Error("there is no certificate".to_owned()));

@@ -32,6 +32,47 @@ impl NewIds {
 }
 
 impl Catalog {
+    /// Adds a node to a damaged copy, unless it has its record.
+    pub fn adopt_node(&mut self, record: NodeRecord) {
+        self.nodes.entry(record.id).or_insert_with(|| record.into());
+    }
+
+    /// Adds a collection to a damaged copy, or replaces its record.
+    pub fn adopt_collection(&mut self, record: CollectionRecord) {
+        self.put_collection(record);
+    }
+
+    /// Raises the counters of a damaged copy above the ids in its records, and above those of these replicas.
+    pub fn skip_used_ids(
+        &mut self,
+        replicas: impl Iterator<Item = (Option<CollectionId>, ShardId, ReplicaId)>,
+    ) {
+        let shards = self.collections.values().flat_map(|record| record.all_shards());
+        let placed =
+            shards.flat_map(|shard| shard.members().map(|placed| (None, shard.shard, placed.replica)));
+        let next = &mut self.counters;
+        for (collection, shard, replica) in replicas.chain(placed) {
+            next.collection = collection.map_or(next.collection, |id| id.next().max(next.collection));
+            (next.shard, next.replica) = (next.shard.max(shard.next()), next.replica.max(replica.next()));
+        }
+        next.collection = self.collections.keys().map(|id| id.next()).fold(next.collection, Ord::max);
+        next.node = self.nodes.keys().map(|id| id.next()).fold(next.node, Ord::max);
+    }
+
+    /// An id for a collection that a damaged copy adopts.
+    pub fn take_collection_id(&mut self) -> CollectionId {
+        let id = self.counters.collection;
+        self.counters.collection = id.next();
+        id
+    }
+
+    /// An id for a shard of such a collection.
+    pub fn take_shard_id(&mut self) -> ShardId {
+        let id = self.counters.shard;
+        self.counters.shard = id.next();
+        id
+    }
+
     /// The ids after a recovery from this copy.
     pub fn ids_after_recovery(&self) -> NewIds {
         let Counters { collection, shard, replica, node, .. } = self.counters;

@@ -14,6 +14,7 @@ use super::Server;
 use super::background::follow_settings;
 use super::foundation::Foundation;
 use super::recorder::Recorder;
+use super::spare::SpareKeeper;
 use crate::admin::{Admin, Running};
 use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
@@ -100,6 +101,7 @@ impl Foundation {
             address: self.address,
             peer_address: self.peer_address,
             admin: self.admin,
+            spare: SpareKeeper::start(host.clone(), self.directory.clone()),
             recorder: Recorder::start(state.clone(), self.directory.clone()),
             watching: tokio::spawn(self.disk.watch(self.directory, self.warnings)),
             serving: tokio::spawn(wire::serve(state.clone(), self.clients)),

@@ -173,8 +173,13 @@ fn replace_disks(world: &World) -> Result<(), Box<dyn std::error::Error>> {
     let (mut survivors, mut reports) = (Vec::new(), Vec::new());
     for node in world.members() {
         let (store, log) = world.node(node).disk().open()?;
-        let survivor =
-            Survivor { cluster_id: "sim".to_owned(), node, store: Arc::new(store), log: Some(Arc::new(log)) };
+        let survivor = Survivor {
+            cluster_id: "sim".to_owned(),
+            node,
+            store: Arc::new(store),
+            log: Arc::new(log),
+            findings: Default::default(),
+        };
         reports.extend(Report::decode(&Report::encode(&[
             survivor.report(Purpose::Recover, world.next_u64())?
         ]))?);
