@@ -239,20 +239,31 @@ impl HybridClock {
     fn physical(&self, wall_ms: i64) -> u64 {
         let physical =
             Timestamp::from_millis(wall_ms.wrapping_add(self.offset_ms.load(Ordering::Relaxed))).to_u64();
-        if physical <= self.limit() { physical } else { self.physical_at_bound() }
+        if self.is_expected(physical) { physical } else { self.physical_after_jump() }
     }
 
-    /// The wall clock was set forward, the machine was suspended, or the disk is slow.
+    /// Whether a physical time is neither above the limit nor far below it.
+    fn is_expected(&self, physical: u64) -> bool {
+        const BELOW_MAX: u64 = millis(CLOCK_AHEAD_MS_MAX.unsigned_abs() + 2 * BOUND_AHEAD_MS);
+        self.limit().checked_sub(physical).is_some_and(|below| below <= BELOW_MAX)
+    }
+
+    /// The wall clock was set, the machine was suspended, or the disk is slow.
     #[cold]
-    fn physical_at_bound(&self) -> u64 {
-        self.bound_requested.notify_one();
-        Timestamp::from_millis(self.step().physical_ms).to_u64().min(self.limit())
+    fn physical_after_jump(&self) -> u64 {
+        let physical = Timestamp::from_millis(self.step().physical_ms).to_u64();
+        let limit = self.limit();
+        // The next bound also stores that the wall clock has jumped.
+        if physical > limit || self.offset_ms.load(Ordering::Relaxed) < 0 {
+            self.bound_requested.notify_one();
+        }
+        physical.min(limit)
     }
 
     /// The physical time without that limit.
     fn physical_ms(&self) -> i64 {
         let physical_ms = self.clock.wall_ms().saturating_add(self.offset_ms.load(Ordering::Relaxed));
-        if Timestamp::from_millis(physical_ms).to_u64() <= self.limit() {
+        if self.is_expected(Timestamp::from_millis(physical_ms).to_u64()) {
             physical_ms
         } else {
             self.step().physical_ms
@@ -518,6 +529,15 @@ mod tests {
             );
             assert_eq!(node.clock.hear(received).now_or_never().is_none(), is_accepted);
         }
+    }
+
+    #[test]
+    fn a_jump_is_ignored_and_its_correction_is_followed_before_the_next_bound() {
+        let node = ClockFixture::new();
+        node.advance_wall(DAY_MS);
+        assert_eq!(node.clock.tick().millis(), START_MS);
+        node.advance_wall(500 - DAY_MS);
+        assert_eq!(node.clock.tick().millis(), START_MS + 500);
     }
 
     #[test]
