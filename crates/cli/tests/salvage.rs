@@ -104,7 +104,7 @@ fn salvage(files: &NodeFiles, namespace: &str) -> (String, Vec<i32>) {
 async fn damaged_blocks_cost_only_their_documents_and_are_named() {
     let intact = stopped_node().await;
     let files = copy_of(&intact, "blocks");
-    [&padding(50), &padding(150), "sealed"].iter().for_each(|text| flip(&files, "store/lsm", text));
+    [padding(50), padding(150), "sealed".to_owned()].iter().for_each(|text| flip(&files, "store/lsm", text));
     let (plan, wrong) = salvage(&files, "shop.orders");
     assert!(wrong.contains(&50) && wrong.contains(&150) && wrong.len() <= 48, "{wrong:?}");
     for lost in wrong.chunk_by(|one, next| one + 1 == *next).take(2) {

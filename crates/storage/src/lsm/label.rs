@@ -3,17 +3,22 @@
 //! The age of a flushed table is its keyspace's applied index. A merged table takes the highest age of the tables that it replaces.
 //! Invariant: no read of a running store depends on a label. Tables of earlier programs have none.
 
+use std::sync::atomic::Ordering;
+
 use base::LogIndex;
 use bytes::{BufMut, Bytes};
 
 use super::block::{self, END_BYTES, Place};
 use super::file::{Extent, FileNumber};
-use super::table::{Run, TableFacts};
+use super::table::{Run, Table, TableFacts};
 use crate::codec::{self, Reader};
+use crate::file_system::OpenFile;
 use crate::{FaultKind, KeyspaceName, Result};
 
 const MAGIC: &[u8] = b"PSDBTABL";
-pub(super) const STORED_BYTES: usize = MAGIC.len() + 52 + END_BYTES;
+/// Where the places of the table begin in it.
+const PLACES_START: usize = MAGIC.len() + 28;
+pub(super) const STORED_BYTES: usize = PLACES_START + 24 + END_BYTES;
 
 /// See the module's comment.
 pub(super) struct Label {
@@ -71,6 +76,20 @@ pub(super) fn merged_age(merged: &TableFacts, runs: &[Run]) -> Result<LogIndex> 
         }
     }
     Ok(age)
+}
+
+/// Fails if the label of a table is damaged. Bytes that have neither its magic nor its places are the next table of an earlier program.
+pub(super) fn verify(keyspace: KeyspaceName, table: &Table, file: &dyn OpenFile) -> Result<()> {
+    let extent = Extent { offset: table.facts.end(), bytes: STORED_BYTES as u32 };
+    if extent.offset + STORED_BYTES as u64 > table.file.bytes.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let Err(fault) = table.file.read_from(file, extent) else { return Ok(()) };
+    let (mut stored, expected) = ([0; STORED_BYTES], encode(keyspace, LogIndex(0), &table.facts));
+    let is_absent = file.read_at(&mut stored, extent.offset).is_ok()
+        && !stored.starts_with(MAGIC)
+        && !stored[PLACES_START..].starts_with(&expected[PLACES_START..]);
+    if is_absent { Ok(()) } else { Err(fault) }
 }
 
 /// The intact labels in the contents of a file.

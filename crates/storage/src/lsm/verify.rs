@@ -6,10 +6,10 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::Shared;
 use super::block::{Block, Place};
 use super::keyspace::Keyspace;
 use super::table::Table;
+use super::{Shared, label};
 use crate::{FaultKind, KeyspaceName, Result};
 
 /// What opening a file counts as.
@@ -73,6 +73,7 @@ fn read_keyspace(keyspace: &Keyspace, from: Option<Place>, bytes_left: &mut u64)
             *bytes_left = bytes_left.saturating_sub(extent.bytes.into());
         }
         table.file.read_from(&*file, facts.filter)?;
+        label::verify(keyspace.name, table, &*file)?;
         *bytes_left = bytes_left.saturating_sub(OPENING_BYTES + u64::from(facts.filter.bytes));
     }
     Ok(None)
