@@ -95,7 +95,11 @@ impl Sender {
     /// Sends the parts, as fast as the pace allows and the other node accepts them.
     async fn feed(&self, offer: &SnapshotOffer, parts: mpsc::Sender<SnapshotPart>) -> Result<(), String> {
         let (hello, clock) = (self.context.identity.hello(self.peer), tell(&self.context.clock));
-        send_part(&parts, SnapshotPart::Start { hello, clock, header: offer.header.clone() }).await?;
+        send_part(
+            &parts,
+            SnapshotPart::Start { hello: Box::new(hello), clock, header: offer.header.clone() },
+        )
+        .await?;
         let mut chunks = read_ahead(offer);
         let mut sent = 0;
         while let Some(chunk) = chunks.recv().await {
@@ -154,7 +158,7 @@ pub(crate) async fn receive(
     let Some(SnapshotPart::Start { hello, clock: told, header }) = next(&mut parts).await? else {
         return Err(Status::invalid_argument("a snapshot must begin with its start"));
     };
-    let (from, _) = check.hello(Some(hello))?;
+    let (from, _) = check.hello(Some(*hello))?;
     hear(clock, check.identity.node, from, told).await?;
     let installed = match service.begin_snapshot(from, header).await {
         Ok(receiver) => match fill(&mut parts, receiver).await? {

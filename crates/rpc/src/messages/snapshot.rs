@@ -15,7 +15,7 @@ pub(crate) enum SnapshotPart {
     #[n(0)]
     Start {
         #[n(0)]
-        hello: Hello,
+        hello: Box<Hello>,
         /// The sender's clock, as in every frame.
         #[n(1)]
         clock: Timestamp,
