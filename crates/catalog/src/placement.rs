@@ -92,14 +92,14 @@ pub fn voters_max(catalog: &Catalog, shard: ShardId) -> usize {
 /// The next step towards the `wanted` state, or `None` if the group has reached it or must wait for learners. No step
 /// leaves fewer voters, or fewer replicas with the group's data, than both the current and the wanted state have. There
 /// is one additional voter only when no current voter stays, because the leader needs another voter to transfer its
-/// role to.
+/// role to. A group gets fewer voters only if most of those respond.
 pub fn next_step(wanted: &GroupWanted<'_>, now: &GroupNow<'_>) -> Option<Step> {
     let is_member = |replica: &ReplicaId| now.voters.contains(replica) || now.learners.contains(replica);
     if let Some(new) = wanted.placed.iter().find(|placed| !is_member(&placed.replica)) {
         return Some(Step::AddLearner(new.replica, new.node));
     }
     let votes = Votes::chosen(wanted, now);
-    if votes.is_no_change() {
+    if votes.is_no_change() || votes.shrinks_to_silent(now) {
         return None;
     }
     if votes.lost().all(|replica| replica != now.leader) {
@@ -141,7 +141,7 @@ impl Members {
             let placed = replicas.iter().filter_map(|replica| Some((*replica, node_of(replica)?)));
             let mut placed: Vec<_> = placed.collect();
             placed.sort_by_key(|(replica, node)| {
-                (wanted.unfit.contains(node), *replica != now.leader, *replica)
+                (wanted.unfit.contains(node), *replica != now.leader, !has_data(replica), *replica)
             });
             placed
         };
@@ -214,6 +214,14 @@ impl Votes {
         self.demote.retain(|(replica, _)| *replica != kept);
         self.remove.retain(|replica| *replica != kept);
         self
+    }
+
+    /// Whether the change leaves fewer voters, of which no majority responds. The group could neither complete nor undo it.
+    fn shrinks_to_silent(&self, now: &GroupNow<'_>) -> bool {
+        let staying = now.voters.iter().filter(|voter| self.lost().all(|lost| lost != **voter));
+        let voters = Vec::from_iter(staying.chain(&self.promote));
+        let responding = voters.iter().filter(|voter| now.caught_up.contains(voter)).count();
+        voters.len() < now.voters.len() && 2 * responding <= voters.len()
     }
 
     fn is_no_change(&self) -> bool {
@@ -314,6 +322,20 @@ mod tests {
     fn replace(promote: &[u64], demote: &[u64], remove: &[u64]) -> Option<Step> {
         let demote = demote.iter().map(|id| (ReplicaId(*id), NodeId(*id as u32))).collect();
         Some(Step::Replace { promote: ids(promote), demote, remove: ids(remove) })
+    }
+
+    #[test]
+    fn a_group_that_shrinks_keeps_a_majority_that_responds() {
+        let (voters, caught_up, unfit) = (ids(&[1, 2, 3, 4, 5]), ids(&[1, 4, 5]), BTreeSet::new());
+        let now = GroupNow { leader: voters[0], voters: &voters, learners: &[], caught_up: &caught_up };
+        let step = |wanted: &[u64]| {
+            next_step(
+                &GroupWanted { shard: SHARD, placed: &placed(wanted), unfit: &unfit, voters_max: 3 },
+                &now,
+            )
+        };
+        assert_eq!(step(&[1, 2, 3, 4, 5]), replace(&[], &[2, 3], &[]));
+        assert_eq!(step(&[1, 2, 3]), None);
     }
 
     #[test]

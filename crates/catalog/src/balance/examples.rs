@@ -289,7 +289,8 @@ fn a_node_can_only_be_drained_if_other_nodes_can_take_its_replicas() {
     assert_eq!(refusal.code, Code::ILLEGAL_OPERATION);
     assert_eq!(
         refusal.message,
-        "without n3, 2 nodes would be left for 3 replicas of each shard: add a node first"
+        "without n3, 2 nodes would be left for 3 replicas of each shard: add a node first, or lower the \
+         replication factor with `psdb node replication 2`"
     );
     let unknown = cluster.refusal(&Command::DrainNode { node: NodeId(9) });
     assert_eq!(unknown.code, Code::NODE_NOT_FOUND);

@@ -61,7 +61,7 @@ impl Controller {
     }
 }
 
-/// A date as YYYYMMDD.
+/// A date as YYYYMMDD. The library ends at the year 9999.
 fn date_number(ms: i64) -> Option<i32> {
     bson::DateTime::from_millis(ms).try_to_rfc3339_string().ok()?.get(..10)?.replace('-', "").parse().ok()
 }
@@ -102,6 +102,6 @@ mod tests {
 
     #[test]
     fn dates_are_numbers() {
-        assert_eq!([1_700_000_000_000, i64::MAX].map(date_number), [Some(20_231_114), None]);
+        assert_eq!([1_700_000_000_000, i64::MAX].map(date_number), [Some(20_231_114), Some(99_991_231)]);
     }
 }
