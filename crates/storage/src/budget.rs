@@ -186,7 +186,8 @@ impl DiskBudget {
         if let Some(shared) = &self.shared {
             shared.take(purpose, bytes)?;
         }
-        Ok(DiskReservation { budget: self.clone(), purpose, left_bytes: bytes })
+        let floor_bytes = self.shared.as_ref().map_or(0, |shared| shared.job_floor(purpose));
+        Ok(DiskReservation { budget: self.clone(), purpose, floor_bytes, left_bytes: bytes })
     }
 
     /// For a small write that the node cannot do without, after the disk has refused it: frees a piece of the ballast. Returns
@@ -243,10 +244,12 @@ impl Shared {
         floor.saturating_add(if self.is_stopped(purpose) { floor / 16 } else { 0 })
     }
 
-    /// What a job must leave. A flush that does not fit is tried again and again, and must not stop deletes each time.
+    /// What a job that begins now must leave. A flush that does not fit is tried again and again, and must not stop deletes each time.
+    /// Close to their floor it may, because otherwise they would never free anything.
     fn job_floor(&self, purpose: Purpose) -> u64 {
-        match purpose == Purpose::Compaction && !self.is_stopped(Purpose::Delete) {
-            true => self.floor(Purpose::Delete) / 4 * 5,
+        let of_deletes = self.floor(Purpose::Delete);
+        match purpose == Purpose::Compaction && self.usable(purpose) >= of_deletes / 4 * 7 {
+            true => of_deletes / 4 * 5,
             false => self.floor(purpose),
         }
     }
@@ -277,6 +280,7 @@ impl Shared {
 pub struct DiskReservation {
     budget: DiskBudget,
     purpose: Purpose,
+    floor_bytes: u64,
     left_bytes: u64,
 }
 
@@ -288,7 +292,7 @@ impl DiskReservation {
         let Some(shared) = &self.budget.shared else { return Ok(()) };
         loop {
             let free_bytes = shared.measure()?;
-            let fits = bytes <= shared.room(self.purpose, 0);
+            let fits = bytes <= shared.usable(self.purpose).saturating_sub(self.floor_bytes);
             if fits && bytes <= free_bytes {
                 return Ok(());
             }
@@ -388,5 +392,11 @@ mod tests {
         assert_eq!(*disk.0.lock(), (12, 52));
         *disk.0.lock() = (0, 12);
         assert_eq!([5, 4].map(|size| spend(Purpose::Compaction, size)), [Err(FaultKind::Full), Ok(())]);
+        *disk.0.lock() = (18, 0);
+        budget.measure().expect("measures");
+        assert!(
+            budget.allows(Purpose::Delete) && spend(Purpose::Compaction, 4).is_ok(),
+            "deletes can be flushed"
+        );
     }
 }

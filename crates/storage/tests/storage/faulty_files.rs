@@ -22,6 +22,7 @@ pub(crate) struct FaultyFiles {
 struct Faults {
     fail_next_sync: AtomicBool,
     fail_next_write: AtomicBool,
+    is_full_once: AtomicBool,
 }
 
 /// The synced contents and the later writes of one file.
@@ -47,6 +48,10 @@ impl FaultyFiles {
 
     pub(crate) fn fail_next_write(&self) {
         self.faults.fail_next_write.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn lack_space_for_next_write(&self) {
+        self.faults.is_full_once.store(true, Ordering::SeqCst);
     }
 
     /// Writes the files to another directory as a power failure would leave them.
@@ -185,7 +190,10 @@ impl Read for FaultyFile {
 impl Write for FaultyFile {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
         if self.handle.faults.fail_next_write.swap(false, Ordering::SeqCst) {
-            return Err(Error::new(std::io::ErrorKind::StorageFull, "injected write failure"));
+            return Err(Error::other("injected write failure"));
+        }
+        if self.handle.faults.is_full_once.swap(false, Ordering::SeqCst) {
+            return Err(std::io::ErrorKind::StorageFull.into());
         }
         self.handle.file.write_all_at(bytes, self.offset as u64)?;
         let change = Change::Write { offset: self.offset, bytes: bytes.to_vec() };

@@ -71,11 +71,12 @@ fn below_the_reserve_the_log_keeps_only_its_live_entries() {
             }
             purge(&log);
         }
+        assert!(appended_files(folder.path()) > 3);
         if round == 1 {
             drop(log);
             log = EngineRaftLog::open(folder.path(), &options).expect("is intact");
         }
-        assert!(appended_files(folder.path()) > 3);
+        assert!(appended_files(folder.path()) > 1, "a start removes only the spare files");
         leave(RESERVE_BYTES / 2);
         assert_eq!(log.usage().expect("shrinks").1.len(), 3, "all replicas are asked to compact");
         assert_eq!((appended_files(folder.path()), check(&log)), (1, last));
@@ -99,11 +100,11 @@ fn a_write_that_finds_the_disk_full_frees_ballast_or_waits_until_the_node_stops(
     let log = EngineRaftLog::open_with_file_system(folder.path(), &options, files.clone()).expect("opens");
     disk.ballast_bytes.store(1 << 20, Ordering::SeqCst);
     for index in 1..=2 {
-        files.fail_next_write();
+        files.lack_space_for_next_write();
         log.write(batch(index, 1)).expect("is repeated");
         assert_eq!((check(&log), disk.ballast_bytes()), (index, 0));
     }
     options.budget.close();
-    files.fail_next_write();
+    files.lack_space_for_next_write();
     log.write(batch(3, 1)).expect_err("waits no more");
 }
