@@ -17,6 +17,7 @@ from system import run
 
 OUT_OF_DISK_SPACE = 14031
 TIMEOUT_S = 60
+BALLAST_PIECES = 16
 
 
 class SmallDisk:
@@ -30,6 +31,9 @@ class SmallDisk:
 
     def path(self, _member):
         return self.folder
+
+    def ballast_pieces(self):
+        return len(os.listdir(os.path.join(self.folder, "data", "ballast")))
 
     def fill(self):
         with open(self.foreign, "ab", buffering=0) as file:
@@ -81,6 +85,8 @@ def check(cluster, disk):
         assert db.large.count_documents({}) == 30
         frees_space(db)
         os.remove(disk.foreign)
+        # A flush may have crossed the reserve again, and the next round needs the ballast. The node sees to both within seconds.
+        wait_until("the node has recovered", lambda: disk.ballast_pieces() == BALLAST_PIECES and accepts(db.small))
         print(f"ok: filled by another program, {f'after a {stop.__name__}' if stop else 'while the node runs'}")
     wait_until("writes are refused", lambda: not accepts(db.large, 1 << 20))
     frees_space(db)
