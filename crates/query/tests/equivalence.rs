@@ -176,7 +176,8 @@ impl<'c> Query<'c> {
             ..Slice::examining(if restarts { u64::MAX } else { 13 })
         };
         let (mut executor, mut found, limit) = (self.start(&request)?, Vec::new(), request.limit);
-        while found.len() <= self.matches.len() {
+        // A wrong position could repeat documents for ever. A read of distinct values rightly returns one for each of its elements.
+        while !restarts || found.len() <= self.matches.len() {
             match executor.next_ranked_batch(&slice, &mut found).map_err(|failure| format!("{failure:?}"))? {
                 Progress::Done => break,
                 Progress::Full if restarts && limit != Some(found.len() as u64) => {
