@@ -2,7 +2,7 @@
 
 answers     when two answers are the same
 data        the shop's documents and indexes
-workload    the queries that count for the mean
+workload    the queries, and the means that they count for
 servers     starts the servers, and reads their CPU time
 load        stores the collections that a server lacks
 measure     runs a query on servers in turns

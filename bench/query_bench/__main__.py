@@ -113,7 +113,7 @@ class Run:
         with loaded(shop, needs) as servers:
             names = " and ".join(server.name for server in servers)
             title = f"Queries: {names}, {shop.order_count:,} orders, shards of each PSDB collection: {options.shards}"
-            ordinary, separate = Table(title, "PSDB", "MongoDB", has_mean=True), Table("Not in the mean", "PSDB", "MongoDB")
+            ordinary, separate = Table(title, "PSDB", "MongoDB", workload.means(shop)), Table("Not in the mean", "PSDB", "MongoDB")
             for query in queries:
                 outcomes = measure(servers, query, options.seconds)
                 add(ordinary, self.against_mongodb(query.name, query.command, query.rules, servers, outcomes))

@@ -38,6 +38,19 @@ SYLLABLES = ["ba", "ko", "ri", "mu", "ta", "lo", "ni", "vo", "da", "pu", "zi", "
 WORDS = ["".join(parts) for parts in itertools.product(SYLLABLES, repeat=3)]
 # Longitude and latitude.
 TOWNS = [(13.40, 52.52), (-74.01, 40.71), (-0.13, 51.51), (2.35, 48.86), (77.21, 28.61), (-46.63, -23.55), (139.69, 35.69)]
+MERCHANTS = 20
+# A list of tickets can be filtered by each of these fields, which has this many values.
+TICKET_FILTERS = {
+    "state": 5,
+    "priority": 4,
+    "agentId": 40,
+    "teamId": 8,
+    "channel": 4,
+    "topic": 30,
+    "language": 10,
+    "rating": 5,
+    "brandId": 6,
+}
 
 
 def index(key: Document, unique: bool = False) -> Document:
@@ -60,6 +73,12 @@ INDEXES = {
     "customers": [index({"email": 1}, unique=True)],
     "products": [index({"name": "text", "description": "text"}), index({"category": 1, "price": 1})],
     "places": [index({"location": "2dsphere"})],
+    # Twenty indexes that begin with the tenant, so the planner has twenty candidates for each query.
+    "tickets": [
+        index({"merchantId": 1, "number": 1}, unique=True),
+        index({"merchantId": 1, "createdAt": -1}),
+        *(index({"merchantId": 1, field: 1, time: -1}) for field in TICKET_FILTERS for time in ("createdAt", "updatedAt")),
+    ],
 }
 SHOP_COLLECTIONS = list(INDEXES)
 VIEW = {
@@ -205,6 +224,21 @@ class Shop:
             kind = pick(source, ("locker", "partner", "store"))
             yield {"_id": place, "name": pick(source, WORDS).title(), "kind": kind, "location": {"type": "Point", "coordinates": point}}
 
+    def tickets(self) -> Iterator[Document]:
+        """The help desk of the merchants who sell in the shop."""
+        source, count = random.Random("tickets"), self.scaled(50_000)
+        for ticket in range(count):
+            created_at = self.created_at(ticket * self.order_count // count)
+            yield {
+                "_id": ticket,
+                "merchantId": skewed(source, MERCHANTS) if ticket else 0,
+                "number": ticket,
+                "subject": " ".join(pick(source, WORDS) for _ in range(6)),
+                "createdAt": created_at,
+                "updatedAt": created_at + datetime.timedelta(minutes=skewed(source, 20_000)),
+                **{field: skewed(source, values) for field, values in TICKET_FILTERS.items()},
+            }
+
     def vectors(self) -> Iterator[Document]:
         source = random.Random("vectors")
         return ({"_id": product, "embedding": vector(source)} for product in range(self.product_count))
@@ -218,6 +252,7 @@ class Shop:
             "customers": self.customers,
             "products": self.products,
             "places": self.places,
+            "tickets": self.tickets,
             "vectors": self.vectors,
             "binaryVectors": self.binary_vectors,
         }

@@ -62,16 +62,17 @@ class Table:
     title: str
     subject: str
     reference: str
-    has_mean: bool = False
+    # The names of the rows in each mean.
+    means: dict[str, set[str]] = dataclasses.field(default_factory=dict)
     rows: list[Row] = dataclasses.field(default_factory=list)
 
-    def summary(self) -> Document | None:
-        ratios = {row.name: row.ratio for row in self.rows if row.ratio is not None}
-        if not (self.has_mean and ratios):
-            return None
-        worst = max(ratios, key=ratios.__getitem__)
-        mean = statistics.geometric_mean(ratios.values())
-        return {"queries": len(ratios), "geometric_mean": mean, "worst_ratio": ratios[worst], "worst_query": worst}
+    def summaries(self) -> dict[str, Document]:
+        found = {}
+        for title, names in self.means.items():
+            if ratios := {row.name: row.ratio for row in self.rows if row.name in names and row.ratio is not None}:
+                worst, mean = max(ratios, key=ratios.__getitem__), statistics.geometric_mean(ratios.values())
+                found[title] = {"queries": len(ratios), "geometric_mean": mean, "worst_ratio": ratios[worst], "worst_query": worst}
+        return found
 
     def markdown(self) -> str:
         origins = sorted({row.saved_from for row in self.rows if row.saved_from})
@@ -85,8 +86,8 @@ class Table:
             lines.append("| " + " | ".join([name.ljust(widths[0]), *map(str.rjust, cells, widths[1:])]) + " |")
         if origins:
             lines += ["", f"**Not from the same run:** the figures and answers of {self.reference} were saved by {', '.join(origins)}."]
-        if summary := self.summary():
-            mean = f"Geometric mean of {summary['queries']} CPU ratios: **{summary['geometric_mean']:.2f}**."
+        for title, summary in self.summaries().items():
+            mean = f"{title}: geometric mean of {summary['queries']} CPU ratios: **{summary['geometric_mean']:.2f}**."
             lines += ["", f"{mean} Worst: **{summary['worst_ratio']:.2f}** ({summary['worst_query']})."]
         if problems := [f"- {row.name}: {row.problem}" for row in self.rows if row.problem]:
             lines += ["", *problems]
@@ -94,4 +95,4 @@ class Table:
 
     def as_json(self) -> Document:
         rows = [row.as_json() for row in self.rows]
-        return {"title": self.title, "subject": self.subject, "reference": self.reference, "summary": self.summary(), "rows": rows}
+        return {"title": self.title, "subject": self.subject, "reference": self.reference, "means": self.summaries(), "rows": rows}

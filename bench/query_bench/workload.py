@@ -1,4 +1,4 @@
-"""The queries that count for the mean, as the commands that drivers send. Each returns documents at every size of the shop."""
+"""The queries of the shop, as the commands that drivers send. Each returns documents at every size of the shop."""
 
 import dataclasses
 import datetime
@@ -14,6 +14,8 @@ SUMMARY = {"number": 1, "total": 1}
 # The queries of `--many-shards`.
 UNIQUE_LOOKUP = "find by a unique field"
 NEWEST_20 = "newest 20"
+# PSDB reads a stored number where MongoDB scans, which would distort a mean.
+STORED_COUNT = "countDocuments with no filter"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,6 +55,7 @@ def point_reads(shop: Shop) -> Iterator[Query]:
     yield find(UNIQUE_LOOKUP, {"number": order_number(middle)}, limit=1, singleBatch=True)
     yield find("$in of 100 ids", {"_id": {"$in": [shop.order_id(each * 7919 % shop.order_count) for each in range(100)]}})
     yield find("equality in an array of documents", {"items.productId": shop.product_count // 2})
+    yield dataclasses.replace(aggregate("$sample of 100", {"$sample": {"size": 100}}), is_sample=True)
 
 
 def pages(shop: Shop) -> Iterator[Query]:
@@ -110,23 +113,21 @@ def scans(_shop: Shop) -> Iterator[Query]:
     yield find("scan with $elemMatch", {"items": {"$elemMatch": {"quantity": 5, "price": {"$gt": 280}}}})
     yield find("scan with a regex", {"note": {"$regex": "urgent", "$options": "i"}}, projection=SUMMARY)
     yield find("scan with $all", {"tags": {"$all": ["gift", "express"]}}, projection=SUMMARY)
-    sample = aggregate("$sample of 100", {"$sample": {"size": 100}})
-    yield dataclasses.replace(sample, is_sample=True)
 
 
-def counts(_shop: Shop) -> Iterator[Query]:
+def counts_and_distinct_values(_shop: Shop) -> Iterator[Query]:
     yield count_documents("by an index (5% match)", {"status": "pending"})
     yield count_documents("with no filter", {})
     yield count_documents("without an index", {"channel": "phone"})
     yield distinct("of an indexed field", "status", {})
     yield distinct("with a filter on the same index", "shipping.city", {"shipping.country": "DE"})
     yield distinct("with a filter on another index", "customerId", {"status": "returned"})
+    first = {"$group": {"_id": "$status", "order": {"$first": "$$ROOT"}}}
+    yield aggregate("newest document of each status", {"$sort": {"status": 1, **NEWEST}}, first)
 
 
 def groups(shop: Shop) -> Iterator[Query]:
     recent = {"$match": latest(shop, shop.scaled(30_000))}
-    first = {"$group": {"_id": "$status", "order": {"$first": "$$ROOT"}}}
-    yield aggregate("newest document of each status", {"$sort": {"status": 1, **NEWEST}}, first)
     yield aggregate("$group with few keys", {"$group": {"_id": "$channel", "n": COUNT, "sum": REVENUE, "mean": {"$avg": "$total"}}})
     yield aggregate("$group with many keys", {"$group": {"_id": "$customerId", "sum": REVENUE, "last": {"$max": "$createdAt"}}})
     yield aggregate("$group by an indexed field", {"$group": {"_id": "$status", "n": COUNT}})
@@ -187,6 +188,24 @@ def searches(_shop: Shop) -> Iterator[Query]:
     yield dataclasses.replace(text, rules=Rules(ranked_by="score", limited=True))
 
 
+def many_indexes(_shop: Shop) -> Iterator[Query]:
+    merchant = {"merchantId": 0}
+    yield find("20 indexes: find by a unique key", {**merchant, "number": 0}, "tickets", limit=1, singleBatch=True)
+    yield find("20 indexes: newest 20 of a tenant", merchant, "tickets", sort=NEWEST, limit=20)
+    inbox = {**merchant, "state": {"$in": [0, 1]}, "agentId": 0, "priority": {"$lte": 2}}
+    yield find("20 indexes: page with three filters", inbox, "tickets", sort=NEWEST, limit=20)
+    waiting = {"$match": {**merchant, "state": 0, "teamId": 1}}
+    yield aggregate("20 indexes: count with two filters", waiting, {"$group": {"_id": 1, "n": COUNT}}, collection="tickets")
+
+
 def queries(shop: Shop) -> list[Query]:
-    kinds = (point_reads, pages, ranges, operators, scans, counts, groups, joins, computations, searches)
+    kinds = (point_reads, pages, ranges, operators, scans, counts_and_distinct_values, groups, joins, computations, searches, many_indexes)
     return [query for kind in kinds for query in kind(shop)]
+
+
+def means(shop: Shop) -> dict[str, set[str]]:
+    """The names of the queries in each mean of the report."""
+    return {
+        "All but the stored count": {query.name for query in queries(shop)} - {STORED_COUNT},
+        "Scans and groups": {query.name for query in (*scans(shop), *groups(shop))},
+    }
