@@ -18,7 +18,7 @@ import bson
 from bson.raw_bson import RawBSONDocument
 from pymongo import IndexModel
 
-from bench import transactions
+from bench import deployments
 from bench.stream_bench.servers import Start, running
 from bench.stream_bench.table import Table
 
@@ -53,7 +53,7 @@ def orders(megabytes: int) -> Iterator[list[RawBSONDocument]]:
         yield batch
 
 
-def await_quiet(servers: transactions.Servers) -> None:
+def await_quiet(servers: deployments.Deployment) -> None:
     """Compactions and checkpoints of the load must not count."""
     while True:
         before = servers.cpu_us()
@@ -62,7 +62,7 @@ def await_quiet(servers: transactions.Servers) -> None:
             return
 
 
-def measure(servers: transactions.Servers, words: list[str]) -> Cost:
+def measure(servers: deployments.Deployment, words: list[str]) -> Cost:
     before, began, peak_kib = servers.cpu_us(), time.monotonic(), 0
     with tempfile.TemporaryFile() as output:
         process = subprocess.Popen(words, stdout=output, stderr=output)
@@ -78,13 +78,13 @@ def measure(servers: transactions.Servers, words: list[str]) -> Cost:
     return Cost(time.monotonic() - began, ended[2].ru_utime + ended[2].ru_stime, (servers.cpu_us() - before) / 1e6, peak_kib / 1024)
 
 
-def client_rate(options: argparse.Namespace, servers: transactions.Servers) -> float:
+def client_rate(options: argparse.Namespace, servers: deployments.Deployment) -> float:
     words = [options.psdb, "bench", "--uri", servers.uri, "--json", "--workload", "A", "--documents", "10000", "--clients", "16"]
     report = json.loads(subprocess.check_output([*words, "--seconds", str(CLIENT_SECONDS), "--warm-up", "1"], stderr=subprocess.DEVNULL))
     return float(sum(row["per_second"] for row in report["operations"]))
 
 
-def kept_shares(options: argparse.Namespace, servers: transactions.Servers, table: Table) -> None:
+def kept_shares(options: argparse.Namespace, servers: deployments.Deployment, table: Table) -> None:
     """Clients that keep the cores busy, alone and beside a backup."""
     for extra in ([], ["--max-rate", "20"]):
         alone = client_rate(options, servers)
@@ -98,7 +98,7 @@ def kept_shares(options: argparse.Namespace, servers: transactions.Servers, tabl
 
 def compare(options: argparse.Namespace, start: Start, megabytes: int, costs: Table, clients: Table) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        is_psdb = start is transactions.psdb
+        is_psdb = start is deployments.psdb
         save = [options.psdb, "backup", "create", folder] if is_psdb else [str(options.tools / "mongodump"), "--gzip", "--db", "shop", "--out", folder]
         load = [options.psdb, "backup", "restore", folder] if is_psdb else [str(options.tools / "mongorestore"), "--gzip", "--dir", folder]
         with running(start, options, 1) as servers:
@@ -122,17 +122,16 @@ def compare(options: argparse.Namespace, start: Start, megabytes: int, costs: Ta
 def main() -> None:
     parser = argparse.ArgumentParser(prog="bench/backup", description=__doc__)
     parser.add_argument("--program", dest="psdb", default="target/release/psdb", help="default: %(default)s")
-    parser.add_argument("--mongod", help=f"without it, only PSDB is measured; to get one: {transactions.INSTALL_MONGODB}")
+    parser.add_argument("--mongod", help=f"without it, only PSDB is measured; to get one: {deployments.INSTALL_MONGODB}")
     parser.add_argument("--tools", type=Path, default=Path("/usr/bin"), help="the folder with mongodump and mongorestore (default: %(default)s)")
     parser.add_argument("--megabytes", type=int, nargs="+", default=[300, 3_000], help="the sizes of the data (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=28600, help="the first of 103 free ports (default: %(default)s)")
     options = parser.parse_args()
     # An exception stops the servers; the signal's default action would leave them running.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     costs = Table("Backup and restore", "One run each.", ["", "time", "CPU of the command", "CPU of the server", "its peak memory", "files"])
     clients = Table("Clients", "YCSB A with 16 clients.", ["during", "operations per second before", "kept"])
     for megabytes in options.megabytes:
-        for start in (transactions.psdb, transactions.mongodb) if options.mongod else (transactions.psdb,):
+        for start in (deployments.psdb, deployments.mongodb) if options.mongod else (deployments.psdb,):
             compare(options, start, megabytes, costs, clients)
     print(costs.markdown(), clients.markdown(), sep="\n\n")
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench import transactions
+from bench import deployments
 from bench.backup_bench import measure
 from bench.stream_bench.servers import Start, running
 from bench.stream_bench.table import Table
@@ -95,7 +95,7 @@ def readable(path: Path, way: str, is_psdb: bool) -> Iterator[Path]:
 
 
 def load(options: argparse.Namespace, start: Start, path: Path, way: str, count: int) -> list[str]:
-    is_psdb = start is transactions.psdb
+    is_psdb = start is deployments.psdb
     words = [options.importer or options.psdb, "import", "shop.orders"]
     if not is_psdb:
         words = [str(options.tools / "mongoimport"), "--db=shop", "--collection=orders"]
@@ -111,12 +111,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="bench/import", description=__doc__)
     parser.add_argument("--program", dest="psdb", default="target/release/psdb", help="default: %(default)s")
     parser.add_argument("--importer", help="another psdb for the import itself (default: the program)")
-    parser.add_argument("--mongod", help=f"without it, only PSDB is measured; to get one: {transactions.INSTALL_MONGODB}")
+    parser.add_argument("--mongod", help=f"without it, only PSDB is measured; to get one: {deployments.INSTALL_MONGODB}")
     parser.add_argument("--tools", type=Path, default=Path("/usr/bin"), help="the folder with mongoimport (default: %(default)s)")
     parser.add_argument("--megabytes", type=int, nargs="+", default=[300, 3_000], help="the sizes of the files (default: %(default)s)")
     parser.add_argument("--formats", nargs="+", choices=FORMATS, default=FORMATS, help="default: both")
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=WAYS[:1], help="how the importer gets the file (default: file)")
-    parser.add_argument("--port", type=int, default=28600, help="the first of 103 free ports (default: %(default)s)")
     options = parser.parse_args()
     # An exception stops the servers; the signal's default action would leave them running.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
@@ -129,7 +128,7 @@ def main() -> None:
                 count = generate(plain, extension, megabytes)
                 for way in options.ways:
                     path = compress(plain) if way == "gzip" else plain
-                    for start in (transactions.psdb, transactions.mongodb) if options.mongod else (transactions.psdb,):
+                    for start in (deployments.psdb, deployments.mongodb) if options.mongod else (deployments.psdb,):
                         costs.add(f"{megabytes:,} MB, {extension}, {way}", *load(options, start, path, way, count))
     print(costs.markdown())
 

@@ -4,6 +4,7 @@ with many collections. Prints a Markdown table. Needs Linux."""
 import argparse
 import contextlib
 import json
+import os
 import resource
 import shutil
 import signal
@@ -14,54 +15,37 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from pathlib import Path
 
-from pymongo import MongoClient
-
-from bench import transactions, usage
-from bench.query_bench.servers import refuse_used_ports
+from bench import usage
+from bench.deployments import refuse_debug_build
 from bench.stream_bench.__main__ import RELEASE_PROGRAM
 from bench.stream_bench.connection import Connection
 from bench.stream_bench.table import Table
+from tests import harness
 
 CONNECTIONS = 1_000
 # Each change of the catalog costs time for every collection, and concurrent changes share it.
 CREATORS = 64
 FSYNC_DELAY_US = 5_000
 REPETITIONS = 51
-START_TIMEOUT_S = 120
 
 Row = tuple[str, str]
 
 
 class Node:
-    def __init__(self, options: argparse.Namespace, directory: str, *more: str) -> None:
-        self.address, self.host_and_port = f"127.0.0.1:{options.port}", ("127.0.0.1", options.port)
-        words = [options.psdb, "start", "--data", directory, "--listen", self.address, *more]
+    def __init__(self, options: argparse.Namespace, processes: harness.Processes, *more: str) -> None:
         began = time.monotonic()
-        self.process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.client = MongoClient[dict[str, Any]](self.address, serverSelectionTimeoutMS=START_TIMEOUT_S * 1000)
-        try:
-            self.await_port(began + START_TIMEOUT_S)
-            self.client.list_database_names()
-            self.start_s = time.monotonic() - began
-            transactions.refuse_debug_build(transactions.Servers("PSDB", self.address, [self.process.pid], self.client, True))
-        except BaseException:
-            self.close()
-            raise
-
-    def await_port(self, deadline: float) -> None:
-        """A driver would look only twice a second."""
-        while self.process.poll() is None and time.monotonic() < deadline:
-            with contextlib.suppress(ConnectionRefusedError), Connection(self.host_and_port).socket:
-                return
-            time.sleep(0.01)
-        raise RuntimeError(f"The node has not begun to listen on {self.address}.")
+        node = harness.Node(processes, options.psdb, "node", more).start()
+        self.process, self.address, self.host_and_port = node.process, node.address, (harness.HOST, node.port)
+        self.client = node.connect()
+        self.client.list_database_names()
+        self.start_s = time.monotonic() - began
+        refuse_debug_build(node, self.client)
 
     def close(self) -> None:
         self.client.close()
-        self.process.terminate()
-        self.process.wait()
+        harness.stop(self.process)
 
     def resident_kib(self) -> int:
         return usage.counter(self.process.pid, "status", "VmRSS")
@@ -70,8 +54,8 @@ class Node:
         return int(self.client.admin.command("serverStatus")["psdb"]["raftLog"]["fsyncs"])
 
 
-def idle(options: argparse.Namespace, directory: str) -> Iterator[Row]:
-    with contextlib.closing(Node(options, directory)) as node, contextlib.ExitStack() as sockets:
+def idle(options: argparse.Namespace, processes: harness.Processes) -> Iterator[Row]:
+    with contextlib.closing(Node(options, processes)) as node, contextlib.ExitStack() as sockets:
         time.sleep(5)
         before = node.resident_kib()
         yield "memory of an idle node", f"{before / 1024:.0f} MiB"
@@ -82,8 +66,8 @@ def idle(options: argparse.Namespace, directory: str) -> Iterator[Row]:
         yield f"memory of an idle connection, of {CONNECTIONS:,}", f"{(node.resident_kib() - before) / CONNECTIONS:.0f} KiB"
 
 
-def group_commit(options: argparse.Namespace, directory: str) -> Iterator[Row]:
-    with contextlib.closing(Node(options, directory, "--fsync-delay-us", str(FSYNC_DELAY_US))) as node:
+def group_commit(options: argparse.Namespace, processes: harness.Processes) -> Iterator[Row]:
+    with contextlib.closing(Node(options, processes, "--fsync-delay-us", str(FSYNC_DELAY_US))) as node:
         words = [options.psdb, "bench", "--uri", node.address, "--json", "--documents", "1000"]
         subprocess.run([*words, "--workload", "load"], check=True, stdout=subprocess.DEVNULL)
         for clients in (64, 512):
@@ -99,8 +83,8 @@ def milliseconds(action: Callable[[str], object], name: str) -> float:
     return (time.perf_counter() - began) * 1000
 
 
-def commands(options: argparse.Namespace, directory: str) -> Iterator[Row]:
-    with contextlib.closing(Node(options, directory)) as node:
+def commands(options: argparse.Namespace, processes: harness.Processes) -> Iterator[Row]:
+    with contextlib.closing(Node(options, processes)) as node:
         database, admin = node.client.bench, node.client.admin
         actions: dict[str, Callable[[str], object]] = {
             "`create`": lambda name: database.command("create", name),
@@ -115,8 +99,8 @@ def commands(options: argparse.Namespace, directory: str) -> Iterator[Row]:
             yield f"{name}, median", f"{statistics.median(times):.1f} ms"
 
 
-def start(options: argparse.Namespace, directory: str) -> Iterator[Row]:
-    with contextlib.closing(Node(options, directory)) as node:
+def start(options: argparse.Namespace, processes: harness.Processes) -> Iterator[Row]:
+    with contextlib.closing(Node(options, processes)) as node:
 
         def create(name: str) -> None:
             node.client.bench[name].insert_one({})
@@ -128,7 +112,7 @@ def start(options: argparse.Namespace, directory: str) -> Iterator[Row]:
         yield f"an insert that creates one of the last of {options.collections:,} collections, median", f"{median:.1f} ms"
         node.process.kill()
     for ending in ("`kill -9`", "SIGTERM"):
-        with contextlib.closing(Node(options, directory)) as node:
+        with contextlib.closing(Node(options, processes)) as node:
             if (found := len(node.client.bench.list_collection_names())) != options.collections:
                 raise RuntimeError(f"The node has {found:,} collections instead of {options.collections:,}.")
             yield f"start with {options.collections:,} collections after {ending}, until `listDatabases` answers", f"{node.start_s:.1f} s"
@@ -138,21 +122,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="bench/node", description=__doc__)
     parser.add_argument("--program", dest="psdb", default=str(RELEASE_PROGRAM), help="default: target/release/psdb")
     parser.add_argument("--collections", type=int, default=10_000, help="at the start (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=28400, help="the first of 101 free ports (default: %(default)s)")
     options = parser.parse_args()
     if not shutil.which(options.psdb):
         parser.error(f"cannot run {options.psdb}; build it with `cargo build --release`, or give --program")
     if options.collections < 1:
         parser.error("--collections must be at least 1")
-    refuse_used_ports(options.port, 1)
     # An exception stops the node; the signal's default action would leave it running.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     table = Table("One node", "Default settings.", ["", "measured"])
     for part in (idle, group_commit, commands, start):
-        with tempfile.TemporaryDirectory() as directory:
-            for row in part(options, directory):
+        with tempfile.TemporaryDirectory() as directory, harness.Processes(Path(directory), os.environ) as processes:
+            for row in part(options, processes):
                 table.add(*row)
     print(table.markdown())
 

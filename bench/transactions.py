@@ -5,8 +5,6 @@ are compared with each other take turns, so that other load on the machine affec
 """
 
 import argparse
-import contextlib
-import dataclasses
 import functools
 import itertools
 import json
@@ -19,14 +17,10 @@ import time
 
 import bson
 from bson.raw_bson import RawBSONDocument
-from pymongo import MongoClient, UpdateOne
+from pymongo import UpdateOne
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "tests", "faults"))
+from bench.deployments import INSTALL_MONGODB, mongodb, psdb
 
-from cluster import Cluster, await_complete, connect, primary_of
-
-# The 8.0 and 8.3 servers of this channel are debug builds.
-INSTALL_MONGODB = "micromamba create --prefix DIRECTORY --channel conda-forge mongodb=7.0.34"
 CLIENTS = 16
 # The number of accounts, for low and for high contention.
 ACCOUNTS = (10_000, 20)
@@ -40,85 +34,6 @@ INSERT_BATCHES = {100: 30, 1_000: 10, 5_000: 3, 20_000: 1}
 # Time for the work that follows a reply, such as applying entries on secondaries.
 SETTLE_S = 0.02
 INSERT_SETTLE_S = 0.3
-
-
-@dataclasses.dataclass
-class Servers:
-    version: str
-    uri: str
-    pids: list
-    # Connected to the first node.
-    client: MongoClient
-    has_shards: bool
-
-    def cpu_us(self):
-        # The id that clock_getcpuclockid(3) returns. This clock is far more precise than /proc.
-        return sum(time.clock_gettime_ns((~pid << 3) | 2) for pid in self.pids) / 1000
-
-    def await_replicas(self):
-        if self.has_shards:
-            await_complete(self.client, len(self.pids))
-
-    def primary_uri(self, namespace):
-        """Of the node that leads the collection's first shard."""
-        hosts = self.uri.removeprefix("mongodb://").rstrip("/").split(",")
-        return f"mongodb://{hosts[primary_of(self.client, namespace) - 1]}/" if self.has_shards else self.uri
-
-
-@contextlib.contextmanager
-def psdb(options, directory, nodes, cache_bytes=None):
-    version = subprocess.check_output([options.psdb, "--version"], text=True).split()[1]
-    cluster = Cluster(options.psdb, directory, nodes, first_port=options.port, cache_bytes=cache_bytes)
-    try:
-        cluster.start_all()
-        with connect(cluster.uri([1]), w="majority", journal=True) as client:
-            await_complete(client, nodes)
-            yield Servers(f"PSDB {version}", cluster.uri(), list(map(cluster.pid, cluster.numbers())), client, True)
-    finally:
-        cluster.stop_all()
-
-
-@contextlib.contextmanager
-def mongodb(options, directory, nodes, cache_bytes=None):
-    ports, processes = range(options.port, options.port + nodes), []
-    try:
-        for port in ports:
-            words = [options.mongod, "--replSet", "bench", "--port", str(port), "--nounixsocket"]
-            words += ["--dbpath", tempfile.mkdtemp(dir=directory)]
-            words += ["--wiredTigerCacheSizeGB", str(cache_bytes / 2**30)] if cache_bytes else []
-            processes.append(subprocess.Popen(words, stdout=subprocess.DEVNULL))
-        hosts = [f"127.0.0.1:{port}" for port in ports]
-        for host in hosts:
-            with connect(host, directConnection=True) as client:
-                client.admin.command("ping")
-        with connect(hosts[0], directConnection=True) as client:
-            initiate(client, hosts)
-        # Connections from before the election support no sessions.
-        with connect(hosts[0], directConnection=True, w="majority", journal=True) as client:
-            version = client.server_info()["version"]
-            yield Servers(f"MongoDB {version}", f"mongodb://{hosts[0]}/", [each.pid for each in processes], client, False)
-    finally:
-        for process in processes:
-            process.kill()
-            process.wait()
-
-
-def initiate(client, hosts):
-    """Forms a replica set whose primary is the first host."""
-    members = [{"_id": number, "host": host, "priority": int(number == 0)} for number, host in enumerate(hosts)]
-    client.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": {"electionTimeoutMillis": 3000}})
-    deadline = time.monotonic() + 60
-    while not client.admin.command("hello")["isWritablePrimary"]:
-        if time.monotonic() > deadline:
-            raise RuntimeError("the replica set has elected no primary")
-        time.sleep(0.1)
-    client.bench.command("create", "ready", writeConcern={"w": len(hosts), "wtimeout": 60_000})
-
-
-def refuse_debug_build(servers):
-    if servers.client.server_info().get("debug"):
-        remedy = "Build it with `cargo build --release`." if servers.has_shards else f"Use a release build: {INSTALL_MONGODB}"
-        sys.exit(f"{servers.version} is a debug build (buildInfo.debug), whose extra checks would distort every timing. {remedy}")
 
 
 def transfers(options, servers):
@@ -248,13 +163,12 @@ def main():
     arguments.add_argument("mongod", nargs="?", help=f"without it, only PSDB is measured; to get one: {INSTALL_MONGODB}")
     arguments.add_argument("--only", choices=PARTS, action="append")
     arguments.add_argument("--seconds", type=int, default=6, help="duration of each run of transfers")
-    arguments.add_argument("--port", type=int, default=29500, help="the first of 103 free ports")
     options = arguments.parse_args()
     starts = (psdb, mongodb) if options.mongod else (psdb,)
-    # Only a running server says how it was built. Ask both before anything is measured.
+    # Only a running server says how it was built. Start both before anything is measured.
     for start in reversed(starts):
-        with tempfile.TemporaryDirectory() as directory, start(options, directory, 1) as servers:
-            refuse_debug_build(servers)
+        with tempfile.TemporaryDirectory() as directory, start(options, directory, 1):
+            pass
     columns = []
     for nodes in (1, 3):
         for start in starts:

@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import os
+import time
 from pathlib import Path
 
 MIB = 1 << 20
@@ -14,6 +15,17 @@ def counter(pid: int, file: str, name: str) -> int:
         if line.startswith(f"{name}:"):
             return int(line.split()[1])
     raise ProcessLookupError(f"Process {pid} has ended.")
+
+
+def cpu_seconds(pid: int) -> float:
+    """Of all threads, also those that have ended. This clock is far more precise than /proc."""
+    # The id that clock_getcpuclockid(3) returns.
+    return time.clock_gettime((~pid << 3) | 2)
+
+
+def memory_mib(pid: int) -> float:
+    """The resident memory without mapped files."""
+    return counter(pid, "status", "RssAnon") / 1024
 
 
 def peak_memory_mib(pid: int) -> float:

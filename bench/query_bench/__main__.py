@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from bench.transactions import INSTALL_MONGODB
+from bench.deployments import INSTALL_MONGODB
 
 from . import data, vectors, workload, writes
 from .answers import ANY_ORDER, Document, Rules
@@ -41,7 +41,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--only", metavar="WORD", action="append", help="only the rows whose name contains it; may be repeated")
     parser.add_argument("--seconds", type=float, default=1, help="for each query and server (default: %(default)s)")
     parser.add_argument("--json", metavar="FILE", type=Path, help="also write the results to this file")
-    parser.add_argument("--port", type=int, default=28500, help="the first of four free ports (default: %(default)s)")
     options = parser.parse_args()
     if options.orders < data.MIN_ORDERS:
         parser.error(f"--orders must be at least {data.MIN_ORDERS}")
@@ -81,8 +80,8 @@ class Run:
     def selected(self, candidates: list[Named]) -> list[Named]:
         return [each for each in candidates if any(word.lower() in each.name.lower() for word in self.options.only or [""])]
 
-    def psdb(self, shards: int, port: int) -> Setup:
-        return Setup(self.options.program, self.directory / f"psdb-shards-{shards}", port, shards)
+    def psdb(self, shards: int) -> Setup:
+        return Setup(self.options.program, self.directory / f"psdb-shards-{shards}", shards)
 
     def against_mongodb(self, name: str, definition: Document, rules: Rules, servers: list[Server], outcomes: list[Outcome]) -> Row:
         if self.options.no_mongodb:
@@ -107,9 +106,9 @@ class Run:
         if not (queries or searches or chosen_writes):
             sys.exit(f"No query has {' or '.join(options.only)} in its name.")
         collections = data.SHOP_COLLECTIONS if queries else []
-        needs = {self.psdb(options.shards, options.port): collections + [search.command["aggregate"] for search in searches]}
+        needs = {self.psdb(options.shards): collections + [search.command["aggregate"] for search in searches]}
         if not options.no_mongodb:
-            needs[Setup(options.mongod, self.directory / "mongodb", options.port + 2, None)] = collections
+            needs[Setup(options.mongod, self.directory / "mongodb", None)] = collections
         with loaded(shop, needs) as servers:
             names = " and ".join(server.name for server in servers)
             title = f"Queries: {names}, {shop.order_count:,} orders, shards of each PSDB collection: {options.shards}"
@@ -126,7 +125,7 @@ class Run:
 
     def many_shards(self) -> Table:
         table = Table("PSDB with many shards, not in the mean", f"{MANY_SHARDS} shards", "1 shard")
-        needs = {self.psdb(MANY_SHARDS, self.options.port): ["orders"], self.psdb(1, self.options.port + 2): ["orders"]}
+        needs = {self.psdb(MANY_SHARDS): ["orders"], self.psdb(1): ["orders"]}
         with loaded(self.shop, needs) as servers:
             for query in workload.queries(self.shop):
                 if query.name in (workload.UNIQUE_LOOKUP, workload.NEWEST_20):

@@ -1,30 +1,19 @@
-"""Starts one node of PSDB or a standalone MongoDB on loopback, and reads its CPU time.
-
-The CPU clock of a process counts nanoseconds, and includes the threads that have ended. Invariant: the benchmark connects only to
-processes that it has started, and stops only those.
-"""
+"""One node of PSDB or a standalone MongoDB, with its data in a directory that later runs can use again, and its idle CPU time."""
 
 import contextlib
 import dataclasses
-import socket
+import os
 import statistics
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from pymongo import MongoClient
-from pymongo.database import Database
+from bench.deployments import Deployment
+from tests.harness import Mongod, Node, Processes, stop
 
-from bench import transactions
-
-from .answers import Document
 from .data import Shop
 
-HOST = "127.0.0.1"
-START_TIMEOUT_S = 300
-STOP_TIMEOUT_S = 120
 IDLE_TIMEOUT_S = 120
 IDLE_WINDOW_S = 0.05
 IDLE_WINDOWS = 11
@@ -38,37 +27,28 @@ SCRUB_DELAY_S = 3.5
 class Setup:
     program: str
     directory: Path
-    # PSDB also takes the next port.
-    port: int
     # For each collection of PSDB. None for MongoDB.
     shards: int | None
 
-    def words(self, shop: Shop) -> list[str]:
+    def server(self, processes: Processes, shop: Shop) -> Node | Mongod:
         # Several times the size of the documents and indexes.
         cache_gib = 1 + shop.order_count // 100_000
-        data = str(self.directory / "data")
         if self.shards is None:
-            words = [self.program, "--dbpath", data, "--bind_ip", HOST, "--port", str(self.port), "--nounixsocket"]
-            return [*words, "--wiredTigerCacheSizeGB", str(cache_gib), "--setParameter", "diagnosticDataCollectionEnabled=false"]
-        words = [self.program, "start", "--insecure", "--name", "bench", "--data", data, "--cache-bytes", str(cache_gib << 30)]
-        return [*words, "--listen", f"{HOST}:{self.port}", "--peer-listen", f"{HOST}:{self.port + 1}", "--admin", "off"]
+            quiet = ["--setParameter", "diagnosticDataCollectionEnabled=false"]
+            return Mongod(processes, self.program, "mongod", ["--wiredTigerCacheSizeGB", cache_gib, *quiet])
+        return Node(processes, self.program, "psdb", ["--insecure", "--cache-bytes", cache_gib << 30, "--admin", "off"])
 
 
 class Server:
-    def __init__(self, setup: Setup, pid: int, client: MongoClient[Document]) -> None:
-        self.setup, self.client, self.started = setup, client, time.monotonic()
+    def __init__(self, setup: Setup, deployment: Deployment) -> None:
+        self.setup, self.deployment, self.started = setup, deployment, time.monotonic()
+        self.name, self.client, self.database = deployment.version, deployment.client, deployment.client.shop
         self.is_psdb = setup.shards is not None
-        self.database: Database[Document] = client.shop
-        if self.is_psdb:
-            self.name = "PSDB " + subprocess.check_output([setup.program, "--version"], text=True).split()[1]
-        else:
-            self.name = "MongoDB " + client.server_info()["version"]
-        self.process = transactions.Servers(self.name, f"mongodb://{HOST}:{setup.port}/", [pid], client, self.is_psdb)
         # The part of a core that the server uses without clients.
         self.idle_share = 0.0
 
     def cpu_us(self) -> float:
-        return float(self.process.cpu_us())
+        return self.deployment.cpu_us()
 
     def examined(self) -> tuple[int, int]:
         """The index keys and the documents that all queries have examined so far."""
@@ -100,56 +80,18 @@ class Server:
         self.idle_share = statistics.median(self.await_idle())
 
 
-def refuse_used_port(port: int) -> None:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError as error:
-            sys.exit(f"Cannot use port {port}: {error.strerror}. Choose other ports with --port.")
-
-
-def refuse_used_ports(first: int, nodes: int) -> None:
-    """Those of a cluster of `bench.transactions`: for clients, and 100 higher for other nodes."""
-    for port in range(first, first + nodes):
-        refuse_used_port(port)
-        refuse_used_port(port + 100)
-
-
-def await_port(setup: Setup, process: subprocess.Popen[bytes], log: Path) -> None:
-    deadline = time.monotonic() + START_TIMEOUT_S
-    while process.poll() is None and time.monotonic() < deadline:
-        with contextlib.suppress(OSError), socket.create_connection((HOST, setup.port)):
-            return
-        time.sleep(0.1)
-    sys.exit(f"{setup.program} has not started. Its log ends with:\n{log.read_text(errors='replace')[-2000:]}")
-
-
-def stop(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    try:
-        process.wait(STOP_TIMEOUT_S)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
-
-
 @contextlib.contextmanager
 def running(setup: Setup, shop: Shop) -> Iterator[Server]:
-    refuse_used_port(setup.port)
-    (setup.directory / "data").mkdir(parents=True, exist_ok=True)
-    log = setup.directory / "log"
-    with log.open("wb") as output:
-        process = subprocess.Popen(setup.words(shop), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-    try:
-        await_port(setup, process, log)
-        client: MongoClient[Document] = MongoClient(HOST, setup.port, directConnection=True, journal=True)
-        with client:
-            server = Server(setup, process.pid, client)
-            transactions.refuse_debug_build(server.process)
-            if server.is_psdb:
-                # It would split and merge the shards.
-                client.admin.command("balancerStop")
-            yield server
-    finally:
-        stop(process)
+    setup.directory.mkdir(exist_ok=True)
+    with Processes(setup.directory, os.environ) as processes:
+        started = setup.server(processes, shop).start()
+        try:
+            with started.connect(journal=True) as client:
+                server = Server(setup, Deployment([started], client))
+                if server.is_psdb:
+                    # It would split and merge the shards.
+                    client.admin.command("balancerStop")
+                yield server
+        finally:
+            # After a kill, the next run would find a part of the data in memtables.
+            stop(started.process)

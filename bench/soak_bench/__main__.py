@@ -17,10 +17,8 @@ from pathlib import Path
 from pymongo import MongoClient
 from pymongo.database import Database
 
-from bench import transactions, usage
-from bench.query_bench.servers import refuse_used_ports
+from bench import deployments, usage
 from bench.stream_bench.__main__ import RELEASE_PROGRAM
-from bench.stream_bench.servers import memory_mib
 from bench.stream_bench.table import Table
 
 from . import load
@@ -45,7 +43,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, default=60, help="default: %(default)s")
     parser.add_argument("--rate", type=float, default=400, help="operations a second, of all clients (default: %(default)s)")
     parser.add_argument("--documents", type=int, default=100_000, help="of 1 KB; a node's cache has 64 MiB (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=29700, help="the first of 103 free ports (default: %(default)s)")
     options = parser.parse_args()
     if not (0 < options.minutes < float("inf") and 0 < options.rate < float("inf")):
         parser.error("--minutes and --rate must be positive")
@@ -57,7 +54,7 @@ def parse_options() -> argparse.Namespace:
 
 
 class Soak:
-    def __init__(self, options: argparse.Namespace, servers: transactions.Servers, database: Database[Document], backup: Backup) -> None:
+    def __init__(self, options: argparse.Namespace, servers: deployments.Deployment, database: Database[Document], backup: Backup) -> None:
         self.options, self.servers, self.database, self.backup = options, servers, database, backup
         self.figures, self.tenth_s = Figures(), options.minutes * 60 / TENTHS
         self.clients = [load.Client(database, number, options.documents) for number in range(load.CLIENTS)]
@@ -66,9 +63,9 @@ class Soak:
 
     def sample(self) -> None:
         self.backup.expect_running()
-        nodes = {f"n{number}": pid for number, pid in enumerate(self.servers.pids, 1)}
+        nodes = {f"n{number}": pid for number, pid in enumerate(self.servers.pids)}
         for name, pid in (nodes | {"backup": self.backup.process.pid}).items():
-            self.figures.current.note("memory, MiB", name, memory_mib(pid))
+            self.figures.current.note("memory, MiB", name, usage.memory_mib(pid))
             self.figures.current.note("open files", name, usage.open_files(pid))
         for name in nodes:
             self.figures.current.note("disk, MiB", name, usage.space_bytes(self.backup.location.parent / name) / usage.MIB)
@@ -124,15 +121,16 @@ class Soak:
 
 @contextlib.contextmanager
 def prepared(options: argparse.Namespace, retention_s: int) -> Iterator[Soak]:
-    refuse_used_ports(options.port, NODES)
-    with tempfile.TemporaryDirectory() as directory, transactions.psdb(options, directory, NODES) as servers:
-        transactions.refuse_debug_build(servers)
-        with MongoClient[Document](servers.uri, w="majority", journal=True) as client:
-            client.admin.command("setParameter", changeLogRetentionSeconds=retention_s)
-            load.fill(client.soak, options.documents)
-            servers.await_replicas()
-            with following(options.psdb, servers.uri, Path(directory)) as backup:
-                yield Soak(options, servers, client.soak, backup)
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        deployments.psdb(options, directory, NODES) as servers,
+        MongoClient[Document](servers.uri, w="majority", journal=True) as client,
+    ):
+        client.admin.command("setParameter", changeLogRetentionSeconds=retention_s)
+        load.fill(client.soak, options.documents)
+        servers.await_replicas()
+        with following(options.psdb, servers.uri, Path(directory)) as backup:
+            yield Soak(options, servers, client.soak, backup)
 
 
 def main() -> int:

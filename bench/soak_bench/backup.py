@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pymongo.database import Database
 
-from bench.query_bench.servers import stop
+from tests.harness import stop
 
 from .changes import Document
 

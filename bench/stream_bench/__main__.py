@@ -8,17 +8,17 @@ import signal
 import sys
 from pathlib import Path
 
-from bench import transactions
+from bench import deployments
 
 from . import idle_shards, latency, many_streams
 from .servers import Start
 
 RELEASE_PROGRAM = Path(__file__).resolve().parents[2] / "target/release/psdb"
 LATENCY_PARTS: dict[str, tuple[Start, int]] = {
-    "psdb-one-node": (transactions.psdb, 1),
-    "mongodb-one-node": (transactions.mongodb, 1),
-    "psdb-three-nodes": (transactions.psdb, 3),
-    "mongodb-three-nodes": (transactions.mongodb, 3),
+    "psdb-one-node": (deployments.psdb, 1),
+    "mongodb-one-node": (deployments.mongodb, 1),
+    "psdb-three-nodes": (deployments.psdb, 3),
+    "mongodb-three-nodes": (deployments.mongodb, 3),
 }
 OTHER_PARTS = {"psdb-many-streams": many_streams.measure, "psdb-idle-shards": idle_shards.measure}
 
@@ -27,12 +27,11 @@ def parse_options() -> argparse.Namespace:
     names = [*LATENCY_PARTS, *OTHER_PARTS]
     parser = argparse.ArgumentParser(prog="bench/streams", description=__doc__, epilog=f"The parts: {', '.join(names)}.")
     parser.add_argument("--program", dest="psdb", default=str(RELEASE_PROGRAM), help="default: target/release/psdb")
-    parser.add_argument("--mongod", default="mongod", help=f"default: the one in PATH; to get one: {transactions.INSTALL_MONGODB}")
+    parser.add_argument("--mongod", default="mongod", help=f"default: the one in PATH; to get one: {deployments.INSTALL_MONGODB}")
     parser.add_argument("--only", metavar="WORD", action="append", help="only the parts whose name contains it; may be repeated")
     parser.add_argument("--seconds", type=float, default=3, help="for each figure, with streams and without (default: %(default)s)")
     parser.add_argument("--streams", type=int, default=1000, help="on one collection (default: %(default)s)")
     parser.add_argument("--shards", type=int, default=1000, help="that are idle (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=28800, help="the first of 103 free ports (default: %(default)s)")
     options = parser.parse_args()
     options.parts = [name for name in names if any(word.lower() in name for word in options.only or [""])]
     if not options.parts:

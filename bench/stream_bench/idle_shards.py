@@ -10,10 +10,11 @@ import statistics
 import time
 from collections.abc import Sequence
 
-from bench import transactions
+from bench import deployments
+from bench.usage import cpu_seconds
 
 from .connection import DATABASE, Stream, watching
-from .servers import addresses, cpu_seconds, create, running
+from .servers import addresses, create, running
 from .table import Table
 
 NODES = 3
@@ -42,7 +43,7 @@ def measure(options: argparse.Namespace) -> Table:
     note = "Parts of a core. Every node has a replica of every shard, and the stream's client is connected to n1."
     table = Table(f"One stream on {options.shards:,} idle shards", note, ["node", "without", "with the stream", "difference"])
     windows = round(options.seconds) | 1
-    with running(transactions.psdb, options, NODES) as servers:
+    with running(deployments.psdb, options, NODES) as servers:
         for first in range(0, options.shards, SHARDS_EACH):
             shards = min(SHARDS_EACH, options.shards - first)
             create(servers, f"idle{first}", shards)

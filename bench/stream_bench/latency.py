@@ -17,7 +17,7 @@ import time
 
 from bson.int64 import Int64
 
-from bench import transactions
+from bench import deployments
 
 from .connection import TIMEOUT_S, Connection, Stream, message, watching
 from .servers import Start, addresses, create, running
@@ -56,7 +56,7 @@ class Turn:
 
 
 class Writers:
-    def __init__(self, servers: transactions.Servers, sockets: contextlib.ExitStack) -> None:
+    def __init__(self, servers: deployments.Deployment, sockets: contextlib.ExitStack) -> None:
         self.servers, self.serials = servers, itertools.count()
         nodes = itertools.islice(itertools.cycle(addresses(servers)), WRITERS)
         self.free = collections.deque(map(Connection, nodes))

@@ -13,10 +13,11 @@ import select
 import subprocess
 from collections.abc import Sequence
 
-from bench import transactions
+from bench import deployments
+from bench.usage import memory_mib
 
 from .connection import DATABASE, Stream, watching
-from .servers import addresses, memory_mib, running
+from .servers import addresses, running
 from .table import Table
 
 COLLECTION = "watched"
@@ -35,7 +36,7 @@ class Load:
     peak_mib: float
 
 
-def update(servers: transactions.Servers, options: argparse.Namespace, seconds: float, streams: Sequence[Stream] = ()) -> Load:
+def update(servers: deployments.Deployment, options: argparse.Namespace, seconds: float, streams: Sequence[Stream] = ()) -> Load:
     """Reads the streams while the writers run."""
     words = [options.psdb, "bench", "--workload", "update", "--uri", servers.uri, "--namespace", f"{DATABASE}.{COLLECTION}", "--json"]
     words += ["--documents", str(options.streams), "--clients", str(WRITERS), "--seconds", str(math.ceil(seconds)), "--warm-up", "0"]
@@ -70,7 +71,7 @@ def measure(options: argparse.Namespace) -> Table:
     )
     header = ["a write is an event of", "writes/s without", "writes/s", "kept", "CPU µs, write without", "CPU µs, write"]
     table = Table(f"{options.streams:,} streams on one collection", note, [*header, "events/write", "MiB to open", "MiB more at the peak"])
-    with running(transactions.psdb, options, 1) as servers:
+    with running(deployments.psdb, options, 1) as servers:
         # The first run also loads the collection.
         update(servers, options, 1)
         keys = servers.client[DATABASE][COLLECTION].distinct("_id")

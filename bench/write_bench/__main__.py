@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from bench import transactions, usage
+from bench import deployments, usage
 from bench.stream_bench.__main__ import RELEASE_PROGRAM
 
 from . import growth, large_transactions, operations, postgres, tpcc
@@ -57,7 +57,7 @@ def parse_options() -> argparse.Namespace:
     postgres_help = "with the programs of PostgreSQL 15 or later (default: Debian's; without them, it has no column)"
     parser = argparse.ArgumentParser(prog="bench/writes", description=__doc__, epilog=epilog)
     parser.add_argument("--program", dest="psdb", default=str(RELEASE_PROGRAM), help="default: target/release/psdb")
-    parser.add_argument("--mongod", default="mongod", help=f"default: the one in PATH; to get one: {transactions.INSTALL_MONGODB}")
+    parser.add_argument("--mongod", default="mongod", help=f"default: the one in PATH; to get one: {deployments.INSTALL_MONGODB}")
     parser.add_argument("--postgres", metavar="FOLDER", type=Path, default=postgres.installed(), help=postgres_help)
     parser.add_argument("--tpcc", metavar="CHECKOUT", type=lambda text: Path(text).resolve() / "pytpcc", help="of github.com/mongodb-labs/py-tpcc")
     parser.add_argument("--floor", metavar="PROGRAM", help=f"made by `{BUILD_FLOOR}` (default: examples/floor beside --program)")
@@ -65,7 +65,6 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--no-peers", action="store_true", help="measure only PSDB")
     parser.add_argument("--scale", type=float, default=1, help="multiplies sizes and waits, but not the cache (default: %(default)s)")
     parser.add_argument("--directory", type=Path, default=tempfile.gettempdir(), help="for the servers' temporary data (default: %(default)s)")
-    parser.add_argument("--port", type=int, default=29100, help="the first of 113 free ports (default: %(default)s)")
     options = parser.parse_args()
     options.parts = [name for name in PARTS if name in (options.only or PARTS)]
     if {"load", "deletes"} <= set(options.parts):

@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from bench import usage
-from bench.query_bench.servers import HOST, START_TIMEOUT_S, refuse_used_port
-from bench.stream_bench.servers import cpu_seconds
+from bench.usage import cpu_seconds
+from tests.harness import HOST, TIMEOUT_S, free_ports
 
 from .documents import Shape
 from .server import CACHE_BYTES, KEPT_ONE_IN, Clients, Served, Server, Workload
@@ -185,8 +185,8 @@ def read_latencies(folder: Path) -> Served:
 
 
 @contextlib.contextmanager
-def running(programs: Path, directory: Path, port: int) -> Iterator[Postgres]:
-    refuse_used_port(port)
+def running(programs: Path, directory: Path) -> Iterator[Postgres]:
+    (port,) = free_ports(1)
     # PostgreSQL refuses to run as root.
     user = USER if os.geteuid() == 0 else None
     if user:
@@ -200,7 +200,7 @@ def running(programs: Path, directory: Path, port: int) -> Iterator[Postgres]:
             sys.exit(f"initdb has failed:\n{log.read_text()[-2_000:]}")
         process = subprocess.Popen(words, user=user, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output)
     try:
-        deadline = time.monotonic() + START_TIMEOUT_S
+        deadline = time.monotonic() + TIMEOUT_S
         while "ready to accept connections" not in log.read_text():
             if process.poll() is not None or time.monotonic() > deadline:
                 sys.exit(f"PostgreSQL has not started. Its log ends with:\n{log.read_text()[-2_000:]}")

@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from bench import transactions
-from bench.query_bench.servers import refuse_used_ports
+from bench import deployments
 
 from . import postgres
 from .server import CACHE_BYTES, Server
@@ -16,10 +15,6 @@ from .wire_server import WireServer
 
 Figure = TypeVar("Figure")
 Started = contextlib.AbstractContextManager[Server]
-
-# PSDB takes three ports from the first, and three from the first plus 100. The peers' are between them, so all can run at once.
-MONGODB_PORT = 10
-POSTGRES_PORT = 20
 
 
 class Run:
@@ -36,16 +31,13 @@ class Run:
 
     @contextlib.contextmanager
     def wire_server(self, is_psdb: bool, nodes: int) -> Iterator[WireServer]:
-        start, port = (transactions.psdb, self.options.port) if is_psdb else (transactions.mongodb, self.options.port + MONGODB_PORT)
-        refuse_used_ports(port, nodes)
-        options = argparse.Namespace(psdb=self.options.psdb, mongod=self.options.mongod, port=port)
-        with self.directory() as directory, start(options, str(directory), nodes, CACHE_BYTES) as servers:
-            transactions.refuse_debug_build(servers)
+        start = deployments.psdb if is_psdb else deployments.mongodb
+        with self.directory() as directory, start(self.options, str(directory), nodes, CACHE_BYTES) as servers:
             yield WireServer(servers, directory, self.options.psdb)
 
     @contextlib.contextmanager
     def postgres(self) -> Iterator[Server]:
-        with self.directory() as directory, postgres.running(self.options.postgres, directory, self.options.port + POSTGRES_PORT) as server:
+        with self.directory() as directory, postgres.running(self.options.postgres, directory) as server:
             yield server
 
     def wire_servers(self, nodes: int) -> list[contextlib.AbstractContextManager[WireServer]]:

@@ -14,7 +14,7 @@ from pymongo import MongoClient
 from pymongo.client_session import ClientSession
 from pymongo.errors import BulkWriteError, OperationFailure
 
-from bench import transactions, usage
+from bench import deployments, usage
 
 from .documents import Shape
 from .server import KEPT_ONE_IN, LOADERS, Clients, Refused, Served, Server
@@ -27,7 +27,7 @@ FIRST_CHECKPOINT_TIMEOUT_S = 60
 
 
 class WireServer(Server):
-    def __init__(self, servers: transactions.Servers, directory: Path, program: str) -> None:
+    def __init__(self, servers: deployments.Deployment, directory: Path, program: str) -> None:
         """`program` is the `psdb` whose `bench` command is the client."""
         super().__init__(servers.version, directory, len(servers.pids))
         self.servers, self.program, self.is_psdb = servers, program, servers.has_shards
@@ -37,7 +37,7 @@ class WireServer(Server):
         self.seeds = itertools.count(1)
 
     def cpu_seconds(self) -> float:
-        return float(self.servers.cpu_us()) / 1e6
+        return self.servers.cpu_us() / 1e6
 
     def written_bytes(self) -> int:
         return sum(map(usage.written_bytes, self.servers.pids))

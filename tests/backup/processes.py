@@ -3,8 +3,6 @@
 import datetime
 import json
 import os
-import signal
-import socket
 import subprocess
 import time
 
@@ -12,32 +10,21 @@ import bson
 import pymongo
 from bson.raw_bson import RawBSONDocument
 
+from tests import harness
+from tests.harness import (
+    ENVIRONMENT,
+    TIMEOUT_S,
+    Processes,
+    free_ports,
+    listens,
+    stop,
+    until,
+)
+
+__all__ = ["ENVIRONMENT", "PROGRAM", "RAW", "TIMEOUT_S", "Backup", "Cluster", "Processes", "free_ports", "seconds", "start_s3", "stop", "until"]
+
 PROGRAM = os.environ["PSDB_PROGRAM"]
-# Far longer than anything takes.
-TIMEOUT_S = 180
 RAW = bson.CodecOptions(document_class=RawBSONDocument)
-# Nothing of the machine's own credentials or proxies reaches a command.
-ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": "/nonexistent"}
-RESERVATIONS: list[socket.socket] = []
-
-
-def until(condition, what):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"{what} has not happened"
-        time.sleep(0.1)
-    return result
-
-
-def free_ports(count):
-    """Ports that stay free for a server, also while it is down. A socket stays bound to each and never listens, so Linux gives it to
-    nobody who asks for any port. A server can still listen there, because both sockets have SO_REUSEADDR."""
-    sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        each.bind(("127.0.0.1", 0))
-    RESERVATIONS.extend(sockets)
-    return [each.getsockname()[1] for each in sockets]
 
 
 def seconds(text):
@@ -45,51 +32,26 @@ def seconds(text):
     return datetime.datetime.fromisoformat(text).timestamp()
 
 
-class Processes:
-    """Starts processes, and kills those that are left."""
+class Cluster(harness.Cluster):
+    """A cluster of the program under test, whose contents can be compared."""
 
-    def __init__(self, directory):
-        self.directory, self.all = directory, []
-
-    def start(self, name, words, environment=None):
-        with open(self.directory / f"{name}.log", "a") as log:
-            self.all.append(subprocess.Popen([str(word) for word in words], stdout=log, stderr=log, env=ENVIRONMENT | (environment or {})))
-        return self.all[-1]
-
-    def log(self, name):
-        return (self.directory / f"{name}.log").read_text()
-
-    def close(self):
-        for process in self.all:
-            process.kill()
-            process.wait()
-
-
-class Cluster:
     def __init__(self, processes, name, count=1, options=(), environments=None):
-        self.environments = environments or [{}] * count
-        self.processes, self.name, self.options = processes, name, options
-        self.nodes, self.ports, self.peers = [None] * count, free_ports(count), [f"127.0.0.1:{port}" for port in free_ports(count)]
-        for number in range(count):
-            self.start(number)
-        self.address = ",".join(f"127.0.0.1:{port}" for port in self.ports)
-        self.uri = f"mongodb://{self.address}/"
+        super().__init__(processes, PROGRAM, name, count, options, environments)
+        self.ports, self.peers = [node.port for node in self], [node.peer_address for node in self]
         self.client = pymongo.MongoClient(self.uri)
 
+    @property
+    def nodes(self):
+        return [node.process for node in self]
+
     def data(self, number):
-        return self.processes.directory / f"{self.name}{number}"
+        return self[number].data
 
     def start(self, number):
-        name, port_file = f"{self.name}{number}", self.data(number).with_suffix(".port")
-        port_file.unlink(missing_ok=True)
-        words = [PROGRAM, "start", "--data", self.data(number), "--name", name, "--port-file", port_file, *self.options]
-        words += ["--listen", f"127.0.0.1:{self.ports[number]}", "--peer-listen", self.peers[number]]
-        self.nodes[number] = self.processes.start(name, words + (["--join", self.peers[0]] if number else []), self.environments[number])
-        until(lambda: port_file.exists() and port_file.read_text().endswith("\n"), f"the start of {name}")
+        self[number].start()
 
     def kill(self, number):
-        self.nodes[number].kill()
-        self.nodes[number].wait()
+        self[number].kill()
 
     def documents(self, name):
         """The bytes of a collection's documents: sorted, unless it is capped."""
@@ -157,11 +119,6 @@ class Backup:
         until(has_now, "a backup of the present")
 
 
-def stop(process):
-    process.send_signal(signal.SIGTERM)
-    return process.wait(TIMEOUT_S)
-
-
 def start_s3(processes):
     """Starts SeaweedFS. Returns the options and the environment of a command that uses it."""
     directory, key = processes.directory / "s3", {"accessKey": "backup", "secretKey": "a-secret-of-the-test"}
@@ -173,12 +130,7 @@ def start_s3(processes):
     words = ["weed", "server", f"-dir={directory}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-s3"]
     words += [f"-s3.config={directory}/s3.json", "-s3.port.iceberg=0", "-master.volumeSizeLimitMB=64", "-volume.max=100"]
     processes.start("s3", words + [f"{name}={port}" for name, port in ports.items()])
-
-    def listens():
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", ports["-s3.port"])) == 0
-
-    until(listens, "the start of SeaweedFS")
+    until(lambda: listens(ports["-s3.port"]), "the start of SeaweedFS")
     shell = ["weed", "shell", f"-master=127.0.0.1:{ports['-master.port']}.{ports['-master.port.grpc']}"]
     subprocess.run(shell, input="s3.bucket.create -name backups\n", text=True, check=True, capture_output=True, timeout=TIMEOUT_S)
     environment = {"AWS_ACCESS_KEY_ID": key["accessKey"], "AWS_SECRET_ACCESS_KEY": key["secretKey"]}

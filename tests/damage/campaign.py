@@ -24,6 +24,8 @@ import time
 
 from nodes import Node, Violation, digest, read_everything, wait_for, write_round
 
+from tests.harness import Processes
+
 ROUNDS = 3
 BLOCK_BYTES = 4096
 # Every so many trials have three nodes. They take ten times as long.
@@ -35,10 +37,10 @@ RECORDED_AFTER_S = 2.5
 class Bed:
     """Nodes with images of their directories after a stop and after a kill."""
 
-    def __init__(self, program, folder, network, size):
-        first = Node(program, folder, f"{network}.{size}1")
-        self.nodes = [first] + [Node(program, folder, f"{network}.{size}{n}", first) for n in range(2, size + 1)]
-        self.folder, self.expected = folder, {}
+    def __init__(self, processes, program, name, size):
+        first = Node(processes, program, f"{name}-1")
+        self.nodes = [first] + [Node(processes, program, f"{name}-{n}", first) for n in range(2, size + 1)]
+        self.folder, self.expected = processes.directory, {}
 
     def prepare(self):
         for number in range(ROUNDS):
@@ -61,7 +63,7 @@ class Bed:
             shutil.copytree(node.data, self.image(node, state))
 
     def image(self, node, state):
-        return self.folder / f"{node.host}.{state}"
+        return self.folder / f"{node.name}.{state}"
 
     def start_all(self):
         for node in self.nodes:
@@ -71,7 +73,7 @@ class Bed:
 
     def stop_all(self, kill):
         for node in self.nodes:
-            node.stop(kill)
+            node.end(kill)
 
     def is_healthy(self):
         status = self.nodes[0].cli("status", "--json")
@@ -118,7 +120,7 @@ def single_trial(bed, chance, told):
     path, intact, how = damage(node, chance, is_running=False)
     told.append(f"one node, {state}, {kind_of(node, path)}, {how}")
     damaged = digest(path)
-    if node.start() and read_everything(node, bed.expected) and node.cli("scrub").returncode == 0:
+    if node.try_start() and read_everything(node, bed.expected) and node.cli("scrub").returncode == 0:
         return "served"
     wait_for("a node with damage and no other copy stops", lambda: not node.is_running())
     if node.process.returncode != 3 or "psdb recover" not in node.log.read_text():
@@ -126,7 +128,7 @@ def single_trial(bed, chance, told):
     if digest(path) != damaged:
         raise Violation("destroyed: the damaged file was changed")
     path.write_bytes(intact)
-    if not (node.start() and read_everything(node, bed.expected)):
+    if not (node.try_start() and read_everything(node, bed.expected)):
         raise Violation("destroyed: with the intact file, documents are still missing")
     return "refused"
 
@@ -139,7 +141,7 @@ def cluster_trial(bed, chance, told):
         bed.start_all()
         wait_for("the intact cluster is healthy", bed.is_healthy)
     path, _, how = damage(node, chance, is_running=state == "running")
-    told.append(f"three nodes, {node.host} {state}, {kind_of(node, path)}, {how}")
+    told.append(f"three nodes, {node.name} {state}, {kind_of(node, path)}, {how}")
     damaged = digest(path)
     if state != "running":
         for each in bed.nodes:
@@ -148,7 +150,7 @@ def cluster_trial(bed, chance, told):
     def is_repaired():
         for each in bed.nodes:
             if not each.is_running():
-                raise Violation(f"{each.host} has ended with code {each.process.returncode}")
+                raise Violation(f"{each.name} has ended with code {each.process.returncode}")
         if not (all(each.answers() for each in bed.nodes) and read_everything(node, bed.expected)):
             return False
         return node.cli("scrub").returncode == 0 and bed.is_healthy()
@@ -163,15 +165,15 @@ def cluster_trial(bed, chance, told):
 
 
 def work(options, job, folder):
-    """Runs a share of the trials on addresses of its own. Returns the outcomes."""
-    network, beds, outcomes = f"127.{os.getpid() % 200 + 20}.{job + 1}", {}, []
+    """Runs a share of the trials on nodes of its own. Returns the outcomes."""
+    beds, outcomes = {}, []
     trials = [options.only] if options.only is not None else range(options.trials)
     by_size = sorted(trials, key=lambda trial: trial % CLUSTER_EVERY == 0)
-    try:
+    with Processes(folder) as processes:
         for trial in by_size[job :: options.jobs]:
             size, told = 3 if trial % CLUSTER_EVERY == 0 else 1, []
             if size not in beds:
-                beds[size] = Bed(options.program, folder, network, size)
+                beds[size] = Bed(processes, options.program, f"job{job}-size{size}", size)
                 beds[size].prepare()
             bed, chance = beds[size], random.Random(f"{options.seed}/{trial}")
             try:
@@ -185,9 +187,6 @@ def work(options, job, folder):
                 print(f"trial {trial} ({''.join(told)}): {violation}", flush=True)
             bed.stop_all(kill=True)
             outcomes.append((size, "".join(told).split(", ")[2] if told else "none", outcome))
-    finally:
-        for bed in beds.values():
-            bed.stop_all(kill=True)
     return outcomes
 
 

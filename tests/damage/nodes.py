@@ -5,15 +5,15 @@ import hashlib
 import pathlib
 import random
 import shutil
-import socket
 import subprocess
 import time
 
 import pymongo
 from pymongo.errors import PyMongoError
 
+from tests import harness
+
 PATIENCE_S = 120
-PORT, PEER_PORT = 27917, 28017
 
 
 class Violation(Exception):
@@ -29,44 +29,34 @@ def wait_for(what, condition):
     return result
 
 
-class Node:
-    def __init__(self, program, folder, host, first=None):
-        self.program, self.host, self.first = program, host, first
-        self.data, self.log, self.process = folder / host, folder / f"{host}.log", None
+class Node(harness.Node):
+    """A node that may refuse to start, and for which a hang is a violation."""
 
-    def spawn(self):
-        options = ["--data", self.data, "--listen", f"{self.host}:{PORT}", "--peer-listen", f"{self.host}:{PEER_PORT}"]
-        options += ["--admin", "off", "--cache-bytes", str(16 << 20)]
-        options += ["--join", f"{self.first.host}:{PEER_PORT}"] if self.first else []
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen([self.program, "start", *options], stdout=log, stderr=log)
+    def __init__(self, processes, program, name, join=None):
+        super().__init__(processes, program, name, ["--admin", "off", "--cache-bytes", 16 << 20], join)
 
-    def is_running(self):
-        return self.process is not None and self.process.poll() is None
-
-    def start(self):
+    def try_start(self):
         """Returns whether the node serves. Otherwise it has ended."""
         self.spawn()
         wait_for("the node neither serves nor ends", lambda: not self.is_running() or self.answers())
         return self.is_running()
 
     def answers(self):
-        with contextlib.suppress(OSError, PyMongoError):
-            socket.create_connection((self.host, PORT), timeout=1).close()
-            with self.client(timeoutMS=500) as client:
+        if harness.listens(self.port):
+            with contextlib.suppress(OSError, PyMongoError), self.client(timeoutMS=500) as client:
                 return client.admin.command("ping")["ok"]
         return False
 
-    def stop(self, kill):
+    def end(self, kill):
         if self.is_running():
             self.process.kill() if kill else self.process.terminate()
             wait_for("the node does not stop", lambda: not self.is_running())
 
     def client(self, **options):
-        return pymongo.MongoClient(self.host, PORT, directConnection=True, retryReads=False, **options)
+        return self.connect(retryReads=False, **options)
 
     def cli(self, *words):
-        command = [self.program, *words, "--uri", f"{self.host}:{PORT}"]
+        command = [self.program, *words, "--uri", self.address]
         try:
             return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
         except subprocess.TimeoutExpired:
@@ -116,7 +106,7 @@ def read_everything(node, expected, **options):
 
     def agree(what, found, wanted):
         if found != wanted:
-            raise Violation(f"wrong answer: {what} on {node.host}")
+            raise Violation(f"wrong answer: {what} on {node.name}")
 
     is_complete = True
     with node.client(timeoutMS=10_000, serverSelectionTimeoutMS=1_000, **options) as client:

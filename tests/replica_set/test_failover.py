@@ -43,13 +43,13 @@ def wait_until(holds, what):
 
 
 def test_drivers_follow_each_failover(three, tmp_path):
-    uri, languages = three.uri() + "?replicaSet=rs0", os.environ["PSDB_DRIVERS"].split()
+    uri, languages = three.uri + "?replicaSet=rs0", os.environ["PSDB_DRIVERS"].split()
     names = [f"{language} {number}" for language in languages for number in range(CLIENTS)]
     db = pymongo.MongoClient(uri).failover
     for collection in COLLECTIONS:
         db.client.admin.command("shardCollection", f"failover.{collection}", key={"_id": "hashed"}, numInitialChunks=2)
         db[collection].insert_many([{"_id": name, "n": 0} for name in names], ordered=False)
-    three.wait()
+    three.await_replicas()
     commands = {language: command(language, tmp_path) for language in languages}
     workers = [subprocess.Popen([*words, uri, language], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
                for language, words in commands.items()]
@@ -72,14 +72,14 @@ def test_drivers_follow_each_failover(three, tmp_path):
             while not (hello := db.client.admin.command("hello"))["isWritablePrimary"]:
                 await_rounds()
             elections.append(hello["electionId"])
-            primary = next(number for number in three.numbers() if three.address(number) == hello["me"])
+            primary = next(node for node in three if node.address == hello["me"])
             # Two nodes may take turns for long.
-            victim = primary if len(elections) <= 4 else min(set(three.numbers()) - killed)
-            three.kill(victim)
+            victim = primary if len(elections) <= 4 else next(node for node in three if node not in killed)
+            victim.kill()
             killed.add(victim)
             await_rounds()
-            three.start(victim)
-            three.wait()
+            victim.start()
+            three.await_replicas()
         await_rounds()
         for worker in workers:
             worker.stdin.close()

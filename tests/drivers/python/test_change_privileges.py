@@ -5,12 +5,12 @@ The nodes of the other tests have no users, so these tests start one more with t
 
 import os
 import secrets
-import subprocess
-import time
 
 import pymongo
 import pytest
-from streams import TIMEOUT_S, failure, take
+from streams import failure, take
+
+from tests.harness import Node, Processes
 
 UNAUTHORIZED = 13
 PASSWORD = secrets.token_hex(16)
@@ -24,19 +24,8 @@ SCOPES = [
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    place = tmp_path_factory.mktemp("node")
-    port_file = place / "port"
-    words = [os.environ["PSDB_PROGRAM"], "start", "--auth", "--data", place / "data", "--port-file", port_file,
-             "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    with subprocess.Popen(words) as node:
-        try:
-            deadline = time.monotonic() + TIMEOUT_S
-            while not (port_file.exists() and port_file.read_text()):
-                assert node.poll() is None and time.monotonic() < deadline, "the node did not start"
-                time.sleep(0.05)
-            yield f"127.0.0.1:{port_file.read_text().strip().rpartition(':')[2]}"
-        finally:
-            node.terminate()
+    with Processes(tmp_path_factory.mktemp("node")) as processes:
+        yield Node(processes, os.environ["PSDB_PROGRAM"], "node", ["--auth"]).start().address
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,50 @@
+"""Starts PSDB and MongoDB on loopback, for tests and benchmarks. Needs Linux, and the root of the repository on Python's path.
+
+    with Processes(directory) as processes:
+        cluster = Cluster(processes, "target/debug/psdb", count=3)
+        cluster.await_replicas()
+        cluster[0].kill()
+        cluster[1].connect().shop.orders.insert_one({})
+        cluster[0].start()
+
+Invariants: servers get free ports, so any number of runs can share a machine. Only processes that were started here are stopped, and none
+outlives its `Processes`. Each module uses only those above it.
+
+processes   owns processes and their logs; free ports; waiting
+server      a server with an address and a data directory, which can be restarted
+psdb        nodes and clusters of PSDB
+mongodb     a standalone MongoDB, and replica sets
+"""
+
+from .mongodb import Mongod, replica_set
+from .processes import (
+    ENVIRONMENT,
+    HOST,
+    TIMEOUT_S,
+    Processes,
+    Word,
+    free_ports,
+    listens,
+    stop,
+    until,
+)
+from .psdb import Cluster, Node
+from .server import Client, Server
+
+__all__ = [
+    "ENVIRONMENT",
+    "HOST",
+    "TIMEOUT_S",
+    "Client",
+    "Cluster",
+    "Mongod",
+    "Node",
+    "Processes",
+    "Server",
+    "Word",
+    "free_ports",
+    "listens",
+    "replica_set",
+    "stop",
+    "until",
+]
