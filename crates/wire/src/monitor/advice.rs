@@ -1,7 +1,7 @@
 //! Adds plans and suggested indexes to lists of operations.
 //!
-//! Operations do not record their plans, which would cost every one of them time. A listed operation has an example of its read
-//! instead, which is planned when somebody looks. Always holds: examples are removed before the client gets the list.
+//! A listed operation has no plan, but an example of its read, which is planned when somebody looks.
+//! Always holds: examples are removed before the client gets the list.
 
 use std::sync::Arc;
 use std::time::Duration;

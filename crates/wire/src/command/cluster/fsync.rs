@@ -13,7 +13,7 @@ const FIELDS: &[Field] = &[
         "lock",
         Accepts::BoolOrNumber,
         Unless::False,
-        "writes cannot be blocked; use mongodump for backups",
+        "writes cannot be blocked; use `psdb backup` for backups",
     ),
 ];
 
