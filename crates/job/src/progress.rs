@@ -1,12 +1,14 @@
 //! How far a command is, and what it has to say meanwhile. Whoever shows that looks at it from time to time.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 
-/// See the module's comment.
-#[derive(Default)]
+/// See the module's comment. Clones share their state.
+#[derive(Clone, Default)]
 pub struct Progress {
-    step: Mutex<Step>,
-    messages: Mutex<Vec<String>>,
+    step: Arc<Mutex<Step>>,
+    messages: Arc<Mutex<Vec<String>>>,
 }
 
 /// What a command is doing.

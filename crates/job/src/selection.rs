@@ -18,11 +18,35 @@ impl Selection {
 
     /// An included pattern that matches none of these full names. It is probably mistyped.
     pub fn unmatched(&self, names: &[&str]) -> Option<&str> {
+        self.included.iter().map(String::as_str).find(|pattern| matches_none(pattern, names))
+    }
+
+    /// All patterns that match none of these full names, also the excluded ones.
+    pub fn all_unmatched<'s>(&'s self, names: &[&str]) -> impl Iterator<Item = &'s str> {
         self.included
             .iter()
+            .chain(&self.excluded)
             .map(String::as_str)
-            .find(|pattern| !names.iter().any(|name| matches(pattern, name)))
+            .filter(|pattern| matches_none(pattern, names))
     }
+
+    /// An excluded pattern that matches none of these full names, with one of the `selected` names that it was probably meant for: it
+    /// lacks the database, has another case or spaces around it, or is a list.
+    pub fn misspelt_exclusion<'n>(&self, names: &[&str], selected: &[&'n str]) -> Option<(&str, &'n str)> {
+        let resembles = |pattern: &str, name: &str| {
+            let (pattern, name) = (pattern.to_lowercase(), name.to_lowercase());
+            let mut parts = pattern.split([',', ' ']).chain([pattern.as_str()]);
+            parts.any(|part| matches(part, &name) || matches(&format!("*.{part}"), &name))
+        };
+        let mut unmatched = self.excluded.iter().filter(|pattern| matches_none(pattern, names));
+        unmatched.find_map(|pattern| {
+            Some((pattern.as_str(), *selected.iter().find(|name| resembles(pattern, name))?))
+        })
+    }
+}
+
+fn matches_none(pattern: &str, names: &[&str]) -> bool {
+    !names.iter().any(|name| matches(pattern, name))
 }
 
 fn matches(pattern: &str, name: &str) -> bool {
@@ -43,6 +67,22 @@ fn matches_part(pattern: &str, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_exclusion_is_misspelt_if_it_only_resembles_a_name() {
+        let names = ["shop.orders", "shop.fs.files", "shop.logs", "logs.old"];
+        let meant = |pattern: &str| {
+            let selection = Selection { included: Vec::new(), excluded: vec![pattern.to_owned()] };
+            selection.misspelt_exclusion(&names, &names).map(|(_, name)| name)
+        };
+        for pattern in ["orders", "ord*", "Shop.Orders", "a.b, shop.orders", "shop.orders "] {
+            assert_eq!(meant(pattern), Some("shop.orders"), "{pattern}");
+        }
+        assert_eq!(
+            ["fs.files", "logs", "shop.orders", "other"].map(meant),
+            [Some("shop.fs.files"), None, None, None]
+        );
+    }
 
     #[test]
     fn a_star_stays_within_its_part_of_the_name() {
