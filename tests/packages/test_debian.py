@@ -81,6 +81,7 @@ def test_the_examples_in_the_settings_give_a_protected_node_with_a_backup(instal
     examples = dict.fromkeys(("PSDB_LISTEN", "PSDB_ADVERTISE", "PSDB_AUTH", "PSDB_FIRST_USER", "PSDB_AUDIT_LOG"))
     configure(installed, "psdb.env", PSDB_FIRST_PASSWORD="first", **examples)
     configure(installed, "backup.env", PSDB_URI=None, PSDB_PASSWORD="second", PSDB_BACKUP_PASSPHRASE="a" * 32, BACKUP_OPTIONS=None)
+    configure(installed, "backup.env", BACKUP_RETENTION=None)
     node = Unit(installed, "psdb")
     installed.run("psdb", "ready", "--wait", "60")
     with MongoClient("127.0.0.1", username="admin", password="first", tlsCAFile=str(installed / "run/psdb/authorities.pem")) as client:

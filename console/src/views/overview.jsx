@@ -54,17 +54,20 @@ const NODE_COLUMNS = [
 ];
 
 /**
- * How old the newest moment is that each backup can restore. Shows nothing for a release without backups.
- * @param {{backups?: {location: string, state: string, ageSeconds: ?number}[]}} props
+ * How old the newest moment is that each backup can restore, and its last verification. Shows nothing for a release without backups.
+ * @param {{backups?: {location: string, state: string, ageSeconds: ?number, verifiedAgeSeconds?: ?number, damage?: ?string}[]}} props
  */
 function Backups({ backups }) {
   if (backups?.length === 0) return <p class="muted">No backup is known. psdb backup create makes one.</p>;
-  return backups?.map(({ location, state, ageSeconds }) => (
+  return backups?.map(({ location, state, ageSeconds, verifiedAgeSeconds, damage }) => (
     <p class="muted">
       The backup in {location} ({state}){" "}
       {ageSeconds === null
-        ? "cannot restore anything yet"
+        ? `cannot restore anything${damage ? "" : " yet"}`
         : `can restore up to ${duration(1000 * Math.max(1, ageSeconds))} ago`}
+      {typeof verifiedAgeSeconds === "number"
+        ? `; last verified ${duration(1000 * Math.max(1, verifiedAgeSeconds))} ago`
+        : "; never verified"}
     </p>
   ));
 }

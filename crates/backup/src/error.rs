@@ -29,6 +29,9 @@ pub enum Error {
     /// The storage of the backup, or a temporary file, has failed.
     #[error("{0}")]
     Storage(String),
+    /// The storage has failed in a way that passes.
+    #[error("{0}")]
+    Outage(String),
     /// The cluster has refused a command.
     #[error("{message}")]
     Cluster {

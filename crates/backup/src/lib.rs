@@ -7,10 +7,11 @@
 //! This crate is a client. It reaches the cluster, the files and the clock through traits, so that the simulator can run it.
 //!
 //! Invariants: the manifest names only complete files, and these never change. A restore succeeds only after it has read back
-//! what it wrote.
+//! what it wrote. A moment is called restorable only after its files were looked for (`docs/decisions/061-backups-are-checked.md`).
 
 // What all parts use.
 mod error;
+mod names;
 mod patience;
 mod surroundings;
 pub mod storage;
@@ -21,7 +22,11 @@ mod file;
 mod dates;
 mod record;
 mod manifest;
+mod damage;
 mod periods;
+mod files;
+mod inventory;
+mod notes;
 mod repository;
 mod locate;
 
@@ -33,15 +38,16 @@ mod remote;
 pub mod replay;
 
 // What users run.
-pub mod create;
 pub mod list;
 pub mod verify;
 pub mod prune;
+pub mod create;
 pub mod restore;
 
 pub use error::{Error, Result};
+pub use files::Location;
 pub use key::Secret;
 pub use periods::{Moment, Wanted};
 pub use remote::forget;
-pub use repository::{Location, Repository};
+pub use repository::Repository;
 pub use surroundings::{Machine, Surroundings};

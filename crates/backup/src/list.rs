@@ -3,8 +3,9 @@
 use base::stream_place::{Kind, Place};
 use job::Selection;
 
-use crate::repository::{BASES, LOG};
-use crate::{Repository, Result};
+use crate::names::{BASES, LOG};
+use crate::replay::Contents;
+use crate::{Repository, Result, Wanted};
 
 /// What a backup has. Times are milliseconds since 1970.
 #[derive(Debug)]
@@ -17,7 +18,11 @@ pub struct Listing {
     pub skipped: Vec<String>,
     /// The size of its files.
     pub bytes: u64,
-    /// What is wrong with the few files that this has read.
+    /// When all files had last been read back.
+    pub verified_ms: Option<i64>,
+    /// The patterns of the selection that match nothing.
+    pub unmatched: Vec<String>,
+    /// The damage that no run of `create` has dealt with yet. Other damage is the reason of a gap.
     pub problems: Vec<String>,
 }
 
@@ -45,14 +50,19 @@ pub struct ListedDrop {
 
 /// Lists a backup, as far as the selected collections are concerned.
 pub async fn list(repository: &Repository, selection: &Selection) -> Result<Listing> {
-    let (manifest, mut spans) = (&repository.manifest, Vec::<Span>::new());
+    let (manifest, mut spans) = (&repository.checked_manifest().await?, Vec::<Span>::new());
     let gap = |from_ms, until_ms, after: base::EventPosition| Span {
         from_ms,
         until_ms,
         gap: Some(manifest.reason(after.next(), selection)),
     };
-    let mut reached = None;
-    for period in manifest.periods(selection) {
+    let (periods, mut reached) = (manifest.periods(selection), None);
+    let first_stored = manifest.stored_periods(selection).first().map(|period| period.from);
+    let lost = first_stored.zip(periods.first()).filter(|(stored, intact)| *stored < intact.from);
+    spans.extend(
+        lost.map(|(stored, intact)| gap(manifest.date_of(stored), manifest.date_of(intact.from) - 1, stored)),
+    );
+    for period in periods {
         let (from_ms, until_ms) = manifest.dates_of(&period);
         match (spans.last_mut(), reached) {
             (Some(last), Some(reached)) if period.from <= reached => {
@@ -66,7 +76,7 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
         }
         reached = reached.max(Some(period.until));
     }
-    let reached = reached.unwrap_or(manifest.newest().from);
+    let reached = reached.or(first_stored).unwrap_or(manifest.newest().from);
     if spans.is_empty() || reached < manifest.log.until {
         let from_ms = spans.last().map_or(manifest.date_of(reached), |last| last.until_ms + 1);
         let last = gap(from_ms, manifest.date_of(manifest.log.until).max(from_ms), reached);
@@ -84,14 +94,15 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
             token: Place::new(dropped.at, Kind::Event).text(dropped.history),
         });
     let skipped = manifest.newest().bases.iter().filter(|base| base.is_skipped && base.until.is_none());
-    let problems = repository.flaws.iter().chain(repository.broken_end.iter().map(|(error, _)| error));
+    let problems = repository.problems().chain(manifest.open_damage().map(|damage| damage.reason.clone()));
+    let problems = problems.collect();
     let mut bytes = 0;
     for folder in [BASES, LOG] {
         bytes += repository
             .files
             .location
             .storage
-            .list(folder, "")
+            .list_all(folder)
             .await?
             .iter()
             .map(|(_, bytes)| bytes)
@@ -103,6 +114,24 @@ pub async fn list(repository: &Repository, selection: &Selection) -> Result<List
         drops: drops.collect(),
         skipped,
         bytes,
-        problems: problems.map(ToString::to_string).collect(),
+        verified_ms: manifest.checks.verified_ms,
+        unmatched: unmatched(repository, selection).await,
+        problems,
     })
+}
+
+/// The patterns that match no name in the manifest or at the newest moment. None if that cannot be read.
+async fn unmatched(repository: &Repository, selection: &Selection) -> Vec<String> {
+    let manifest = &repository.manifest;
+    let newest =
+        manifest.choose(Wanted::Newest, selection).ok().filter(|_| *selection != Selection::default());
+    let Some(newest) = newest else { return Vec::new() };
+    let Ok(contents) = Contents::read(repository, newest, selection).await else { return Vec::new() };
+    let copied =
+        manifest.generations.iter().flat_map(|generation| &generation.bases).flat_map(|base| &base.names);
+    let names = copied.chain(manifest.drops.iter().map(|dropped| &dropped.name));
+    selection
+        .all_unmatched(&Vec::from_iter(names.map(String::as_str).chain(contents.all_names())))
+        .map(str::to_owned)
+        .collect()
 }

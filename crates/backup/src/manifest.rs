@@ -4,17 +4,22 @@
 //! A *moment* is a position: the state at it has the events before it. Always holds: the bases of a collection in a generation
 //! follow each other, and only the last one can be open.
 
-use base::{CollectionId, EventPosition, HistoryId};
+use std::collections::BTreeMap;
+
+use base::{CollectionId, EventPosition, HistoryId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::dates::{Reading, Skew};
 use crate::file::Digest;
+use crate::names::{number_in, segment_number};
 use crate::record::{Before, Collection, Record};
 
 /// Most drops that a manifest lists. It forgets the oldest.
 const DROPS_MAX: usize = 10_000;
 /// Most readings that a generation lists. It keeps the oldest and the newest.
 const READINGS_MAX: usize = 256;
+/// Most segments in an [`Extent`].
+pub(crate) const EXTENT_SEGMENTS_MAX: u64 = 1_000;
 
 /// See the module's comment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,6 +33,74 @@ pub(crate) struct Manifest {
     /// The oldest first. Never empty.
     pub(crate) generations: Vec<Generation>,
     pub(crate) drops: Vec<Dropped>,
+    #[serde(default)]
+    pub(crate) checks: Checks,
+    /// The last request of `create --full` to a running writer.
+    #[serde(default)]
+    pub(crate) renewal: Option<Renewal>,
+    /// The names of the notes that it includes, and that may still be there.
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
+}
+
+/// What checks of the files need, and what they have found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Checks {
+    /// In the order of the log. Segments of earlier releases have none until they were read.
+    pub(crate) extents: Vec<Extent>,
+    /// By the names of the files.
+    pub(crate) damage: BTreeMap<String, Damage>,
+    /// When and why a writer has last found the end of the log damaged. No generation has these segments.
+    pub(crate) broken_end: Option<(Timestamp, String)>,
+    /// When all files had last been read back.
+    pub(crate) verified_ms: Option<i64>,
+    pub(crate) scrub: Option<Scrub>,
+}
+
+/// Consecutive segments. A size for each one would make the manifest too large.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Extent {
+    pub(crate) first: u64,
+    pub(crate) next: u64,
+    /// The size of their files when they were written or last read.
+    pub(crate) size: u64,
+}
+
+/// What is wrong with a file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Damage {
+    pub(crate) kind: DamageKind,
+    /// A sentence for the operator.
+    pub(crate) reason: String,
+    /// Of a segment: how far the log before it reaches, if that is known.
+    pub(crate) intact_until: Option<EventPosition>,
+    /// When a writer has reported it.
+    pub(crate) reported: Option<Timestamp>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum DamageKind {
+    Missing,
+    Changed,
+    /// The files of a generation are intact, and give wrong documents. It is noted for the generation's definitions.
+    Inconsistent,
+}
+
+/// The last round in which a writer reads all files back, in the order of their names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Scrub {
+    pub(crate) began_ms: i64,
+    /// The first segment that is too new for it.
+    pub(crate) next_segment: u64,
+    /// The last file that it has read. `None` when it has ended.
+    pub(crate) after: Option<String>,
+}
+
+/// Asks for a generation.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    pub(crate) generation: u64,
+    pub(crate) bytes_per_second_max: Option<u64>,
 }
 
 /// How far the segments reach.
@@ -127,6 +200,9 @@ pub(crate) struct Range {
 pub(crate) struct StoredFile {
     pub(crate) name: String,
     pub(crate) digest: Digest,
+    /// That of the file when it was written or last read. Earlier releases have not noted it.
+    #[serde(default)]
+    pub(crate) size: Option<u64>,
 }
 
 /// The shards' own counts of their documents at a moment, which depend on neither a scan nor the log.
@@ -176,6 +252,22 @@ impl Manifest {
         generation.end.as_ref().unwrap_or(&self.log)
     }
 
+    /// The numbers of a generation's segments.
+    pub(crate) fn segments_of(&self, generation: &Generation) -> std::ops::Range<u64> {
+        generation.first_segment..self.end_of(generation).next.max(generation.first_segment)
+    }
+
+    /// The numbers of all segments, each once. A range ends where a generation begins.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = std::ops::Range<u64>> {
+        let starts = self.generations.iter().skip(1).map(|next| next.first_segment).chain([u64::MAX]);
+        let own = self.generations.iter().map(|generation| self.segments_of(generation)).zip(starts);
+        own.map(|(own, next)| own.start..own.end.min(next)).filter(|own| !own.is_empty())
+    }
+
+    pub(crate) fn oldest(&self) -> &Generation {
+        self.generations.first().expect("a manifest has a generation")
+    }
+
     /// The readings of a generation that are known without its segments.
     pub(crate) fn readings(&self, generation: &Generation) -> impl Iterator<Item = Reading> {
         let first = generation.is_undated().then(|| Reading::new(generation.from.time, None));
@@ -191,8 +283,16 @@ impl Manifest {
         }
     }
 
-    /// Adds the next segment, of which `records` are those that are no events.
-    pub(crate) fn add_segment(&mut self, end: LogEnd, bytes: u64, records: &[Record]) {
+    /// Adds the next segment, which has `bytes` in a file of this `size`. `records` are those that are no events.
+    pub(crate) fn add_segment(&mut self, end: LogEnd, bytes: u64, size: u64, records: &[Record]) {
+        let (number, begun) = (self.log.next, self.newest().first_segment);
+        let has_room = |last: &&mut Extent| {
+            last.next == number && number != begun && number.saturating_sub(last.first) < EXTENT_SEGMENTS_MAX
+        };
+        match self.checks.extents.last_mut().filter(has_room) {
+            Some(last) => (last.next, last.size) = (end.next, last.size.saturating_add(size)),
+            None => self.checks.extents.push(Extent { first: number, next: end.next, size }),
+        }
         let history = self.newest().history;
         for generation in self.generations.iter_mut().filter(|generation| generation.end.is_none()) {
             generation.log_bytes += bytes;
@@ -216,11 +316,13 @@ impl Manifest {
         self.log = end;
     }
 
-    /// Ends all generations but the last `kept` ones where the log is.
-    pub(crate) fn end_generations(&mut self, kept: usize) {
-        for generation in self.generations.iter_mut().rev().skip(kept) {
-            generation.end.get_or_insert_with(|| self.log.clone());
+    /// Ends all generations but the last `kept` ones where the log is. Returns whether one was still going on.
+    pub(crate) fn end_generations(&mut self, kept: usize) -> bool {
+        let mut has_ended = false;
+        for generation in self.generations.iter_mut().rev().skip(kept).filter(|one| one.end.is_none()) {
+            (generation.end, has_ended) = (Some(self.log.clone()), true);
         }
+        has_ended
     }
 
     /// Forgets the generations before this one.
@@ -229,10 +331,22 @@ impl Manifest {
         self.generations.retain(|generation| generation.number >= number);
         let from = self.generations.iter().map(|generation| generation.from).min();
         self.drops.retain(|dropped| Some(dropped.at) >= from);
+        let first = self.oldest().first_segment;
+        self.checks.broken_end.take_if(|(time, _)| from.is_some_and(|from| *time <= from.time));
+        self.checks.extents.retain(|extent| extent.first >= first);
+        self.checks.damage.retain(|name, _| match segment_number(name) {
+            Some(segment) => segment >= first,
+            None => number_in(name).is_none_or(|generation| generation >= number),
+        });
     }
 }
 
 impl Generation {
+    /// Its definitions and its ranges.
+    pub(crate) fn stored_files(&self) -> impl Iterator<Item = &StoredFile> {
+        self.bases.iter().flat_map(|base| &base.ranges).map(|range| &range.file).chain([&self.definitions])
+    }
+
     /// Whether an earlier release has begun it, whose changes have no wall clock.
     pub(crate) fn is_undated(&self) -> bool {
         self.readings.first().is_none_or(|first| first.time > self.from.time)

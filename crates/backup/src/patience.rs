@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use crate::{Error, Result};
 
 /// For how long a command that is meant to end tries again.
-const FAILING_MAX: Duration = Duration::from_secs(120);
+pub(crate) const FAILING_MAX: Duration = Duration::from_secs(120);
 /// After how long the operator is told.
-const SILENT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const SILENT_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 

@@ -1,5 +1,7 @@
 //! The moments that a backup can restore, and why it cannot restore the others.
 
+use std::collections::BTreeMap;
+
 use base::stream_place::Place;
 use base::{EventPosition, HistoryId, Timestamp};
 use job::Selection;
@@ -94,6 +96,23 @@ impl Manifest {
 
     /// The periods in which all selected collections can be restored, by their beginnings.
     pub(crate) fn periods(&self, selection: &Selection) -> Vec<Period> {
+        let loss = |generation: &Generation| Some((generation.number, self.loss(generation, selection)?.0));
+        let losses = BTreeMap::from_iter(self.generations.iter().filter_map(loss));
+        let intact = |period: Period| {
+            let until = losses.get(&period.generation).copied().unwrap_or(Some(period.until))?;
+            (period.from <= until).then_some(Period { until: until.min(period.until), ..period })
+        };
+        self.stored_periods(selection).into_iter().filter_map(intact).collect()
+    }
+
+    /// The newest of these.
+    pub(crate) fn newest_period(&self, selection: &Selection) -> Option<Period> {
+        // After a recovery, the clock may be behind that of the lost nodes.
+        self.periods(selection).into_iter().max_by_key(|period| (period.generation, period.until))
+    }
+
+    /// The periods that there would be without damage.
+    pub(crate) fn stored_periods(&self, selection: &Selection) -> Vec<Period> {
         let mut periods = Vec::new();
         for generation in &self.generations {
             let (end, mut from) = (self.end_of(generation).until, Some(generation.from));
@@ -142,6 +161,10 @@ impl Manifest {
                 }
             };
         };
+        if let Some((_, damage)) = self.loss(generation, selection).filter(|(until, _)| *until < Some(moment))
+        {
+            return damage.reason.clone();
+        }
         let waits = |base: &&Base| base.from < moment && base.until.is_none_or(|until| moment < until);
         let base = self
             .gaps(generation, selection)
@@ -160,11 +183,10 @@ impl Manifest {
         }
     }
 
-    /// The moment that an operator wants.
+    /// The moment that an operator wants. Damage never makes it another one.
     pub(crate) fn choose(&self, wanted: Wanted, selection: &Selection) -> Result<Moment> {
-        let mut periods = self.periods(selection);
+        let mut periods = self.stored_periods(selection);
         let position = match wanted {
-            // After a recovery, the clock may be behind that of the lost nodes.
             Wanted::Newest => periods
                 .iter()
                 .max_by_key(|period| (period.generation, period.until))
@@ -181,7 +203,13 @@ impl Manifest {
             }
         };
         let having = periods.iter().filter(|period| (period.from..=period.until).contains(&position));
-        if let Some(generation) = having.map(|period| period.generation).max() {
+        let intact = self.periods(selection);
+        let is_intact = |generation| {
+            intact.iter().any(|period| period.generation == generation && position <= period.until)
+        };
+        if let Some(generation) =
+            having.map(|period| period.generation).max_by_key(|number| (is_intact(*number), *number))
+        {
             return Ok(Moment { position, generation });
         }
         let what = match wanted {

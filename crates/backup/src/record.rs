@@ -47,6 +47,15 @@ pub(crate) struct ClusterFacts {
     pub(crate) version: i64,
     /// The ids of the backups that it knows.
     pub(crate) backups: Vec<String>,
+    /// Those that it takes for restorable. Earlier releases do not say.
+    pub(crate) restorable: Vec<KnownBackup>,
+}
+
+/// A backup as it has last reported to the cluster.
+pub(crate) struct KnownBackup {
+    pub(crate) id: String,
+    pub(crate) location: String,
+    pub(crate) held: Timestamp,
 }
 
 /// The change of a document. A `key` has the `_id` and the shard key of the old version.
@@ -187,7 +196,18 @@ impl<'r> Fields<'r> {
         };
         let backups =
             all.get_array("backups").ok()?.iter().filter_map(Bson::as_str).map(str::to_owned).collect();
+        let known = |backup: &Bson| {
+            let backup = backup.as_document()?;
+            let (text, held) =
+                (|name| backup.get_str(name).ok().map(str::to_owned), backup.get_timestamp("held").ok()?);
+            Some(KnownBackup {
+                id: text("id")?,
+                location: text("location")?,
+                held: Timestamp { seconds: held.time, counter: held.increment },
+            })
+        };
         Some(ClusterFacts {
+            restorable: all.get_array("restorable").into_iter().flatten().filter_map(known).collect(),
             time: time("time")?,
             reading: time("time").zip(self.long("wall")).map(|(time, wall_ms)| Reading { time, wall_ms }),
             counted: time("counted"),

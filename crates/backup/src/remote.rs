@@ -31,14 +31,26 @@ impl Source for Client {
         self.open_cursor("admin", command).map(move |opened| opened.map(wrap).map_err(explained)).boxed()
     }
 
-    fn hold(&self, Report { id, location, held, restorable, follows }: Report) -> BoxFuture<'_, Result<i64>> {
+    fn hold(&self, report: Report) -> BoxFuture<'_, Result<i64>> {
+        let Report { id, location, held, restorable, follows, verified_ms, damage } = report;
         let time = |time: Timestamp| bson::Timestamp { time: time.seconds, increment: time.counter };
         let command = doc! {
             "psdbHold": 1, "id": id, "location": location, "held": time(held), "restorable": restorable.map(time), "follows": follows,
         };
-        self.run_command("admin", command)
-            .map(|reply| Ok(reply.map_err(explained)?.get_i64("version").unwrap_or_default()))
-            .boxed()
+        let (damaged, damage) = damage.map(|(found, what)| (time(found), format!("{what:.1000}"))).unzip();
+        let mut whole = command.clone();
+        whole.extend(doc! { "verified": verified_ms.map(bson::DateTime::from_millis), "damaged": damaged, "damage": damage });
+        async move {
+            let reply = match self.run_command("admin", whole).await {
+                // A node of an earlier release.
+                Err(error) if error.code() == Some(Code::UNKNOWN_FIELD) => {
+                    self.run_command("admin", command).await
+                }
+                reply => reply,
+            };
+            Ok(reply.map_err(explained)?.get_i64("version").unwrap_or_default())
+        }
+        .boxed()
     }
 }
 

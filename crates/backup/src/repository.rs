@@ -1,56 +1,15 @@
-//! The files of a backup by their kinds, and how a backup is opened.
-//!
-//! Segments and manifests have numbers, and are only created if they are absent. So of two writers, one fails. Only the *head* is
-//! ever replaced. It names the newest of both, so that their loss is noticed, and shows whether a writer runs.
-//!
-//! Always holds: the head names only files that were written before it.
+//! Opens a backup: its newest manifest, with the segments and the notes that were written after it.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-use document::DocBuf;
-use futures::{Stream, StreamExt};
+use futures::StreamExt;
 use job::Selection;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::dates::Reading;
-use crate::file::{BackupId, Checked, Codec, Digest};
-use crate::key::Key;
-use crate::manifest::{LogEnd, Manifest, StoredFile};
-use crate::record::{self, Record};
-use crate::storage::Storage;
-use crate::surroundings::hex;
-use crate::{Error, Moment, Result, Secret, Surroundings, Wanted};
-
-pub(crate) const HEAD: &str = "head";
-pub(crate) const MANIFESTS: &str = "manifests";
-pub(crate) const LOG: &str = "log";
-pub(crate) const BASES: &str = "bases";
-/// The endings of a manifest's two copies.
-const COPIES: [&str; 2] = ["a", "b"];
-/// How many segments are read at a time. Most are small.
-const SEGMENTS_AT_A_TIME: usize = 8;
-
-/// Where a backup is, and what it takes to use it.
-#[derive(Clone)]
-pub struct Location {
-    /// As the operator knows it.
-    pub name: String,
-    /// Its files.
-    pub storage: Arc<dyn Storage>,
-    /// `None` if it is not encrypted.
-    pub secret: Option<Secret>,
-    /// The clock, randomness and threads.
-    pub surroundings: Arc<dyn Surroundings>,
-}
-
-/// Reads and writes the files of one backup.
-#[derive(Clone)]
-pub(crate) struct Files {
-    pub(crate) location: Location,
-    codec: Codec,
-}
+use crate::files::{COPIES, Files, Head, follows, read_manifest};
+use crate::inventory::Inventory;
+use crate::manifest::Manifest;
+use crate::names::{HEAD, LOG, MANIFESTS, manifest_name, segment_name, segment_number};
+use crate::notes::Notes;
+use crate::{Error, Location, Moment, Result, Wanted};
 
 /// A backup as it was when it was opened.
 pub struct Repository {
@@ -62,249 +21,6 @@ pub struct Repository {
     pub(crate) flaws: Vec<Error>,
     /// Why the log cannot be read to its end, and the first number that no segment has had.
     pub(crate) broken_end: Option<(Error, u64)>,
-}
-
-/// See the module's comment.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Head {
-    pub(crate) manifest: u64,
-    /// Without events, it gets further than the last segment.
-    pub(crate) log: LogEnd,
-    /// Whether the writer meant to go on.
-    pub(crate) is_running: bool,
-    /// The writer's clock.
-    pub(crate) wall_ms: i64,
-}
-
-/// Records of the log. Its file begins with a [`LogEnd`] that has the digest of the previous segment.
-pub(crate) struct Segment {
-    pub(crate) name: String,
-    pub(crate) previous: Option<Digest>,
-    pub(crate) end: LogEnd,
-    pub(crate) records: Bytes,
-}
-
-pub(crate) fn segment_name(number: u64) -> String {
-    format!("{LOG}/{number:012}")
-}
-
-fn manifest_name(number: u64, copy: &str) -> String {
-    format!("{MANIFESTS}/{number:012}-{copy}")
-}
-
-/// The number at the start of a file's name: that of a segment, a manifest or a generation.
-pub(crate) fn number_in(name: &str) -> Option<u64> {
-    name.split_once('/')?.1.split('-').next().filter(|digits| digits.len() == 12)?.parse().ok()
-}
-
-impl Segment {
-    pub(crate) fn records(&self) -> impl Iterator<Item = Result<DocBuf>> {
-        record::documents(&self.name, self.records.clone())
-    }
-
-    /// Those that are no events of documents.
-    pub(crate) fn definitions(&self) -> Result<Vec<Record>> {
-        let others = self.records().filter(|record| !record.as_ref().is_ok_and(Record::is_event));
-        others.map(|record| Record::parse(&self.name, &record?)).collect()
-    }
-}
-
-impl Files {
-    /// Those of a new backup.
-    pub(crate) fn new(location: Location) -> Files {
-        let key = location.secret.as_ref().map(|secret| Key::new(secret, &*location.surroundings));
-        Files { codec: Codec { id: BackupId(location.surroundings.random()), key }, location }
-    }
-
-    /// Those of the backup that a manifest belongs to.
-    fn of_manifest(location: &Location, name: &str, file: &[u8]) -> Result<Files> {
-        let (checked, place) = (Checked::new(name, file)?, &location.name);
-        let key = match (checked.wrapped, &location.secret) {
-            (None, None) => Ok(None),
-            (Some(wrapped), Some(secret)) => {
-                Key::unwrapped(wrapped, secret).map(Some).ok_or("is encrypted with another key or passphrase")
-            }
-            (Some(_), None) => {
-                Err("is encrypted: give its key with --key-file, or its passphrase in PSDB_BACKUP_PASSPHRASE")
-            }
-            (None, Some(_)) => Err("is not encrypted: leave the key out, or use another location"),
-        };
-        let key = key.map_err(|reason| Error::Refused(format!("the backup in {place} {reason}")))?;
-        Ok(Files { location: location.clone(), codec: Codec { id: checked.id, key } })
-    }
-
-    pub(crate) fn id(&self) -> String {
-        hex(&self.codec.id.0)
-    }
-
-    pub(crate) async fn read(&self, name: &str) -> Result<(Bytes, Digest)> {
-        let file = self.location.storage.read(name).await?.ok_or_else(|| Error::Missing(name.to_owned()))?;
-        let (codec, name) = (self.codec.clone(), name.to_owned());
-        self.location.surroundings.compute(move || codec.decode(&name, &file)).await
-    }
-
-    async fn encode(&self, name: &str, content: Bytes) -> (Bytes, Digest) {
-        let (codec, name, salt) = (self.codec.clone(), name.to_owned(), self.location.surroundings.random());
-        self.location
-            .surroundings
-            .compute(move || codec.encode(&name, &content, &salt, name.starts_with(MANIFESTS)))
-            .await
-    }
-
-    /// `None` if there is such a file.
-    async fn create(&self, name: &str, content: Bytes) -> Result<Option<Digest>> {
-        let (file, digest) = self.encode(name, content).await;
-        Ok(self.location.storage.create(name, file).await?.then_some(digest))
-    }
-
-    pub(crate) fn second_writer(&self) -> Error {
-        Error::Refused(format!("another 'psdb backup create' is writing to {}", self.location.name))
-    }
-
-    /// Writes definitions or a range.
-    pub(crate) async fn write_stored(&self, generation: u64, content: Bytes) -> Result<StoredFile> {
-        let name = format!("{BASES}/{generation:012}-{}", hex(&self.location.surroundings.random::<12>()));
-        let digest = self.create(&name, content).await?.ok_or_else(|| self.second_writer())?;
-        Ok(StoredFile { name, digest })
-    }
-
-    pub(crate) async fn read_stored(&self, file: &StoredFile) -> Result<Bytes> {
-        if !file.name.starts_with(BASES) || file.name.contains("..") {
-            return Err(Error::damaged(&file.name, "no file of a backup has such a name"));
-        }
-        let (content, digest) = self.read(&file.name).await?;
-        (digest == file.digest)
-            .then_some(content)
-            .ok_or_else(|| Error::damaged(&file.name, "it is not the one that the manifest names"))
-    }
-
-    /// Writes the segment before `end.next`. The digest of `end` is still that of the previous one.
-    pub(crate) async fn write_segment(&self, end: LogEnd, records: &[u8]) -> Result<LogEnd> {
-        let content = [&document::record::to_vec(&end), records].concat();
-        let digest = self.create(&segment_name(end.next - 1), content.into()).await?;
-        Ok(LogEnd { digest: Some(digest.ok_or_else(|| self.second_writer())?), ..end })
-    }
-
-    pub(crate) async fn read_segment(&self, number: u64) -> Result<Segment> {
-        let name = segment_name(number);
-        let (content, digest) = self.read(&name).await?;
-        let first = record::documents(&name, content.clone())
-            .next()
-            .ok_or_else(|| Error::damaged(&name, "it is empty"))??;
-        let mut end: LogEnd = decode(&name, first.bytes())?;
-        if Some(end.next) != number.checked_add(1) {
-            return Err(Error::damaged(&name, "it has another number"));
-        }
-        Ok(Segment {
-            previous: end.digest.replace(digest),
-            end,
-            records: content.slice(first.bytes().len()..),
-            name,
-        })
-    }
-
-    /// Consecutive segments, each of which must follow the one before it.
-    pub(crate) fn read_segments(
-        &self,
-        numbers: std::ops::Range<u64>,
-    ) -> impl Stream<Item = Result<Segment>> + Send + '_ {
-        let mut previous = None;
-        futures::stream::iter(numbers)
-            .map(|number| self.read_segment(number))
-            .buffered(SEGMENTS_AT_A_TIME)
-            .map(move |segment| {
-                let expected = std::mem::replace(
-                    &mut previous,
-                    segment.as_ref().ok().map(|segment| segment.end.clone()),
-                );
-                segment.and_then(|segment| follows(segment, expected.as_ref()))
-            })
-    }
-
-    /// Writes a manifest, and removes those before it. Returns false if there is a later one, or one with this number.
-    pub(crate) async fn write_manifest(&self, manifest: &Manifest) -> Result<bool> {
-        let content = Bytes::from(document::record::to_vec(manifest));
-        for copy in COPIES {
-            if self.create(&manifest_name(manifest.number, copy), content.clone()).await?.is_none() {
-                return Ok(false);
-            }
-        }
-        let all = self.location.storage.list(MANIFESTS, "").await?;
-        let earlier = |name: &&String| number_in(name).is_some_and(|number| number < manifest.number);
-        for name in all.iter().rev().map(|(name, _)| name).filter(earlier) {
-            // The credentials may not allow it. They do no harm.
-            if self.location.storage.remove(name).await.is_err() {
-                break;
-            }
-        }
-        Ok(all.iter().all(|(name, _)| number_in(name) <= Some(manifest.number)))
-    }
-
-    pub(crate) async fn write_head(&self, head: &Head) -> Result<()> {
-        let (file, _) = self.encode(HEAD, document::record::to_vec(head).into()).await;
-        self.location.storage.replace(HEAD, file).await
-    }
-
-    pub(crate) async fn read_head(&self) -> Result<Head> {
-        decode(HEAD, &self.read(HEAD).await?.0)
-    }
-}
-
-fn follows(segment: Segment, before: Option<&LogEnd>) -> Result<Segment> {
-    let is_linked = |before: &LogEnd| {
-        before.digest == segment.previous && before.unbroken_since == segment.end.unbroken_since
-    };
-    match before.is_none_or(is_linked) {
-        true => Ok(segment),
-        false => Err(Error::damaged(&segment.name, "it does not follow the segment before it")),
-    }
-}
-
-fn decode<T: DeserializeOwned>(name: &str, content: &[u8]) -> Result<T> {
-    document::validate::validate(content).map_err(|error| Error::damaged(name, error.message))?;
-    document::record::from_slice(content).map_err(|error| Error::damaged(name, error))
-}
-
-/// The newest manifest as it was written, and what is wrong with its other copy. `None` if there is none.
-pub(crate) async fn read_manifest(location: &Location) -> Result<Option<(Files, Manifest, Option<Error>)>> {
-    let newest = async || {
-        Ok::<_, Error>(
-            location.storage.list(MANIFESTS, "").await?.iter().filter_map(|(name, _)| number_in(name)).max(),
-        )
-    };
-    let Some(mut number) = newest().await? else { return Ok(None) };
-    loop {
-        let (mut found, mut flaw): (Option<(Files, Manifest)>, _) = (None, None);
-        for name in COPIES.map(|copy| manifest_name(number, copy)) {
-            let read =
-                location.storage.read(&name).await?.ok_or_else(|| Error::Missing(name.clone())).and_then(
-                    |file| {
-                        let files = found.as_ref().map_or_else(
-                            || Files::of_manifest(location, &name, &file),
-                            |(files, _)| Ok(files.clone()),
-                        )?;
-                        let manifest: Manifest = decode(&name, &files.codec.decode(&name, &file)?.0)?;
-                        let is_valid = manifest.number == number && !manifest.generations.is_empty();
-                        is_valid
-                            .then_some((files, manifest))
-                            .ok_or_else(|| Error::damaged(&name, "it is another manifest"))
-                    },
-                );
-            match read {
-                Ok(read) => found = found.or(Some(read)),
-                Err(error) if error.is_damage() => flaw = flaw.or(Some(error)),
-                Err(error) => return Err(error),
-            }
-        }
-        // A writer may have replaced it meanwhile.
-        match (flaw, found) {
-            (Some(_), _) if let Some(later) = newest().await?.filter(|later| *later > number) => {
-                number = later
-            }
-            (Some(flaw), None) => return Err(flaw),
-            (flaw, found) => return Ok(found.map(|(files, manifest)| (files, manifest, flaw))),
-        }
-    }
 }
 
 impl Repository {
@@ -319,11 +35,11 @@ impl Repository {
         // First, so that it is not ahead of the others.
         let head = location.storage.read(HEAD).await?;
         let Some((files, manifest, copy_flaw)) = read_manifest(location).await? else {
-            let has_files = head.is_some() || !location.storage.list(LOG, "").await?.is_empty();
+            let has_files = head.is_some() || !location.storage.list(LOG, "", 1).await?.is_empty();
             return if has_files { Err(Error::Missing(format!("{MANIFESTS}/*"))) } else { Ok(None) };
         };
         let head = head.ok_or_else(|| Error::Missing(HEAD.to_owned()));
-        let head: Result<Head> = head.and_then(|file| decode(HEAD, &files.codec.decode(HEAD, &file)?.0));
+        let head = head.and_then(|file| files.decode_head(&file));
         if let Some(later) = head.as_ref().ok().filter(|head| head.manifest > manifest.number) {
             return Err(Error::Missing(manifest_name(later.manifest, "*")));
         }
@@ -339,6 +55,9 @@ impl Repository {
             .collect();
         let mut repository = Repository { files, manifest, head: head.ok(), flaws, broken_end: None };
         repository.follow_log().await?;
+        let notes = Notes::read(&repository.files, &repository.manifest.notes).await?;
+        notes.apply(&mut repository.manifest);
+        repository.flaws.extend(notes.flaws);
         // Earlier releases have stored no readings, but the writer's clock shows timestamps that were far ahead.
         let written =
             repository.head.as_ref().map(|head| Reading::new(head.log.until.time, Some(head.wall_ms)));
@@ -353,16 +72,19 @@ impl Repository {
     /// Adds the segments after the manifest.
     async fn follow_log(&mut self) -> Result<()> {
         let (files, manifest) = (&self.files, &mut self.manifest);
-        let listed =
-            files.location.storage.list(LOG, &segment_name(manifest.log.next.saturating_sub(1))).await?;
-        let ends = listed.iter().filter_map(|(name, _)| number_in(name)).map(|number| number + 1);
+        let listed = files
+            .location
+            .storage
+            .list(LOG, &segment_name(manifest.log.next.saturating_sub(1)), usize::MAX)
+            .await?;
+        let ends = listed.iter().filter_map(|(name, _)| segment_number(name)).map(|number| number + 1);
         let end = ends.chain(self.head.as_ref().map(|head| head.log.next)).fold(manifest.log.next, u64::max);
         let mut segments = std::pin::pin!(files.read_segments(manifest.log.next..end));
         while let Some(segment) = segments.next().await {
             let segment = segment.and_then(|segment| follows(segment, Some(&manifest.log)));
             match segment.and_then(|segment| Ok((segment.definitions()?, segment))) {
                 Ok((records, segment)) => {
-                    manifest.add_segment(segment.end, segment.records.len() as u64, &records)
+                    manifest.add_segment(segment.end, segment.records.len() as u64, segment.size, &records)
                 }
                 Err(error) if error.is_damage() => {
                     self.broken_end = Some((error, end));
@@ -379,6 +101,21 @@ impl Repository {
             manifest.log = log.clone();
         }
         Ok(())
+    }
+
+    /// The manifest with the damage that a listing of all files shows.
+    pub(crate) async fn checked_manifest(&self) -> Result<Manifest> {
+        let mut inventory = Inventory::new(&self.files, &self.manifest, false);
+        inventory.check_bases().await?;
+        inventory.check_log(0..u64::MAX).await?;
+        let mut manifest = self.manifest.clone();
+        manifest.apply(&inventory.finish().await?);
+        Ok(manifest)
+    }
+
+    /// What is wrong with the files that were read to open it.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
+        self.flaws.iter().chain(self.broken_end.iter().map(|(error, _)| error)).map(ToString::to_string)
     }
 
     /// The moment that an operator wants. Fails for the newest one if the end of the log is damaged.

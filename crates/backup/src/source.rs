@@ -66,4 +66,8 @@ pub struct Report {
     pub restorable: Option<Timestamp>,
     /// Whether it is meant to run all the time.
     pub follows: bool,
+    /// When all its files had last been read back, in milliseconds since 1970.
+    pub verified_ms: Option<i64>,
+    /// When it has last found damage, and what that was.
+    pub damage: Option<(Timestamp, String)>,
 }

@@ -34,6 +34,12 @@ pub struct Hold {
     pub renewed: Timestamp,
     /// Whether it is meant to run all the time.
     pub follows: bool,
+    /// When all its files had last been read back, in milliseconds since 1970. Earlier releases ignore this field and the next one.
+    #[serde(default)]
+    pub verified_ms: Option<i64>,
+    /// When it has last found damage, and what that was.
+    #[serde(default)]
+    pub damage: Option<(Timestamp, String)>,
 }
 
 impl Hold {
@@ -107,8 +113,16 @@ mod tests {
         let at = Timestamp::from_millis;
         for number in 1..=20 {
             let (id, location) = (format!("{number}"), format!("/backups/{}", number % 2));
-            let hold =
-                Hold { id, location, held: at(number), restorable: None, renewed: at(number), follows: true };
+            let hold = Hold {
+                id,
+                location,
+                held: at(number),
+                restorable: None,
+                renewed: at(number),
+                follows: true,
+                verified_ms: None,
+                damage: None,
+            };
             let changes = catalog.renew_hold(&hold).expect("a valid hold");
             change(&mut catalog, changes);
         }

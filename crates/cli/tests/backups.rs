@@ -13,7 +13,10 @@ fn a_backup_of_every_format_is_restored() {
     let (recorded, node) =
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backups"), NodeProcess::start(&[]));
     let (backup, key) =
-        (recorded.join("1").display().to_string(), node.files().path("key").display().to_string());
+        (node.files().path("backup").display().to_string(), node.files().path("key").display().to_string());
+    // `verify` leaves a note.
+    let copied = std::process::Command::new("cp").arg("-R").arg(recorded.join("1")).arg(&backup).status();
+    assert!(copied.expect("cp runs").success());
     std::fs::write(&key, "a recorded backup").expect("written");
     node.ok(&["backup", "verify", &backup, "--key-file", &key]);
     let restored = node.ok(&["backup", "restore", &backup, "--key-file", &key, "--no-expiry", "--json"]);

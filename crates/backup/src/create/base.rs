@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use base::{Code, EventPosition};
-use document::{DocBuf, DocWriter, Value};
+use document::{DocBuf, DocWriter, ShardKey, Value};
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -160,14 +160,17 @@ impl Job<'_> {
                 (base.until, base.is_complete) = (Some(until), true);
             }
         });
-        self.writer.saved.lock().1 = true;
+        self.writer.request_save();
         self.writer.progress.add(COPYING, piece.documents, bytes);
         let mut summary = self.writer.summary.lock();
         (summary.documents, summary.bytes) = (summary.documents + piece.documents, summary.bytes + bytes);
     }
 
     async fn pace(&self, bytes: usize) {
-        let Some(rate) = self.writer.options.bytes_per_second_max else { return };
+        let asked =
+            self.writer.manifest.lock().renewal.filter(|renewal| renewal.generation == self.generation);
+        let asked = asked.and_then(|renewal| renewal.bytes_per_second_max);
+        let Some(rate) = asked.or(self.writer.options.bytes_per_second_max) else { return };
         let until = {
             let mut paced = self.paced.lock();
             *paced = Instant::now().max(*paced + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64));
@@ -265,7 +268,10 @@ fn key_of(document: &DocBuf) -> Vec<u8> {
     key
 }
 
+/// The `_id` is copied as it is, because a writer cannot encode values of all types.
 fn id_of(document: &DocBuf) -> DocBuf {
-    DocWriter::of([("_id", document.as_raw().get("_id").unwrap_or(Value::Null))])
-        .expect("it is a value of a document")
+    match document.as_raw().get("_id") {
+        Some(_) => ShardKey::on_id().document_key(document.as_raw()),
+        None => DocWriter::of([("_id", Value::Null)]).expect("it is a constant"),
+    }
 }

@@ -33,7 +33,10 @@ const UNSAVED_SEGMENTS_MAX: u64 = 300;
 const COUNT_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// A generation is renewed when its log is larger than its bases and than this. Reading a segment costs as much as so many bytes.
 const RENEWAL_BYTES_MIN: u64 = 1 << 30;
-const SEGMENT_COST_BYTES: u64 = 16 * 1024;
+pub(super) const SEGMENT_COST_BYTES: u64 = 16 * 1024;
+/// The pause before a broken generation is replaced again. It doubles each time, for storage that keeps nothing.
+const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(1);
+const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(6 * 60 * 60);
 
 struct Follower<'w> {
     writer: &'w Writer<'w>,
@@ -47,6 +50,8 @@ struct Follower<'w> {
     wants_generation: bool,
     /// A single backup renews only once, because the log may outgrow each copy while that is made.
     may_renew: bool,
+    /// When it has last replaced a broken generation, and the pause after that.
+    repaired: Option<(Instant, Duration)>,
     /// The moment after the last count, which the log must reach before a single backup ends.
     goal: Option<EventPosition>,
     flushed: Instant,
@@ -69,6 +74,7 @@ pub(super) async fn follow<'w>(writer: &'w Writer<'w>, mut stop: BoxFuture<'_, (
         end,
         wants_generation: writer.options.is_full,
         may_renew: true,
+        repaired: None,
         goal: None,
         flushed: now,
         counted: now,
@@ -167,11 +173,15 @@ impl Follower<'_> {
         let (complete_from, is_durable, is_outgrown, ranges) = {
             let mut manifest = writer.manifest.lock();
             let (newest, log) = (manifest.newest(), &manifest.log);
-            let (complete_from, is_outgrown) = (newest.complete_from(), is_outgrown(newest, log));
+            let complete_from = newest.complete_from();
+            let is_outgrown = is_outgrown(newest, log)
+                || writer.options.keep.is_some_and(|keep| is_older(newest, log, keep));
+            self.wants_generation |=
+                manifest.renewal.is_some_and(|renewal| renewal.generation > newest.number);
             let is_durable = complete_from.is_some_and(|from| log.until >= from);
             let ranges: usize = newest.bases.iter().map(|base| base.ranges.len()).sum();
-            if is_durable {
-                manifest.end_generations(1);
+            if is_durable && manifest.end_generations(1) {
+                writer.request_save();
             }
             (complete_from, is_durable, is_outgrown, ranges)
         };
@@ -192,7 +202,7 @@ impl Follower<'_> {
                 self.add_unlogged(&Definitions::read(writer.source, false).await?);
             }
         }
-        if complete_from.is_none() {
+        if self.repair().await? || complete_from.is_none() {
             self.goal = None;
         } else if is_durable && (self.wants_generation || is_outgrown && self.may_renew) {
             self.flush().await?;
@@ -206,13 +216,30 @@ impl Follower<'_> {
         Ok(false)
     }
 
+    /// Begins a generation if the newest one is broken. Returns whether it has done so.
+    async fn repair(&mut self) -> Result<bool> {
+        let must_wait = self.repaired.is_some_and(|(last, pause)| last.elapsed() < pause);
+        if must_wait || self.writer.manifest.lock().broken_chain().is_none() {
+            return Ok(false);
+        }
+        self.flush().await?;
+        self.writer.renew().await?;
+        self.writer.progress.say("all collections are copied again: the newest generation is broken");
+        let recent = self.repaired.filter(|(last, _)| last.elapsed() < 2 * REPAIR_PAUSE_MAX);
+        let pause = recent.map_or(REPAIR_PAUSE_MIN, |(_, pause)| (2 * pause).min(REPAIR_PAUSE_MAX));
+        (self.repaired, self.wants_generation) = (Some((Instant::now(), pause)), false);
+        self.may_renew = self.writer.options.follows;
+        Ok(true)
+    }
+
     async fn flush(&mut self) -> Result<()> {
         let writer = self.writer;
         if self.records.is_empty() {
             writer.manifest.lock().log = self.end.clone();
             return Ok(());
         }
-        self.end = writer
+        let size;
+        (self.end, size) = writer
             .files
             .write_segment(LogEnd { next: self.end.next + 1, ..self.end.clone() }, &self.records)
             .await?;
@@ -220,7 +247,7 @@ impl Follower<'_> {
             (std::mem::take(&mut self.records).len() as u64, std::mem::take(&mut self.definitions));
         let mut manifest = writer.manifest.lock();
         let known = manifest.newest().bases.len();
-        manifest.add_segment(self.end.clone(), bytes, &definitions);
+        manifest.add_segment(self.end.clone(), bytes, size, &definitions);
         self.end.skew = None;
         let is_unlogged =
             |base: &&Base| base.cause == Cause::Unlogged && base.until.is_none() && !base.is_skipped;
@@ -271,4 +298,12 @@ fn is_outgrown(generation: &Generation, log: &LogEnd) -> bool {
     let bases: u64 = generation.bases.iter().flat_map(|base| &base.ranges).map(|range| range.bytes).sum();
     generation.log_bytes + log.next.saturating_sub(generation.first_segment) * SEGMENT_COST_BYTES
         > bases.max(RENEWAL_BYTES_MIN)
+}
+
+/// Whether a generation has moments that are older than the retention, and differ from the newest one.
+fn is_older(generation: &Generation, log: &LogEnd, keep: Duration) -> bool {
+    let copies = generation.bases.iter().filter(|base| base.cause == Cause::Generation);
+    let from = copies.filter_map(|base| base.until).fold(generation.from, EventPosition::max);
+    let age_ms = u128::try_from(log.until.time.millis() - from.time.millis());
+    log.next > generation.first_segment && age_ms.is_ok_and(|age_ms| age_ms > keep.as_millis())
 }

@@ -1,27 +1,36 @@
 //! `psdb backup create`: follows the log, and meanwhile reads the bases that are due.
 //!
-//! Only `log` writes segments and manifests. `base` writes ranges, and adds them to the manifest in memory. Always holds: whenever
-//! the process ends, the next one continues from the files. The cluster's hold is never ahead of what is durable.
+//! Only `log` writes segments and manifests. `base` writes ranges, and adds them to the manifest in memory. So do `check` and `scrub` with
+//! the damage that they find.
+//!
+//! Always holds: whenever the process ends, the next one continues from the files. The cluster's hold is never ahead of what is durable.
 
 mod base;
+mod beside;
+mod check;
 mod log;
+mod retention;
+mod scrub;
 mod start;
 
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Shared, pending};
 use job::{Progress, Selection};
 use parking_lot::Mutex;
 
+use self::start::Start;
+use crate::files::{Files, Head, read_manifest};
 use crate::manifest::Manifest;
-use crate::repository::{Files, Head, read_manifest};
 use crate::source::{Report, Source};
-use crate::{Location, Result, Wanted};
+use crate::{Error, Location, Result, notes};
 
 /// How often a running writer replaces the head.
 const HEAD_INTERVAL: Duration = Duration::from_secs(2);
+/// For how long a writer that was stopped waits for its storage.
+const STOPPING_MAX: Duration = Duration::from_secs(15);
 
 /// What the operator wants.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +41,8 @@ pub struct Options {
     pub is_full: bool,
     /// Whether it does without the collections that have no log.
     pub skips_unlogged: bool,
+    /// If it follows, it prunes the moments that are older than this.
+    pub keep: Option<Duration>,
     /// Most bytes of documents that it reads in a second.
     pub bytes_per_second_max: Option<u64>,
     /// The size from which a file takes nothing more, before compression.
@@ -44,6 +55,7 @@ impl Default for Options {
             follows: false,
             is_full: false,
             skips_unlogged: false,
+            keep: None,
             bytes_per_second_max: None,
             file_bytes: 16 << 20,
         }
@@ -51,7 +63,7 @@ impl Default for Options {
 }
 
 /// What a run has done.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// The documents that it has copied.
     pub documents: u64,
@@ -63,6 +75,8 @@ pub struct Summary {
     pub newest_ms: Option<i64>,
     /// Whether it was stopped before it had all collections.
     pub is_unfinished: bool,
+    /// The damage that it has found, in sentences.
+    pub damage: Vec<String>,
 }
 
 /// A backup that is being written.
@@ -73,8 +87,10 @@ struct Writer<'w> {
     progress: &'w Progress,
     /// This process, and the writer before it.
     writers: [String; 2],
+    /// The cluster's time when it began.
+    started: ::base::Timestamp,
     manifest: Mutex<Manifest>,
-    /// The number of the last manifest that is durable, and whether bases have got further since.
+    /// The number of the last manifest that is durable, and whether bases or checks have got further since.
     saved: Mutex<(u64, bool)>,
     summary: Mutex<Summary>,
 }
@@ -88,38 +104,81 @@ pub async fn create(
     stop: BoxFuture<'_, ()>,
 ) -> Result<Summary> {
     let stop = stop.shared();
-    let writer = tokio::select! {
+    let start = tokio::select! {
         biased;
-        writer = start::take_over(location, source, options, progress).boxed() => writer?,
+        start = start::start(location, source, options, progress).boxed() => start?,
         () = stop.clone() => return Ok(Summary { is_unfinished: true, ..Summary::default() }),
     };
-    let (running, ended) = oneshot::channel::<()>();
-    let work = async {
-        let _running = running;
-        tokio::select! {
-            biased;
-            followed = log::follow(&writer, stop.boxed()).boxed() => followed,
-            Err(error) = base::read_all(&writer).boxed() => Err(error),
+    let writer = match start {
+        Start::Writing(writer) => writer,
+        Start::Done(summary) => return Ok(summary),
+    };
+    let is_finished = tokio::select! {
+        biased;
+        is_finished = writer.run(stop.clone()).boxed() => is_finished?,
+        () = stop.then(|()| tokio::time::sleep(STOPPING_MAX)) => {
+            return Err(Error::Storage(format!("the backup was stopped while it waited; the same command continues {}", location.name)));
         }
     };
-    // A head that was being written must not land after the last one.
-    let (outcome, ()) = futures::join!(work, writer.keep_head(ended));
-    let is_replaced =
-        outcome.as_ref().is_err_and(|error| error.to_string() == writer.files.second_writer().to_string());
-    let closed = if is_replaced { Ok(()) } else { writer.close().await };
-    let is_finished = outcome?;
-    closed?;
-    let manifest = writer.manifest.lock();
-    let newest_ms = manifest
-        .periods(&Selection::default())
-        .iter()
-        .max_by_key(|period| (period.generation, period.until))
-        .map(|period| manifest.dates_of(period).1);
+    let newest_ms = newest_ms(&writer.manifest.lock());
     let is_unfinished = !(is_finished || options.follows && newest_ms.is_some());
-    Ok(Summary { newest_ms, is_unfinished, ..*writer.summary.lock() })
+    Ok(Summary { newest_ms, is_unfinished, ..writer.summary.into_inner() })
+}
+
+/// The last millisecond that can be restored.
+fn newest_ms(manifest: &Manifest) -> Option<i64> {
+    manifest.newest_period(&Selection::default()).map(|period| manifest.dates_of(&period).1)
 }
 
 impl Writer<'_> {
+    /// Returns whether the backup is complete, and false if it was stopped.
+    async fn run(&self, stop: Shared<BoxFuture<'_, ()>>) -> Result<bool> {
+        let (running, ended) = oneshot::channel::<()>();
+        let work = async {
+            let _running = running;
+            tokio::select! {
+                biased;
+                checked = self.check_at_start().boxed() => checked?,
+                () = stop.clone() => return Ok(false),
+            }
+            let is_finished = tokio::select! {
+                biased;
+                followed = log::follow(self, stop.boxed()).boxed() => followed?,
+                Err(error) = base::read_all(self).boxed() => return Err(error),
+                never = self.maintain().boxed() => never,
+            };
+            self.check_at_end().boxed().await.map(|()| is_finished)
+        };
+        // A head that was being written must not land after the last one.
+        let (outcome, ()) = futures::join!(work, self.keep_head(ended));
+        let is_replaced =
+            outcome.as_ref().is_err_and(|error| error.to_string() == self.files.second_writer().to_string());
+        let closed = if is_replaced { Ok(()) } else { self.close().await };
+        outcome.and_then(|is_finished| closed.map(|()| is_finished))
+    }
+
+    /// What a writer that follows does besides writing. Never returns.
+    async fn maintain(&self) -> bool {
+        if self.options.follows {
+            futures::join!(
+                self.keep_checking(),
+                self.keep_reading_notes(),
+                self.keep_scrubbing(),
+                self.keep_pruning()
+            );
+        }
+        pending().await
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.files.location.surroundings.wall_ms()
+    }
+
+    /// Makes `log` write a manifest soon.
+    fn request_save(&self) {
+        self.saved.lock().1 = true;
+    }
+
     async fn keep_head(&self, mut ended: oneshot::Receiver<()>) {
         while tokio::time::timeout(HEAD_INTERVAL, &mut ended).await.is_err() {
             // The other files fail too, and say why.
@@ -127,16 +186,13 @@ impl Writer<'_> {
         }
     }
 
-    async fn write_head(&self, is_running: bool) -> Result<()> {
+    fn head(&self, is_running: bool) -> Head {
         let (manifest, log) = (self.saved.lock().0, self.manifest.lock().log.clone());
-        self.files
-            .write_head(&Head {
-                manifest,
-                log,
-                is_running,
-                wall_ms: self.files.location.surroundings.wall_ms(),
-            })
-            .await
+        Head { manifest, log, is_running, reads_notes: self.options.follows, wall_ms: self.wall_ms() }
+    }
+
+    async fn write_head(&self, is_running: bool) -> Result<()> {
+        self.files.write_head(&self.head(is_running)).await
     }
 
     /// Writes the manifest. `prune` may have written one meanwhile.
@@ -149,12 +205,13 @@ impl Writer<'_> {
                 files.id() == self.files.id() && self.writers.contains(&other.writer)
             });
             let (_, other, _) = other.ok_or_else(|| self.files.second_writer())?;
-            let first = other.generations.first().map_or(0, |generation| generation.number);
+            let first = other.oldest().number;
             self.manifest.lock().keep_from(first);
             manifest.keep_from(first);
             manifest.number = other.number + 1;
         }
         (self.manifest.lock().number, self.saved.lock().0) = (manifest.number, manifest.number);
+        notes::remove(&self.files, &manifest.notes).await;
         Ok(())
     }
 
@@ -166,8 +223,9 @@ impl Writer<'_> {
 
     fn describe(&self) -> Report {
         let manifest = self.manifest.lock();
-        let restorable =
-            manifest.choose(Wanted::Newest, &Selection::default()).ok().map(|moment| moment.position.time);
+        let restorable = manifest.newest_period(&Selection::default()).map(|period| period.until.time);
+        let reported =
+            manifest.checks.damage.values().filter_map(|damage| Some((damage.reported?, &damage.reason)));
         // A writer that finds the head without its manifest continues a little earlier.
         let held = ::base::Timestamp::from_millis(manifest.log.until.time.millis() - 10_000);
         Report {
@@ -176,6 +234,11 @@ impl Writer<'_> {
             held,
             restorable,
             follows: self.options.follows,
+            verified_ms: manifest.checks.verified_ms,
+            damage: reported
+                .max()
+                .map(|(time, reason)| (time, reason.clone()))
+                .max(manifest.checks.broken_end.clone()),
         }
     }
 

@@ -8,16 +8,17 @@ use bytes::Bytes;
 use job::Progress;
 use parking_lot::Mutex;
 
-use super::{HEAD_INTERVAL, Options, Writer};
-use crate::manifest::{Base, Cause, Generation, LogEnd, Manifest, moment_of};
+use super::{HEAD_INTERVAL, Options, Summary, Writer, beside};
+use crate::files::{Files, Head};
+use crate::manifest::{Base, Cause, Checks, Generation, LogEnd, Manifest, moment_of};
+use crate::names::HEAD;
 use crate::record::{ClusterFacts, Collection, Record};
-use crate::repository::{Files, Head};
-use crate::source::{Read, Source};
+use crate::source::{Read, Report, Source};
 use crate::surroundings::hex;
 use crate::{Error, Location, Repository, Result};
 
 /// A writer whose head has not changed for this long has ended.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// A head that is older by this machine's clock is not watched.
 const CLOCKS_APART_MS: i64 = 60_000;
 
@@ -110,37 +111,121 @@ pub(super) async fn log_from_now(source: &dyn Source, before: Option<&LogEnd>) -
     })
 }
 
-/// Checks that the backup can be written, and writes a manifest.
-pub(super) async fn take_over<'w>(
+/// How a run begins.
+pub(super) enum Start<'w> {
+    /// It has taken the backup over.
+    Writing(Box<Writer<'w>>),
+    /// Another writer has done its work.
+    Done(Summary),
+}
+
+/// What has become of the last writer.
+enum Predecessor {
+    Ended,
+    /// It has ended while it was watched, or not in order.
+    Silent,
+    Running(Head),
+}
+
+/// Checks that the backup can be written.
+pub(super) async fn start<'w>(
     location: &Location,
+    source: &'w dyn Source,
+    mut options: Options,
+    progress: &'w Progress,
+) -> Result<Start<'w>> {
+    loop {
+        let mut found = match Repository::find(location).await {
+            Err(error) if error.is_damage() => return Err(report_unreadable(location, source, &error).await),
+            found => found?,
+        };
+        let log = log_from_now(source, None).await?;
+        let definitions = Definitions::read(source, true).await?;
+        check_logged(&definitions, options)?;
+        if let Some(repository) = &found {
+            // A recovered cluster has another history, but still has the hold.
+            if repository.manifest.newest().history != parse_token(&log.token)?.1
+                && !definitions.facts.backups.contains(&repository.files.id())
+            {
+                return Err(Error::Refused(format!(
+                    "{} has the backup of another cluster: choose another location for this one",
+                    location.name
+                )));
+            }
+            match watch_predecessor(repository, progress).await? {
+                Predecessor::Ended => {}
+                Predecessor::Silent => found = Repository::find(location).await?,
+                Predecessor::Running(head) if head.reads_notes && options.is_full && !options.follows => {
+                    match beside::renew(repository, options, progress).await? {
+                        Some(summary) => return Ok(Start::Done(summary)),
+                        None => options.is_full = false,
+                    }
+                    continue;
+                }
+                Predecessor::Running(_) => return Err(repository.files.second_writer()),
+            }
+        }
+        let reason =
+            format!("the files of the backup that the cluster knew in {} are missing", location.name);
+        let is_lost = found.is_none() && report_loss(location, source, &definitions.facts, &reason).await?;
+        let writer = take_over((location, found), (log, definitions), source, options, progress).await?;
+        if is_lost {
+            writer.warn(&reason, "a new one begins");
+        }
+        return Ok(Start::Writing(Box::new(writer)));
+    }
+}
+
+/// Tells the cluster that it cannot count on the backups in a location. Returns whether it has done so until now.
+async fn report_loss(
+    location: &Location,
+    source: &dyn Source,
+    facts: &ClusterFacts,
+    reason: &str,
+) -> Result<bool> {
+    let lost = Vec::from_iter(facts.restorable.iter().filter(|known| known.location == location.name));
+    for known in &lost {
+        // The log stays, because the files may come back.
+        let (id, location, damage) =
+            (known.id.clone(), known.location.clone(), Some((facts.time, reason.to_owned())));
+        source
+            .hold(Report {
+                id,
+                location,
+                held: known.held,
+                restorable: None,
+                follows: false,
+                verified_ms: None,
+                damage,
+            })
+            .await?;
+    }
+    Ok(!lost.is_empty())
+}
+
+/// The same for a backup without a manifest. Returns the error for the operator, which matters more than one of the cluster.
+async fn report_unreadable(location: &Location, source: &dyn Source, error: &Error) -> Error {
+    if let Ok(definitions) = Definitions::read(source, false).await {
+        let _ = report_loss(location, source, &definitions.facts, &error.to_string()).await;
+    }
+    Error::Mismatch(format!(
+        "{error}. The other files cannot be used without a manifest: bring it back, or choose an empty location"
+    ))
+}
+
+/// Writes a manifest that names this process.
+async fn take_over<'w>(
+    (location, found): (&Location, Option<Repository>),
+    (mut log, definitions): (LogEnd, Definitions),
     source: &'w dyn Source,
     options: Options,
     progress: &'w Progress,
 ) -> Result<Writer<'w>> {
-    let mut found = Repository::find(location).await?;
-    let mut log = log_from_now(source, None).await?;
-    let definitions = Definitions::read(source, true).await?;
-    check_logged(&definitions, options)?;
-    if let Some(repository) = &found {
-        // A recovered cluster has another history, but still has the hold.
-        if repository.manifest.newest().history != parse_token(&log.token)?.1
-            && !definitions.facts.backups.contains(&repository.files.id())
-        {
-            return Err(Error::Refused(format!(
-                "{} has the backup of another cluster: choose another location for this one",
-                location.name
-            )));
-        }
-        if await_silence(repository, progress).await? {
-            found = Repository::find(location).await?;
-        }
-    }
+    let started = definitions.facts.time;
+    let flaws = found.as_ref().map(|repository| repository.flaws.clone()).unwrap_or_default();
     let (own, is_new) = (hex(&location.surroundings.random::<8>()), found.is_none());
     let (files, mut manifest, broken_end) = match found {
-        Some(Repository { files, manifest, flaws, broken_end, .. }) => {
-            flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; it is written again")));
-            (files, manifest, broken_end)
-        }
+        Some(Repository { files, manifest, broken_end, .. }) => (files, manifest, broken_end),
         None => {
             let files = Files::new(location.clone());
             log.version = definitions.facts.version;
@@ -154,6 +239,9 @@ pub(super) async fn take_over<'w>(
                     skips_unlogged: false,
                     generations,
                     drops: Vec::new(),
+                    checks: Checks::default(),
+                    renewal: None,
+                    notes: Vec::new(),
                 },
                 None,
             )
@@ -172,12 +260,18 @@ pub(super) async fn take_over<'w>(
         options,
         progress,
         writers,
+        started,
         manifest: Mutex::new(manifest),
         saved,
         summary: Mutex::default(),
     };
+    flaws.iter().for_each(|flaw| writer.warn(&flaw.to_string(), "no data is lost with it"));
     match broken_end {
-        Some((error, next)) => writer.begin_again(error.to_string(), Some(next)).await?,
+        Some((error, next)) => {
+            writer.warn(&error.to_string(), "the log ends before it");
+            writer.manifest.lock().checks.broken_end = Some((started, error.to_string()));
+            writer.begin_again(error.to_string(), Some(next)).await?;
+        }
         None => {
             if !is_new {
                 writer.write_head(true).await?;
@@ -185,7 +279,16 @@ pub(super) async fn take_over<'w>(
             writer.save().await?;
         }
     }
-    writer.write_head(true).await.map(|()| writer)
+    writer.write_head(true).await?;
+    // It differs from the last one, because a file with the same bytes counts as created.
+    let probe = Head { wall_ms: writer.wall_ms() + 1, ..writer.head(true) };
+    if writer.files.create(HEAD, document::record::to_vec(&probe).into()).await?.is_some() {
+        progress.say(format!(
+            "{} ignores If-None-Match: never run 'create' or 'prune' while another one runs",
+            location.name
+        ));
+    }
+    Ok(writer)
 }
 
 pub(super) fn check_logged(definitions: &Definitions, options: Options) -> Result<()> {
@@ -201,21 +304,20 @@ pub(super) fn check_logged(definitions: &Definitions, options: Options) -> Resul
     }
 }
 
-/// Fails if another writer runs. Returns whether it had to wait to find that out.
-async fn await_silence(repository: &Repository, progress: &Progress) -> Result<bool> {
+async fn watch_predecessor(repository: &Repository, progress: &Progress) -> Result<Predecessor> {
     let now_ms = repository.files.location.surroundings.wall_ms();
     let is_recent = |head: &&Head| head.is_running && now_ms - head.wall_ms < CLOCKS_APART_MS;
-    let Some(head) = repository.head.as_ref().filter(is_recent) else { return Ok(false) };
-    progress.say("the last backup here has not ended in order; looking whether it still runs");
+    let Some(head) = repository.head.as_ref().filter(is_recent) else { return Ok(Predecessor::Ended) };
+    progress.say("the last backup here has not ended; looking whether it still runs");
     for _ in 0..SILENCE_MAX.div_duration_f32(HEAD_INTERVAL / 4) as u32 {
         tokio::time::sleep(HEAD_INTERVAL / 4).await;
         match repository.files.read_head().await? {
             now if !now.is_running => break,
-            now if now != *head => return Err(repository.files.second_writer()),
+            now if now != *head => return Ok(Predecessor::Running(now)),
             _ => {}
         }
     }
-    Ok(true)
+    Ok(Predecessor::Silent)
 }
 
 impl Writer<'_> {

@@ -23,6 +23,7 @@ pub struct Contents<'r> {
     pub collections: Vec<Stored<'r>>,
     /// The names of the collections without a log, which the backup has skipped.
     pub(crate) skipped: Vec<String>,
+    all_names: Vec<String>,
     pub(crate) views: BTreeMap<String, DocBuf>,
     pub(crate) users: Vec<Bytes>,
     pub(crate) roles: Vec<Bytes>,
@@ -88,12 +89,14 @@ impl Contents<'_> {
             }
         }
         let Definitions { collections, mut views, users, roles, search_indexes, .. } = all;
+        let all_names = collections.values().map(|(now, _)| &now.name).chain(views.keys()).cloned().collect();
         views.retain(|name, _| selection.has(name));
         let mut contents = Contents {
             generation,
             moment,
             collections: Vec::new(),
             skipped: Vec::new(),
+            all_names,
             views,
             users,
             roles,
@@ -124,6 +127,26 @@ impl Contents<'_> {
             });
         }
         Ok(contents)
+    }
+
+    /// The names of the selected collections and views.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        self.collections.iter().map(Stored::name).chain(self.views.keys().map(String::as_str)).collect()
+    }
+
+    /// Those of all, also of the ones that are not selected.
+    pub(crate) fn all_names(&self) -> Vec<&str> {
+        self.all_names.iter().map(String::as_str).collect()
+    }
+
+    /// Fails if a view cannot be restored.
+    pub(crate) fn check_views(&self) -> Result<()> {
+        match self.views.iter().find(|(_, options)| options.as_raw().get("pipeline").is_none()) {
+            None => Ok(()),
+            Some((name, _)) => Err(Error::Mismatch(format!(
+                "the pipeline of the view {name} was too large for the log; --exclude leaves it out"
+            ))),
+        }
     }
 }
 

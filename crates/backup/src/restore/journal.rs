@@ -55,18 +55,10 @@ impl<'c> Journal<'c> {
             uuids: BTreeMap::new(),
             verified: None,
         };
-        let find = doc! { "find": collection(), "filter": { "restore": &journal.key } };
-        let entries =
-            client.open_cursor("admin", find).await.map_err(super::target::explained)?.collect().await?;
         if options.restarts {
-            for entry in &entries {
-                if let (Ok(database), Ok(temporary)) = (entry.get_str("database"), entry.get_str("temporary"))
-                {
-                    super::target::drop_collection(client, database, temporary).await?;
-                }
-            }
-            return journal.close().await.map(|()| journal);
+            return journal.discard().await.map(|()| journal);
         }
+        let entries = journal.entries().await?;
         let mut tallies = BTreeMap::new();
         for entry in &entries {
             let number = |name| entry.get_i64(name).ok().map(i64::cast_unsigned);
@@ -84,6 +76,21 @@ impl<'c> Journal<'c> {
         }
         journal.verified = entries.iter().any(|entry| entry.get_bool("verified").is_ok()).then_some(tallies);
         Ok(journal)
+    }
+
+    async fn entries(&self) -> Result<Vec<Document>> {
+        let find = doc! { "find": collection(), "filter": { "restore": &self.key } };
+        Ok(self.client.open_cursor("admin", find).await.map_err(super::target::explained)?.collect().await?)
+    }
+
+    /// Drops the temporary collections, and closes it.
+    pub(super) async fn discard(&self) -> Result<()> {
+        for entry in self.entries().await? {
+            if let (Ok(database), Ok(temporary)) = (entry.get_str("database"), entry.get_str("temporary")) {
+                super::target::drop_collection(self.client, database, temporary).await?;
+            }
+        }
+        self.close().await
     }
 
     /// How many of a collection's documents an earlier command has inserted, in the order of the replay.

@@ -13,9 +13,9 @@ use job::Progress;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::Tally;
 use super::journal::Journal;
 use super::target::Target;
+use super::{Tally, equal_ids};
 use crate::patience::Patience;
 use crate::replay::Replay;
 use crate::{Error, Result};
@@ -31,7 +31,7 @@ struct Sent {
     collection: usize,
     documents: u64,
     bytes: u64,
-    task: JoinHandle<Result<()>>,
+    task: JoinHandle<Result<Vec<DocBuf>>>,
 }
 
 impl Drop for Sent {
@@ -55,7 +55,15 @@ pub(super) async fn load(
         while sent.len() > kept
             && let Some(mut batch) = sent.pop_front()
         {
-            (&mut batch.task).await.expect("an insert does not panic")?;
+            let (target, mut refused) =
+                (&targets[batch.collection], (&mut batch.task).await.expect("an insert does not panic")?);
+            while let lacking @ [_, ..] = &equal_ids::lacking(target, refused).await?[..] {
+                // A split for an earlier batch may have made room.
+                refused = insert(target, lacking.to_vec()).await?;
+                if let Some(first) = refused.first() {
+                    equal_ids::split_shard_of(target, first).await?;
+                }
+            }
             loaded[batch.collection] += batch.documents;
             progress.add(LOADING, batch.documents, batch.bytes);
         }
@@ -78,21 +86,11 @@ pub(super) async fn load(
         while !left.is_empty() {
             let (batch, bytes) = take_batch(&mut left);
             settle(&mut sent, if target.is_ordered() { 0 } else { BATCHES_AT_A_TIME - 1 }).await?;
-            let body = bson::doc! {
-                "insert": &target.temporary, "ordered": target.is_ordered(), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
-            };
-            let insert = insert(
-                target.client.clone(),
-                target.name.clone(),
-                body,
-                batch.to_vec(),
-                target.has_unique_ids(),
-            );
             sent.push_back(Sent {
                 collection,
                 documents: batch.len() as u64,
                 bytes,
-                task: tokio::spawn(insert),
+                task: tokio::spawn(insert(target, batch.to_vec())),
             });
         }
     }
@@ -110,14 +108,22 @@ fn take_batch<'d>(left: &mut &'d [DocBuf]) -> (&'d [DocBuf], u64) {
     (left.split_off(..count).unwrap_or_default(), bytes as u64)
 }
 
+/// Returns the documents whose `_id`s their shards have already.
+fn insert(target: &Target<'_>, documents: Vec<DocBuf>) -> impl Future<Output = Result<Vec<DocBuf>>> + use<> {
+    let body = bson::doc! {
+        "insert": &target.temporary, "ordered": target.is_ordered(), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
+    };
+    send(target.client.clone(), target.name.clone(), body, documents, target.has_unique_ids())
+}
+
 /// With `has_unique_ids`, a document that is there already is refused, so the batch can be sent again.
-async fn insert(
+async fn send(
     client: Client,
     name: base::Namespace,
     body: bson::Document,
     documents: Vec<DocBuf>,
     has_unique_ids: bool,
-) -> Result<()> {
+) -> Result<Vec<DocBuf>> {
     let raw = |document: &DocBuf| {
         RawDocumentBuf::from_bytes(document.bytes().to_vec())
             .map_err(|error| Error::Mismatch(error.to_string()))
@@ -130,31 +136,40 @@ async fn insert(
     let mut patience = Patience::new(&silent, false);
     loop {
         let error = match client.run_raw(&name.database, &body, &documents).await {
-            Ok(_) => return Ok(()),
+            Ok(_) => return Ok(Vec::new()),
             Err(error) => error,
         };
-        match other_than_duplicates(&error) {
+        match duplicates(&error) {
             _ if has_unique_ids && error.is_resumable() => patience.bear(error.into()).await?,
-            None if has_unique_ids => return Ok(()),
+            Ok(positions) if has_unique_ids => {
+                let refused = positions.into_iter().filter_map(|position| documents.get(position));
+                return Ok(refused
+                    .map(|document| DocBuf::from_validated(document.as_bytes().to_vec().into()))
+                    .collect());
+            }
             message => {
                 return Err(Error::Refused(format!(
                     "{name} cannot be loaded: {}",
-                    message.unwrap_or_else(|| error.to_string())
+                    message.err().unwrap_or_else(|| error.to_string())
                 )));
             }
         }
     }
 }
 
-/// The message of the first error that is not about a document which is there already.
-fn other_than_duplicates(error: &ClientError) -> Option<String> {
-    let ClientError::Refused(refusal) = error else { return Some(error.to_string()) };
+/// The positions of the documents whose `_id`s are there already, or the message of the first other error.
+fn duplicates(error: &ClientError) -> std::result::Result<Vec<usize>, String> {
+    let ClientError::Refused(refusal) = error else { return Err(error.to_string()) };
     let Some(Value::Array(errors)) = refusal.reply.as_raw().get("writeErrors") else {
-        return Some(error.to_string());
+        return Err(error.to_string());
     };
-    let mut errors = errors.iter().filter_map(|error| error.as_document());
-    let other = errors.find(
-        |error| !matches!(error.get("code"), Some(Value::Int32(code)) if Code(code) == Code::DUPLICATE_KEY),
-    )?;
-    Some(other.get("errmsg").and_then(|message| message.as_str()).unwrap_or_default().to_owned())
+    let positions = errors.iter().filter_map(|error| error.as_document()).map(|error| {
+        match (error.get("code"), error.get("index")) {
+            (Some(Value::Int32(code)), Some(Value::Int32(position))) if Code(code) == Code::DUPLICATE_KEY => {
+                usize::try_from(position).map_err(|error| error.to_string())
+            }
+            _ => Err(error.get("errmsg").and_then(|message| message.as_str()).unwrap_or_default().to_owned()),
+        }
+    });
+    positions.collect()
 }

@@ -7,6 +7,8 @@
 //! A `journal` in the cluster lets the same command continue after an interruption. Always holds: nothing of the cluster is changed
 //! or replaced before step 3, and nothing at all is replaced unless the operator has said so.
 
+mod choice;
+mod equal_ids;
 mod journal;
 mod load;
 mod names;
@@ -26,7 +28,7 @@ pub use self::tally::Tally;
 use self::target::{Existing, Target};
 use crate::periods::date;
 use crate::replay::{Contents, Replay};
-use crate::{Error, Moment, Repository, Result, Wanted};
+use crate::{Error, Repository, Result, Wanted};
 
 const COLLECTIONS_AT_A_TIME: usize = 4;
 
@@ -89,20 +91,40 @@ pub async fn restore(
     repository.flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; the restore does not need it")));
     let renaming = Renaming::new(&options.selection, options.new_name.as_deref())?;
     let mut journal = Journal::open(client, repository, options).await?;
+    match run(repository, client, (options, &renaming), &mut journal, progress).await {
+        // The next restore must not continue this moment, and its temporary collections are of no use.
+        Err(error @ (Error::Missing(_) | Error::Damaged { .. })) if journal.verified.is_none() => {
+            if let Err(error) = journal.discard().await {
+                progress
+                    .say(format!("its temporary collections stay until a restore with --restart: {error}"));
+            }
+            Err(choice::advise(repository, &options.selection, error).await)
+        }
+        restored => restored,
+    }
+}
+
+async fn run(
+    repository: &Repository,
+    client: &Client,
+    (options, renaming): (&Options, &Renaming),
+    journal: &mut Journal<'_>,
+    progress: &Progress,
+) -> Result<Summary> {
     let is_continued = journal.moment.is_some();
     let moment = match journal.moment {
         Some(moment) => {
             progress.say(format!(
-                "continuing the restore of {}; --restart would begin again",
+                "continuing the restore of {}, without newer data; --restart would begin again",
                 date(repository.manifest.date_of(moment.position))
             ));
             moment
         }
-        None => repository.locate(options.wanted, &options.selection, progress).await?,
+        None => choice::moment(repository, options, progress).await?,
     };
-    let contents = read_contents(repository, moment, options, progress).await?;
+    let contents = choice::contents(repository, moment, &options.selection, progress).await?;
     let targets =
-        contents.collections.iter().map(|stored| Target::new(client, stored, &renaming, &journal.key));
+        contents.collections.iter().map(|stored| Target::new(client, stored, renaming, &journal.key));
     let targets = targets.collect::<Result<Vec<_>>>()?;
     let views = contents
         .views
@@ -110,13 +132,19 @@ pub async fn restore(
         .map(|(name, view)| Ok((renaming.apply(name)?, view)))
         .collect::<Result<Vec<_>>>()?;
     let names = || targets.iter().map(|target| &target.name).chain(views.iter().map(|(name, _)| name));
+    choice::check_exclusions(
+        &contents,
+        &Vec::from_iter(names().map(base::Namespace::full_name)),
+        options,
+        progress,
+    )?;
     let existing = Existing::read(client, names()).await?;
     if journal.verified.is_none() {
         existing.check_free(names().filter(|_| !options.replaces))?;
         // This reads the whole log, before the cluster is touched.
         let replay = Replay::begin(repository, &contents, &options.folder, progress).await?;
         journal.begin(moment).await?;
-        let verified = fill(replay, &targets, &existing, &journal, progress).await?;
+        let verified = fill(replay, &targets, &existing, journal, progress).await?;
         journal.note_verified(&targets, verified).await?;
     }
     let existing = Existing::read(client, names()).await?;
@@ -154,28 +182,6 @@ pub async fn restore(
         users_and_roles,
         skipped: contents.skipped.clone(),
     })
-}
-
-async fn read_contents<'r>(
-    repository: &'r Repository,
-    moment: Moment,
-    options: &Options,
-    progress: &Progress,
-) -> Result<Contents<'r>> {
-    let contents = Contents::read(repository, moment, &options.selection).await?;
-    contents
-        .skipped
-        .iter()
-        .for_each(|name| progress.say(format!("{name} had no change log, and the backup has skipped it")));
-    let names = contents.collections.iter().map(|stored| stored.name());
-    let names = Vec::from_iter(names.chain(contents.views.keys().map(String::as_str)));
-    match options.selection.unmatched(&names) {
-        None => Ok(contents),
-        Some(pattern) => Err(Error::Refused(format!(
-            "the backup has nothing that matches {pattern} at {}. If it was dropped, 'psdb backup list' has a token for --before",
-            date(repository.manifest.date_of(moment.position))
-        ))),
-    }
 }
 
 /// Steps 1 and 2. Returns what the backup and the cluster have.

@@ -94,6 +94,14 @@ impl<'t> Target<'t> {
         !self.is_ordered() && !self.stored.definition.options.contains_key("timeseries")
     }
 
+    /// The fields of its shard key, unless they determine the shard of each `_id`.
+    pub(super) fn shard_key_besides_id(&self) -> Option<&Document> {
+        let definition = &self.stored.definition;
+        // Strings that a collation takes for equal have different hashes.
+        let is_collated = definition.options.contains_key("collation");
+        Some(&definition.shard_key).filter(|key| key.keys().any(|field| field != "_id" || is_collated))
+    }
+
     /// How many of the documents that an earlier command has `loaded` can stay.
     pub(super) fn resumable(&self, existing: &Existing, loaded: u64) -> u64 {
         if self.has_unique_ids() && existing.get(&self.name.database, &self.temporary).is_some() {
@@ -229,11 +237,11 @@ impl<'t> Target<'t> {
         Ok(())
     }
 
-    fn temporary_name(&self) -> String {
+    pub(super) fn temporary_name(&self) -> String {
         format!("{}.{}", self.name.database, self.temporary)
     }
 
-    async fn run(&self, database: &str, command: Document) -> Result<()> {
+    pub(super) async fn run(&self, database: &str, command: Document) -> Result<()> {
         let step = command.keys().next().cloned().unwrap_or_default();
         self.client.run_command(database, command).await.map(drop).map_err(|error| match explained(error) {
             Error::Cluster { code, message } => {
@@ -251,11 +259,6 @@ pub(super) async fn create_view(
     existing: &Existing,
     replaces: bool,
 ) -> Result<()> {
-    if options.as_raw().get("pipeline").is_none() {
-        return Err(Error::Mismatch(format!(
-            "the pipeline of the view {name} was too large for the log; --exclude leaves it out"
-        )));
-    }
     if replaces && existing.get(&name.database, &name.collection).is_some() {
         drop_collection(client, &name.database, &name.collection).await?;
     }

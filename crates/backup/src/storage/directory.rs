@@ -1,6 +1,8 @@
 //! Files in a directory, which only their owner may read.
 //!
 //! A file is written under a temporary name, synced, and then renamed. `object_store` has such files too, but does not sync them.
+//!
+//! Always holds: what root creates belongs to the owner of the backup, who could not read it otherwise.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
@@ -11,8 +13,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use rustix::fs::{AtFlags, fstat, statat};
+use rustix::io::Errno;
 
 use super::Storage;
+use crate::names::MANIFESTS;
 use crate::{Error, Result};
 
 /// How the name of a file begins while it is written.
@@ -39,40 +44,55 @@ impl Directory {
 
 impl Storage for Directory {
     fn read<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Bytes>>> {
-        self.with(("read", name), |path| Ok(if_found(std::fs::read(path))?.map(Bytes::from)))
+        let read = self.with(("read", name), |path| match if_found(std::fs::read(path)) {
+            // A bad sector, or a file system whose own checksum is wrong.
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Ok(Err(error)),
+            read => read.map(Ok),
+        });
+        read.map(move |read| Ok(read?.map_err(|error| Error::damaged(name, error))?.map(Bytes::from))).boxed()
     }
 
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<bool>> {
-        self.with(("written", name), move |path| write(path, &bytes, false))
+        let root = self.0.clone();
+        self.with(("written", name), move |path| write(&root, path, &bytes, false))
     }
 
     fn replace<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<()>> {
-        self.with(("written", name), move |path| write(path, &bytes, true).map(drop))
+        let root = self.0.clone();
+        self.with(("written", name), move |path| write(&root, path, &bytes, true).map(drop))
     }
 
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         self.with(("removed", name), |path| if_found(std::fs::remove_file(path)).map(drop))
     }
 
-    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
+    fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
         let (prefix, after) = (format!("{folder}/"), after.to_owned());
         self.with(("listed", folder), move |path| {
-            let mut files = Vec::new();
+            let mut names = Vec::new();
             for entry in if_found(std::fs::read_dir(path))?.into_iter().flatten() {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
-                let (is_partial, name) = (name.starts_with(PARTIAL), format!("{prefix}{name}"));
-                let wanted = (is_partial || name > after).then(|| if_found(entry.metadata()));
-                let Some(facts) = wanted.transpose()?.flatten() else { continue };
-                if !is_partial {
-                    files.push((name, facts.len()));
-                } else if facts.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
+                if !name.starts_with(PARTIAL) {
+                    names.extend(Some(format!("{prefix}{name}")).filter(|name| *name > after));
+                } else if let Some(facts) = if_found(entry.metadata())?
+                    && facts.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)
+                {
                     // A reader may lack the permission.
                     let _ = std::fs::remove_file(entry.path());
                 }
             }
-            files.sort();
-            Ok(files)
+            names.sort_unstable();
+            let sized = |name: String| {
+                let facts = if_found(std::fs::metadata(path.with_file_name(&name)))?;
+                Ok(facts.filter(|facts| facts.is_file()).map(|facts| (name, facts.len())))
+            };
+            names.into_iter().map(sized).filter_map(io::Result::transpose).take(count_max).collect()
         })
     }
 }
@@ -84,10 +104,13 @@ fn if_found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn write(path: &Path, bytes: &[u8], replaces: bool) -> io::Result<bool> {
+fn write(root: &Path, path: &Path, bytes: &[u8], replaces: bool) -> io::Result<bool> {
     let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
-    create_folder(folder)?;
+    if create_folder(folder)? && folder != root {
+        hand_over(&File::open(folder)?, folder)?;
+    }
     let mut file = tempfile::Builder::new().prefix(PARTIAL).tempfile_in(folder)?;
+    hand_over(file.as_file(), file.path())?;
     file.as_file_mut().write_all(bytes)?;
     file.as_file().sync_all()?;
     match if replaces { file.persist(path) } else { file.persist_noclobber(path) } {
@@ -97,11 +120,33 @@ fn write(path: &Path, bytes: &[u8], replaces: bool) -> io::Result<bool> {
     }
 }
 
-fn create_folder(folder: &Path) -> io::Result<()> {
-    let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(()) };
+/// Returns whether it has created it.
+fn create_folder(folder: &Path) -> io::Result<bool> {
+    let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(false) };
     create_folder(parent)?;
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => File::open(parent)?.sync_all(),
+        created => File::open(parent)?.sync_all().map(|()| created.is_ok()),
+    }
+}
+
+/// If root has created a file or folder, gives it to the owner of the manifests beside it, or else to that of its folder.
+fn hand_over(created: &File, path: &Path) -> io::Result<()> {
+    let own = fstat(created)?;
+    let Some((folder, name)) = path.parent().zip(path.file_name()).filter(|_| own.st_uid == 0) else {
+        return Ok(());
+    };
+    let folder = File::open(folder)?;
+    // That owner can replace parts of the path with links, and must not get a file anywhere else.
+    let listed = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let manifests = statat(&folder, MANIFESTS, AtFlags::SYMLINK_NOFOLLOW).ok().filter(|_| name != MANIFESTS);
+    let model = manifests.map_or_else(|| fstat(&folder), Ok)?;
+    if model.st_uid == 0 || (listed.st_dev, listed.st_ino) != (own.st_dev, own.st_ino) {
+        return Ok(());
+    }
+    match std::os::unix::fs::fchown(created, Some(model.st_uid), Some(model.st_gid)) {
+        // The root of a container may lack the capability, or the user.
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => Ok(()),
+        changed => changed,
     }
 }

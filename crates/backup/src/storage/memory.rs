@@ -36,9 +36,15 @@ impl Storage for Memory {
         ready(Ok(())).boxed()
     }
 
-    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
+    fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
         let (files, prefix) = (self.0.lock(), format!("{folder}/"));
         let listed = files.iter().filter(|(name, _)| name.starts_with(&prefix) && name.as_str() > after);
-        ready(Ok(listed.map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect())).boxed()
+        ready(Ok(listed.take(count_max).map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect()))
+            .boxed()
     }
 }

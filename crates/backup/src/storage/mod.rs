@@ -4,6 +4,7 @@
 
 mod directory;
 mod memory;
+mod retrying;
 mod s3;
 
 use bytes::Bytes;
@@ -11,7 +12,8 @@ use futures::future::BoxFuture;
 
 pub use self::directory::Directory;
 pub use self::memory::Memory;
-pub use self::s3::{Bucket, BucketOptions, Credentials};
+pub use self::retrying::Retrying;
+pub use self::s3::{AccessKey, Bucket, BucketOptions, Credentials};
 use crate::Result;
 
 /// Files by their names, which are `FILE` or `FOLDER/FILE`.
@@ -24,6 +26,16 @@ pub trait Storage: Send + Sync {
     fn replace<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<()>>;
     /// Removes a file, if there is one.
     fn remove<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>>;
-    /// The full names and the sizes of a folder's files whose full names sort after `after`, in that order.
-    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, Result<Vec<(String, u64)>>>;
+    /// The full names and the sizes of the first files of a folder whose full names sort after `after`, in that order.
+    fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<(String, u64)>>>;
+
+    /// The same of all its files.
+    fn list_all<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
+        self.list(folder, "", usize::MAX)
+    }
 }

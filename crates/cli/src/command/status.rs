@@ -51,7 +51,7 @@ pub(super) struct Arguments {
 enum Level {
     /// Some data cannot be read or written. This is the level of --check alone.
     Critical,
-    /// A node is down, a shard lacks a copy, or a backup is late.
+    /// A node is down, a shard lacks a copy, or a backup is late or damaged.
     Warning,
 }
 
@@ -180,9 +180,14 @@ fn backups(health: &Document) -> Option<String> {
     let line = |backup: &Document| {
         let newest = match backup.get_i64("ageSeconds") {
             Ok(seconds) => format!("can restore up to {} ago", duration(seconds)),
+            Err(_) if backup.get_str("damage").is_ok() => "cannot restore anything".to_owned(),
             Err(_) => "cannot restore anything yet".to_owned(),
         };
-        format!("The backup in {} ({}) {newest}", text(backup, "location"), text(backup, "state"))
+        let verified = match backup.get_i64("verifiedAgeSeconds") {
+            Ok(seconds) => format!("last verified {} ago", duration(seconds)),
+            Err(_) => "never verified".to_owned(),
+        };
+        format!("The backup in {} ({}) {newest}; {verified}", text(backup, "location"), text(backup, "state"))
     };
     match health.get_array("backups").ok()?.is_empty() {
         true => Some("No backup is known; 'psdb backup create' makes one".to_owned()),

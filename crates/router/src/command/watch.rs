@@ -128,6 +128,10 @@ pub struct BackupStatus {
     pub follows: bool,
     /// Whether it is meant to, and does not.
     pub has_stopped: bool,
+    /// When all its files had last been read back, in milliseconds since 1970, and how many milliseconds ago.
+    pub verified: Option<(i64, u64)>,
+    /// The damage that it has found, and how many milliseconds ago. It is shown for a day, and until a later moment can be restored.
+    pub damage: Option<(String, u64)>,
 }
 
 impl BackupStatus {
@@ -144,11 +148,20 @@ impl BackupStatus {
             }
         };
         let age_ms = |time: Timestamp| u64::try_from(now.millis() - time.millis()).unwrap_or(0);
+        let is_over = |location: &str, found: Timestamp| {
+            age_ms(found) > base::clock_filter::DAY_MS.unsigned_abs()
+                && catalog.holds().any(|hold| hold.location == location && hold.restorable >= Some(found))
+        };
         let status = |hold: catalog::Hold| BackupStatus {
             restorable: hold.restorable.map(|time| (date(time), age_ms(time))),
             silence_ms: age_ms(hold.renewed),
             follows: hold.follows,
             has_stopped: hold.has_stopped(now),
+            verified: hold.verified_ms.map(|ms| (ms, u64::try_from(wall_ms.saturating_sub(ms)).unwrap_or(0))),
+            damage: hold
+                .damage
+                .filter(|(found, _)| !is_over(&hold.location, *found))
+                .map(|(found, what)| (what, age_ms(found))),
             location: hold.location,
         };
         catalog.holds().map(status).collect()
@@ -161,6 +174,9 @@ impl BackupStatus {
             "state": if self.has_stopped { "stopped" } else if self.follows { "following" } else { "single" },
             "newestRestorable": self.restorable.map(|(time, _)| bson::DateTime::from_millis(time.millis())),
             "ageSeconds": self.restorable.map(|(_, age_ms)| (age_ms / 1000).cast_signed()),
+            "verified": self.verified.map(|(ms, _)| bson::DateTime::from_millis(ms)),
+            "verifiedAgeSeconds": self.verified.map(|(_, age_ms)| (age_ms / 1000).cast_signed()),
+            "damage": self.damage.as_ref().map(|(what, _)| what),
         }
     }
 }

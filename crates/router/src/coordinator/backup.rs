@@ -37,6 +37,7 @@ impl Coordinator {
             "counted": counted.as_ref().and_then(|counted| counted.at.shown_time()).map(bson_time),
             "version": unlogged_version(&catalog),
             "backups": Vec::from_iter(catalog.holds().map(|hold| hold.id)),
+            "restorable": Vec::from_iter(catalog.holds().filter_map(describe_restorable)),
         }];
         self.cluster.offload(cx).await;
         if let Some(counted) = &counted {
@@ -128,6 +129,10 @@ impl Coordinator {
 /// A secondary may lack what the log has.
 fn at_snapshot(cx: &OperationContext) -> OperationContext {
     OperationContext { at: ReadAt::Snapshot(None), reads: ReadPreference::default(), ..cx.clone() }
+}
+
+fn describe_restorable(hold: Hold) -> Option<Document> {
+    hold.restorable.map(|_| doc! { "id": hold.id, "location": hold.location, "held": bson_time(hold.held) })
 }
 
 fn bson_time(time: Timestamp) -> bson::Timestamp {

@@ -485,6 +485,17 @@ fn changes(out: &mut Exposition, changes: &ChangeMetrics) {
         "Continuous backups that have not reported for a minute.",
         size(stopped),
     );
+    let verified = changes.backups.iter().filter_map(|backup| backup.verified).max();
+    out.gauge(
+        "psdb_backup_verified_time_seconds",
+        "When all files of a backup had last been read back, in seconds since the Unix epoch; 0 if never.",
+        verified.map_or(0.0, |(ms, _)| ms as f64 / 1000.0),
+    );
+    out.gauge(
+        "psdb_backups_damaged",
+        "Backups that have found missing or changed files within a day, or have no later moment since.",
+        size(changes.backups.iter().filter(|backup| backup.damage.is_some()).count()),
+    );
 }
 
 fn cluster(out: &mut Exposition, host: &Host, running: &Running) {

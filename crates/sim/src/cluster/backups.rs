@@ -86,8 +86,13 @@ impl Backups {
                     Options { follows: world.chance(70), is_full: world.chance(30), ..options(world) };
                 let pruning = async {
                     world.pause(30_000).await;
-                    let oldest_ms = if world.chance(20) { i64::MAX } else { 0 };
-                    backup::prune::prune(location, oldest_ms, false, &Progress::default()).await.map(drop)
+                    let keep_from_ms = if world.chance(20) { i64::MAX } else { 0 };
+                    let options = backup::prune::Options {
+                        keep_from_ms,
+                        is_trial: false,
+                        folder: std::env::temp_dir(),
+                    };
+                    backup::prune::prune(location, &options, &Progress::default()).await.map(drop)
                 };
                 let both = futures::future::join(run_once(world, location, options), pruning);
                 if let Ok((created, pruned)) = tokio::time::timeout(lifetime, both).await {
@@ -249,8 +254,13 @@ impl Source for Outside {
         })
     }
 
-    fn hold(&self, Report { id, location, held, restorable, follows }: Report) -> BoxFuture<'_, Result<i64>> {
-        let hold = catalog::Hold { id, location, held, restorable, renewed: held, follows };
+    fn hold(&self, report: Report) -> BoxFuture<'_, Result<i64>> {
+        let Report { id, location, held, restorable, follows, verified_ms, damage } = report;
+        if let Some((_, damage)) = &damage {
+            self.world.violation(format!("a backup reports damage: {damage}"));
+        }
+        let hold =
+            catalog::Hold { id, location, held, restorable, renewed: held, follows, verified_ms, damage };
         let hold = move |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.hold(hold).await })
         };
@@ -308,8 +318,13 @@ impl Storage for Outside {
         self.slowly(move || self.files.remove(name))
     }
 
-    fn list<'a>(&'a self, folder: &'a str, after: &'a str) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
-        self.slowly(move || self.files.list(folder, after))
+    fn list<'a>(
+        &'a self,
+        folder: &'a str,
+        after: &'a str,
+        count_max: usize,
+    ) -> BoxFuture<'a, Result<Vec<(String, u64)>>> {
+        self.slowly(move || self.files.list(folder, after, count_max))
     }
 }
 

@@ -2,10 +2,12 @@
 
 mod location;
 mod report;
+mod s3;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use backup::{Error, Repository, Wanted, create, restore};
+use backup::{Error, Repository, Wanted, create, prune, restore};
 use bson::doc;
 use futures::FutureExt;
 use job::{Progress, Selection};
@@ -53,7 +55,7 @@ enum Action {
     },
     /// Write the state at a moment into a cluster, and read it back.
     Restore(Restore),
-    /// Remove the files that only older moments need.
+    /// Verify what stays, and remove the files that only older moments need.
     Prune {
         #[command(flatten)]
         common: Common,
@@ -63,6 +65,8 @@ enum Action {
         /// Only say what would be removed.
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        temporary: Temporary,
     },
     /// Tell the cluster that a backup has ended for good, so that it keeps no log for it and does not warn.
     Forget {
@@ -94,7 +98,10 @@ struct Create {
     /// Go on until Ctrl-C or SIGTERM, so that every moment up to a few seconds ago can be restored.
     #[arg(long)]
     follow: bool,
-    /// Copy all collections again, so that 'prune' can remove the earlier files.
+    /// With --follow: keep every moment up to this age, such as 30d, and prune older ones.
+    #[arg(long, value_name = "AGE", requires = "follow", value_parser = retention)]
+    keep: Option<Duration>,
+    /// Copy all collections again, so that 'prune' can remove the earlier files. Works beside a backup that follows.
     #[arg(long)]
     full: bool,
     /// Leave out the collections with psdbChangeLog: false. Otherwise they are an error.
@@ -172,6 +179,18 @@ impl From<Error> for Failure {
     }
 }
 
+fn retention(text: &str) -> Result<Duration, String> {
+    let keep = Some(Duration::from_millis(time::age_ms(text)?.unsigned_abs())).filter(|keep| !keep.is_zero());
+    keep.ok_or_else(|| {
+        "the collections would be copied all the time: write an age such as 12h or 30d".to_owned()
+    })
+}
+
+/// The storage may make it wait, and says so.
+async fn open(common: &Common, progress: &Progress) -> Result<Repository, Failure> {
+    Ok(shown(progress, Repository::open(&common.place.location(progress, false)?).boxed_local()).await?)
+}
+
 fn at(text: &str) -> Result<(Wanted, String), String> {
     Ok((Wanted::At(time::moment_ms(text)?), text.to_owned()))
 }
@@ -189,12 +208,18 @@ pub(super) async fn run(Arguments { action }: Arguments) -> Result<(), Failure> 
         Action::Create(arguments) => run_create(arguments, progress).boxed_local().await,
         Action::Restore(arguments) => run_restore(arguments, progress).boxed_local().await,
         Action::List { common, names } => {
-            let repository = Repository::open(&common.place.location()?).await?;
-            let listing = backup::list::list(&repository, &names.selection()).await?;
+            let repository = open(&common, progress).await?;
+            let listing =
+                shown(progress, backup::list::list(&repository, &names.selection()).boxed_local()).await?;
+            for pattern in &listing.unmatched {
+                output::warn(format!(
+                    "{pattern} matches nothing in the backup; a pattern is DATABASE or DATABASE.COLLECTION"
+                ));
+            }
             damaged_unless(listing.problems.is_empty(), report::listing(&listing, common.json))
         }
         Action::Verify { common, temporary } => {
-            let repository = Repository::open(&common.place.location()?).await?;
+            let repository = open(&common, progress).await?;
             let verdict = shown(
                 progress,
                 backup::verify::verify(&repository, &temporary.folder(), progress).boxed_local(),
@@ -202,12 +227,11 @@ pub(super) async fn run(Arguments { action }: Arguments) -> Result<(), Failure> 
             .await?;
             damaged_unless(verdict.problems.is_empty(), report::verdict(&verdict, common.json))
         }
-        Action::Prune { common, keep, dry_run } => {
-            let (location, from_ms) =
-                (common.place.location()?, bson::DateTime::now().timestamp_millis() - keep);
-            let pruned =
-                shown(progress, backup::prune::prune(&location, from_ms, dry_run, progress).boxed_local())
-                    .await?;
+        Action::Prune { common, keep, dry_run, temporary } => {
+            let (location, keep_from_ms) =
+                (common.place.location(progress, false)?, bson::DateTime::now().timestamp_millis() - keep);
+            let options = prune::Options { keep_from_ms, is_trial: dry_run, folder: temporary.folder() };
+            let pruned = shown(progress, prune::prune(&location, &options, progress).boxed_local()).await?;
             report::pruned(&pruned, dry_run, common.json)
         }
         Action::Forget { location, target, json } => {
@@ -229,9 +253,11 @@ fn damaged_unless(is_intact: bool, printed: Result<(), Failure>) -> Result<(), F
 }
 
 async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failure> {
-    let (location, client) = (arguments.common.place.location()?, arguments.common.target.connect()?);
+    let (location, client) =
+        (arguments.common.place.location(progress, arguments.follow)?, arguments.common.target.connect()?);
     let options = create::Options {
         follows: arguments.follow,
+        keep: arguments.keep,
         is_full: arguments.full,
         skips_unlogged: arguments.skip_unlogged,
         bytes_per_second_max: arguments.max_rate.map(|mebibytes| u64::from(mebibytes) << 20),
@@ -250,7 +276,7 @@ async fn run_create(arguments: Create, progress: &Progress) -> Result<(), Failur
 }
 
 async fn run_restore(arguments: Restore, progress: &Progress) -> Result<(), Failure> {
-    let (location, client) = (arguments.common.place.location()?, arguments.common.target.connect()?);
+    let client = arguments.common.target.connect()?;
     let (wanted, wanted_as) = arguments.at.or(arguments.before).unzip();
     let options = restore::Options {
         wanted: wanted.unwrap_or(Wanted::Newest),
@@ -262,7 +288,7 @@ async fn run_restore(arguments: Restore, progress: &Progress) -> Result<(), Fail
         restarts: arguments.restart,
         folder: arguments.temporary.folder(),
     };
-    let repository = Repository::open(&location).await?;
+    let repository = open(&arguments.common, progress).await?;
     let summary =
         shown(progress, restore::restore(&repository, &client, &options, progress).boxed_local()).await?;
     report::restored(&summary, arguments.common.json)

@@ -25,10 +25,10 @@ fn print(is_json: bool, document: &Document, lines: impl IntoIterator<Item = Str
 }
 
 pub(super) fn created(summary: &create::Summary, location: &str, is_json: bool) -> Result<(), Failure> {
-    let create::Summary { documents, changes, bytes, newest_ms, is_unfinished } = *summary;
+    let create::Summary { documents, changes, bytes, newest_ms, is_unfinished, ref damage } = *summary;
     let document = doc! {
         "location": location, "documents": documents.cast_signed(), "changes": changes.cast_signed(), "bytes": bytes.cast_signed(),
-        "newest": newest_ms.map(date), "complete": !is_unfinished,
+        "newest": newest_ms.map(date), "complete": !is_unfinished, "damage": damage,
     };
     let stored = format!(
         "Stored {} and {} changes ({}) in {location}",
@@ -44,7 +44,7 @@ pub(super) fn created(summary: &create::Summary, location: &str, is_json: bool) 
 }
 
 pub(super) fn listing(
-    Listing { spans, drops, skipped, bytes, problems }: &Listing,
+    Listing { spans, drops, skipped, bytes, verified_ms, problems, .. }: &Listing,
     is_json: bool,
 ) -> Result<(), Failure> {
     let span = |span: &Span| doc! { "from": date(span.from_ms), "until": date(span.until_ms) };
@@ -56,7 +56,7 @@ pub(super) fn listing(
         "periods": Vec::from_iter(spans.iter().filter(|span| span.gap.is_none()).map(span)),
         "gaps": Vec::from_iter(spans.iter().filter_map(gap)),
         "drops": Vec::from_iter(drops.iter().map(dropped)),
-        "skipped": skipped, "bytes": bytes.cast_signed(), "problems": problems,
+        "skipped": skipped, "bytes": bytes.cast_signed(), "problems": problems, "verified": verified_ms.map(date),
     };
     let line = |span: &Span| {
         let verdict =
@@ -65,6 +65,9 @@ pub(super) fn listing(
     };
     let mut lines = Vec::from_iter(spans.iter().map(line));
     lines.push(format!("The files have {}", size(*bytes)));
+    lines.push(verified_ms.map_or("They were never verified".to_owned(), |ms| {
+        format!("They were last verified at {}", date(ms))
+    }));
     lines.extend(skipped.iter().map(|name| format!("{name} has no change log, and is skipped")));
     let hidden = drops.len().saturating_sub(DROP_LINES_MAX);
     lines.extend(
@@ -109,7 +112,7 @@ pub(super) fn verdict(
 }
 
 pub(super) fn pruned(
-    Pruned { files, bytes, oldest_ms }: &Pruned,
+    Pruned { files, bytes, oldest_ms, .. }: &Pruned,
     is_trial: bool,
     is_json: bool,
 ) -> Result<(), Failure> {

@@ -55,6 +55,7 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         damaged(picture),
         differing(picture, sightings),
         degraded(picture, sightings),
+        damaged_backup(backups),
         late_backup(backups),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
@@ -285,6 +286,20 @@ fn waiting_for_space(picture: &Picture<'_>, sightings: &mut Sightings) -> Option
         what: format!("{first}{}", sentences.next().map_or("", |_| "; other work waits too")),
         duration: sightings.see("waiting for space", 0).0,
         advice: SPACE_ADVICE.to_owned(),
+        command: None,
+    })
+}
+
+/// A backup that has found files of its own missing or changed.
+fn damaged_backup(backups: &[BackupStatus]) -> Option<Problem> {
+    let (backup, (damage, since_ms)) =
+        backups.iter().find_map(|backup| Some((backup, backup.damage.as_ref()?)))?;
+    Some(Problem {
+        is_critical: false,
+        what: format!("The backup to {} is damaged: {damage}", backup.location),
+        duration: Duration::from_millis(*since_ms),
+        advice: "Find out what removes or changes its files, such as a lifecycle rule or a lost mount. `psdb backup list` shows what can \
+                 still be restored.".to_owned(),
         command: None,
     })
 }

@@ -13,16 +13,19 @@ use crate::command::rules;
 use crate::fields::{Accepts, Field, field, missing_field, required};
 use crate::metrics::LatencyKind;
 
-/// Most bytes of an id or a location.
+/// Most bytes of an id, a location or a description of damage.
 const TEXT_BYTES_MAX: usize = 4_096;
 
 const FIELDS: &[Field] = &[
+    field("damage", Accepts::String),
+    field("damaged", Accepts::Any),
     field("follows", Accepts::Bool),
     field("forget", Accepts::Bool),
     field("held", Accepts::Any),
     field("id", Accepts::String),
     required("location", Accepts::String),
     field("restorable", Accepts::Any),
+    field("verified", Accepts::Any),
 ];
 
 pub(crate) const SPEC: Spec = Spec {
@@ -44,7 +47,23 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         }
         let held = time(call, "held")?.ok_or_else(|| missing_field(SPEC.name, "held"))?;
         let (restorable, follows) = (time(call, "restorable")?, call.fields.bool("follows") == Some(true));
-        let hold = Hold { id: text(call, "id")?, location, held, restorable, renewed: held, follows };
+        let damage =
+            time(call, "damaged")?.map(|found| text(call, "damage").map(|what| (found, what))).transpose()?;
+        let verified_ms = match call.fields.value("verified").map(|value| value.to_bson()) {
+            None | Some(Bson::Null) => None,
+            Some(Bson::DateTime(date)) => Some(date.timestamp_millis()),
+            Some(_) => return Err(Error::type_mismatch("'verified' must be a date")),
+        };
+        let hold = Hold {
+            id: text(call, "id")?,
+            location,
+            held,
+            restorable,
+            renewed: held,
+            follows,
+            verified_ms,
+            damage,
+        };
         let mut reply = Reply::new();
         reply.i64("version", call.state.backend.hold(hold).await?);
         Ok(reply.ok())
