@@ -9,6 +9,10 @@ image:
 # The number of nodes. Before you lower it, drain and remove the last nodes.
 replicas: 3
 
+# An image with sh, sleep and kubectl. With it, a Job replaces the pods during `helm upgrade` and `helm rollback`.
+# Without it, the pods stay as they are until you run this chart's script replace-pods.
+kubectlImage: ""
+
 auth:
   # The first user, with the role root. It is created once, and later changes here do not change it.
   username: admin
@@ -32,7 +36,7 @@ advertiseClient: ""
 env: {}
 
 storage:
-  # A node refuses writes when less than 1 GiB is free.
+  # A node refuses writes when less than 1 GiB is free. For a later change, see "Grow the volumes" in INSTALLING.md.
   size: 10Gi
   # Default: that of the Kubernetes cluster.
   className: ""

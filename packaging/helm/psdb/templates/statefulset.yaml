@@ -1,3 +1,5 @@
+{{- /* The nodes: the StatefulSet up to its update strategy, which is at the end of this file. */}}
+{{- define "psdb.statefulSet" }}
 {{- if and .Values.advertiseClient (not .Values.replicaSet) }}
 {{- fail "advertiseClient needs replicaSet: without it, nodes name no addresses to clients" }}
 {{- end }}
@@ -29,7 +31,7 @@ spec:
   replicas: {{ int .Values.replicas }}
   # No pod is ready before a majority runs, so none may wait for another.
   podManagementPolicy: Parallel
-  # Time for a node's replicas to catch up, before an update stops the next one.
+  # Time for a node's replicas to catch up, before replace-pods stops the next one.
   minReadySeconds: 15
   selector:
     matchLabels:
@@ -150,3 +152,30 @@ spec:
         resources:
           requests:
             storage: {{ quote .Values.storage.size }}
+{{- end }}
+
+{{- /*
+A StatefulSet with rolling updates has a default partition, which the API server refuses beside OnDelete. Server-side apply removes
+only fields that it has set. So Helm applies such a StatefulSet twice: first with a partition that updates no pod, then without it.
+*/}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "psdb.name" .) }}
+{{- $isServerSide := false }}
+{{- range dig "metadata" "managedFields" list $live }}
+{{- $isServerSide = or $isServerSide (eq .operation "Apply") }}
+{{- end }}
+{{- if and $isServerSide (dig "spec" "updateStrategy" "rollingUpdate" false $live) }}
+{{- include "psdb.statefulSet" . }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: {{ int .Values.replicas }}
+---
+{{- end }}
+{{- include "psdb.statefulSet" . }}
+  # With Parallel, a rolling update deletes a ready pod while another is unready. The script replace-pods does not.
+  updateStrategy:
+    type: OnDelete
+    {{- if not $isServerSide }}
+    # A client-side patch removes the default partition in this way.
+    rollingUpdate: null
+    {{- end }}
