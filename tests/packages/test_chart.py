@@ -28,6 +28,13 @@ def test_the_objects_fit_together(release: str) -> None:
     assert budget["maxUnavailable"] == 1
 
 
+@pytest.mark.parametrize("selector", [None, {"pool": "databases"}])
+def test_the_job_runs_where_the_nodes_may(selector: dict | None) -> None:
+    placement = {"nodeSelector": selector, "tolerations": None, "priorityClassName": None}
+    pod = render({"kubectlImage": "tools", "image": {"pullSecrets": ["login"]}} | placement)["Job"]["spec"]["template"]["spec"]
+    assert (pod.get("nodeSelector"), pod["imagePullSecrets"]) == (selector, [{"name": "login"}])
+
+
 @pytest.mark.parametrize(
     ("values", "reason"),
     [

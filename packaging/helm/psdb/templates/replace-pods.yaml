@@ -57,7 +57,9 @@ spec:
         - name: {{ quote . }}
         {{- end }}
       {{- end }}
-      {{- pick .Values "nodeSelector" "tolerations" "priorityClassName" | toYaml | nindent 6 }}
+      {{- with pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
       containers:
         - name: replace-pods
           image: {{ quote .Values.kubectlImage }}
