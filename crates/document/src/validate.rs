@@ -242,7 +242,7 @@ impl Validator<'_> {
     }
 }
 /// Checks the `_id` of a document to store. Fails with `InvalidIdField` (53) for types that cannot identify a document, and with
-/// `DollarPrefixedFieldName` (52) if a field in it starts with `$`.
+/// `DollarPrefixedFieldName` (52) if a field in it starts with `$`, and is no part of a DBRef.
 pub fn check_id(id: &Value<'_>) -> Result<()> {
     match id {
         Value::Array(_) | Value::Regex { .. } | Value::Undefined => {
@@ -255,7 +255,7 @@ pub fn check_id(id: &Value<'_>) -> Result<()> {
 }
 
 fn check_names_in_id(document: DocRef<'_>) -> Result<()> {
-    document.iter().try_for_each(|(name, value)| match value {
+    document.iter().skip(reference_fields(document)).try_for_each(|(name, value)| match value {
         _ if name.starts_with('$') => {
             let message =
                 format!("_id fields may not contain '$'-prefixed fields: {name} is not valid for storage.");
@@ -264,4 +264,15 @@ fn check_names_in_id(document: DocRef<'_>) -> Result<()> {
         Value::Document(inner) => check_names_in_id(inner),
         _ => Ok(()),
     })
+}
+
+/// How many fields at the start of a document form a DBRef: `$ref`, `$id`, and perhaps `$db`.
+fn reference_fields(document: DocRef<'_>) -> usize {
+    let mut fields = document.iter();
+    if !matches!(fields.next(), Some(("$ref", Value::String(_))))
+        || !matches!(fields.next(), Some(("$id", _)))
+    {
+        return 0;
+    }
+    2 + usize::from(matches!(fields.next(), Some(("$db", Value::String(_)))))
 }

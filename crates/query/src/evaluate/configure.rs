@@ -9,6 +9,8 @@ use base::versions::RANGE_DELETES;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
+use document::DocBuf;
+use document::display::show_value;
 use storage::{Direction, Fault, KeyRange, KvBatch};
 
 use super::locks::busy;
@@ -135,9 +137,20 @@ fn fill_all(
         }
         let Some(value) = scratch.get(key)? else { continue };
         let document = encoding::decode_document(key, &value)?.document;
-        entries += maintainer.fill(scratch, index, key, &document)?;
+        entries += maintainer.fill(scratch, index, key, &document).map_err(|stop| naming(stop, &document))?;
     }
     Ok(ShardReply::Backfilled { documents, entries })
+}
+
+/// Says which document exceeds a limit of keys. Unlike a write, an index build has no statement that would tell.
+fn naming(mut stop: Stop, document: &DocBuf) -> Stop {
+    if let Stop::Error(error) = &mut stop
+        && matches!(error.code, Code::KEY_TOO_LONG | Code::CANNOT_BUILD_INDEX_KEYS)
+        && let Some(id) = document.as_raw().get("_id")
+    {
+        error.message += &format!(" (_id: {})", show_value(&id));
+    }
+    stop
 }
 
 pub(super) fn purge(
