@@ -3,7 +3,7 @@
 //! The password of a user comes from `--password`, the connection string, the environment, or a prompt. It is never part of
 //! a message.
 
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use bson::{Bson, Document, doc};
@@ -18,6 +18,9 @@ use crate::waiting;
 const URI_VARIABLE: &str = "PSDB_URI";
 /// The variable with the password of the user.
 const PASSWORD_VARIABLE: &str = "PSDB_PASSWORD";
+/// The variable with the name server for the records of `mongodb+srv://`, if that is not the system's.
+const NAME_SERVER_VARIABLE: &str = "PSDB_NAME_SERVER";
+const DNS_PORT: u16 = 53;
 
 /// The options for the address, the user and TLS, shared by all subcommands that need a server.
 #[derive(clap::Args, Clone)]
@@ -199,8 +202,24 @@ pub fn prompted_options(uri: &str) -> Result<ConnectionString, Failure> {
 /// Parses a connection string, or just HOST:PORT.
 fn parse_uri(uri: &str) -> Result<ConnectionString, Failure> {
     let uri = if uri.contains("://") { uri.to_owned() } else { format!("mongodb://{uri}") };
-    ConnectionString::parse(&uri)
-        .map_err(|error| Failure::usage(format!("the connection string is not valid: {error}")))
+    let options = ConnectionString::parse_with(&uri, name_server()?).map_err(|error| match error {
+        ClientError::Unreachable(reason) => Failure::unreachable(reason),
+        error => Failure::usage(format!("the connection string is not valid: {error}")),
+    })?;
+    options
+        .warnings
+        .iter()
+        .for_each(|warning| crate::output::warn(format!("psdb: in the connection string, {warning}")));
+    Ok(options)
+}
+
+fn name_server() -> Result<Option<SocketAddr>, Failure> {
+    let text = std::env::var(NAME_SERVER_VARIABLE).ok().filter(|text| !text.is_empty());
+    let address =
+        text.map(|text| text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT))));
+    address.transpose().map_err(|_| {
+        Failure::usage(format!("{NAME_SERVER_VARIABLE} must be an IP address, with or without a port"))
+    })
 }
 
 /// The names of all databases.

@@ -1,11 +1,14 @@
 //! Connection strings: `mongodb://[USER[:PASSWORD]@]HOST[:PORT][,...][/DATABASE][?OPTION=VALUE&...]`.
 //!
-//! Unsupported options are errors, so that no user relies on an option without effect. The same applies to
-//! `mongodb+srv`. Errors never show a part of the password, not even if it is not encoded as it should be.
+//! With `mongodb+srv://`, DNS has the hosts. As the MongoDB specification "Connection String" says, unknown options and invalid values
+//! are ignored with a warning. Those that decide how a connection is secured, who signs in or where it goes are errors instead.
+//! Errors never show a part of the password, not even if it is not encoded as it should be. Warnings show no value of an unknown option.
 
+mod seed_list;
 mod tls_options;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bson::Bson;
@@ -25,6 +28,24 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const POOL_SIZE: usize = 100;
 const READ_PREFERENCES: [&str; 5] =
     ["primary", "primaryPreferred", "secondary", "secondaryPreferred", "nearest"];
+/// An option whose name contains one of these is never ignored. Drivers have their own names for many, such as `ssl_ca_certs`.
+const ESSENTIAL: [&str; 15] = [
+    "tls",
+    "ssl",
+    "cert",
+    "encrypt",
+    "auth",
+    "sasl",
+    "gssapi",
+    "user",
+    "password",
+    "credential",
+    "proxy",
+    "loadbalanced",
+    "directconnection",
+    "srvservicename",
+    "srvmaxhosts",
+];
 
 /// A host and its port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +96,10 @@ pub struct ConnectionString {
     pub tls: Option<tls::Connector>,
     /// Who is told about commands that take long.
     pub wait_observer: Option<WaitObserver>,
+    /// Whether a document of a batch that is not valid BSON is replaced by a marker with the field `INVALID_DOCUMENT`, and is no error.
+    pub marks_invalid_documents: bool,
+    /// What was ignored, as sentences for the user.
+    pub warnings: Vec<String>,
     /// The user, and how it signs in.
     pub(crate) sign_in: SignInOptions,
 }
@@ -82,7 +107,16 @@ pub struct ConnectionString {
 impl ConnectionString {
     /// Parses a connection string. The error says what is wrong or not supported.
     pub fn parse(text: &str) -> Result<ConnectionString, ClientError> {
-        parse(text).map_err(ClientError::Invalid)
+        ConnectionString::parse_with(text, None)
+    }
+
+    /// The same with another name server than the system's. For `mongodb+srv://`, both block until DNS has answered.
+    pub fn parse_with(text: &str, name_server: Option<SocketAddr>) -> Result<ConnectionString, ClientError> {
+        let mut parts = Parts::split(text).map_err(ClientError::Invalid)?;
+        if parts.is_seed_list {
+            seed_list::resolve(&mut parts, name_server)?;
+        }
+        parts.interpret().map_err(ClientError::Invalid)
     }
 
     /// The user that signs in.
@@ -136,6 +170,8 @@ impl ConnectionString {
             compressors: Vec::new(),
             tls: None,
             wait_observer: None,
+            marks_invalid_documents: false,
+            warnings: Vec::new(),
             sign_in: SignInOptions::default(),
         }
     }
@@ -143,28 +179,43 @@ impl ConnectionString {
     fn set(&mut self, name: &str, value: String) -> Result<(), String> {
         match name.to_ascii_lowercase().as_str() {
             "appname" => self.app_name = value,
+            "authmechanism" if value == "DEFAULT" => self.sign_in.method = None,
             "authmechanism" => {
                 let method = Method::named(&value);
                 self.sign_in.method =
                     Some(method.ok_or_else(|| format!("authMechanism={value} is not supported"))?);
             }
             "authsource" => self.sign_in.source = Some(value),
-            "compressors" => self.compressors = compressors(&value)?,
+            "compressors" => self.set_compressors(&value),
             "connecttimeoutms" => self.connect_timeout = timeout(name, &value)?.unwrap_or(Duration::MAX),
             "directconnection" => self.direct = flag(name, &value)?,
+            "loadbalanced" if !flag(name, &value)? => {}
             "maxpoolsize" => self.pool_size = pool_size(name, &value)?,
             "readpreference" => self.read_preference = Some(read_preference(&value)?),
-            "replicaset" => self.replica_set = Some(value),
+            "replicaset" => self.replica_set = Some(value).filter(|name| !name.is_empty()),
             "retryreads" => self.retry_reads = flag(name, &value)?,
             "retrywrites" => self.retry_writes = flag(name, &value)?,
             "serverselectiontimeoutms" => {
                 self.server_selection_timeout = timeout(name, &value)?.unwrap_or_default();
             }
             "sockettimeoutms" => self.socket_timeout = timeout(name, &value)?,
+            "srvmaxhosts" | "srvservicename" => {
+                return Err(format!("the option {name} needs mongodb+srv://"));
+            }
             "w" => self.write_concern = Some(write_concern(value)?),
             _ => return Err(format!("the option {name} is not supported")),
         }
         Ok(())
+    }
+
+    fn set_compressors(&mut self, names: &str) {
+        self.compressors.clear();
+        for name in names.split(',') {
+            match Compressor::NEGOTIABLE.into_iter().find(|compressor| compressor.name() == name) {
+                Some(compressor) => self.compressors.push(compressor),
+                None => self.warnings.push(format!("the compressor {name} is not supported; it is ignored")),
+            }
+        }
     }
 }
 
@@ -175,42 +226,96 @@ impl fmt::Display for HostPort {
     }
 }
 
-fn parse(text: &str) -> Result<ConnectionString, String> {
-    let rest = match text.split_once("://") {
-        Some(("mongodb", rest)) => rest,
-        Some(("mongodb+srv", _)) => {
-            return Err("mongodb+srv:// is not supported yet: list the hosts after mongodb://".to_owned());
+/// The decoded parts of a connection string.
+struct Parts {
+    is_seed_list: bool,
+    user: Option<User>,
+    hosts: Vec<HostPort>,
+    database: String,
+    options: Vec<(String, String)>,
+}
+
+impl Parts {
+    fn split(text: &str) -> Result<Parts, String> {
+        let (is_seed_list, rest) = match text.split_once("://") {
+            Some(("mongodb", rest)) => (false, rest),
+            Some(("mongodb+srv", rest)) => (true, rest),
+            _ => return Err("it does not start with mongodb://".to_owned()),
+        };
+        let (user, rest) = split_user(rest)?;
+        let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
+        let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
+        if is_seed_list && decode(hosts)?.contains([',', ':']) {
+            return Err("mongodb+srv:// takes one host name, without a port".to_owned());
         }
-        _ => return Err("it does not start with mongodb://".to_owned()),
-    };
-    let (user, rest) = split_user(rest)?;
-    let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
-    let (hosts, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
-    let mut parsed = ConnectionString::new(hosts);
-    parsed.database = Some(decode(database)?).filter(|database| !database.is_empty());
-    let mut tls = TlsOptions::default();
-    for option in options.split('&').filter(|option| !option.is_empty()) {
+        let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
+        Ok(Parts { is_seed_list, user, hosts, database: decode(database)?, options: split_options(options)? })
+    }
+
+    fn interpret(self) -> Result<ConnectionString, String> {
+        let mut parsed = ConnectionString::new(self.hosts);
+        parsed.database = Some(self.database).filter(|database| !database.is_empty());
+        let mut tls = TlsOptions::default();
+        for (name, value) in self.options {
+            if value
+                .split_once('?')
+                .and_then(|(_, rest)| rest.split_once('='))
+                .is_some_and(|(inner, _)| is_essential(inner))
+            {
+                return Err(format!("the value of {name} contains another option; separate options with &"));
+            }
+            if !tls.set(&name, &value)?
+                && let Err(problem) = parsed.set(&name, value)
+            {
+                if is_essential(&name) {
+                    return Err(problem);
+                }
+                parsed.warnings.push(format!("{problem}; it is ignored"));
+            }
+        }
+        parsed.tls = tls.connector(self.is_seed_list)?;
+        if let Some((user, password)) = self.user {
+            (parsed.sign_in.user, parsed.sign_in.password) = (Some(user), password);
+        }
+        if parsed.sign_in.method == Some(Method::Certificate) {
+            parsed.sign_in.source = Some(EXTERNAL_DATABASE.to_owned());
+        } else if parsed.sign_in.source.is_none() {
+            parsed.sign_in.source.clone_from(&parsed.database);
+        }
+        if parsed.direct && parsed.hosts.len() > 1 {
+            return Err("directConnection=true requires exactly one host".to_owned());
+        }
+        Ok(parsed)
+    }
+}
+
+fn is_essential(option: &str) -> bool {
+    ESSENTIAL.iter().any(|part| option.to_ascii_lowercase().contains(part))
+}
+
+/// Old drivers separate options with semicolons.
+fn split_options(text: &str) -> Result<Vec<(String, String)>, String> {
+    let options = text.split('&').flat_map(|part| {
+        let has_several = part.split_once(';').is_some_and(|(_, rest)| rest.contains('='));
+        part.split(move |letter| has_several && letter == ';')
+    });
+    let split = |option: &str| {
         let (name, value) =
             option.split_once('=').ok_or_else(|| format!("the option {option} has no value"))?;
-        let value = decode(value)?;
-        if !tls.set(name, &value)? {
-            parsed.set(name, value)?;
-        }
-    }
-    parsed.tls = tls.connector()?;
-    if let Some((user, password)) = user {
-        (parsed.sign_in.user, parsed.sign_in.password) = (Some(user), password);
-    }
-    if parsed.sign_in.method == Some(Method::Certificate) {
-        parsed.sign_in.source = Some(EXTERNAL_DATABASE.to_owned());
-    } else if parsed.sign_in.source.is_none() {
-        parsed.sign_in.source.clone_from(&parsed.database);
-    }
-    if parsed.direct && parsed.hosts.len() > 1 {
-        return Err("directConnection=true requires exactly one host".to_owned());
-    }
-    Ok(parsed)
+        let value =
+            decode(value).map_err(|_| format!("the value of {name} is not valid percent-encoded UTF-8"))?;
+        Ok((decode(name)?, value))
+    };
+    options.filter(|option| !option.is_empty()).map(split).collect()
+}
+
+/// Whether the text is valid hosts, a path and options, and has an `@` only in the value of an option, as in `appName=@shop@`.
+fn has_no_user(text: &str) -> bool {
+    let Some((before, _)) = text.split_once('@') else { return true };
+    before.split_once('/').is_some_and(|(hosts, rest)| {
+        hosts.split(',').all(|text| host(text).is_ok())
+            && rest.split_once('?').is_some_and(|(_, options)| options.contains('='))
+    })
 }
 
 /// A user and its password.
@@ -219,11 +324,13 @@ type User = (String, Option<String>);
 /// Splits `USER:PASSWORD@` from the rest. Special characters must be encoded: otherwise a part of the password could be
 /// taken for a host, and be shown in errors.
 fn split_user(text: &str) -> Result<(Option<User>, &str), String> {
-    let Some((user, rest)) = text.split_once('@') else { return Ok((None, text)) };
+    let Some((user, rest)) = text.split_once('@').filter(|_| !has_no_user(text)) else {
+        return Ok((None, text));
+    };
     let (name, password) =
         user.split_once(':').map_or((user, None), |(name, password)| (name, Some(password)));
     let is_ambiguous =
-        user.contains(['/', '?']) || rest.contains('@') || password.unwrap_or("").contains(':');
+        user.contains(['/', '?']) || !has_no_user(rest) || password.unwrap_or("").contains(':');
     let decoded = || Some((decode(name).ok()?, password.map(decode).transpose().ok()?));
     match decoded().filter(|(name, _)| !is_ambiguous && !name.is_empty()) {
         Some(user) => Ok((Some(user), rest)),
@@ -297,14 +404,7 @@ fn write_concern(value: String) -> Result<Bson, String> {
     match value.parse::<i32>() {
         Ok(nodes) if nodes > 0 => Ok(Bson::Int32(nodes)),
         Ok(nodes) => Err(format!("w={nodes}: unacknowledged writes are not supported")),
+        Err(_) if value.is_empty() => Err("the option w has no value".to_owned()),
         Err(_) => Ok(Bson::String(value)),
     }
-}
-
-fn compressors(value: &str) -> Result<Vec<Compressor>, String> {
-    let known = |name: &str| Compressor::NEGOTIABLE.into_iter().find(|compressor| compressor.name() == name);
-    value
-        .split(',')
-        .map(|name| known(name).ok_or_else(|| format!("compressors={value}: {name} is not supported")))
-        .collect()
 }

@@ -18,7 +18,7 @@
 //! whether the port or the use of TLS is wrong.
 //!
 //! Replies are validated (sizes, nesting, request id) before they are read. A connection is never reused after a
-//! missing or invalid reply.
+//! missing or invalid reply, unless only documents of its batch are invalid (`invalid_batch`).
 //!
 //! Follows the MongoDB specifications "Server Selection", "Retryable Reads" and "Retryable Writes", restricted to
 //! servers that are routers, standalone, or primaries.
@@ -33,6 +33,7 @@ mod waiting;
 mod connection_string;
 
 // One connection.
+mod invalid_batch;
 mod socket;
 mod sign_in;
 mod message;
@@ -51,5 +52,6 @@ pub use change_stream::ChangeStream;
 pub use connection_string::{ConnectionString, HostPort};
 pub use cursor::DocumentCursor;
 pub use error::{ClientError, ServerError};
+pub use invalid_batch::INVALID_DOCUMENT;
 pub use transaction::ClientTransaction;
 pub use waiting::{SlowCommand, WaitObserver};

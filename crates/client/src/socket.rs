@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 
 use crate::connection_string::{ConnectionString, HostPort, host};
 use crate::error::ServerError;
+use crate::invalid_batch;
 use crate::sign_in_options::SignInOptions;
 
 /// The least free space in the buffer before a read.
@@ -48,6 +49,7 @@ pub(crate) struct Socket {
     buffer: BytesMut,
     last_request_id: i32,
     compressor: Option<Compressor>,
+    marks_invalid_documents: bool,
     /// The best mechanism for the password of the user in the connection string.
     pub(crate) mechanism: Mechanism,
     pub(crate) server: ServerDescription,
@@ -93,6 +95,7 @@ impl Socket {
             buffer: BytesMut::new(),
             last_request_id: 0,
             compressor: None,
+            marks_invalid_documents: options.marks_invalid_documents,
             mechanism: Mechanism::Sha256,
             server,
         };
@@ -183,7 +186,13 @@ impl Socket {
         if header.opcode != OP_MSG || header.response_to != self.last_request_id {
             return Err(MessageError::fatal("it does not answer the last request"));
         }
-        let reply = parse_op_msg(&message)?;
+        let reply = match (parse_op_msg(&message), message.get(HEADER_BYTES..)) {
+            // No flags, and the section with the body.
+            (Err(error @ MessageError::Refused(_)), Some([0, 0, 0, 0, 0, body @ ..])) => {
+                return invalid_batch::replace(body, self.marks_invalid_documents).ok_or(error);
+            }
+            (reply, _) => reply?,
+        };
         if reply.more_to_come {
             return Err(MessageError::fatal("it announces further replies, which were not requested"));
         }

@@ -212,3 +212,24 @@ fn patched(request: i32, position: usize, number: i32) -> Vec<u8> {
     message[position..position + 4].copy_from_slice(&number.to_le_bytes());
     message
 }
+
+#[tokio::test]
+async fn a_document_that_is_not_valid_is_named_and_not_asked_for_again() {
+    let latin_1 = |request| {
+        let batch = [doc! { "_id": 1 }, doc! { "_id": 2, "name": "caf~" }];
+        let mut reply = encode_reply(
+            request,
+            &doc! { "cursor": { "id": 0_i64, "ns": "a.b", "firstBatch": batch.to_vec() }, "ok": 1 },
+        );
+        *reply.iter_mut().rfind(|byte| **byte == b'~').expect("it is there") = 0xE9;
+        reply
+    };
+    let server = ScriptedServer::start([Action::Send(latin_1)]).await;
+    let error =
+        client(&[&server], "").run_command("a", doc! { "find": "b" }).await.expect_err("it is not valid");
+    assert!(
+        !error.is_resumable()
+            && error.to_string().contains("the document 2 cannot be read in its field name"),
+        "{error}"
+    );
+}

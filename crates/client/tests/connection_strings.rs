@@ -43,6 +43,7 @@ fn show(parsed: &ConnectionString) -> String {
             ("compressors", format!("{:?}", of.compressors)),
             ("tls", format!("{:?}", of.tls)),
             ("user", format!("{:?}", of.user())),
+            ("warnings", format!("{:?}", of.warnings)),
             ("lacks password", of.lacks_password().to_string()),
         ]
     };

@@ -11,6 +11,9 @@ use super::flag;
 pub(crate) struct TlsOptions {
     enabled: Option<bool>,
     connector: Option<ConnectorOptions>,
+    /// The values of `tlsInsecure`, and of the two options for which it stands.
+    insecure: Option<bool>,
+    allowances: Vec<bool>,
 }
 
 impl TlsOptions {
@@ -31,18 +34,26 @@ impl TlsOptions {
             "tlsallowinvalidcertificates" => options.allow_invalid_certificates = flag(name, value)?,
             "tlsallowinvalidhostnames" => options.allow_invalid_hostnames = flag(name, value)?,
             "tlsinsecure" => {
-                let allowed = flag(name, value)?;
+                let allowed = *self.insecure.insert(flag(name, value)?);
                 (options.allow_invalid_certificates, options.allow_invalid_hostnames) = (allowed, allowed);
             }
             _ => return Ok(false),
+        }
+        if lower.starts_with("tlsallow") {
+            self.allowances.push(flag(name, value)?);
+        }
+        if self.insecure.is_some_and(|insecure| self.allowances.contains(&!insecure)) {
+            return Err(
+                "tlsInsecure contradicts tlsAllowInvalidCertificates or tlsAllowInvalidHostnames".to_owned()
+            );
         }
         self.connector = Some(options);
         Ok(true)
     }
 
     /// What performs the handshakes. `None` for connections without TLS.
-    pub(crate) fn connector(self) -> Result<Option<Connector>, String> {
-        let options = match (self.enabled, self.connector) {
+    pub(crate) fn connector(self, is_default: bool) -> Result<Option<Connector>, String> {
+        let options = match (self.enabled.or(is_default.then_some(true)), self.connector) {
             (Some(false), Some(_)) => {
                 return Err("tls=false contradicts the other options for TLS".to_owned());
             }
