@@ -3,104 +3,17 @@
 import datetime
 import json
 import signal
-import subprocess
-import time
 
 import bson
 import mongodb
 import pymongo
 import pytest
 from bson import Decimal128, Int64, MaxKey, MinKey, ObjectId, Timestamp
-from processes import (
-    ENVIRONMENT,
-    PROGRAM,
-    RAW,
-    TIMEOUT_S,
-    Cluster,
-    Processes,
-    stop,
-    until,
-)
+from migrating import DIFFERS, Migration, assert_equal
+from processes import TIMEOUT_S, Cluster, stop, until
 
 GERMAN = {"locale": "de", "strength": 2}
 NOW = datetime.datetime.now(datetime.UTC)
-DIFFERS = 4
-
-
-@pytest.fixture
-def processes(tmp_path):
-    started = Processes(tmp_path)
-    yield started
-    started.close()
-
-
-class Migration:
-    def __init__(self, processes, source, target):
-        self.processes, self.to, self.sides = processes, ["--to", target], ["--from", source, "--to", target]
-
-    def run(self, code, part, *words):
-        words = [PROGRAM, "migrate", *words, *(self.to if "status" in words else self.sides)]
-        done = subprocess.run(words, capture_output=True, text=True, env=ENVIRONMENT, timeout=TIMEOUT_S, check=False)
-        assert code in (done.returncode, None) and part in done.stderr + done.stdout, (done.returncode, done.stdout, done.stderr)
-        return done
-
-    def start(self, *words):
-        self.process = self.processes.start("migrate", [PROGRAM, "migrate", *self.sides, *words])
-
-    def await_status(self, condition):
-        def holds():
-            assert self.process.poll() is None, self.processes.log("migrate")
-            printed = self.run(None, "", "status", "--json").stdout
-            return printed and condition(json.loads(printed))
-
-        until(holds, "the status")
-
-    def await_current(self):
-        now = datetime.datetime.now(datetime.UTC)
-        self.await_status(
-            lambda status: (
-                status["ready"]
-                and datetime.datetime.fromisoformat(status["appliedUntil"]) > now
-                and all(each["phase"] == "following" for each in status["collections"])
-            )
-        )
-
-    def cut_over(self):
-        began = time.monotonic()
-        self.run(0, "Start the application", "cutover")
-        print(f"the cutover took {time.monotonic() - began:.1f} s")
-        assert self.process.wait(TIMEOUT_S) == 0
-
-
-def comparable(fields):
-    """Without what the servers describe differently."""
-    fields = {name: value for name, value in fields.items() if name not in ("v", "bucketMaxSpanSeconds")}
-    return {name: comparable(value) if isinstance(value, dict) else value for name, value in fields.items() if name != "version"}
-
-
-def state(client, *databases):
-    found = {}
-    for database in databases:
-        for entry in client[database].list_collections(filter={"name": {"$not": {"$regex": "^system[.]"}}}):
-            collection = client[database][entry["name"]]
-            documents = [bytes(each.raw) for each in collection.with_options(RAW).find()]
-            if entry["type"] == "timeseries":
-                documents = [repr(sorted(each.items())) for each in collection.find()]
-            indexes = {} if entry["type"] == "view" else collection.index_information()
-            found[collection.full_name] = {
-                "options": comparable(entry["options"]),
-                "indexes": comparable(indexes),
-                "documents": documents if entry["options"].get("capped") else sorted(documents),
-            }
-    return found
-
-
-def assert_equal(source, target, *databases):
-    expected, found = state(source, *databases), state(target, *databases)
-    assert sorted(found) == sorted(expected)
-    for name, parts in expected.items():
-        for part, value in parts.items():
-            assert found[name][part] == value, f"{part} of {name}"
 
 
 def fill(client):
@@ -127,6 +40,8 @@ def fill(client):
     # Otherwise a round of expiry adds it to the target, at any time after the cutover.
     shop.series.create_index("t")
     shop.series.insert_many({"t": NOW, "m": n % 3, "value": n} for n in range(100))
+    shop.pairs.insert_many({"_id": n, "u": 1} for n in range(2))
+    shop.command("collMod", "pairs", index={"name": shop.pairs.create_index("u"), "prepareUnique": True})
     for name in ("dropped", "old", "back"):
         shop[name].insert_one({"was": name})
     client.other.gone.insert_one({})
@@ -135,6 +50,7 @@ def fill(client):
 def change_definitions(client):
     shop = client.shop
     shop.dropped.drop()
+    shop.pairs.update_one({"_id": 0}, {"$set": {"v": 1}})
     shop.old.rename("new")
     shop.old.insert_one({"is": "another one"})
     shop.back.rename("away")
@@ -196,6 +112,8 @@ def test_a_sharded_cluster_moves_while_it_moves_chunks(processes):
     (other,) = {"config", "shard"} - {source.config.databases.find_one("shop")["primary"]}
     source.admin.command("moveChunk", "shop.orders", find={"customer": 99}, to=other)
     fill(source)
+    for shard in source.config.shards.find():
+        Migration(processes, shard["host"].split("/")[1], target.uri).run(1, "a part of a sharded cluster", "--check")
     migration = Migration(processes, address, target.uri)
     source.admin.command("shardCollection", "twins.both", key={"key": 1})
     source.admin.command("split", "twins.both", middle={"key": 1})

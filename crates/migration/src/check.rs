@@ -6,19 +6,22 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use base::{Code, Namespace};
 use bson::oid::ObjectId;
-use bson::{Bson, doc};
-use job::Progress;
+use bson::{Bson, Document, doc};
+use job::{Progress, Selection};
 
 use crate::access::Access;
 use crate::definition::{Definition, Kind};
+use crate::error::ignoring;
 use crate::source::Source;
 use crate::state::State;
 use crate::target::Target;
 use crate::{Error, Result};
 
 const CHECKING: &str = "checking";
+/// That of MongoDB 4.2, whose streams have `startAfter`.
+const WIRE_VERSION_MIN: i32 = 8;
 /// That of MongoDB 6.0, whose streams have events about indexes and options.
-const WIRE_VERSION_MIN: i32 = 17;
+const WIRE_VERSION_EXPANDED: i32 = 17;
 
 /// The result of a check.
 #[derive(Clone, Debug, Default)]
@@ -31,23 +34,65 @@ pub struct Findings {
     pub notes: Vec<String>,
 }
 
-/// Fails unless the two servers are of the right kinds.
+/// Fails unless the two servers are of the right kinds. Tells the source how old it is.
 pub(crate) async fn check_servers(source: &Source, target: &Target) -> Result<()> {
     let refused = |message: &str| Err(Error::Refused(message.to_owned()));
     if !target.server.run("admin", doc! { "buildInfo": 1 }).await?.contains_key("psdb") {
         return refused("the target is no PSDB. Are --from and --to swapped?");
     }
-    let hello = source.0.run("admin", doc! { "hello": 1 }).await?;
-    if hello.get_i32("maxWireVersion").unwrap_or(0) < WIRE_VERSION_MIN {
-        return refused("the source is older than MongoDB 6.0, whose change streams a migration needs");
+    let hello = source.server.run("admin", doc! { "hello": 1 }).await?;
+    let version = hello.get_i32("maxWireVersion").unwrap_or(0);
+    if version < WIRE_VERSION_MIN {
+        return refused("the source is older than MongoDB 4.2, whose change streams a migration needs");
     }
-    if hello.contains_key("$configServerState") || hello.contains_key("configsvr") {
+    source.is_legacy.set(version < WIRE_VERSION_EXPANDED);
+    if is_part_of_cluster(source, &hello).await? {
         return refused("the source is a part of a sharded cluster; give the address of a mongos");
     }
-    if source.0.client.options().read_preference.as_deref().is_some_and(|mode| mode != "primary") {
-        return refused("a migration reads from primaries; remove readPreference from --from");
+    // A secondary may not know of the last writes yet.
+    if hello.get_bool("secondary").is_ok_and(|is| is) {
+        return refused(
+            "the source is a secondary, but a migration reads from primaries; remove directConnection from --from",
+        );
     }
     source.time().map(drop)
+}
+
+/// A shard has a document that says so, also while it runs without `--shardsvr`. Through a router, that of the config server is seen.
+async fn is_part_of_cluster(source: &Source, hello: &Document) -> Result<bool> {
+    if hello.get_str("msg").is_ok_and(|kind| kind == "isdbgrid") {
+        return Ok(false);
+    }
+    if hello.contains_key("$configServerState") || hello.contains_key("configsvr") {
+        return Ok(true);
+    }
+    let find = doc! { "find": "system.version", "filter": { "_id": "shardIdentity" } };
+    let identity = ignoring(Code::UNAUTHORIZED, source.server.collect("admin", find).await)?;
+    // Only shards and config servers send this field, but no document promises that.
+    Ok(identity.map_or_else(|| hello.contains_key("isImplicitDefaultMajorityWC"), |found| !found.is_empty()))
+}
+
+/// Fails if the source is another deployment than the one with which the migration began. Returns its identity.
+pub(crate) async fn check_origin(source: &Source, state: &State) -> Result<Option<Bson>> {
+    let identity = source.identity().await?;
+    if state.origin.is_some() && state.origin != identity {
+        let message = "the source is not the deployment with which this migration began. If it is the right one, use --restart";
+        return Err(Error::Refused(message.to_owned()));
+    }
+    Ok(identity)
+}
+
+/// Fails if a selection leaves out a copy that the target has. It would be dropped, or be outdated at the cutover.
+pub(crate) async fn check_selection(target: &Target, state: &State, selection: &Selection) -> Result<()> {
+    let existing = target.options(state.entries.values().map(|entry| &entry.definition)).await?;
+    if let Some(name) = state.entries.keys().find(|name| !selection.has(name) && existing.contains_key(*name))
+    {
+        return Err(Error::Refused(format!(
+            "the unfinished migration into this target has copied {name}, which --namespace or --exclude now leave out. Select it \
+             too, drop it in the target, or use --restart, which drops all copies"
+        )));
+    }
+    Ok(())
 }
 
 /// Fails if a migration has begun with another source, whose copies would otherwise be dropped.
@@ -109,9 +154,13 @@ pub(crate) async fn check(
     }
     progress.begin("", 0, "");
     if state.has_users {
-        problems.extend(Access::read(&source.0).await?.problems(&target.server, &probe).await?);
+        problems.extend(Access::read(&source.server).await?.problems(&target.server, &probe).await?);
     }
-    Ok(Findings { collections: definitions.len(), problems, notes: notes(source, &definitions).await? })
+    let mut notes = notes(source, &definitions).await?;
+    if !target.has_change_log().await? {
+        notes.push("the target has no change log (changeLogEnabled), so the cutover must compare all documents again".to_owned());
+    }
+    Ok(Findings { collections: definitions.len(), problems, notes })
 }
 
 async fn refusals(target: &Target, definition: &Definition, probe: &str) -> Result<Vec<String>> {
@@ -148,16 +197,14 @@ async fn refusals(target: &Target, definition: &Definition, probe: &str) -> Resu
 async fn notes(source: &Source, definitions: &BTreeMap<String, Definition>) -> Result<Vec<String>> {
     let mut notes = Vec::from_iter(oplog_window(source).await);
     if let Err(error) = source.advance().await {
-        notes.push(format!(
-            "the cutover may wait 10 seconds twice for an idle source, because of this: {error}"
-        ));
+        notes.push(format!("the cutover may wait 20 seconds for an idle source, because of this: {error}"));
     }
     let series = definitions.iter().filter(|(_, definition)| definition.kind() == Kind::TimeSeries);
     notes.extend(series.map(|(name, _)| {
         format!("{name} is a time series. It is copied during the cutover, which takes longer for that")
     }));
     // Without the privilege to see them, there is no note.
-    for sharded in source.0.collect("config", doc! { "find": "collections" }).await.unwrap_or_default() {
+    for sharded in source.server.collect("config", doc! { "find": "collections" }).await.unwrap_or_default() {
         if let (Ok(name), Ok(key)) = (sharded.get_str("_id"), sharded.get_document("key"))
             && definitions.contains_key(name)
             && key.keys().ne(["_id"])
@@ -167,13 +214,14 @@ async fn notes(source: &Source, definitions: &BTreeMap<String, Definition>) -> R
             ));
         }
     }
-    let in_admin = source.0.names("admin").await?.into_iter().filter(|name| !name.starts_with("system."));
+    let in_admin =
+        source.server.names("admin").await?.into_iter().filter(|name| !name.starts_with("system."));
     notes.extend(
         in_admin
             .map(|name| format!("admin.{name} is not copied, because that database has no change stream")),
     );
     for database in source.databases().await? {
-        if source.0.names(&database).await?.iter().any(|name| name == "system.js") {
+        if source.server.names(&database).await?.iter().any(|name| name == "system.js") {
             notes.push(format!("{database}.system.js is not copied, because PSDB runs no JavaScript"));
         }
     }
@@ -183,7 +231,7 @@ async fn notes(source: &Source, definitions: &BTreeMap<String, Definition>) -> R
 /// `None` for a sharded cluster, and without the privilege to read the oplog.
 async fn oplog_window(source: &Source) -> Option<String> {
     let first = doc! { "find": "oplog.rs", "sort": { "$natural": 1 }, "limit": 1, "projection": { "ts": 1 } };
-    let first = source.0.collect("local", first).await.ok()?.first()?.get_timestamp("ts").ok()?;
+    let first = source.server.collect("local", first).await.ok()?.first()?.get_timestamp("ts").ok()?;
     let minutes = source.time().ok()?.time.saturating_sub(first.time) / 60;
     Some(format!(
         "the source's oplog goes back {minutes} minutes. No interruption or index build may take longer than it lasts"

@@ -9,7 +9,7 @@ use futures::future::{Either, LocalBoxFuture, select};
 use job::{Progress, Selection};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::check::{Findings, check, check_same_source, check_servers};
+use crate::check::{Findings, check, check_origin, check_same_source, check_selection, check_servers};
 use crate::lease::{Claim, Lease};
 use crate::run::Run;
 use crate::server::Server;
@@ -21,6 +21,8 @@ use crate::{Error, Result};
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// For how long a cutover tries again. The application is stopped meanwhile.
 const CUTOVER_FAILING_MAX: Duration = Duration::from_secs(60);
+/// How often in a row a run may fail in the same way although both servers answer.
+const REPEATS_MAX: u32 = 10;
 /// How long a command that is stopped may take to store its state.
 const STOPPING_MAX: Duration = Duration::from_secs(10);
 
@@ -42,6 +44,8 @@ pub struct Migration<'p> {
     progress: &'p Progress,
     lease: Lease,
     is_stopped: Cell<bool>,
+    /// The last failure of a run, and how often it has happened in a row.
+    failure: Cell<Option<(String, u32)>>,
 }
 
 /// How far the migration into a target is.
@@ -59,7 +63,14 @@ impl<'p> Migration<'p> {
     /// Connects to nothing yet.
     pub fn new(source: ConnectionString, target: ConnectionString, progress: &'p Progress) -> Migration<'p> {
         let (source, target) = (Source::new(source), Target::new(target));
-        Migration { source, target, progress, lease: Lease::new(), is_stopped: Cell::new(false) }
+        Migration {
+            source,
+            target,
+            progress,
+            lease: Lease::new(),
+            is_stopped: Cell::new(false),
+            failure: Cell::new(None),
+        }
     }
 
     /// Finds what would keep a migration from beginning or continuing. It leaves nothing in the target.
@@ -73,7 +84,11 @@ impl<'p> Migration<'p> {
                 return Err(Error::Refused(message.to_owned()));
             }
             (None, true) => {}
-            (None, false) => check_same_source(&state, &self.source.definitions(&state.selection).await?)?,
+            (None, false) => {
+                check_same_source(&state, &self.source.definitions(&state.selection).await?)?;
+                check_origin(&self.source, &state).await?;
+                check_selection(&self.target, &state, &options.selection).await?;
+            }
         }
         let state = State { selection: options.selection.clone(), has_users: options.has_users, ..state };
         check(&self.source, &self.target, &state, self.progress).await
@@ -118,7 +133,10 @@ impl<'p> Migration<'p> {
                 "the copy is not complete. 'psdb migrate' says when it is, and so does 'psdb migrate status'";
             return Err(Error::Refused(message.to_owned()));
         }
-        check_same_source(&state, &self.source.definitions(&state.selection).await?)?;
+        check_origin(&self.source, &state).await?;
+        if state.origin.is_none() {
+            check_same_source(&state, &self.source.definitions(&state.selection).await?)?;
+        }
         let mut failing = None;
         loop {
             let work = async |run: &mut Run<'_>| match run.state.cutover {
@@ -141,6 +159,9 @@ impl<'p> Migration<'p> {
         if options.restarts {
             std::mem::take(&mut state).discard(&self.target).await?;
         }
+        // Another command may have run since the check.
+        check_selection(&self.target, &state, &options.selection).await?;
+        state.origin = check_origin(&self.source, &state).await?;
         state.is_ready &= state.selection == options.selection;
         State { selection: options.selection.clone(), has_users: options.has_users, ..state }
             .save(server)
@@ -168,7 +189,11 @@ impl<'p> Migration<'p> {
             Box::pin(async {
                 let mut run =
                     Run::new(&self.source, &self.target, self.progress, pauses, begun(server).await?);
-                work(&mut run).await.map(|()| run.state)
+                let worked = work(&mut run).await;
+                if run.has_advanced {
+                    self.failure.set(None);
+                }
+                worked.map(|()| run.state).map_err(|error| self.limit_repeats(error))
             }),
         );
         let ran = ran.await;
@@ -177,6 +202,21 @@ impl<'p> Migration<'p> {
             drop(self.lease.release(server).await);
         }
         ran
+    }
+
+    /// Makes a failure a lasting one if it keeps coming back. An outage may take any time.
+    fn limit_repeats(&self, error: Error) -> Error {
+        if !error.may_pass() || error.is_outage() {
+            return error;
+        }
+        let text = error.to_string();
+        let earlier = self.failure.take().filter(|(earlier, _)| *earlier == text);
+        let count = earlier.map_or(1, |(_, count)| count + 1);
+        if count >= REPEATS_MAX {
+            return Error::Refused(format!("{text}. That has happened {count} times in a row"));
+        }
+        self.failure.set(Some((text, count)));
+        error
     }
 
     /// Pauses before the next run, or returns the error if there should be none.

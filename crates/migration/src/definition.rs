@@ -1,6 +1,7 @@
 //! A collection or view without its documents, as the source describes it, and the commands that make it in the target.
 //!
 //! Always holds: until the cutover, the target removes nothing by itself. Nothing expires, and capped collections have no limits.
+//! Nor has it `prepareUnique`, which would refuse the duplicates that the source may keep.
 
 use base::Namespace;
 use bson::{Bson, Document, doc};
@@ -8,6 +9,11 @@ use bson::{Bson, Document, doc};
 const EXPIRY: &str = "expireAfterSeconds";
 /// The options that are set at the cutover, and their names in `collMod`.
 const LATE_OPTIONS: [(&str, &str); 3] = [("size", "cappedSize"), ("max", "cappedMax"), (EXPIRY, EXPIRY)];
+const PREPARE_UNIQUE: &str = "prepareUnique";
+/// Fields of an index that describe how the source stores it, or that old drivers have added. The target makes its own entries.
+const STORAGE_FIELDS: [&str; 5] = ["v", "ns", "safe", "textIndexVersion", "2dsphereIndexVersion"];
+/// Options of old servers that mean nothing in the target.
+const OBSOLETE_OPTIONS: [&str; 2] = ["autoIndexId", "recordPreImages"];
 const UNLIMITED_BYTES: i64 = 1 << 50;
 
 /// See the module's comment.
@@ -49,8 +55,27 @@ pub(crate) fn is_id_index(index: &Document) -> bool {
 }
 
 /// Old servers have stored any value that is not false or zero.
+fn is_set(fields: &Document, flag: &str) -> bool {
+    fields.get(flag).is_some_and(|flag| ![false.into(), 0.into(), 0_i64.into(), 0.0.into()].contains(flag))
+}
+
 pub(crate) fn is_unique(index: &Document) -> bool {
-    index.get("unique").is_some_and(|flag| ![false.into(), 0.into(), 0_i64.into(), 0.0.into()].contains(flag))
+    is_set(index, "unique")
+}
+
+/// Whether an index of the target still does what its origin in the source does. The servers describe other fields differently.
+pub(crate) fn is_copy_of(index: &Document, origin: &Document) -> bool {
+    let key = |index: &Document| {
+        let parts = index.get_document("key").into_iter().flatten();
+        Vec::from_iter(parts.map(|(name, kind)| {
+            (name.clone(), kind.as_str().map(str::to_owned), kind.to_string().starts_with('-'))
+        }))
+    };
+    let filter = |index: &Document| index.get("partialFilterExpression").map(Bson::to_string);
+    key(index) == key(origin)
+        && filter(index) == filter(origin)
+        && ["unique", "sparse", "hidden"].iter().all(|flag| is_set(index, flag) == is_set(origin, flag))
+        && [EXPIRY, PREPARE_UNIQUE].iter().all(|late| origin.contains_key(late) || !index.contains_key(late))
 }
 
 /// Whether both have the same fields in the same order, which matters in the key of an index.
@@ -72,7 +97,12 @@ impl Definition {
 
     pub(crate) fn create(&self) -> Document {
         let mut create = doc! { "create": &self.name.collection };
-        create.extend(self.options.clone().into_iter().filter(|(name, _)| !is_late(name)));
+        create.extend(
+            self.options
+                .clone()
+                .into_iter()
+                .filter(|(name, _)| !is_late(name) && !OBSOLETE_OPTIONS.contains(&name.as_str())),
+        );
         if self.kind() == Kind::Capped {
             create.insert("size", UNLIMITED_BYTES);
         }
@@ -88,6 +118,25 @@ impl Definition {
         self.uuid == earlier.uuid && is_same(&fixed(self), &fixed(earlier))
     }
 
+    /// Whether what the target lists is still the kind of collection, or the view, that was created from this.
+    pub(crate) fn is_origin_of(&self, copy: &Definition) -> bool {
+        let shown =
+            |definition: &Definition, option: &str| definition.options.get(option).map(Bson::to_string);
+        self.kind() == copy.kind()
+            && self.has_collation() == copy.has_collation()
+            && ["viewOn", "pipeline"].iter().all(|option| shown(self, option) == shown(copy, option))
+    }
+
+    pub(crate) fn has_collation(&self) -> bool {
+        self.options
+            .get_document("collation")
+            .is_ok_and(|collation| collation.get_str("locale").is_ok_and(|locale| locale != "simple"))
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        matches!(self.kind(), Kind::Plain | Kind::Capped)
+    }
+
     /// The command that changes the options of an `earlier` definition, if they differ.
     pub(crate) fn change_from(&self, earlier: &Definition) -> Option<Document> {
         let differing =
@@ -99,7 +148,8 @@ impl Definition {
 
     pub(crate) fn create_indexes(&self, indexes: &[&Document]) -> Document {
         let for_target = |index: &&Document| {
-            let is_kept = |name: &str| ![EXPIRY, "v", "ns"].contains(&name);
+            let is_kept =
+                |name: &str| ![EXPIRY, PREPARE_UNIQUE].contains(&name) && !STORAGE_FIELDS.contains(&name);
             let mut index: Document =
                 (*index).clone().into_iter().filter(|(name, _)| is_kept(name)).collect();
             // It would get that of the collection.
@@ -111,7 +161,7 @@ impl Definition {
         doc! { "createIndexes": &self.name.collection, "indexes": Vec::from_iter(indexes.iter().map(for_target)) }
     }
 
-    /// The commands that switch on expiry and the limits of a capped collection.
+    /// The commands that switch on expiry, `prepareUnique` and the limits of a capped collection.
     pub(crate) fn finish(&self) -> Vec<Document> {
         let option =
             |(option, name): (&str, &str)| Some((name.to_owned(), self.options.get(option)?.clone()));
@@ -123,7 +173,15 @@ impl Definition {
             .iter()
             .filter_map(of_index)
             .chain([LATE_OPTIONS.into_iter().filter_map(option).collect()]);
-        changes.filter_map(|change| self.modify(change)).collect()
+        changes.filter_map(|change| self.modify(change)).chain(self.prepare_unique(true)).collect()
+    }
+
+    /// The commands that switch the option for the indexes that have it in the source.
+    pub(crate) fn prepare_unique(&self, is_on: bool) -> impl Iterator<Item = Document> {
+        let prepared = self.indexes.iter().filter(|index| is_set(index, PREPARE_UNIQUE) && !is_unique(index));
+        prepared.filter_map(move |index| {
+            self.modify(doc! { "index": { "name": index_name(index), PREPARE_UNIQUE: is_on } })
+        })
     }
 
     fn modify(&self, changes: Document) -> Option<Document> {
@@ -150,9 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_target_gets_no_version_of_a_collator_and_expiry_only_at_the_end() {
+    fn the_target_gets_no_versions_and_expiry_only_at_the_end() {
         let collation = doc! { "locale": "de", "version": "75.1" };
-        let index = doc! { "v": 2, "name": "at", "collation": &collation, EXPIRY: 5 };
+        let index =
+            doc! { "v": 2, "2dsphereIndexVersion": 4, "name": "at", "collation": &collation, EXPIRY: 5 };
         let name = Namespace::new("shop", "words").expect("valid");
         let definition = Definition {
             name,

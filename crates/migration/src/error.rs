@@ -6,6 +6,11 @@ use client::ClientError;
 /// The result of a step of a migration.
 pub type Result<T> = std::result::Result<T, Error>;
 
+/// What the operator can do about a document that cannot be moved.
+pub(crate) const REPAIR_ADVICE: &str = "Change or delete it in the source, and repeat the command";
+
+/// FailedToSatisfyReadPreference: a shard has no primary.
+const NO_PRIMARY: Code = Code(133);
 /// Failures that elections, load and concurrent changes of collections cause, besides those on which streams resume.
 const PASSING: [Code; 7] = [
     Code::MAX_TIME_MS_EXPIRED,
@@ -14,8 +19,7 @@ const PASSING: [Code; 7] = [
     Code::QUERY_PLAN_KILLED,
     Code::CURSOR_KILLED,
     Code::STALE_CONFIG,
-    // FailedToSatisfyReadPreference: a shard has no primary.
-    Code(133),
+    NO_PRIMARY,
 ];
 
 /// See the module's comment.
@@ -48,6 +52,15 @@ impl Error {
         }
     }
 
+    /// Whether a server or a shard is down, so that the command and its documents are not the cause.
+    pub(crate) fn is_outage(&self) -> bool {
+        let Error::Server { error, .. } = self else { return false };
+        match error {
+            ClientError::Refused(refusal) => error.is_resumable() || refusal.code == NO_PRIMARY,
+            other => matches!(other, ClientError::Unreachable(_)),
+        }
+    }
+
     pub(crate) fn may_pass(&self) -> bool {
         match self {
             Error::Server { error, .. } => {
@@ -74,4 +87,11 @@ pub(crate) fn ignoring<T>(code: Code, result: Result<T>) -> Result<Option<T>> {
         Err(error) if error.code() == Some(code) => Ok(None),
         other => other.map(Some),
     }
+}
+
+/// What a cutover says about a difference.
+pub(crate) fn differs(found: &str) -> Error {
+    Error::Mismatch(format!(
+        "{found}. Stop whatever else writes to the target, let 'psdb migrate' repair it, and repeat the cutover"
+    ))
 }

@@ -7,9 +7,10 @@
 
 // What all parts use.
 mod error;
-mod server;
 mod id;
+mod server;
 mod definition;
+mod events;
 
 // The two sides.
 mod source;

@@ -1,10 +1,16 @@
 //! A client whose errors say which side has failed, and in which command.
 
+use base::Namespace;
 use bson::{Document, doc};
-use client::{Client, ClientError, DocumentCursor};
-use document::DocBuf;
+use client::{Client, ClientError, ConnectionString, DocumentCursor, INVALID_DOCUMENT};
+use document::{DocBuf, DocRef, Value};
 
+use crate::error::REPAIR_ADVICE;
+use crate::id::Id;
 use crate::{Error, Result};
+
+/// Enough for all commands that run at the same time, so that none delays the lease.
+const CONNECTIONS: usize = 100;
 
 /// See the module's comment.
 pub(crate) struct Server {
@@ -18,7 +24,23 @@ pub(crate) struct Cursor {
     context: String,
 }
 
+/// The result of a count.
+pub(crate) fn count_in(reply: &Document) -> u64 {
+    reply.get_i64("n").or_else(|_| reply.get_i32("n").map(i64::from)).unwrap_or(0).unsigned_abs()
+}
+
 impl Server {
+    /// The connection string may be that of an application. A migration needs current data, and has commands that take long.
+    pub(crate) fn new(mut options: ConnectionString, side: &'static str) -> Server {
+        (options.read_preference, options.socket_timeout, options.pool_size) = (None, None, CONNECTIONS);
+        Server { client: Client::new(options), side }
+    }
+
+    /// The stored number of a collection's documents. That of MongoDB is an estimate.
+    pub(crate) async fn count(&self, name: &Namespace) -> Result<u64> {
+        Ok(count_in(&self.run(&name.database, doc! { "count": &name.collection }).await?))
+    }
+
     pub(crate) async fn run(&self, database: &str, command: Document) -> Result<Document> {
         let context = self.context(database, &command);
         self.client.run_command(database, command).await.map_err(|error| Error::Server { context, error })
@@ -33,8 +55,11 @@ impl Server {
     }
 
     pub(crate) async fn collect(&self, database: &str, command: Document) -> Result<Vec<Document>> {
-        let Cursor { cursor, context } = self.open(database, command).await?;
-        cursor.collect().await.map_err(|error| Error::Server { context, error })
+        let (mut cursor, mut all) = (self.open(database, command).await?, Vec::new());
+        while let Some(batch) = cursor.next().await? {
+            all.extend(batch.iter().map(DocBuf::to_document));
+        }
+        Ok(all)
     }
 
     /// The names of a database's collections and views.
@@ -54,9 +79,35 @@ impl Server {
 }
 
 impl Cursor {
-    /// The next batch, or `None` at the end.
+    /// The next batch, or `None` at the end. Fails if it has a document that cannot be moved.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<DocBuf>>> {
         let failed = |error: ClientError| Error::Server { context: self.context.clone(), error };
-        self.cursor.next_batch().await.map_err(failed)
+        let batch = self.cursor.next_batch().await.map_err(failed)?;
+        match batch.iter().flatten().find_map(problem) {
+            Some(problem) => Err(Error::Refused(format!("{}: {problem}. {REPAIR_ADVICE}", self.context))),
+            None => Ok(batch),
+        }
+    }
+
+    /// The ids of all remaining documents.
+    pub(crate) async fn ids(mut self) -> Result<Vec<Id>> {
+        let mut ids = Vec::new();
+        while let Some(batch) = self.next().await? {
+            ids.extend(batch.iter().map(Id::of).collect::<Result<Vec<_>>>()?);
+        }
+        Ok(ids)
+    }
+}
+
+fn problem(document: &DocBuf) -> Option<String> {
+    match document.as_raw().iter().next()? {
+        (INVALID_DOCUMENT, Value::String(problem)) => Some(problem.to_owned()),
+        // A filter would lack the repeated name, so that changes of the document would be lost.
+        ("_id", Value::Document(id @ DocRef::Raw(raw)))
+            if DocBuf::encode(&id.to_document()).ok()?.bytes().len() < raw.bytes().len() =>
+        {
+            Some(format!("the document {} has a field name twice in its _id", Id::of(document).ok()?))
+        }
+        _ => None,
     }
 }

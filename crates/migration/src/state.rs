@@ -2,17 +2,18 @@
 //!
 //! Always holds: the stored state is behind the collections, never ahead of them. A collection has its entry before it is created.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use base::Namespace;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, Timestamp, doc};
+use document::validate::into_document;
 use job::Selection;
 
 use crate::definition::Definition;
+use crate::events::time_of;
 use crate::id::Id;
 use crate::server::Server;
-use crate::source::time_of;
 use crate::target::Target;
 use crate::{Error, Result};
 
@@ -68,11 +69,15 @@ pub(crate) struct Place {
     /// The last document that the phase has handled, and how many those are.
     pub(crate) after: Option<Id>,
     pub(crate) documents: u64,
+    /// Whether the verification has read all documents of the source, and now reads those of the target.
+    pub(crate) is_in_target: bool,
+    /// The target's time when the verification began. Its changes from then on are compared too. `None` without its change log.
+    pub(crate) watched: Option<Timestamp>,
 }
 
 impl Place {
     pub(crate) fn at(phase: Phase) -> Place {
-        Place { phase, after: None, documents: 0 }
+        Place { phase, after: None, documents: 0, is_in_target: false, watched: None }
     }
 }
 
@@ -86,8 +91,8 @@ pub(crate) struct Entry {
     pub(crate) place: Place,
     /// The place that is stored. It stays behind while the next two fields have ids, which are not.
     pub(crate) stored: Place,
-    /// Documents that are left out for now, because an outdated one has their key.
-    pub(crate) deferred: HashSet<Id>,
+    /// Documents that are left out for now, because an outdated one has their key, with what the target has said.
+    pub(crate) deferred: HashMap<Id, String>,
     /// One of them, and how often it was tried again without an event of its own.
     pub(crate) stuck: Option<(Id, u32)>,
     /// Documents that have differed, for which an event may still come.
@@ -95,6 +100,8 @@ pub(crate) struct Entry {
     /// Whether this verification has repaired documents, and whether an earlier one has.
     pub(crate) has_differed: bool,
     pub(crate) was_repaired: bool,
+    /// A document that was repaired after the verification, and in how many repairs in a row.
+    pub(crate) repaired: Option<(Id, u32)>,
     /// How often in a row duplicates have kept a unique index from being built.
     pub(crate) failed_builds: u32,
 }
@@ -106,6 +113,12 @@ pub(crate) struct State {
     pub(crate) has_users: bool,
     /// The events up to it are applied.
     pub(crate) token: Option<Document>,
+    /// The target's changes up to it are compared with the source.
+    pub(crate) target_token: Option<Document>,
+    /// The position since which that comparison has not reached the present. A cutover would have to catch up.
+    pub(crate) backlog: Option<Timestamp>,
+    /// The identity of the source.
+    pub(crate) origin: Option<Bson>,
     /// Whether all collections have been copied and verified.
     pub(crate) is_ready: bool,
     /// Once the cutover is complete: the time of the source's last state.
@@ -135,11 +148,12 @@ impl Entry {
             since,
             stored: place.clone(),
             place,
-            deferred: HashSet::new(),
+            deferred: HashMap::new(),
             stuck: None,
             suspects: HashSet::new(),
             has_differed: false,
             was_repaired: false,
+            repaired: None,
             failed_builds: 0,
         }
     }
@@ -148,9 +162,10 @@ impl Entry {
         let (Definition { name, uuid, options, indexes }, place) = (&self.definition, &self.stored);
         let mut fields = doc! {
             "uuid": uuid, "options": options, "indexes": indexes, "built": &self.built, "since": self.since,
-            "phase": place.phase.name(), "documents": place.documents.cast_signed(),
+            "phase": place.phase.name(), "documents": place.documents.cast_signed(), "watched": place.watched,
         };
-        fields.extend(place.after.as_ref().map(|id| ("after".to_owned(), id.value())));
+        let after = if place.is_in_target { "afterInTarget" } else { "after" };
+        fields.extend(place.after.as_ref().map(|id| (after.to_owned(), id.value())));
         // As bytes: validators have names, and a depth, that a document may not have.
         let bytes = fields.to_vec().map_err(|error| Error::Refused(error.to_string()))?;
         put(
@@ -180,7 +195,8 @@ impl Entry {
     }
 
     fn read(name: &str, stored: &Document) -> Option<Entry> {
-        let fields = Document::from_reader(stored.get_binary_generic("entry").ok()?.as_slice()).ok()?;
+        let fields =
+            into_document(stored.get_binary_generic("entry").ok()?.clone().into()).ok()?.to_document();
         let documents = |name| {
             fields
                 .get_array(name)
@@ -200,7 +216,9 @@ impl Entry {
             phase: Phase::ALL
                 .into_iter()
                 .find(|phase| fields.get_str("phase").is_ok_and(|name| name == phase.name()))?,
-            after: fields.get("after").map(Id::new).transpose().ok()?,
+            is_in_target: fields.contains_key("afterInTarget"),
+            watched: fields.get_timestamp("watched").ok(),
+            after: fields.get("after").or(fields.get("afterInTarget")).map(Id::new).transpose().ok()?,
             documents: fields.get_i64("documents").ok()?.cast_unsigned(),
         };
         let entry = Entry::new(definition, fields.get_timestamp("since").ok()?);
@@ -240,6 +258,9 @@ impl State {
             selection: Selection { included: texts("included")?, excluded: texts("excluded")? },
             has_users: own.get_bool("users").ok()?,
             token: own.get_document("token").ok().cloned(),
+            target_token: own.get_document("targetToken").ok().cloned(),
+            origin: own.get("origin").filter(|origin| **origin != Bson::Null).cloned(),
+            backlog: own.get_timestamp("backlog").ok(),
             is_ready: own.get_bool("ready").ok()?,
             cutover: own.get_timestamp("cutover").ok(),
             entries: entries
@@ -253,6 +274,7 @@ impl State {
         let fields = doc! {
             "format": FORMAT, "included": &self.selection.included, "excluded": &self.selection.excluded, "users": self.has_users,
             "token": self.token.clone(), "ready": self.is_ready, "cutover": self.cutover,
+            "targetToken": self.target_token.clone(), "origin": self.origin.clone(), "backlog": self.backlog,
         };
         // A command that was suspended must not undo a cutover.
         put(target, doc! { "_id": STATE, "cutover": { "$in": [null, self.cutover] } }, fields).await
@@ -283,7 +305,7 @@ impl State {
             is_ready: self.is_ready
                 && self.entries.values().all(|entry| entry.place.phase == Phase::Following),
             is_done: self.cutover.is_some(),
-            applied_until: self.position().map(|position| position.time),
+            applied_until: self.backlog.or(self.position()).map(|position| position.time),
             collections: collections.collect(),
         }
     }

@@ -1,19 +1,21 @@
-//! Changes the collections of the target.
+//! Reads and changes the collections of the target.
 //!
 //! Always holds: a write of documents ends within [`WRITE_TIME_MAX`], also if its answer is lost. Whoever waits that long after one
 //! without an answer cannot be overtaken by it.
 
 use std::cell::Cell;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use base::{Code, Namespace};
-use bson::{Document, RawDocumentBuf, doc};
-use client::{Client, ClientError, ConnectionString};
+use bson::{Document, RawDocumentBuf, Timestamp, doc};
+use client::{ClientError, ConnectionString};
 use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
 
-use crate::definition::{Definition, Kind, index_name, is_id_index, is_same};
+use crate::definition::{Definition, Kind, index_name, is_copy_of, is_id_index, is_same};
 use crate::error::ignoring;
+use crate::events::{Events, time_of};
 use crate::id::{Id, among, between, portions};
 use crate::server::{Cursor, Server};
 use crate::{Error, Result};
@@ -22,6 +24,9 @@ pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(10);
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_DOCUMENTS: usize = 2_000;
 const BATCHES_AT_A_TIME: usize = 4;
+
+/// Documents that were not inserted, each with the target's reason.
+pub(crate) type Duplicates = Vec<(Id, String)>;
 
 /// See the module's comment.
 pub(crate) struct Target {
@@ -32,7 +37,35 @@ pub(crate) struct Target {
 
 impl Target {
     pub(crate) fn new(options: ConnectionString) -> Target {
-        Target { server: Server { client: Client::new(options), side: "target" }, unanswered: Cell::new(0) }
+        Target { server: Server::new(options, "target"), unanswered: Cell::new(0) }
+    }
+
+    pub(crate) async fn has_change_log(&self) -> Result<bool> {
+        let reply = self.server.run("admin", doc! { "getParameter": 1, "changeLogEnabled": 1 }).await?;
+        Ok(reply.get_bool("changeLogEnabled").is_ok_and(|is_enabled| is_enabled))
+    }
+
+    /// A time after all acknowledged writes. Later reads have every write before it. `None` without a change log.
+    pub(crate) async fn now(&self) -> Result<Option<Timestamp>> {
+        if !self.has_change_log().await? {
+            return Ok(None);
+        }
+        Ok(time_of(&Events::new(&self.server, Document::new(), None).next().await?.1))
+    }
+
+    /// The options of all collections and views in the databases of these definitions, by their full names.
+    pub(crate) async fn options(
+        &self,
+        definitions: impl Iterator<Item = &Definition>,
+    ) -> Result<HashMap<String, Document>> {
+        let mut all = HashMap::new();
+        for database in BTreeSet::from_iter(definitions.map(|definition| &definition.name.database)) {
+            for entry in self.server.collect(database, doc! { "listCollections": 1 }).await? {
+                let name = format!("{database}.{}", entry.get_str("name").unwrap_or_default());
+                all.insert(name, entry.get_document("options").cloned().unwrap_or_default());
+            }
+        }
+        Ok(all)
     }
 
     pub(crate) async fn drop(&self, name: &Namespace) -> Result<()> {
@@ -57,7 +90,7 @@ impl Target {
         let mut missing = Vec::from_iter(wanted);
         for index in self.server.collect(database, doc! { "listIndexes": collection }).await? {
             let name = index_name(&index);
-            let origin = built.iter().find(|built| index_name(built) == name);
+            let origin = built.iter().find(|built| index_name(built) == name && is_copy_of(&index, built));
             match origin.and_then(|origin| missing.iter().position(|wanted| is_same(wanted, origin))) {
                 Some(position) => drop(missing.remove(position)),
                 None if is_id_index(&index) => {}
@@ -86,9 +119,17 @@ impl Target {
         after: Option<&Id>,
         through: Option<&Id>,
     ) -> Result<Cursor> {
-        self.server
-            .open(&name.database, doc! { "find": &name.collection, "filter": between(after, through) })
-            .await
+        self.find(name, doc! { "filter": between(after, through) }).await
+    }
+
+    pub(crate) async fn these(&self, name: &Namespace, ids: &[Id]) -> Result<Cursor> {
+        self.find(name, doc! { "filter": among(ids), "batchSize": ids.len() as i64 + 1 }).await
+    }
+
+    pub(crate) async fn find(&self, name: &Namespace, fields: Document) -> Result<Cursor> {
+        let mut find = doc! { "find": &name.collection };
+        find.extend(fields);
+        self.server.open(&name.database, find).await
     }
 
     pub(crate) async fn delete(&self, name: &Namespace, ids: &[Id]) -> Result<()> {
@@ -96,24 +137,31 @@ impl Target {
         self.write(name, delete, &[]).await
     }
 
-    /// Replaces a document where it is.
-    pub(crate) async fn replace(&self, name: &Namespace, document: &DocBuf) -> Result<()> {
-        let statement = doc! { "q": among(&[Id::of(document)?]), "u": document.to_document() };
+    /// Replaces a document where it is. Returns false if an update cannot do that: some names of fields are only allowed in inserts.
+    pub(crate) async fn replace(&self, name: &Namespace, document: &DocBuf) -> Result<bool> {
+        let fields = document.to_document();
+        if !DocBuf::encode(&fields).is_ok_and(|encoded| encoded == *document) {
+            return Ok(false);
+        }
+        let statement = doc! { "q": among(&[Id::of(document)?]), "u": fields };
         let update = doc! {
             "update": &name.collection, "updates": [statement], "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
         };
-        self.write(name, update, &[]).await
+        match self.write(name, update, &[]).await {
+            Err(error) if error.may_pass() => Err(error),
+            written => Ok(written.is_ok()),
+        }
     }
 
     /// Returns the documents that were not inserted because another one has their `_id` or a unique key.
-    pub(crate) async fn insert(&self, definition: &Definition, documents: &[DocBuf]) -> Result<Vec<Id>> {
+    pub(crate) async fn insert(&self, definition: &Definition, documents: &[DocBuf]) -> Result<Duplicates> {
         let at_a_time = if definition.kind() == Kind::Capped { 1 } else { BATCHES_AT_A_TIME };
         let batches = portions(documents, BATCH_DOCUMENTS, BATCH_BYTES, |document| document.bytes().len());
         let inserts = futures::stream::iter(batches).map(|batch| self.insert_batch(definition, batch));
         inserts.buffered(at_a_time).try_concat().await
     }
 
-    async fn insert_batch(&self, definition: &Definition, documents: &[DocBuf]) -> Result<Vec<Id>> {
+    async fn insert_batch(&self, definition: &Definition, documents: &[DocBuf]) -> Result<Duplicates> {
         let (name, is_ordered) = (&definition.name, definition.kind() == Kind::Capped);
         let insert = doc! {
             "insert": &name.collection, "ordered": is_ordered, "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
@@ -121,28 +169,48 @@ impl Target {
         let Err(error) = self.write(name, insert, documents).await else { return Ok(Vec::new()) };
         let (Error::Server { error: ClientError::Refused(refusal), .. }, false) = (&error, error.may_pass())
         else {
-            return Err(error);
-        };
-        let reply = refusal.reply.to_document();
-        let Ok(failures) = reply.get_array("writeErrors") else { return Err(error) };
-        let duplicate = |failure: &Document| {
-            let position = failure.get_i32("index").ok().and_then(|position| usize::try_from(position).ok());
-            let id =
-                Id::of(position.and_then(|position| documents.get(position)).ok_or_else(|| error.clone())?)?;
-            let message = format!(
-                "the target refuses the document {id} of {name}: {}",
-                failure.get_str("errmsg").unwrap_or_default()
-            );
-            match failure.get_i32("code").map(Code) {
-                Ok(Code::DUPLICATE_KEY) if !is_ordered => Ok(id),
-                // Only the first failure is known to be a lasting one.
-                Ok(code) if code == refusal.code && code != Code::DUPLICATE_KEY => {
-                    Err(Error::Refused(message))
+            return Err(match (error, documents) {
+                (Error::Server { context, error }, [only]) => {
+                    Error::Server { context: format!("{context}, document {}", Id::of(only)?), error }
                 }
-                _ => Err(Error::Interrupted(message)),
-            }
+                (error, _) => error,
+            });
         };
-        failures.iter().filter_map(|failure| failure.as_document()).map(duplicate).collect()
+        if let [only] = documents
+            && (refusal.code != Code::DUPLICATE_KEY || is_ordered)
+        {
+            let message =
+                format!("the target refuses the document {} of {name}: {}", Id::of(only)?, refusal.message);
+            let is_duplicate = refusal.code == Code::DUPLICATE_KEY;
+            return Err(if is_duplicate { Error::Interrupted(message) } else { Error::Refused(message) });
+        }
+        let (reply, mut duplicates) = (refusal.reply.to_document(), Vec::new());
+        let Ok(failures) = reply.get_array("writeErrors") else {
+            // The whole command was refused. Halving finds the document that is the cause.
+            for half in
+                documents.chunks(documents.len().div_ceil(2)).filter(|half| half.len() < documents.len())
+            {
+                Box::pin(self.insert_batch(definition, half)).await?;
+            }
+            return Err(Error::Interrupted(error.to_string()));
+        };
+        for failure in failures.iter().filter_map(|failure| failure.as_document()) {
+            let position = failure.get_i32("index").ok().and_then(|position| usize::try_from(position).ok());
+            let document =
+                position.and_then(|position| documents.get(position)).ok_or_else(|| error.clone())?;
+            if !is_ordered && failure.get_i32("code").is_ok_and(|code| Code(code) == Code::DUPLICATE_KEY) {
+                duplicates.push((
+                    Id::of(document)?,
+                    format!("{:.300}", failure.get_str("errmsg").unwrap_or_default()),
+                ));
+            } else {
+                // Alone, it shows whether its failure lasts.
+                duplicates
+                    .extend(Box::pin(self.insert_batch(definition, std::slice::from_ref(document))).await?);
+            }
+        }
+        // An ordered insert has left out the rest.
+        if is_ordered { Err(Error::Interrupted(error.to_string())) } else { Ok(duplicates) }
     }
 
     async fn write(&self, name: &Namespace, mut command: Document, documents: &[DocBuf]) -> Result<()> {

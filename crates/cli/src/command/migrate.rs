@@ -53,7 +53,7 @@ pub(super) struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// After the writers have stopped: apply the last changes and finish. Repeat it to learn if the source was written since.
+    /// After the writers have stopped: apply the last changes, compare and finish. Repeat it to learn if the source was written since.
     Cutover {
         #[command(flatten)]
         from: Source,
@@ -69,7 +69,7 @@ enum Action {
 
 #[derive(clap::Args)]
 struct Source {
-    /// The connection string of MongoDB 6.0 or later: a replica set, or mongos.
+    /// The connection string of MongoDB 4.2 or later: a replica set, or mongos.
     #[arg(long, env = "PSDB_MIGRATE_FROM", hide_env_values = true, value_name = "URI", required = true)]
     from: Option<String>,
 }

@@ -1,30 +1,55 @@
-//! Ends a migration: applies the last events, and makes sure that they are the last.
+//! Ends a migration: applies the last events, makes sure that they are the last, and compares the two sides.
 //!
-//! Always holds: users are created, and expiry is switched on, only after the source has been without writes for all earlier steps.
+//! Always holds: users are created, and expiry is switched on, only after the source has been without writes, and the sides were compared.
 
 use std::time::Duration;
 
-use bson::{Timestamp, doc};
+use bson::Timestamp;
+use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Run, Turn, definitions};
 use crate::access::Access;
 use crate::definition::Kind;
-use crate::state::{Entry, Phase};
+use crate::error::differs;
+use crate::state::{Entry, Phase, Place};
 use crate::{Error, Result};
 
 /// For how long the source must be without writes.
 const QUIET: Duration = Duration::from_secs(1);
+const COUNTS_AT_A_TIME: usize = 8;
 
 impl Run<'_> {
     pub(crate) async fn cut_over(&mut self) -> Result<()> {
         let (began, last) = (Instant::now(), self.source.now().await?);
-        self.complete(last, last).await?;
+        self.is_cutover = true;
+        self.prepare().await?;
+        // If the stream takes many seconds to pass the present, it is awaited only once, after the quiet time.
+        let mut quiet_until = None;
+        if self.source.advance().await.is_err() {
+            sleep_until(began + QUIET).await;
+            quiet_until = Some(self.source.now().await?);
+        }
+        self.complete(quiet_until.unwrap_or(last), last).await?;
+        self.compare_changes().await?;
         self.copy_time_series().await?;
-        let access = if self.state.has_users { Some(Access::read(&self.source.0).await?) } else { None };
+        let access = if self.state.has_users { Some(Access::read(&self.source.server).await?) } else { None };
         sleep_until(began + QUIET).await;
         loop {
-            self.complete(self.source.now().await?, last).await?;
+            let is_compared = self.compare_changes().await?;
+            let miscounted = if is_compared { self.miscounted().await? } else { None };
+            // A write to the source explains any difference, so it is reported first.
+            let time = quiet_until.filter(|_| miscounted.is_none()).unwrap_or(self.source.now().await?);
+            let has_worked = self.complete(time, last).await?;
+            if has_worked || !is_compared {
+                continue;
+            }
+            if let Some((name, found)) = miscounted {
+                self.state.entries.entry(name).and_modify(|entry| entry.place = Place::at(Phase::Verifying));
+                self.checkpoint().await?;
+                return Err(differs(&found));
+            }
+            // This is last, because applying events takes the unique indexes of capped collections away again.
             self.update_definitions(true).await?;
             if self.is_complete() {
                 break;
@@ -41,8 +66,33 @@ impl Run<'_> {
         self.checkpoint().await
     }
 
-    /// Applies all events up to `time`, and does the work that they cause. Fails if a client has written after `last`.
-    async fn complete(&mut self, time: Timestamp, last: Timestamp) -> Result<()> {
+    /// The name of a collection whose sides have different numbers of documents, and a sentence about it.
+    async fn miscounted(&self) -> Result<Option<(String, String)>> {
+        let collections = self
+            .state
+            .entries
+            .values()
+            .map(|entry| &entry.definition)
+            .filter(|definition| definition.has_events());
+        let counted = futures::stream::iter(collections).map(async |definition| {
+            let name = &definition.name;
+            let copies = self.target.server.count(name).await?;
+            // Documents go on expiring in the source.
+            let fits = |originals| originals == copies || definition.expires() && originals < copies;
+            let mut originals = self.source.server.count(name).await?;
+            if !fits(originals) {
+                originals = self.source.count_exactly(name).await?;
+            }
+            let found = format!("{name} has {copies} documents in the target, but {originals} in the source");
+            Ok::<_, Error>((!fits(originals)).then(|| (name.full_name(), found)))
+        });
+        Ok(counted.buffered(COUNTS_AT_A_TIME).try_collect::<Vec<_>>().await?.into_iter().flatten().next())
+    }
+
+    /// Applies all events up to `time`, and does the work that they cause. Returns whether anything was copied or verified.
+    /// Fails if a client has written after `last`.
+    async fn complete(&mut self, time: Timestamp, last: Timestamp) -> Result<bool> {
+        let mut has_worked = false;
         loop {
             let is_current = self.catch_up(time).await?;
             if let Some(name) = self.written_after(last) {
@@ -51,8 +101,10 @@ impl Run<'_> {
                 );
                 return Err(Error::Refused(message));
             }
-            if !self.take_turn().await? && is_current && self.is_complete() {
-                return Ok(());
+            if self.take_turn().await? {
+                has_worked = true;
+            } else if is_current && self.is_complete() {
+                return Ok(has_worked);
             }
         }
     }
@@ -73,11 +125,8 @@ impl Run<'_> {
             turn.copy(entry).await?;
             entry.place.phase = Phase::Following;
             definitions::update_indexes(self.target, entry, true).await?;
-            let count = doc! { "count": &name.collection };
-            let (found, copied) =
-                (self.target.server.run(&name.database, count).await?, entry.place.documents);
-            let found = found.get_i64("n").or_else(|_| found.get_i32("n").map(i64::from)).unwrap_or(0);
-            if found.unsigned_abs() != copied {
+            let (found, copied) = (self.target.server.count(&name).await?, entry.place.documents);
+            if found != copied {
                 return Err(Error::Mismatch(format!(
                     "{name} has {found} measurements in the target, but {copied} in the source"
                 )));

@@ -2,10 +2,12 @@
 
 use base::Code;
 use bson::{Document, Timestamp};
+use tokio::time::Instant;
 
 use super::Run;
-use crate::check::taken;
+use crate::check::{check_origin, taken};
 use crate::definition::{Definition, Kind, is_same, is_unique};
+use crate::error::differs;
 use crate::state::{Entry, Phase, Place};
 use crate::target::Target;
 use crate::{Error, Result};
@@ -14,10 +16,13 @@ use crate::{Error, Result};
 const BUILDS_MAX: u32 = 3;
 
 impl Run<'_> {
-    /// With `is_final`, the source has no writers, and the indexes of all collections are compared with those of the target.
+    /// With `is_final`, the source has no writers, and the options and indexes of all collections are compared with those of the target.
     pub(super) async fn update_definitions(&mut self, is_final: bool) -> Result<()> {
         let (target, since) = (self.target, self.source.time()?);
         let definitions = self.source.definitions(&self.state.selection).await?;
+        // Another deployment may have taken the address. What it lacks must not be dropped.
+        check_origin(self.source, &self.state).await?;
+        self.listed_at = Instant::now();
         if let Some(problem) = taken(target, &self.state, &definitions).await?.pop() {
             return Err(Error::Refused(problem));
         }
@@ -26,14 +31,21 @@ impl Run<'_> {
         {
             entry.discard(target).await?;
         }
+        if is_final {
+            let mut options = target.options(definitions.values()).await?;
+            for (name, entry) in &mut self.state.entries {
+                restore_options(target, entry, options.remove(name)).await?;
+            }
+        }
         for (name, definition) in definitions {
             let kept = self.state.entries.remove(&name);
             let was_repaired = kept.as_ref().is_some_and(|entry| entry.has_differed);
+            let repaired = kept.as_ref().and_then(|entry| entry.repaired.clone());
             let mut entry = match kept.filter(|entry| {
                 entry.place.phase != Phase::Creating && definition.continues(&entry.definition)
             }) {
                 Some(entry) => change(target, entry, definition).await?,
-                None => Entry { was_repaired, ..create(target, definition, since).await? },
+                None => Entry { was_repaired, repaired, ..create(target, definition, since).await? },
             };
             self.is_outdated |= !update_indexes(target, &mut entry, is_final).await?;
             self.state.entries.insert(name, entry);
@@ -47,8 +59,7 @@ pub(super) async fn create(target: &Target, definition: Definition, since: Times
     let mut entry = Entry::new(definition, since);
     entry.save(&target.server).await?;
     target.create(&entry.definition).await?;
-    let has_events = matches!(entry.definition.kind(), Kind::Plain | Kind::Capped);
-    entry.place = Place::at(if has_events { Phase::Waiting } else { Phase::Following });
+    entry.place = Place::at(if entry.definition.has_events() { Phase::Waiting } else { Phase::Following });
     Ok(entry)
 }
 
@@ -60,6 +71,24 @@ async fn change(target: &Target, mut entry: Entry, definition: Definition) -> Re
         entry.save(&target.server).await?;
     }
     Ok(entry)
+}
+
+/// Undoes what others have done to the options of a copy, or to a view. Fails if the collection must be copied again for that.
+async fn restore_options(target: &Target, entry: &mut Entry, options: Option<Document>) -> Result<()> {
+    let definition = &entry.definition;
+    let copy = options.map(|options| Definition { options, ..definition.clone() });
+    match copy.filter(|copy| definition.is_origin_of(copy)) {
+        Some(copy) => match definition.change_from(&copy) {
+            Some(change) => target.server.run(&definition.name.database, change).await.map(drop),
+            None => Ok(()),
+        },
+        None if definition.kind() == Kind::View => target.create(definition).await,
+        None => {
+            entry.place = Place::at(Phase::Creating);
+            entry.save_place(&target.server).await?;
+            Err(differs(&format!("{} was dropped or replaced in the target", entry.definition.name)))
+        }
+    }
 }
 
 /// Gives a collection the indexes that its phase needs. Returns false if that must be tried again after further events.
@@ -84,6 +113,11 @@ pub(super) async fn update_indexes(target: &Target, entry: &mut Entry, is_final:
             if entry.failed_builds >= BUILDS_MAX {
                 entry.place = Place::at(Phase::Creating);
             }
+            return Ok(false);
+        }
+        // Somebody else has dropped it.
+        Err(error) if error.code() == Some(Code::NAMESPACE_NOT_FOUND) => {
+            entry.place = Place::at(Phase::Creating);
             return Ok(false);
         }
         other => other?,

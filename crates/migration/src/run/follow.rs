@@ -5,24 +5,35 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use bson::doc;
 use document::DocBuf;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Run;
 use crate::definition::{Definition, Kind};
+use crate::events::Event;
 use crate::id::{Id, groups};
-use crate::source::Event;
 use crate::state::{Phase, Place};
+use crate::target::Duplicates;
 use crate::{Error, Result};
 
 const COLLECTIONS_AT_A_TIME: usize = 8;
 const TRIES_MAX: u32 = 10;
-const IDS_IN_GROUP: usize = 2_000;
+pub(super) const IDS_IN_GROUP: usize = 2_000;
 /// The documents of a group of a capped collection are all in memory, to be sorted.
 const IDS_IN_CAPPED_GROUP: usize = 100;
 
 /// The documents of a collection that have changed. One that was inserted has the number of the last event that did so.
 pub(super) type Changes = HashMap<Id, Option<usize>>;
+
+/// How the documents of a collection were replaced.
+enum Replaced {
+    AllBut(Duplicates),
+    /// These were removed too, because a capped collection of the source has removed them without events.
+    AndEvicted(Vec<Id>),
+    /// One cannot be changed in its place, so its capped collection must be copied again.
+    NeedsCopy,
+}
 
 impl Run<'_> {
     /// Returns the number of events.
@@ -45,11 +56,20 @@ impl Run<'_> {
     /// Notes what an event means for its collections. Returns the document that must be read again, if any.
     fn note(&mut self, event: Event) -> Option<(String, Id)> {
         self.note_write(&event);
-        let Event { time, operation, mut names, id } = event;
+        let replaces_collection = event.replaces_collection();
+        let Event { time, operation, mut names, id, has_invalid_id } = event;
+        if has_invalid_id {
+            // The target cannot have that document. A verification names it, if it is still there.
+            let entry = self.state.entries.get_mut(names.first()?)?;
+            if operation != "delete" && entry.place.phase >= Phase::Verifying {
+                entry.place = Place::at(Phase::Verifying);
+            }
+            return None;
+        }
         let Some(id) = id else {
             self.is_outdated = true;
             // Reads by the name may have seen another collection, or none.
-            for name in names.iter().filter(|_| ["drop", "rename"].contains(&operation.as_str())) {
+            for name in names.iter().filter(|_| replaces_collection) {
                 if let Some(entry) = self.state.entries.get_mut(name).filter(|entry| entry.since < time) {
                     entry.place = Place::at(Phase::Creating);
                 }
@@ -77,17 +97,20 @@ impl Run<'_> {
     pub(super) async fn retry_deferred(&mut self, is_current: bool) -> Result<()> {
         let waiting = self.state.entries.iter().filter(|(_, entry)| !entry.deferred.is_empty());
         let changes = waiting.map(|(name, entry)| {
-            (name.clone(), entry.deferred.iter().map(|id| (id.clone(), None)).collect())
+            (name.clone(), entry.deferred.keys().map(|id| (id.clone(), None)).collect())
         });
         self.replace(changes.collect()).await?;
         for (name, entry) in self.state.entries.iter_mut().filter(|_| is_current) {
-            let stuck = entry.stuck.take().filter(|(id, _)| entry.deferred.contains(id));
+            let stuck = entry.stuck.take().filter(|(id, _)| entry.deferred.contains_key(id));
             entry.stuck = stuck
                 .map(|(id, tries)| (id, tries + 1))
-                .or_else(|| Some((entry.deferred.iter().next()?.clone(), 0)));
-            if let Some((id, TRIES_MAX)) = &entry.stuck {
+                .or_else(|| Some((entry.deferred.keys().next()?.clone(), 0)));
+            if let Some((id, TRIES_MAX)) = &entry.stuck
+                && let Some(reason) = entry.deferred.get(id)
+            {
                 return Err(Error::Mismatch(format!(
-                    "the document {id} of {name} has the _id or a unique key of another one. Do two shards of the source have it?"
+                    "the document {id} of {name} has the _id or a unique key of another one: {reason}. Two shards of the source may \
+                     have that key, or only the target's collation may take two keys for equal"
                 )));
             }
         }
@@ -105,25 +128,31 @@ impl Run<'_> {
             ))
         });
         let replaced = futures::stream::iter(begun).map(async |(name, changes, entry)| {
-            let refused = match entry.definition.kind() {
-                Kind::Capped => run.replace_in_order(&entry.definition, changes).await.map(|()| Vec::new()),
-                _ => run.replace_in_any_order(&entry.definition, changes).await,
+            let outcome = match entry.definition.kind() {
+                Kind::Capped => run.replace_in_order(&entry.definition, changes).await,
+                _ => run.replace_in_any_order(&entry.definition, changes).await.map(Replaced::AllBut),
             };
-            refused.map(|refused| (name, changes, refused))
+            outcome.map(|outcome| (name, changes, outcome))
         });
-        for (name, changes, refused) in
+        for (name, changes, outcome) in
             replaced.buffered(COLLECTIONS_AT_A_TIME).try_collect::<Vec<_>>().await?
         {
             if let Some(entry) = self.state.entries.get_mut(name) {
-                entry.deferred.retain(|id| !changes.contains_key(id));
-                entry.deferred.extend(refused);
+                entry.deferred.retain(|id, _| !changes.contains_key(id));
+                match outcome {
+                    Replaced::AllBut(duplicates) => entry.deferred.extend(duplicates),
+                    Replaced::AndEvicted(ids) => ids.iter().for_each(|id| _ = entry.suspects.remove(id)),
+                    Replaced::NeedsCopy => {
+                        (entry.place, self.is_outdated) = (Place::at(Phase::Creating), true)
+                    }
+                }
             }
         }
         Ok(())
     }
 
     /// Returns the documents that are deferred.
-    async fn replace_in_any_order(&self, definition: &Definition, changes: &Changes) -> Result<Vec<Id>> {
+    async fn replace_in_any_order(&self, definition: &Definition, changes: &Changes) -> Result<Duplicates> {
         let (ids, mut refused) = (Vec::from_iter(changes.keys().cloned()), Vec::new());
         for group in groups(&ids, IDS_IN_GROUP) {
             let (deleted, cursor) = futures::join!(
@@ -139,7 +168,7 @@ impl Run<'_> {
     }
 
     /// Documents that were inserted go to the end, in the order of their events. The others keep their place.
-    async fn replace_in_order(&self, definition: &Definition, changes: &Changes) -> Result<()> {
+    async fn replace_in_order(&self, definition: &Definition, changes: &Changes) -> Result<Replaced> {
         let (name, mut ids) = (&definition.name, Vec::from_iter(changes.keys().cloned()));
         ids.sort_by_key(|id| changes.get(id));
         for group in groups(&ids, IDS_IN_CAPPED_GROUP) {
@@ -154,7 +183,9 @@ impl Run<'_> {
             for id in group {
                 match found.remove(id) {
                     Some(document) if changes.get(id) == Some(&None) => {
-                        self.target.replace(name, &document).await?
+                        if !self.target.replace(name, &document).await? {
+                            return Ok(Replaced::NeedsCopy);
+                        }
                     }
                     document => {
                         removed.push(id.clone());
@@ -165,6 +196,22 @@ impl Run<'_> {
             self.target.delete(name, &removed).await?;
             self.target.insert(definition, &appended).await?;
         }
-        Ok(())
+        self.evict(definition).await.map(Replaced::AndEvicted)
+    }
+
+    /// Removes the oldest documents of a capped collection, as far as a source without events for that has done so.
+    async fn evict(&self, Definition { name, .. }: &Definition) -> Result<Vec<Id>> {
+        let (mut evicted, mut may_have_more) = (Vec::new(), self.source.is_legacy.get());
+        while may_have_more {
+            let oldest = doc! { "sort": { "$natural": 1 }, "limit": IDS_IN_CAPPED_GROUP as i64, "projection": { "_id": 1 } };
+            let mut ids = self.target.find(name, oldest).await?.ids().await?;
+            let kept = self.source.these(name, &ids).await?.ids().await?;
+            may_have_more =
+                ids.last().is_some_and(|last| !kept.contains(last) && evicted.last() != Some(last));
+            ids.retain(|id| !kept.contains(id));
+            self.target.delete(name, &ids).await?;
+            evicted.extend(ids);
+        }
+        Ok(evicted)
     }
 }

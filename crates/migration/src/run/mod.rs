@@ -1,5 +1,5 @@
 //! A migration while its command has the lease. It works in cycles: apply the events, bring the definitions up to date, store the
-//! state, and then copy, index or verify for one turn.
+//! state, and then copy, index or verify for one turn, and compare what has changed in the target.
 //!
 //! Always holds: whatever a turn has read is written before the next event is applied. So an outdated document is always followed by
 //! the event that replaces it. After an error, the run is given up, and a new one begins from the stored state.
@@ -9,16 +9,21 @@ mod cutover;
 mod definitions;
 mod follow;
 mod verify;
+mod watch;
 
 use std::time::Duration;
 
+use base::Code;
 use bson::Timestamp;
 use job::Progress;
 use tokio::time::{Instant, sleep};
 
 use crate::Result;
+use crate::check::check_origin;
 use crate::definition::Kind;
-use crate::source::{Events, Source};
+use crate::error::ignoring;
+use crate::events::Events;
+use crate::source::Source;
 use crate::state::{Entry, Phase, Place, State};
 use crate::target::Target;
 
@@ -27,6 +32,8 @@ const TURN: Duration = Duration::from_secs(3);
 /// The pause between cycles that have only events to apply.
 const IDLE_PAUSE: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the definitions of a source are read that has no events about them.
+const LISTING_INTERVAL: Duration = Duration::from_secs(3);
 /// From which lag on the operator is told.
 const LAG_MAX_S: u32 = 60;
 
@@ -46,6 +53,14 @@ pub(crate) struct Run<'r> {
     /// The latest event that a client of the source has caused, and its collection.
     last_write: Option<(Timestamp, String)>,
     is_behind: bool,
+    /// When the source's definitions were last read.
+    listed_at: Instant,
+    /// Whether the source writes an empty entry on request, so that its stream passes the present at once.
+    writes_notes: bool,
+    /// A cutover reports differences instead of repairing them.
+    is_cutover: bool,
+    /// Whether it has stored that more is copied or verified, or that all is.
+    pub(crate) has_advanced: bool,
 }
 
 impl<'r> Run<'r> {
@@ -68,33 +83,68 @@ impl<'r> Run<'r> {
             verified_at: None,
             last_write: None,
             is_behind: false,
+            listed_at: Instant::now(),
+            writes_notes: true,
+            is_cutover: false,
+            has_advanced: false,
         }
     }
 
     /// Copies and follows, until it should pause.
     pub(crate) async fn follow(&mut self) -> Result<()> {
-        let mut has_said = false;
+        self.prepare().await?;
+        let (mut has_said, mut is_current, mut now) = (false, false, self.source.now().await?);
         loop {
-            let now = self.source.now().await?;
-            let is_current = self.catch_up(now).await?;
+            // Otherwise the stream of an idle source would never pass it.
+            if is_current || self.writes_notes {
+                now = self.source.now().await?;
+            }
+            is_current = self.catch_up(now).await?;
             if (self.pauses)() {
                 return Ok(());
             }
-            if self.take_turn().await? {
-                continue;
-            }
-            if is_current && self.is_complete() && !std::mem::replace(&mut has_said, true) {
+            let may_compare = is_current && self.verified_at.is_none();
+            let has_worked = self.take_turn().await?;
+            let is_complete = !has_worked && is_current && self.is_complete();
+            self.has_advanced |= is_complete && has_said;
+            if is_complete && !std::mem::replace(&mut has_said, true) {
                 self.state.is_ready = true;
                 self.state.save(&self.target.server).await?;
                 self.progress.begin(Phase::Following.name(), 0, "changes");
                 self.progress
                     .say("all is copied and verified. Stop the writers, and run 'psdb migrate cutover'");
             }
+            let has_backlog = may_compare && !self.compare_changes().await?;
+            if has_worked || has_backlog {
+                continue;
+            }
             let until = Instant::now() + IDLE_PAUSE;
             while is_current && Instant::now() < until && !(self.pauses)() {
                 sleep(POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// What each run does first.
+    async fn prepare(&mut self) -> Result<()> {
+        check_origin(self.source, &self.state).await?;
+        let has_log = self.target.has_change_log().await?;
+        for entry in self.state.entries.values_mut() {
+            // A cutover that has failed, or an earlier release, may have set it. The index need not exist yet.
+            for command in entry.definition.prepare_unique(false) {
+                let changed = self.target.server.run(&entry.definition.name.database, command).await;
+                ignoring(Code::INDEX_NOT_FOUND, ignoring(Code::NAMESPACE_NOT_FOUND, changed))?;
+            }
+            entry.place.watched.take_if(|_| !has_log);
+            // Nothing tells what was written to it since its verification.
+            let is_unwatched = entry.definition.has_events()
+                && entry.place.phase >= Phase::Verifying
+                && entry.place.watched.is_none();
+            if is_unwatched && (has_log || self.is_cutover) {
+                entry.place = Place::at(Phase::Verifying);
+            }
+        }
+        Ok(())
     }
 
     /// The first part of a cycle. Returns whether all events up to a time are applied.
@@ -107,7 +157,7 @@ impl<'r> Run<'r> {
             definitions::update_indexes(self.target, entry, false).await?;
         }
         // If this is refused, the stream only takes longer.
-        drop(self.source.advance().await);
+        self.writes_notes = self.source.advance().await.is_ok();
         let (deadline, mut batches) = (Instant::now() + TURN, 0);
         // At least one batch, so that the stream has begun before the first copy. Only the first may be empty although there are events.
         while (self.apply_batch().await? > 0 || batches == 0)
@@ -116,6 +166,9 @@ impl<'r> Run<'r> {
         {
             batches += 1;
         }
+        // A changed definition may explain why a document is deferred or differs.
+        self.is_outdated |= self.source.is_legacy.get()
+            && (self.listed_at.elapsed() > LISTING_INTERVAL || !self.is_storable());
         if std::mem::take(&mut self.is_outdated) {
             self.update_definitions(false).await?;
         }
@@ -149,6 +202,7 @@ impl<'r> Run<'r> {
             return Ok(());
         }
         for entry in self.state.entries.values_mut().filter(|entry| entry.stored != entry.place) {
+            self.has_advanced |= entry.place.documents > entry.stored.documents;
             entry.save_place(&self.target.server).await?;
         }
         self.state.save(&self.target.server).await
@@ -204,7 +258,7 @@ impl<'r> Run<'r> {
         let mut total = 0;
         for entry in names.iter().filter_map(|name| self.state.entries.get(name)) {
             total +=
-                self.source.estimate(&entry.definition.name).await?.saturating_sub(entry.place.documents);
+                self.source.server.count(&entry.definition.name).await?.saturating_sub(entry.place.documents);
         }
         self.progress.begin(phase.name(), total, "documents");
         Ok(())

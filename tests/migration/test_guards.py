@@ -1,0 +1,160 @@
+"""What a migration must notice or refuse. These run with any supported MongoDB. Those named `long` are left to the long run."""
+
+import bson
+import mongodb
+import pymongo
+import pytest
+from bson.raw_bson import RawBSONDocument
+from migrating import DIFFERS, Migration, assert_equal
+from processes import TIMEOUT_S, Cluster, Processes, stop, until
+
+
+@pytest.fixture(scope="module")
+def host(tmp_path_factory):
+    started = Processes(tmp_path_factory.mktemp("source"))
+    try:
+        yield mongodb.replica_set(started, "old")[0]
+    finally:
+        started.close()
+
+
+@pytest.fixture
+def sides(processes, host):
+    """The database `shop` of the source and of the target, and their migration."""
+    source, target = pymongo.MongoClient(host), Cluster(processes, "new")
+    source.drop_database("shop")
+    source.shop.orders.insert_many({"_id": n, "u": n // 2} for n in range(10))
+    of_application = "readPreference=secondary&maxIdleTimeMS=1&maxPoolSize=1&socketTimeoutMS=1&authMechanism=DEFAULT"
+    return source.shop, target.client.shop, Migration(processes, f"mongodb://{host}/?{of_application}", target.uri)
+
+
+def copy(migration, *words):
+    migration.start(*words)
+    migration.await_current()
+    assert stop(migration.process) == 1
+
+
+def finish(old, new, migration):
+    migration.start()
+    migration.await_current()
+    migration.cut_over()
+    assert_equal(old.client, new.client, "shop")
+
+
+def latin_1(document):
+    return RawBSONDocument(bson.encode(document).replace(b"cafe", b"caf\xe9"))
+
+
+def test_bad_documents_narrower_selections_and_other_writers_are_named(sides):
+    old, new, migration = sides
+    old.orders.insert_many([{"_id": bson.DBRef("users", 1)}, latin_1({"_id": "old one", "name": "cafe"})])
+    migration.run(1, 'the document "old one" cannot be read in its field name: invalid BSON: text is not UTF-8')
+    old.orders.delete_one({"_id": "old one"})
+    copy(migration)
+    migration.run(1, "has copied shop.orders", "--exclude", "shop.orders")
+    assert new.orders.update_one({"_id": 3}, {"$set": {"u": "trial"}}).modified_count == 1
+    migration.run(DIFFERS, "shop.orders differs in 1 documents, such as 3", "cutover")
+    finish(old, new, migration)
+
+
+def lose_history(new):
+    new.client.admin.command("setParameter", changeLogEnabled=False)
+    new.orders.update_one({}, {"$set": {"u": "trial"}})
+
+
+TRIALS = {
+    "emptied": lambda new: new.orders.delete_many({}),
+    "exchanged": lambda new: (new.orders.delete_one({}), new.orders.insert_one({})),
+    "dropped": lambda new: new.client.drop_database("shop"),
+    "replaced": lambda new: new.orders.aggregate([{"$set": {"u": 0}}, {"$out": "orders"}]),
+    "unlogged": lambda new: (new.command("collMod", "orders", psdbChangeLog=False), new.orders.update_one({}, {"$set": {"u": 9}})),
+    "no log": lose_history,
+    "new log": lambda new: (lose_history(new), new.client.admin.command("setParameter", changeLogEnabled=True)),
+}
+
+
+@pytest.mark.parametrize("trial", TRIALS)
+def test_long_a_trial_on_the_target_fails_the_cutover_and_is_repaired(sides, trial):
+    old, new, migration = sides
+    copy(migration)
+    TRIALS[trial](new)
+    migration.run(DIFFERS, "shop.orders", "cutover")
+    finish(old, new, migration)
+
+
+def test_long_counts_find_what_no_event_names(sides):
+    old, new, migration = sides
+    copy(migration)
+    new.orders.delete_one({})
+    with new.client.watch() as stream:
+        new.client.admin["psdb.migration"].update_one({"_id": "state"}, {"$set": {"targetToken": stream.resume_token}})
+    migration.run(DIFFERS, "shop.orders has 9 documents in the target, but 10 in the source", "cutover")
+    finish(old, new, migration)
+
+
+def test_long_changed_definitions_of_the_target_are_restored(sides):
+    old, new, migration = sides
+    old.orders.create_index("u")
+    old.create_collection("view", viewOn="orders", pipeline=[])
+    copy(migration)
+    new.command("collMod", "orders", index={"name": "u_1", "expireAfterSeconds": 1})
+    new.command("collMod", "orders", validator={"never": 1})
+    new.command("collMod", "view", viewOn="orders", pipeline=[{"$limit": 1}])
+    migration.run(0, "Start the application", "cutover")
+    assert new.orders.index_information()["u_1"] == {"v": 2, "key": [("u", 1)]}
+    assert not new.orders.options().get("validator")
+    assert new.view.count_documents({}) == 10
+
+
+def test_long_another_source_drops_nothing_and_a_dropped_copy_may_be_left_out(sides, processes):
+    old, new, migration = sides
+    old.create_collection("view", viewOn="orders", pipeline=[])
+    copy(migration, "--namespace", "shop.view")
+    other = Migration(processes, mongodb.replica_set(processes, "other")[0], migration.to[1])
+    other.run(1, "not the deployment")
+    other.run(1, "not the deployment", "cutover")
+    assert "view" in new.list_collection_names()
+    new.view.drop()
+    copy(migration, "--exclude", "shop.view")
+    migration.run(0, "has all 1 collections", "cutover")
+
+
+def test_long_documents_that_cannot_be_moved_end_the_command_until_they_are_gone(sides):
+    old, new, migration = sides
+    old.orders.create_index("tags")
+    many = {"_id": "many", "tags": list(range(100_001))}
+    old.orders.insert_one(many)
+    migration.run(1, '"many"')
+    old.orders.delete_one({"_id": "many"})
+    for document, part in [(many, '"many"'), ({"_id": "x" * 70_000}, '"xxx'), (latin_1({"_id": "cafe"}), r'"caf\xe9"')]:
+        migration.start()
+        migration.await_current()
+        old.command("insert", "orders", documents=[{}, document])
+        assert migration.process.wait(TIMEOUT_S) == 1
+        assert f"the document {part}" in migration.processes.log("migrate").splitlines()[-1]
+        old.orders.delete_many({"_id": {"$type": "string"}})
+    finish(old, new, migration)
+
+
+def test_long_collations_and_capped_collections_are_followed(sides):
+    old, new, migration = sides
+    old.create_collection("tags", collation={"locale": "en", "strength": 2}).insert_many({"_id": tag} for tag in ("art", "🥰", "music"))
+    old.create_collection("log", capped=True, size=4096, max=5).insert_many({"_id": -n} for n in range(5))
+    migration.start()
+    migration.await_current()
+    old.log.insert_many({"_id": n} for n in range(1, 4))
+    old.later.insert_one({"_id": bson.Binary(b"old", 2)})
+    new.tags.insert_one({"_id": "trial"})
+    until(lambda: new.tags.count_documents({}) == 3 and new.later.find_one(), "the repair and the new collection")
+    migration.await_current()
+    migration.cut_over()
+    assert_equal(old.client, new.client, "shop")
+    assert migration.processes.log("migrate").count("differs") == 1
+
+
+def test_long_both_sides_refuse_ids_that_only_resemble_a_dbref(sides):
+    reference = {"$ref": "a", "$id": 1}
+    ids = [{"to": reference | {"$db": "b", "c": 1}}, {"$ref": "a"}, {"c": 1} | reference, reference | {"c": 1, "$db": "b"}]
+    for database in sides[:2]:
+        reply = database.command("insert", "orders", documents=[{"_id": each} for each in ids], ordered=False)
+        assert [error["index"] for error in reply["writeErrors"]] == [1, 2, 3]
