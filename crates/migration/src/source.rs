@@ -21,6 +21,8 @@ use crate::{Error, Result};
 
 /// Streams have no events of these.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
+/// The most documents in a batch of a scan. While one is compared, the lease is not renewed.
+pub(crate) const SCAN_BATCH: i64 = 20_000;
 const LISTS_AT_A_TIME: usize = 8;
 
 /// See the module's comment.
@@ -123,7 +125,7 @@ impl Source {
 
     /// The documents after an id, in the order of ids.
     pub(crate) async fn after(&self, name: &Namespace, id: Option<&Id>) -> Result<Cursor> {
-        let mut fields = doc! { "filter": between(id, None), "sort": { "_id": 1 } };
+        let mut fields = doc! { "filter": between(id, None), "sort": { "_id": 1 }, "batchSize": SCAN_BATCH };
         if let Some(id) = id.filter(|_| self.is_legacy.get()) {
             fields.extend(doc! { "min": { "_id": id.value() }, "hint": { "_id": 1 } });
         }

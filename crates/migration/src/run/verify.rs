@@ -17,6 +17,7 @@ use crate::definition::Kind;
 use crate::error::differs;
 use crate::id::{Id, between, groups};
 use crate::server::Cursor;
+use crate::source::SCAN_BATCH;
 use crate::state::{Entry, Phase, Place};
 use crate::target::Target;
 use crate::{Error, Result};
@@ -33,7 +34,9 @@ impl Turn<'_> {
         let (after, is_in_target) = (entry.place.after.as_ref(), entry.place.is_in_target);
         let mut cursor = match is_in_target {
             true => {
-                self.target.find(name, doc! { "filter": between(after, None), "sort": { "_id": 1 } }).await?
+                let scan =
+                    doc! { "filter": between(after, None), "sort": { "_id": 1 }, "batchSize": SCAN_BATCH };
+                self.target.find(name, scan).await?
             }
             false => self.source.after(name, after).await?,
         };
