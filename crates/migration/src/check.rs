@@ -140,6 +140,15 @@ pub(crate) async fn check(
     let mut problems = taken(target, state, &definitions).await?;
     let unmatched = state.selection.unmatched(&Vec::from_iter(definitions.keys().map(String::as_str)));
     problems.extend(unmatched.map(|pattern| format!("the source has nothing that matches {pattern}")));
+    if !state.selection.excluded.is_empty() {
+        let names =
+            Vec::from_iter(source.collections().await?.iter().map(|definition| definition.name.full_name()));
+        for pattern in state.selection.all_unmatched(&Vec::from_iter(names.iter().map(String::as_str))) {
+            progress.say(format!(
+                "{pattern} matches nothing in the source; a pattern is DATABASE or DATABASE.COLLECTION"
+            ));
+        }
+    }
     source.events(None).next().await?;
     let (probe, mut accepted) = (format!("tmp.migration.{}", ObjectId::new()), HashSet::new());
     progress.begin(CHECKING, definitions.len() as u64, "collections");

@@ -78,6 +78,15 @@ impl Source {
 
     /// The selected collections and views, by their full names.
     pub(crate) async fn definitions(&self, selection: &Selection) -> Result<BTreeMap<String, Definition>> {
+        let mut all = self.collections().await?;
+        all.retain(|definition| selection.has(&definition.name.full_name()));
+        let listed = futures::stream::iter(all).map(|definition| self.with_indexes(definition));
+        let found: Vec<Option<Definition>> = listed.buffered(LISTS_AT_A_TIME).try_collect().await?;
+        Ok(found.into_iter().flatten().map(|definition| (definition.name.full_name(), definition)).collect())
+    }
+
+    /// All collections and views of applications, without their indexes.
+    pub(crate) async fn collections(&self) -> Result<Vec<Definition>> {
         let mut all = Vec::new();
         for database in self.databases().await? {
             for entry in self.server.collect(&database, doc! { "listCollections": 1 }).await? {
@@ -86,7 +95,7 @@ impl Source {
                 let name = Namespace { database: database.clone(), collection };
                 let is_internal =
                     name.collection.starts_with("system.") || options.get_bool("temp").is_ok_and(|is| is);
-                if !is_internal && selection.has(&name.full_name()) {
+                if !is_internal {
                     let uuid = entry.get_document("info").ok().and_then(|info| info.get("uuid")).cloned();
                     all.push(Definition {
                         name,
@@ -97,9 +106,7 @@ impl Source {
                 }
             }
         }
-        let listed = futures::stream::iter(all).map(|definition| self.with_indexes(definition));
-        let found: Vec<Option<Definition>> = listed.buffered(LISTS_AT_A_TIME).try_collect().await?;
-        Ok(found.into_iter().flatten().map(|definition| (definition.name.full_name(), definition)).collect())
+        Ok(all)
     }
 
     /// `None` if it was dropped meanwhile.
