@@ -24,11 +24,12 @@ mod index_hash;
 mod hash_range;
 mod ranking;
 
-// What an evaluation knows besides the document, and sorts.
+// What an evaluation knows besides the document, batches of rows, and sorts.
 pub mod metadata;
 mod random;
 pub mod text;
 pub mod context;
+pub mod batch;
 pub mod sort;
 pub mod external_sort;
 

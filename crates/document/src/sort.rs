@@ -16,6 +16,7 @@ use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 use serde::{Deserialize, Serialize};
 
+use crate::batch::{Batch, COLUMN_ROWS_MIN, Column, Paths};
 use crate::collation::Collation;
 use crate::display::show_value;
 use crate::key_values::{self, Others};
@@ -204,6 +205,54 @@ impl SortSpec {
         })
         .map_err(parallel_arrays)?;
         Ok(lowest.unwrap_or_default())
+    }
+
+    /// The numbers of the rows that a top-k sort must look at when it has enough rows up to `last_key`. The keys of all others
+    /// are above that, and cannot fail.
+    pub fn select_up_to(&self, batch: &Batch, last_key: &[u8], collation: &Collation) -> Vec<u32> {
+        let rows = batch.len();
+        let mut selected: Vec<u32> = (0..rows as u32).collect();
+        if rows < COLUMN_ROWS_MIN || self.metadata().next().is_some() {
+            return selected;
+        }
+        let mut paths = Paths::default();
+        self.keys.iter().for_each(|(path, _)| paths.add(path.parts()));
+        let extracted = batch.columns(paths);
+        let columns: Vec<_> = self.keys.iter().map(|(path, _)| extracted.column(path.parts())).collect();
+        let mut key = Vec::new();
+        selected.retain(|row| {
+            self.is_above(&columns, *row as usize, last_key, collation, &mut key) != Some(true)
+        });
+        selected
+    }
+
+    /// Whether the key of a row is above another. It is encoded only as far as they are equal. `None` if arrays matter.
+    #[inline]
+    fn is_above(
+        &self,
+        columns: &[Column<'_>],
+        row: usize,
+        mut other: &[u8],
+        collation: &Collation,
+        key: &mut Vec<u8>,
+    ) -> Option<bool> {
+        let scalar = |field: usize| {
+            columns[field].get(row).known().filter(|value| !matches!(value, Some(Value::Array(_))))
+        };
+        for (field, (_, direction)) in self.keys.iter().enumerate() {
+            key.clear();
+            encode(scalar(field)?, *direction, collation, key);
+            let (part, rest) = other.split_at(key.len().min(other.len()));
+            match key[..].cmp(part) {
+                Ordering::Equal => other = rest,
+                Ordering::Less => break,
+                // Two later fields with arrays may fail.
+                Ordering::Greater => {
+                    return (field + 2..columns.len()).all(|later| scalar(later).is_some()).then_some(true);
+                }
+            }
+        }
+        Some(false)
     }
 
     /// The specification as a document.

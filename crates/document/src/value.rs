@@ -399,7 +399,10 @@ impl<'a> ArrayRef<'a> {
     /// The number of elements. Raw bytes must be scanned for it.
     pub fn len(self) -> usize {
         match self {
-            ArrayRef::Raw(raw) => raw.iter().count(),
+            ArrayRef::Raw(raw) => {
+                let mut elements = raw.iter();
+                std::iter::from_fn(|| elements.next_element()).count()
+            }
             ArrayRef::Tree(array) => array.len(),
         }
     }
@@ -442,7 +445,7 @@ impl<'a> Iterator for Elements<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         match self {
-            Elements::Raw(fields) => fields.next().map(|(_, value)| value),
+            Elements::Raw(fields) => fields.next_element()?.decode(),
             Elements::Tree(elements) => elements.next().map(Value::from),
         }
     }
@@ -512,6 +515,11 @@ pub struct RawElement<'a> {
 }
 
 impl<'a> RawFields<'a> {
+    /// Continues with what [`RawFields::rest`] has returned.
+    pub(crate) fn at(rest: &'a [u8]) -> RawFields<'a> {
+        RawFields { rest }
+    }
+
     /// The next field without decoding its value.
     #[inline]
     pub fn next_element(&mut self) -> Option<RawElement<'a>> {
@@ -588,7 +596,7 @@ impl<'a> RawElement<'a> {
 
 /// Length of the name at the start of `bytes`, without its NUL.
 #[inline]
-fn name_len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn name_len(bytes: &[u8]) -> Option<usize> {
     // Most names are too short for a vectorized search to pay off. Eight bytes at a time need no branch for each.
     let mut start = 0;
     while let Some(word) = bytes.get(start..).and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes) {

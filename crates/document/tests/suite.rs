@@ -1,6 +1,7 @@
 //! The tests of the crate's public interface, as one binary. The scripts are in `tests/scripts/<area>/`. To update
 //! their expected output, run `UPDATE_GOLDENFILES=1 cargo test -p psdb-document`, and review the changes.
 
+mod batches;
 mod collation;
 mod corpus;
 mod expression;

@@ -3,6 +3,8 @@
 //! A cursor lends what it reads, so a key that a query passes over costs no copy. It also keeps its place, so a seek to a
 //! nearby range or a lookup of a nearby key repeats little work.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::{Direction, KeyRange, Result};
@@ -32,6 +34,78 @@ impl Pair<'_> {
     }
 }
 
+/// Consecutive pairs of a cursor, which can be read together. It shares each block once, and not each pair.
+#[derive(Default)]
+pub struct Chunk {
+    owners: Vec<Bytes>,
+    /// Each key and each value: the position of its owner, and where that has it.
+    pairs: Vec<[(usize, Range<usize>); 2]>,
+    value_bytes: usize,
+}
+
+impl Chunk {
+    /// The size of the values at which a chunk takes no more.
+    const BYTES_MAX: usize = 256 * 1024;
+
+    /// The number of pairs.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.pairs.len()
+    }
+
+    /// Whether it has no pairs.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.pairs.is_empty()
+    }
+
+    /// Removes all pairs, and releases their blocks.
+    pub fn clear(&mut self) {
+        self.owners.clear();
+        self.pairs.clear();
+        self.value_bytes = 0;
+    }
+
+    /// The pair at a position.
+    #[inline]
+    pub fn get(&self, position: usize) -> Option<Pair<'_>> {
+        self.pairs.get(position).map(|places| self.pair(places))
+    }
+
+    /// The pairs in the order of the cursor.
+    #[inline]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Pair<'_>> {
+        self.pairs.iter().map(|places| self.pair(places))
+    }
+
+    #[inline]
+    fn pair(&self, [key, value]: &[(usize, Range<usize>); 2]) -> Pair<'_> {
+        let (key_owner, value_owner) = (&self.owners[key.0], &self.owners[value.0]);
+        Pair { key: &key_owner[key.1.clone()], value: &value_owner[value.1.clone()], key_owner, value_owner }
+    }
+
+    #[inline]
+    pub(crate) fn has_room(&self, pairs_max: usize) -> bool {
+        self.pairs.len() < pairs_max && self.value_bytes < Chunk::BYTES_MAX
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, pair: Pair<'_>) {
+        let places = [self.place(pair.key_owner, pair.key), self.place(pair.value_owner, pair.value)];
+        self.pairs.push(places);
+        self.value_bytes += pair.value.len();
+    }
+
+    #[inline]
+    fn place(&mut self, owner: &Bytes, part: &[u8]) -> (usize, Range<usize>) {
+        if !self.owners.last().is_some_and(|last| std::ptr::eq(&last[..], &owner[..])) {
+            self.owners.push(owner.clone());
+        }
+        let start = if part.is_empty() { 0 } else { part.as_ptr().addr() - owner.as_ptr().addr() };
+        (self.owners.len() - 1, start..start + part.len())
+    }
+}
+
 /// A reader of one view. It has no keys before its first seek, and must not be used after a fault.
 pub trait Cursor: Send {
     /// Begins to read another range.
@@ -44,6 +118,17 @@ pub trait Cursor: Send {
 
     /// The next key of the range with its value.
     fn next(&mut self) -> Result<Option<Pair<'_>>>;
+
+    /// Replaces the content of a chunk with at most `pairs_max` next pairs, and fewer if they are large. It is empty at the end.
+    fn next_chunk(&mut self, pairs_max: usize, chunk: &mut Chunk) -> Result<()> {
+        chunk.clear();
+        while chunk.has_room(pairs_max)
+            && let Some(pair) = self.next()?
+        {
+            chunk.push(pair);
+        }
+        Ok(())
+    }
 
     /// What [`Cursor::next`] has returned last.
     fn current(&self) -> Option<Pair<'_>>;

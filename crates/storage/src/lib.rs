@@ -40,7 +40,7 @@ mod disk_store;
 pub mod memory;
 
 pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
-pub use cursor::{Cursor, Pair};
+pub use cursor::{Chunk, Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity};
 pub use disk_store::{DiskStore, MigrationLimits};
 pub use engine_log::{EngineRaftLog, LogOptions, SalvagedLog};

@@ -75,19 +75,19 @@ fn format_date(format: &str, millis: i64, timezone: &TimeZone) -> Result<String>
         };
         match letter {
             '%' => out.push('%'),
-            'Y' => out.push_str(&format!("{:04}", checked_year(civil.year)?)),
-            'm' => out.push_str(&format!("{:02}", civil.month)),
-            'd' => out.push_str(&format!("{:02}", civil.day)),
-            'H' => out.push_str(&format!("{:02}", civil.hour())),
-            'M' => out.push_str(&format!("{:02}", civil.minute())),
-            'S' => out.push_str(&format!("{:02}", civil.second())),
-            'L' => out.push_str(&format!("{:03}", civil.millisecond())),
-            'j' => out.push_str(&format!("{:03}", civil.day_of_year())),
+            'Y' => push_digits(&mut out, checked_year(civil.year)?, 4),
+            'm' => push_digits(&mut out, civil.month, 2),
+            'd' => push_digits(&mut out, civil.day, 2),
+            'H' => push_digits(&mut out, civil.hour(), 2),
+            'M' => push_digits(&mut out, civil.minute(), 2),
+            'S' => push_digits(&mut out, civil.second(), 2),
+            'L' => push_digits(&mut out, civil.millisecond(), 3),
+            'j' => push_digits(&mut out, civil.day_of_year(), 3),
             'w' => out.push_str(&(civil.weekday() + 1).to_string()),
             'u' => out.push_str(&civil.iso_weekday().to_string()),
-            'U' => out.push_str(&format!("{:02}", civil.week())),
-            'V' => out.push_str(&format!("{:02}", civil.iso_week().1)),
-            'G' => out.push_str(&format!("{:04}", checked_year(civil.iso_week().0)?)),
+            'U' => push_digits(&mut out, civil.week(), 2),
+            'V' => push_digits(&mut out, civil.iso_week().1, 2),
+            'G' => push_digits(&mut out, checked_year(civil.iso_week().0)?, 4),
             'b' => out.push_str(month_name(civil.month).get(..3).unwrap_or_default()),
             'B' => out.push_str(month_name(civil.month)),
             'z' => out.push_str(&offset_text(timezone.offset_ms(millis))),
@@ -99,6 +99,12 @@ fn format_date(format: &str, millis: i64, timezone: &TimeZone) -> Result<String>
         }
     }
     Ok(out)
+}
+
+/// Appends a number that is not negative and has at most `width` digits, with leading zeros.
+fn push_digits(out: &mut String, number: i64, width: usize) {
+    let digits = [1000, 100, 10, 1].map(|unit| char::from(b'0' + (number / unit % 10) as u8));
+    out.extend(&digits[digits.len() - width..]);
 }
 
 fn checked_year(year: i64) -> Result<i64> {

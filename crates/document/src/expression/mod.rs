@@ -3,6 +3,7 @@
 //! Filters, projections, updates and pipeline stages use them. An expression is parsed once into a tree, and its
 //! constant parts are evaluated at that time. It is then evaluated for each document, whose fields are read in place.
 //! Each family of operators has its own file, and `operators` has the sorted table of all of them.
+//! `vectorized` evaluates the common ones for a whole batch, and defers all that it cannot decide to this evaluator.
 //!
 //! Invariants: evaluation never panics. Its depth and memory are bounded for every expression. It counts its steps, and
 //! fails if its operation was cancelled. The result depends only on the document and the context.
@@ -25,6 +26,7 @@ mod equalities;
 mod exponential;
 pub(crate) mod field;
 mod folding;
+mod kernel;
 mod limit;
 mod meta;
 mod object;
@@ -45,6 +47,7 @@ mod transform;
 mod trigonometry;
 mod trim;
 mod variable;
+mod vectorized;
 mod zip;
 
 use std::collections::BTreeSet;
@@ -54,6 +57,7 @@ use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
 pub use equalities::FieldRange;
+pub(crate) use kernel::truth;
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -64,6 +68,7 @@ pub(crate) use select::{Counted, value_count};
 pub use system::refers_to_system_variables;
 pub(crate) use variable::check_name as check_variable_name;
 pub use variable::command_variables;
+pub(crate) use vectorized::{Evaluated, Program};
 
 use crate::context::{EvalContext, Variables};
 use crate::memory::{FIELD_BYTES, memory_bytes};

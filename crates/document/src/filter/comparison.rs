@@ -54,7 +54,8 @@ impl Comparison {
         }
     }
 
-    fn accepts(self, ordering: Ordering) -> bool {
+    #[inline]
+    pub(super) fn accepts(self, ordering: Ordering) -> bool {
         match self {
             Comparison::Eq => ordering.is_eq(),
             Comparison::Gt => ordering.is_gt(),

@@ -84,6 +84,15 @@ fn and_matches(
     })
 }
 
+/// Whether the predicate holds for the value at a path that leads through no array.
+pub(super) fn leaf_matches(
+    predicate: &Predicate,
+    value: Option<&Value<'_>>,
+    cx: &EvalContext,
+) -> Result<bool> {
+    field_matches(Values::Field(value.copied()), predicate, cx, &mut MatchDetails::default())
+}
+
 fn field_matches(
     values: Values<'_, '_>,
     predicate: &Predicate,

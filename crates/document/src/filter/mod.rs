@@ -3,7 +3,7 @@
 //! They are used by `query` (scans, rechecks of candidates), by updates (`$pull`, array filters, positional `$`) and by
 //! the `$match` stage. The planner reads the tree through [`Filter::root`]. Each family of operators has its own file.
 //!
-//! Invariants: matching reads bytes in place and allocates nothing, except in `$expr` and for locations that are lines or
+//! Invariants: matching one document reads bytes in place and allocates nothing, except in `$expr` and for locations that are lines or
 //! polygons. A filter from a client never causes a panic.
 
 mod array;
@@ -18,6 +18,7 @@ mod parse;
 mod random;
 pub mod schema;
 mod search;
+mod select;
 mod text;
 
 use std::sync::Arc;

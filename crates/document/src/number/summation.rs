@@ -49,6 +49,7 @@ impl Default for Summation {
 
 impl Summation {
     /// Adds one number.
+    #[inline]
     pub fn add(&mut self, number: Numeric) {
         let kind = match number {
             Numeric::Int32(number) => {
@@ -174,6 +175,7 @@ impl Summation {
         })
     }
 
+    #[inline]
     fn add_integer(&mut self, number: i128) {
         self.integers = self.integers.saturating_add(number);
         if let Ok(small) = i32::try_from(number) {

@@ -6,6 +6,7 @@
 //!
 //! Invariant: the result depends only on the values and their order.
 
+mod groups;
 mod parse;
 pub(crate) mod partial;
 
@@ -15,6 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
+pub(crate) use self::groups::GroupsAccumulator;
 use crate::collation::Collation;
 use crate::display::show_bson;
 use crate::expression::{Expression, Fractions};

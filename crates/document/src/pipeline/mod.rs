@@ -12,7 +12,6 @@ pub mod accumulator;
 mod needs;
 mod rearrange;
 mod router_stage;
-mod row;
 mod runner;
 mod split;
 pub mod stage;
@@ -21,6 +20,7 @@ mod transfer;
 use base::{Code, Error, Result, limits};
 use bson::Bson;
 
+pub use crate::batch::{AnnotatedRow, Row};
 pub use needs::{NeededFields, fields_of_read, needed_fields};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
@@ -28,10 +28,9 @@ pub use router_stage::{
     OutputTimeSeries, PipelineTarget, RankFusion, RouterStage, RowVariables, SessionUsers, Source,
     SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents, referenced_collections,
 };
-pub use row::{AnnotatedRow, Row};
 pub use runner::{Flow, Runner};
 pub use split::ShardSplit;
-pub use stage::{GeoNear, Group, Stage, Unwind, VectorSearch, stage_names, window_function_names};
+pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
 use crate::context::Variables;
 use crate::filter::{Filter, not_available};

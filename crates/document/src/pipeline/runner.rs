@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 
 use base::{Code, Error, Result, limits};
 
-use super::row::Row;
 use super::stage::{Stage, Step};
+use crate::batch::{Batch, Row};
 use crate::context::EvalContext;
 
 /// Memory of drained rows after which no more are added to them.
@@ -60,7 +60,7 @@ impl Runner {
         cx.memory.set(0)?;
         let start = out.len();
         let mut held_bytes = 0_usize;
-        let flow = feed(&mut self.steps, row, cx, &mut |row| {
+        let flow = feed(&mut self.steps, Batch::from(vec![row]), cx, &mut |row| {
             // One row may unwind into very many.
             if out.len() > start {
                 let bytes = row.memory_bytes();
@@ -73,11 +73,6 @@ impl Runner {
         })?;
         self.done = flow == Flow::Done;
         Ok(flow)
-    }
-
-    /// Takes the last row this many times again, if the first stage only counts it. Returns whether it has.
-    pub fn repeat_last(&mut self, times: u64) -> bool {
-        self.steps.first_mut().is_some_and(|step| step.repeat_last(times))
     }
 
     /// Marks the end of the input.
@@ -119,7 +114,7 @@ impl Runner {
             self.input_ended = true;
         }
         let held = cx.memory.used();
-        let Some(row) = step.next_held(cx)? else {
+        let Some(row) = step.next(1, cx)? else {
             self.draining += 1;
             self.input_ended = false;
             return Ok(true);
@@ -151,15 +146,18 @@ impl Runner {
 /// Receives the rows that a step emits.
 pub(crate) type Emit<'e> = &'e mut dyn FnMut(Row) -> Result<Flow>;
 
-fn feed(steps: &mut [Box<dyn Step>], row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
+fn feed(steps: &mut [Box<dyn Step>], batch: Batch, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
     cx.step(1)?;
-    match steps.split_first_mut() {
-        None => emit(row),
-        Some((step, rest)) => {
-            cx.set_metadata(row.metadata());
-            step.push(row, cx, &mut |row| feed(rest, row, cx, emit))
+    let Some((step, rest)) = steps.split_first_mut() else {
+        return batch.into_rows().into_iter().try_fold(Flow::More, |_, row| emit(row));
+    };
+    step.push(batch, cx)?;
+    while let Some(batch) = step.next(Batch::ROWS_MAX, cx)? {
+        if feed(rest, batch, cx, emit)? == Flow::Done {
+            return Ok(Flow::Done);
         }
     }
+    Ok(if step.is_done() { Flow::Done } else { Flow::More })
 }
 
 fn check_memory(bytes: usize) -> Result<()> {

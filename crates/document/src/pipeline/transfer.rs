@@ -6,7 +6,7 @@ use base::Result;
 use bson::{Bson, Document};
 use bytes::Bytes;
 
-use super::row::Row;
+use crate::batch::Row;
 use crate::metadata::{Metadata, MetadataField};
 use crate::value::{DocBuf, DocRef, Value};
 

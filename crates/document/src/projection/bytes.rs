@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::{FieldAction, Fields, Mode};
 use crate::context::EvalContext;
-use crate::expression::Operand;
+use crate::expression::{Evaluated, Operand};
 use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement};
 
 /// Up to this many names are compared one by one.
@@ -23,20 +23,25 @@ pub(super) fn handles(fields: &Fields, is_top: bool) -> bool {
     })
 }
 
-/// The projected document. `None` if a computed value needs a tree.
+/// The projected document. `None` if a computed value needs a tree. `evaluated` has the computed fields of its batch, if any.
 pub(super) fn write(
     fields: &Fields,
     mode: Mode,
     raw: RawDoc<'_>,
+    (evaluated, row): (&[Evaluated<'_>], usize),
     cx: &EvalContext,
 ) -> Result<Option<DocBuf>> {
     let root = DocRef::Raw(raw);
     cx.read_document(root)?;
     // For each entry that is computed and not written yet: its value, which may be missing.
     let mut computed: SmallVec<[Option<Option<Operand<'_>>>; 6]> = SmallVec::new();
+    let mut evaluated = evaluated.iter();
     for (_, action) in fields.entries.iter().filter(|_| fields.computes) {
         computed.push(match action {
-            FieldAction::Computed(expression) => Some(expression.borrow(root, cx)?),
+            FieldAction::Computed(expression) => match evaluated.next().and_then(|values| values.get(row)) {
+                None => Some(expression.borrow(root, cx)?),
+                known => known,
+            },
             _ => None,
         });
     }

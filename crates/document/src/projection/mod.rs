@@ -19,8 +19,9 @@ use base::{Code, Error, Result};
 use bson::Document;
 
 use self::elements::{ElementMatch, Slice};
+use crate::batch::{Batch, Row};
 use crate::context::{EvalContext, Variables};
-use crate::expression::Expression;
+use crate::expression::{Evaluated, Expression};
 use crate::filter::MatchDetails;
 use crate::path::Path;
 use crate::value::{DocBuf, DocRef, Value};
@@ -166,7 +167,7 @@ impl Projection {
         cx: &EvalContext,
     ) -> Result<DocBuf> {
         let held = cx.memory.used();
-        let result = match self.write(doc, cx)? {
+        let result = match self.write(doc, (&[], 0), cx)? {
             Some(written) => written,
             None => {
                 let mut document = self.transform(doc, cx)?;
@@ -189,10 +190,44 @@ impl Projection {
         Ok(result)
     }
 
+    /// The computed fields of the rows of a batch, for [`Projection::apply_to_row`].
+    pub(crate) fn evaluate<'a>(&'a self, batch: &'a Batch, cx: &EvalContext) -> Result<Vec<Evaluated<'a>>> {
+        if !(self.writes_bytes && self.root.computes) {
+            return Ok(Vec::new());
+        }
+        let computed = self.root.entries.iter().filter_map(|(_, action)| match action {
+            FieldAction::Computed(expression) => Some(expression),
+            _ => None,
+        });
+        Evaluated::of(&computed.collect::<Vec<_>>(), batch, cx)
+    }
+
+    /// Projects one row of a batch, for a stage.
+    pub(crate) fn apply_to_row(
+        &self,
+        batch: &Batch,
+        row: usize,
+        evaluated: &[Evaluated<'_>],
+        cx: &EvalContext,
+    ) -> Result<Row> {
+        let input = batch.row(row);
+        cx.set_metadata(input.metadata());
+        let projected = match self.write(input.as_doc(), (evaluated, row), cx)? {
+            Some(written) => Row::Raw(written),
+            None => Row::Tree(self.transform(input.as_doc(), cx)?),
+        };
+        Ok(projected.with_metadata(input.metadata()))
+    }
+
     /// The projected document as bytes, if it can be made of the document's bytes. Otherwise [`Projection::transform`] makes it.
-    pub(crate) fn write(&self, doc: DocRef<'_>, cx: &EvalContext) -> Result<Option<DocBuf>> {
+    fn write(
+        &self,
+        doc: DocRef<'_>,
+        evaluated: (&[Evaluated<'_>], usize),
+        cx: &EvalContext,
+    ) -> Result<Option<DocBuf>> {
         match doc {
-            DocRef::Raw(raw) if self.writes_bytes => bytes::write(&self.root, self.mode, raw, cx),
+            DocRef::Raw(raw) if self.writes_bytes => bytes::write(&self.root, self.mode, raw, evaluated, cx),
             _ => Ok(None),
         }
     }

@@ -3,8 +3,9 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
+use crate::batch::{Batch, Row};
 use crate::context::{EvalContext, Variables};
-use crate::pipeline::{Pipeline, Row, Runner};
+use crate::pipeline::Pipeline;
 use crate::value::{ArrayRef, Value};
 
 /// The stages that an update may have, sorted by name. Each returns exactly one document for each document. `$fill` can only
@@ -38,8 +39,13 @@ fn not_allowed(stage: &str) -> Error {
 
 /// Computes the new document.
 pub(super) fn run(pipeline: &Pipeline, document: Document, cx: &EvalContext) -> Result<Document> {
-    let mut rows = Vec::new();
-    Runner::new(&pipeline.stages).push(Row::Tree(document), cx, &mut rows)?;
-    let row = rows.pop().expect("every stage of an update returns one row for each row");
+    cx.memory.set(0)?;
+    let mut batch = Batch::from(vec![Row::Tree(document)]);
+    for stage in &pipeline.stages {
+        let mut step = stage.step();
+        step.push(batch, cx)?;
+        batch = step.next(1, cx)?.unwrap_or_default();
+    }
+    let row = batch.into_rows().pop().expect("every stage of an update returns one row for each row");
     Ok(row.into_tree())
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod any;
 pub(crate) mod json;
+pub(crate) mod seed;
 
 use std::error::Error;
 use std::path::Path;

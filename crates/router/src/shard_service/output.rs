@@ -81,11 +81,8 @@ impl Output {
         let (left, progress) =
             if counted.1 == Progress::Done { counted } else { executor.count_batch(slice.examined_max)? };
         let now = if progress == Progress::Done { left.min(COUNTED_ROWS) } else { left };
-        for added in 1..=now {
+        for _ in 0..now {
             self.add(DocBuf::from_validated(Bytes::from_static(EMPTY_DOCUMENT)), &Bytes::new(), out)?;
-            if added == 1 && self.stages.as_mut().is_some_and(|stages| stages.repeat_last(now - 1)) {
-                break;
-            }
         }
         self.counted = Some((left - now, progress));
         Ok(if left > now { Progress::Paused } else { progress })

@@ -54,10 +54,10 @@ impl Accumulator {
 
     /// What the accumulator gets from a document, given the value of its argument. `group` is the key of the document's
     /// group, on which the number of values (`n`) may depend.
-    pub(crate) fn input(
+    pub(crate) fn input<'d>(
         &self,
         value: Option<Bson>,
-        document: DocRef<'_>,
+        document: &dyn Fn() -> DocRef<'d>,
         group: &Bson,
         cx: &EvalContext,
     ) -> Result<Input> {
@@ -79,7 +79,7 @@ impl Accumulator {
                 Ok(Input {
                     value: Some(value.unwrap_or(Bson::Null)),
                     limit,
-                    key: sort.key_by(document, cx.collation())?,
+                    key: sort.key_by(document(), cx.collation())?,
                 })
             }
             _ => Ok(value.into()),

@@ -9,6 +9,7 @@ use bson::{Bson, Document};
 
 use super::lookup::{collection, query_for, values_at};
 use super::{RouterStage, fields};
+use crate::batch::set_path;
 use crate::context::{EvalContext, Variables};
 use crate::display::show_document;
 use crate::expression::Expression;
@@ -17,7 +18,6 @@ use crate::key;
 use crate::number::Number;
 use crate::path::{Path, parse_field_path};
 use crate::pipeline::Stage;
-use crate::pipeline::row::set_path;
 use crate::value::{DocRef, Value};
 
 const NAME: &str = "$graphLookup";

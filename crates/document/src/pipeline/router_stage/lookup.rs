@@ -8,13 +8,13 @@ use bson::{Bson, Document};
 
 use super::sub_pipeline::begins_with_documents;
 use super::{PipelineTarget, RouterStage, RowVariables, SubPipeline, fields};
+use crate::batch::{Row, remove_path, set_path};
 use crate::collation::Collation;
 use crate::context::Variables;
 use crate::display::show_value;
 use crate::filter::{Filter, InList, Node, Predicate};
 use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::Stage;
-use crate::pipeline::row::{Row, remove_path, set_path};
 use crate::value::{ArrayRef, DocBuf, DocRef, DocWriter, RawElement, Value};
 
 const NAME: &str = "$lookup";

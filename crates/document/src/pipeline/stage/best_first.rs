@@ -5,9 +5,9 @@
 use base::Result;
 
 use super::sorter::Sorter;
+use crate::batch::Row;
 use crate::collation::Collation;
 use crate::context::EvalContext;
-use crate::pipeline::row::Row;
 use crate::value::Value;
 
 pub(super) struct BestFirst {

@@ -31,8 +31,7 @@ impl Buckets {
     /// The key of the group that a value belongs to: the lower boundary of its range, or the default.
     ///
     /// Errors: 40066 when the value is in no range and there is no default.
-    pub(super) fn key_of(&self, value: &Bson, collation: &Collation) -> Result<Bson> {
-        let value = Value::from(value);
+    pub(super) fn key_of(&self, value: Value<'_>, collation: &Collation) -> Result<&Bson> {
         let not_above =
             |boundary: &Bson| collation.compare(&Value::from(boundary), &value) != Ordering::Greater;
         let end = self.boundaries.partition_point(not_above);
@@ -40,7 +39,7 @@ impl Buckets {
             Some(start) if end < self.boundaries.len() => self.boundaries.get(start),
             _ => self.default.as_ref(),
         };
-        key.cloned().ok_or_else(|| {
+        key.ok_or_else(|| {
             let message =
                 "$switch could not find a matching branch for an input, and no default was specified.";
             Error::new(Code(40066), message)

@@ -12,14 +12,13 @@ use super::bucket;
 use super::granularity::Granularity;
 use super::group::{GroupField, check_group};
 use super::sorter::Sorter;
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::number::Numeric;
 use crate::order;
 use crate::pipeline::accumulator::AccumulatorState;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 /// A parsed `$bucketAuto`.
@@ -163,7 +162,8 @@ impl BucketAutoStep {
         for (field, state) in self.stage.fields.iter().zip(&mut bucket.states) {
             let document = sorted.row.as_doc();
             let value = field.argument.evaluate(document, cx)?;
-            self.memory_bytes += state.add(field.accumulator.input(value, document, &Bson::Null, cx)?)?;
+            self.memory_bytes +=
+                state.add(field.accumulator.input(value, &|| document, &Bson::Null, cx)?)?;
         }
         bucket.max = sorted.value;
         cx.release_to(held, 0)?;
@@ -240,13 +240,13 @@ impl BucketAutoStep {
     }
 }
 
-impl Step for BucketAutoStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
+impl RowStep for BucketAutoStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let mut key = Vec::new();
         cx.collation().encode(&Value::from(&self.value_of(&row, cx)?), &mut key);
         self.rows += 1;
         self.sorter.add(key, row, cx)?;
-        Ok(Flow::More)
+        Ok(None)
     }
 
     fn end_input(&mut self, _: &EvalContext) -> Result<()> {

@@ -4,10 +4,9 @@ use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
 use super::{Stage, Step};
+use crate::batch::{Batch, Row};
 use crate::context::{EvalContext, Variables};
 use crate::number::Numeric;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -30,27 +29,33 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 pub(super) struct CountStep {
     field: String,
     count: i64,
+    has_ended: bool,
 }
 
 impl CountStep {
     pub(super) fn new(field: String) -> CountStep {
-        CountStep { field, count: 0 }
+        CountStep { field, count: 0, has_ended: false }
     }
 }
 
 impl Step for CountStep {
-    fn push(&mut self, _: Row, _: &EvalContext, _: Emit<'_>) -> Result<Flow> {
-        self.count += 1;
-        Ok(Flow::More)
+    fn push(&mut self, batch: Batch, cx: &EvalContext) -> Result<()> {
+        self.count += batch.len() as i64;
+        cx.step(1)
     }
 
-    fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {
-        let count = std::mem::take(&mut self.count);
-        if count == 0 {
+    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
+        self.has_ended = true;
+        Ok(())
+    }
+
+    fn next(&mut self, _: usize, _: &EvalContext) -> Result<Option<Batch>> {
+        if !self.has_ended || self.count == 0 {
             return Ok(None);
         }
+        let count = std::mem::take(&mut self.count);
         let mut document = Document::new();
         document.insert::<_, Bson>(self.field.clone(), Numeric::int_or_long(count).to_bson());
-        Ok(Some(Row::Tree(document)))
+        Ok(Some(Batch::from(vec![Row::Tree(document)])))
     }
 }

@@ -13,14 +13,13 @@ use base::{Code, Error, Result};
 use bson::{Bson, DateTime, Document};
 
 use super::options::Options;
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::{Row, set_path};
 use crate::collation::Collation;
 use crate::context::{EvalContext, Variables};
 use crate::expression::{Operand, TimeUnit, field};
 use crate::number::Numeric;
 use crate::path::{Path, parse_field_path};
-use crate::pipeline::row::{Row, set_path};
-use crate::pipeline::runner::{Emit, Flow};
 use crate::sort::{SortDirection, SortSpec};
 use crate::value::{DocRef, Value};
 
@@ -250,7 +249,17 @@ struct Partition {
     next: Point,
 }
 
+/// A row that waits until its partition is filled up to `end`.
+struct Gap {
+    row: Row,
+    point: Point,
+    /// The position of its partition.
+    position: usize,
+    end: Point,
+}
+
 pub(super) struct DensifyStep {
+    gap: Option<Gap>,
     stage: Densify,
     /// Maps the encoding of a partition's fields to its position. Never iterated, because its order is random.
     index: HashMap<Vec<u8>, usize>,
@@ -270,7 +279,7 @@ impl DensifyStep {
             partitions.push(Partition { fields: Document::new(), next: lower });
         }
         let (index, extremes) = (HashMap::new(), None);
-        DensifyStep { stage, index, partitions, extremes, added: 0, finishing: 0 }
+        DensifyStep { stage, index, partitions, extremes, added: 0, finishing: 0, gap: None }
     }
 
     fn point_of(&self, row: DocRef<'_>) -> Result<Option<Point>> {
@@ -334,9 +343,9 @@ impl DensifyStep {
     }
 }
 
-impl Step for DensifyStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        let Some(point) = self.point_of(row.as_doc())? else { return emit(row) };
+impl RowStep for DensifyStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
+        let Some(point) = self.point_of(row.as_doc())? else { return Ok(Some(row)) };
         let lowest = self.extremes.map_or(point, |(lowest, _)| lowest);
         self.extremes = Some((lowest, point));
         let position = self.partition_of(row.as_doc(), point, cx.collation())?;
@@ -344,18 +353,22 @@ impl Step for DensifyStep {
             Bounds::Explicit(_, upper) if upper.compare(point).is_lt() => upper,
             _ => point,
         };
-        while let Some(added) = self.fill(position, end, false)? {
+        self.gap = Some(Gap { row, point, position, end });
+        self.next_pending(cx)
+    }
+
+    fn next_pending(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
+        let Some(Gap { point, position, end, .. }) = self.gap else { return Ok(None) };
+        if let Some(added) = self.fill(position, end, false)? {
             cx.read_document(added.as_doc())?;
-            if emit(added)? == Flow::Done {
-                return Ok(Flow::Done);
-            }
+            return Ok(Some(added));
         }
         if let Some(partition) = self.partitions.get_mut(position)
             && partition.next.compare(point).is_eq()
         {
             partition.next = point.after(self.stage.step)?;
         }
-        emit(row)
+        Ok(self.gap.take().map(|gap| gap.row))
     }
 
     fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {

@@ -6,15 +6,14 @@
 use base::{Code, Error, Result};
 use bson::Bson;
 
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::{Row, set_path};
 use crate::context::{EvalContext, Variables};
 use crate::expression::{Expression, Operand};
 use crate::filter::{Filter, Node, Predicate};
 use crate::geo::{self, Grid, Near};
 use crate::metadata::MetadataField;
 use crate::path::{Path, parse_field_path};
-use crate::pipeline::row::{Row, set_path};
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 /// The argument of a stage that must be a document.
@@ -191,12 +190,12 @@ impl GeoNearStep {
     }
 }
 
-impl Step for GeoNearStep {
-    fn push(&mut self, row: Row, _: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
+impl RowStep for GeoNearStep {
+    fn push(&mut self, row: Row, _: &EvalContext) -> Result<Option<Row>> {
         let GeoNear { distance_field, location_field, multiplier, .. } = &self.stage;
-        let Some(metadata) = row.metadata().cloned() else { return emit(row) };
+        let Some(metadata) = row.metadata().cloned() else { return Ok(Some(row)) };
         if distance_field.is_none() && location_field.is_none() {
-            return emit(row);
+            return Ok(Some(row));
         }
         let mut document = row.into_tree();
         if let (Some(field), Some(Bson::Double(distance))) =
@@ -207,6 +206,6 @@ impl Step for GeoNearStep {
         if let (Some(field), Some(location)) = (location_field, metadata.get(MetadataField::GeoNearPoint)) {
             set_path(&mut document, field.parts(), location.clone());
         }
-        emit(Row::Tree(document).with_metadata(Some(&metadata)))
+        Ok(Some(Row::Tree(document).with_metadata(Some(&metadata))))
     }
 }

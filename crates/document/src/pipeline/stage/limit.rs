@@ -3,11 +3,10 @@
 use base::{Code, Error, Result};
 
 use super::{Stage, Step};
+use crate::batch::Batch;
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::number::Number;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -32,22 +31,25 @@ pub(super) fn parse_count(stage: &str, code: i32, argument: &Value<'_>) -> Resul
 
 pub(super) struct LimitStep {
     left: u64,
+    passed: Option<Batch>,
 }
 
 impl LimitStep {
     pub(super) fn new(count: u64) -> LimitStep {
-        LimitStep { left: count }
+        LimitStep { left: count, passed: None }
     }
 }
 
 impl Step for LimitStep {
-    fn push(&mut self, row: Row, _: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        if self.left == 0 {
-            return Ok(Flow::Done);
-        }
-        self.left -= 1;
-        let flow = emit(row)?;
-        Ok(if self.left == 0 { Flow::Done } else { flow })
+    fn push(&mut self, mut batch: Batch, _: &EvalContext) -> Result<()> {
+        batch.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
+        self.left -= batch.len() as u64;
+        self.passed = Some(batch);
+        Ok(())
+    }
+
+    fn next(&mut self, _: usize, _: &EvalContext) -> Result<Option<Batch>> {
+        Ok(self.passed.take().filter(|batch| !batch.is_empty()))
     }
 
     fn is_done(&self) -> bool {

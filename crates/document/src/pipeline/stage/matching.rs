@@ -2,11 +2,11 @@
 
 use base::{Code, Error, Result};
 
+use super::step::Output;
 use super::{Stage, Step};
+use crate::batch::Batch;
 use crate::context::{EvalContext, Variables};
 use crate::filter::Filter;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -28,16 +28,29 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
 
 pub(super) struct MatchStep {
     filter: Filter,
+    matched: Batch,
+    output: Output,
 }
 
 impl MatchStep {
     pub(super) fn new(filter: Filter) -> MatchStep {
-        MatchStep { filter }
+        MatchStep { filter, matched: Batch::default(), output: Output::default() }
     }
 }
 
 impl Step for MatchStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        if self.filter.matches(row.as_doc(), cx)? { emit(row) } else { Ok(Flow::More) }
+    fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
+        cx.step(batch.len())?;
+        let mut rows = Vec::with_capacity(batch.len());
+        if let Err(failure) = self.filter.select(&batch, cx, &mut rows) {
+            self.output.fail(failure.error);
+        }
+        batch.keep(&rows);
+        self.matched = batch;
+        Ok(())
+    }
+
+    fn next(&mut self, _: usize, _: &EvalContext) -> Result<Option<Batch>> {
+        self.output.deliver(std::mem::take(&mut self.matched))
     }
 }

@@ -1,6 +1,6 @@
 //! The stages of a pipeline: one file each, and one sorted table of names.
 //!
-//! The pipeline's parser and its runner use them. A stage is parsed into a [`Stage`], which is immutable and shared.
+//!  A stage is parsed into a [`Stage`], which is immutable and shared.
 //! Each run creates a [`Step`] from it, which has the run's state.
 
 mod add_fields;
@@ -13,6 +13,7 @@ mod fill;
 mod geo_near;
 mod granularity;
 mod group;
+mod grouping;
 mod limit;
 mod matching;
 pub(super) mod options;
@@ -27,6 +28,7 @@ mod skip;
 mod sort;
 mod sort_by_count;
 mod sorter;
+mod step;
 mod unset;
 mod unwind;
 mod vector_search;
@@ -40,20 +42,21 @@ pub use densify::Densify;
 pub use geo_near::GeoNear;
 pub use group::{Group, GroupField};
 pub use replace_root::ReplaceRoot;
+pub use step::Step;
 pub use unwind::Unwind;
 pub use vector_search::VectorSearch;
 pub use window::{WindowFields, window_function_names};
 
 use super::router_stage::{self, RankFusion, RouterStage};
-use super::row::Row;
-use super::runner::{Emit, Flow};
-use crate::context::{EvalContext, Variables};
+
+use crate::context::Variables;
 use crate::expression::Expression;
 use crate::filter::Filter;
 use crate::projection::Projection;
 use crate::sort::SortSpec;
 use crate::value::Value;
-use group::GroupStep;
+use grouping::GroupStep;
+use step::{RowByRow, RowStep};
 
 /// A parsed stage.
 #[derive(Clone, Debug)]
@@ -131,32 +134,6 @@ enum Part {
     Shard,
     /// What the router does with the rows of all shards.
     Router,
-}
-
-/// The state of a stage in one run.
-pub(crate) trait Step: Send {
-    /// Processes a row and emits the rows that result at once. Returns what `emit` returned.
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow>;
-
-    /// Takes the last row this many times again, if it only counts it. Returns whether it has.
-    fn repeat_last(&mut self, _times: u64) -> bool {
-        false
-    }
-
-    /// Tells the step that its input has ended. Called once, before `next_held`.
-    fn end_input(&mut self, _cx: &EvalContext) -> Result<()> {
-        Ok(())
-    }
-
-    /// The next of the rows that the step held until the end of its input.
-    fn next_held(&mut self, _cx: &EvalContext) -> Result<Option<Row>> {
-        Ok(None)
-    }
-
-    /// Whether no further row can change the result.
-    fn is_done(&self) -> bool {
-        false
-    }
 }
 
 type Parse = fn(&Value<'_>, &Variables, &mut Vec<Stage>) -> Result<()>;
@@ -327,7 +304,11 @@ impl Stage {
     }
 
     /// Creates the state for a new run.
-    pub(crate) fn step(&self) -> Box<dyn Step> {
+    ///
+    /// # Panics
+    ///
+    /// For a stage that the router runs.
+    pub fn step(&self) -> Box<dyn Step> {
         match self {
             Stage::Match(filter) => Box::new(matching::MatchStep::new(filter.clone())),
             Stage::Project(projection) | Stage::AddFields(projection) => {
@@ -341,29 +322,29 @@ impl Stage {
             Stage::Skip(count) => Box::new(skip::SkipStep::new(*count)),
             Stage::Unwind(unwind) => Box::new(unwind::UnwindStep::new(unwind.clone())),
             Stage::Count(field) => Box::new(count::CountStep::new(field.clone())),
-            Stage::ReplaceRoot(root) => Box::new(replace_root::ReplaceRootStep::new(root.clone())),
-            Stage::GeoNear(stage) => Box::new(geo_near::GeoNearStep::new((**stage).clone())),
-            Stage::BucketAuto(stage) => Box::new(bucket_auto::BucketAutoStep::new(stage.clone())),
-            Stage::Sample(size) => Box::new(sample::SampleStep::new(*size, Part::Whole, None)),
+            Stage::ReplaceRoot(root) => RowByRow::boxed(replace_root::ReplaceRootStep::new(root.clone())),
+            Stage::GeoNear(stage) => RowByRow::boxed(geo_near::GeoNearStep::new((**stage).clone())),
+            Stage::BucketAuto(stage) => RowByRow::boxed(bucket_auto::BucketAutoStep::new(stage.clone())),
+            Stage::Sample(size) => RowByRow::boxed(sample::SampleStep::new(*size, Part::Whole, None)),
             Stage::PartialSample { size, population } => {
-                Box::new(sample::SampleStep::new(*size, Part::Shard, *population))
+                RowByRow::boxed(sample::SampleStep::new(*size, Part::Shard, *population))
             }
-            Stage::MergeSamples(size) => Box::new(sample::SampleStep::new(*size, Part::Router, None)),
+            Stage::MergeSamples(size) => RowByRow::boxed(sample::SampleStep::new(*size, Part::Router, None)),
             Stage::VectorSearch(search) => vector_step(search, Part::Whole),
             Stage::PartialVectorSearch(search) => vector_step(search, Part::Shard),
             Stage::MergeVectorSearches(search) => vector_step(search, Part::Router),
-            Stage::Rank(stage) => Box::new(rank::RankStep::new(stage.clone())),
-            Stage::FuseRanks(fusion) => Box::new(rank::FuseStep::new(fusion.clone())),
-            Stage::Redact(expression) => Box::new(redact::RedactStep::new(expression.clone())),
-            Stage::Densify(stage) => Box::new(densify::DensifyStep::new(stage.clone())),
-            Stage::SetWindowFields(stage) => Box::new(window::WindowStep::new(stage.clone())),
-            Stage::Router(stage) => panic!("the router runs {}, between two runners", stage.name()),
+            Stage::Rank(stage) => RowByRow::boxed(rank::RankStep::new(stage.clone())),
+            Stage::FuseRanks(fusion) => RowByRow::boxed(rank::FuseStep::new(fusion.clone())),
+            Stage::Redact(expression) => RowByRow::boxed(redact::RedactStep::new(expression.clone())),
+            Stage::Densify(stage) => RowByRow::boxed(densify::DensifyStep::new(stage.clone())),
+            Stage::SetWindowFields(stage) => RowByRow::boxed(window::WindowStep::new(stage.clone())),
+            Stage::Router(stage) => panic!("the router runs {}", stage.name()),
         }
     }
 }
 
 fn vector_step(search: &VectorSearch, part: Part) -> Box<dyn Step> {
-    Box::new(vector_search::VectorSearchStep::new(search.clone(), part))
+    RowByRow::boxed(vector_search::VectorSearchStep::new(search.clone(), part))
 }
 
 #[cfg(test)]

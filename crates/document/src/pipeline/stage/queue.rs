@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use base::{Code, Error, Reservation, Result, SpillFile, limits};
 
+use crate::batch::Row;
 use crate::context::EvalContext;
-use crate::pipeline::row::Row;
 
 /// Rows in the order of their arrival. All rows are added before the first one is taken.
 #[derive(Default)]

@@ -9,13 +9,12 @@ use base::Result;
 use bson::{Bson, Document, doc};
 
 use super::best_first::BestFirst;
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::Row;
 use crate::context::EvalContext;
 use crate::metadata::{Metadata, MetadataField};
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::router_stage::rank_fusion::RankFusion;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::sort::SortSpec;
 use crate::value::Value;
 
@@ -80,8 +79,8 @@ impl RankStep {
     }
 }
 
-impl Step for RankStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
+impl RowStep for RankStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let rank = self.next_rank(&row, cx)?;
         let score =
             row.metadata().and_then(|metadata| metadata.get(MetadataField::VectorSearchScore).cloned());
@@ -94,7 +93,7 @@ impl Step for RankStep {
             ranked.insert(ranked::SCORE, score);
         }
         ranked.insert(ranked::ROW, row);
-        emit(Row::Tree(ranked))
+        Ok(Some(Row::Tree(ranked)))
     }
 }
 
@@ -110,13 +109,13 @@ impl FuseStep {
     }
 }
 
-impl Step for FuseStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
+impl RowStep for FuseStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let row = row.into_tree();
         let Some(Bson::Array(ranks)) = row.get(ranked::RANKS) else { return Err(invalid_partial()) };
         let (score, id) = (self.fusion.score(ranks), row.get(ranked::ID).cloned().unwrap_or(Bson::Null));
         self.best.add(score, &Value::from(&id), Row::Tree(row), cx)?;
-        Ok(Flow::More)
+        Ok(None)
     }
 
     fn end_input(&mut self, _: &EvalContext) -> Result<()> {

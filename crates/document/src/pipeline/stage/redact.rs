@@ -6,12 +6,11 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::display::show_bson;
 use crate::expression::{Expression, Operand};
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// The variables of the expression, with their values. `CURRENT` comes before them.
@@ -98,13 +97,13 @@ impl RedactStep {
     }
 }
 
-impl Step for RedactStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
+impl RowStep for RedactStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let verdict = self.decide(row.as_doc(), row.as_doc(), cx)?;
         match verdict {
-            Verdict::Keep => emit(row),
-            Verdict::Prune => Ok(Flow::More),
-            Verdict::Redacted(redacted) => emit(Row::Tree(redacted).with_metadata(row.metadata())),
+            Verdict::Keep => Ok(Some(row)),
+            Verdict::Prune => Ok(None),
+            Verdict::Redacted(redacted) => Ok(Some(Row::Tree(redacted).with_metadata(row.metadata()))),
         }
     }
 }

@@ -4,12 +4,11 @@ use base::{Code, Error, Result};
 use bson::Bson;
 
 use super::options::Options;
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::display::{show_bson, show_document};
 use crate::expression::Expression;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 /// A parsed `$replaceRoot` or `$replaceWith`.
@@ -72,9 +71,9 @@ impl ReplaceRootStep {
     }
 }
 
-impl Step for ReplaceRootStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
+impl RowStep for ReplaceRootStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let document = self.root.apply(&row, cx)?;
-        emit(Row::Tree(document).with_metadata(row.metadata()))
+        Ok(Some(Row::Tree(document).with_metadata(row.metadata())))
     }
 }

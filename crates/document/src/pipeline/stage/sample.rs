@@ -9,13 +9,12 @@ use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
 use super::sorter::Sorter;
-use super::{Part, Stage, Step};
+use super::{Part, RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::metadata::MetadataField;
 use crate::number::arithmetic::{Numeric, Rounding};
 use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -89,8 +88,8 @@ impl SampleStep {
     }
 }
 
-impl Step for SampleStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
+impl RowStep for SampleStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let (rank, row) = match self.part {
             Part::Whole | Part::Shard => (self.next_rank(cx), row),
             Part::Router => {
@@ -104,7 +103,7 @@ impl Step for SampleStep {
             }
         };
         self.sorter.add(rank.to_be_bytes().to_vec(), row, cx)?;
-        Ok(Flow::More)
+        Ok(None)
     }
 
     fn end_input(&mut self, _: &EvalContext) -> Result<()> {

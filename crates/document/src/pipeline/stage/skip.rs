@@ -4,9 +4,8 @@ use base::Result;
 
 use super::limit::parse_count;
 use super::{Stage, Step};
+use crate::batch::Batch;
 use crate::context::{EvalContext, Variables};
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::Value;
 
 pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -16,20 +15,24 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 
 pub(super) struct SkipStep {
     left: u64,
+    passed: Option<Batch>,
 }
 
 impl SkipStep {
     pub(super) fn new(count: u64) -> SkipStep {
-        SkipStep { left: count }
+        SkipStep { left: count, passed: None }
     }
 }
 
 impl Step for SkipStep {
-    fn push(&mut self, row: Row, _: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        if self.left > 0 {
-            self.left -= 1;
-            return Ok(Flow::More);
-        }
-        emit(row)
+    fn push(&mut self, mut batch: Batch, _: &EvalContext) -> Result<()> {
+        let skipped = self.left.min(batch.len() as u64);
+        self.left -= skipped;
+        self.passed = Some(if skipped == 0 { batch } else { batch.split_off(skipped as usize) });
+        Ok(())
+    }
+
+    fn next(&mut self, _: usize, _: &EvalContext) -> Result<Option<Batch>> {
+        Ok(self.passed.take().filter(|batch| !batch.is_empty()))
     }
 }

@@ -5,10 +5,10 @@
 use base::{Code, Error, Result};
 
 use super::sorter::Sorter;
+use super::step::Output;
 use super::{Stage, Step};
+use crate::batch::Batch;
 use crate::context::{EvalContext, Variables};
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::sort::SortSpec;
 use crate::value::Value;
 
@@ -29,26 +29,36 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 pub(super) struct SortStep {
     spec: SortSpec,
     sorter: Sorter,
+    /// `None` until the input has ended.
+    output: Option<Output>,
 }
 
 impl SortStep {
     pub(super) fn new(spec: SortSpec, limit: Option<u64>) -> SortStep {
-        SortStep { spec, sorter: Sorter::new(limit) }
+        SortStep { spec, sorter: Sorter::new(limit), output: None }
     }
 }
 
 impl Step for SortStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
-        let key = self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
-        self.sorter.add(key, row, cx)?;
-        Ok(Flow::More)
+    fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
+        cx.step(batch.len())?;
+        if let Some(last_key) = self.sorter.last_key() {
+            batch.keep(&self.spec.select_up_to(&batch, last_key, cx.collation()));
+        }
+        for row in batch.into_rows() {
+            let key = self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
+            self.sorter.add(key, row, cx)?;
+        }
+        Ok(())
     }
 
     fn end_input(&mut self, _: &EvalContext) -> Result<()> {
+        self.output = Some(Output::default());
         self.sorter.finish()
     }
 
-    fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {
-        Ok(self.sorter.next_row()?.map(|(_, row)| row))
+    fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>> {
+        let Some(output) = &mut self.output else { return Ok(None) };
+        output.collect(wanted, cx, &mut || Ok(self.sorter.next_row()?.map(|(_, row)| row)))
     }
 }

@@ -4,9 +4,9 @@
 
 use base::Result;
 
+use crate::batch::Row;
 use crate::context::EvalContext;
 use crate::external_sort::{ExternalSort, SortItem, read_part, write_part};
-use crate::pipeline::row::Row;
 
 /// A row with its sort key.
 struct Entry {
@@ -70,6 +70,11 @@ impl Sorter {
         let entry = Entry { key, arrival: self.arrivals, row };
         self.arrivals += 1;
         self.entries.add(entry, cx)
+    }
+
+    /// The key of the last row that will be returned, if there are already as many as the limit.
+    pub(super) fn last_key(&self) -> Option<&[u8]> {
+        self.entries.last_kept().map(|last| &last.key[..])
     }
 
     /// Writes the rows in memory to a file.

@@ -1,14 +1,19 @@
 //! `$unwind`: one row for each element of an array.
+//!
+//! The rows of a stored document refer to it and to their elements, and are written out only if a later stage needs that.
+
+use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
+use super::step::Input;
 use super::{Stage, Step};
-use crate::context::{EvalContext, Variables};
+use crate::batch::{ArrayPlace, Batch, Row, UnwoundBuilder, remove_path, set_path};
+use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
+use crate::metadata::Metadata;
 use crate::path::{Path, parse_field_path};
-use crate::pipeline::row::{Row, remove_path, set_path};
-use crate::pipeline::runner::{Emit, Flow};
-use crate::value::{ArrayRef, DocRef, RawElement, Value};
+use crate::value::{ArrayRef, DocRef, Value};
 
 /// A parsed `$unwind`.
 #[derive(Clone, Debug)]
@@ -99,78 +104,111 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 
 pub(super) struct UnwindStep {
     unwind: Unwind,
+    path: Arc<Path>,
+    input: Input,
+    /// The row whose elements did not all fit into the last batch.
+    unfinished: Option<Elements>,
+}
+
+/// A row with the elements that it has left.
+enum Elements {
+    InPlace(Row, ArrayPlace),
+    /// For a tree, and for rows that get an index. The document is without its array.
+    Copied {
+        document: Document,
+        metadata: Option<Arc<Metadata>>,
+        elements: std::vec::IntoIter<Bson>,
+        index: i64,
+    },
 }
 
 impl UnwindStep {
     pub(super) fn new(unwind: Unwind) -> UnwindStep {
-        UnwindStep { unwind }
+        UnwindStep { path: Arc::new(unwind.path.clone()), unwind, input: Input::default(), unfinished: None }
     }
 
-    /// Emits a copy of a row's bytes for each element. `None` if the row needs a tree, or has no elements.
-    fn unwind_bytes(&self, row: &Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Option<Flow>> {
-        let (path, array) = (self.unwind.path.parts(), nested(row.as_doc(), &self.unwind.path));
-        let (Some(Value::Array(ArrayRef::Raw(array))), None) = (array, &self.unwind.index_field) else {
-            return Ok(None);
+    /// The elements of a row. A row without any goes to `out` if it stays.
+    fn begin(&self, row: Row, out: &mut UnwoundBuilder) -> Option<Elements> {
+        let (value, has_index) = (nested(row.as_doc(), &self.path), self.unwind.index_field.is_some());
+        if let (DocRef::Raw(document), Some(Value::Array(ArrayRef::Raw(array))), false) =
+            (row.as_doc(), value, has_index)
+            && let Some(place) = ArrayPlace::of(document, array)
+        {
+            return Some(Elements::InPlace(row, place));
+        }
+        let elements: Option<Vec<Bson>> = match value {
+            None | Some(Value::Null | Value::Undefined) if !self.unwind.preserves_empty => return None,
+            Some(Value::Array(array)) if array.is_empty() && !self.unwind.preserves_empty => return None,
+            Some(Value::Array(array)) => Some(array.iter().map(|element| element.to_bson()).collect()),
+            _ if has_index => None,
+            _ => {
+                out.push(row);
+                return None;
+            }
         };
-        let (mut elements, mut flow) = (array.iter(), None);
-        while let Some(element) = elements.next_element().filter(|_| flow != Some(Flow::Done)) {
-            let unwound =
-                row.with_field(path, &|writer, name| writer.element(&RawElement { name, ..element }));
-            // It depends on the row alone, so it happens at the first element or never.
-            let Some(unwound) = unwound else { return Ok(None) };
-            cx.read_document(unwound.as_doc())?;
-            flow = Some(emit(unwound.with_metadata(row.metadata()))?);
+        let (metadata, mut document) = (row.metadata().cloned(), row.into_tree());
+        match elements {
+            Some(elements) if !elements.is_empty() => {
+                set_path(&mut document, self.path.parts(), Bson::Null);
+                return Some(Elements::Copied {
+                    document,
+                    metadata,
+                    elements: elements.into_iter(),
+                    index: 0,
+                });
+            }
+            Some(_) => remove_path(&mut document, self.path.parts()),
+            None => {}
         }
-        Ok(flow)
+        self.unwind.add_index(&mut document, Bson::Null);
+        out.push(Row::Tree(document).with_metadata(metadata.as_ref()));
+        None
     }
 
-    /// Emits a row unchanged, but with a null index if one is requested.
-    fn emit_whole(&self, row: Row, emit: Emit<'_>) -> Result<Flow> {
-        if self.unwind.index_field.is_none() {
-            return emit(row);
-        }
-        let metadata = row.metadata().cloned();
-        let mut document = row.into_tree();
-        self.unwind.add_index(&mut document, Bson::Null);
-        emit(Row::Tree(document).with_metadata(metadata.as_ref()))
+    /// Adds the rows of some elements to `out`, and returns the others.
+    fn advance(
+        &self,
+        elements: Elements,
+        cx: &EvalContext,
+        out: &mut UnwoundBuilder,
+    ) -> Result<Option<Elements>> {
+        Ok(match elements {
+            Elements::InPlace(row, place) => {
+                out.push_elements(row, place).map(|(row, place)| Elements::InPlace(row, place))
+            }
+            Elements::Copied { document, metadata, mut elements, index } => {
+                let Some(element) = elements.next() else { return Ok(None) };
+                cx.read_document(DocRef::Tree(&document))?;
+                let mut unwound = document.clone();
+                set_path(&mut unwound, self.path.parts(), element);
+                self.unwind.add_index(&mut unwound, Bson::Int64(index));
+                out.push(Row::Tree(unwound).with_metadata(metadata.as_ref()));
+                Some(Elements::Copied { document, metadata, elements, index: index + 1 })
+            }
+        })
     }
 }
 
 impl Step for UnwindStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, emit: Emit<'_>) -> Result<Flow> {
-        cx.read_document(row.as_doc())?;
-        if let Some(flow) = self.unwind_bytes(&row, cx, emit)? {
-            return Ok(flow);
+    fn push(&mut self, batch: Batch, cx: &EvalContext) -> Result<()> {
+        self.input.fill(batch, cx)
+    }
+
+    fn next(&mut self, _: usize, cx: &EvalContext) -> Result<Option<Batch>> {
+        let mut out = UnwoundBuilder::new(Arc::clone(&self.path));
+        while !out.is_full() {
+            self.unfinished = match self.unfinished.take() {
+                Some(elements) => self.advance(elements, cx, &mut out)?,
+                None => {
+                    let Some(row) = self.input.pop() else { break };
+                    cx.read_document(row.as_doc())?;
+                    self.begin(row, &mut out)
+                }
+            };
         }
-        let preserves = self.unwind.preserves_empty;
-        let elements: Vec<Bson> = match nested(row.as_doc(), &self.unwind.path) {
-            Some(Value::Array(array)) => array.iter().map(|element| element.to_bson()).collect(),
-            None | Some(Value::Null | Value::Undefined) => {
-                return if preserves { self.emit_whole(row, emit) } else { Ok(Flow::More) };
-            }
-            Some(_) => return self.emit_whole(row, emit),
-        };
-        let metadata = row.metadata().cloned();
-        let mut document = row.into_tree();
-        if elements.is_empty() {
-            if !preserves {
-                return Ok(Flow::More);
-            }
-            remove_path(&mut document, self.unwind.path.parts());
-            return self.emit_whole(Row::Tree(document).with_metadata(metadata.as_ref()), emit);
-        }
-        // Do not copy the array into every row.
-        set_path(&mut document, self.unwind.path.parts(), Bson::Null);
-        for (index, element) in (0_i64..).zip(elements) {
-            cx.read_document(DocRef::Tree(&document))?;
-            let mut unwound = document.clone();
-            set_path(&mut unwound, self.unwind.path.parts(), element);
-            self.unwind.add_index(&mut unwound, Bson::Int64(index));
-            if emit(Row::Tree(unwound).with_metadata(metadata.as_ref()))? == Flow::Done {
-                return Ok(Flow::Done);
-            }
-        }
-        Ok(Flow::More)
+        // A later stage may write the rows out.
+        cx.step(out.written_bytes() / BYTES_PER_STEP)?;
+        Ok(Some(out.finish()).filter(|batch| !batch.is_empty()))
     }
 }
 

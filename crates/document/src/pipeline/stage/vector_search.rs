@@ -10,7 +10,8 @@ use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 
 use super::best_first::BestFirst;
-use super::{Part, Stage, Step};
+use super::{Part, RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::filter::Filter;
@@ -18,8 +19,6 @@ use crate::metadata::{Metadata, MetadataField};
 use crate::number::Number;
 use crate::path::Path;
 use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::value::{DocRef, Value};
 use crate::vector::{QueryVector, Similarity, VectorIndex, WantedVector, refused};
 
@@ -263,12 +262,12 @@ impl VectorSearchStep {
     }
 }
 
-impl Step for VectorSearchStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
+impl RowStep for VectorSearchStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let (score, row) = match self.part {
             Part::Whole | Part::Shard => match self.score(row.as_doc(), cx)? {
                 Some(score) => (score, row),
-                None => return Ok(Flow::More),
+                None => return Ok(None),
             },
             Part::Router => {
                 let mut row = row.into_tree();
@@ -280,7 +279,7 @@ impl Step for VectorSearchStep {
         };
         let id = row.as_doc().get("_id").map_or(Bson::Null, |id| id.to_bson());
         self.best.add(score, &Value::from(&id), row, cx)?;
-        Ok(Flow::More)
+        Ok(None)
     }
 
     fn end_input(&mut self, _: &EvalContext) -> Result<()> {

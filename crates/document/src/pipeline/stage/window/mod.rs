@@ -21,14 +21,13 @@ pub use self::function::window_function_names;
 use self::run::{Inputs, Run};
 use super::options::Options;
 use super::queue::RowQueue;
-use super::{Stage, Step};
+use super::{RowStep, Stage};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::memory::memory_bytes;
 use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::accumulator::{Accumulator, Input};
-use crate::pipeline::row::Row;
-use crate::pipeline::runner::{Emit, Flow};
 use crate::projection::Projection;
 use crate::sort::{SortDirection, SortSpec};
 use crate::value::{DocRef, Value};
@@ -80,7 +79,7 @@ impl WindowField {
     fn input(&self, document: DocRef<'_>, cx: &EvalContext) -> Result<Input> {
         let value = self.input.evaluate(document, cx)?;
         match &self.function {
-            Function::Accumulate(accumulator) => accumulator.input(value, document, &Bson::Null, cx),
+            Function::Accumulate(accumulator) => accumulator.input(value, &|| document, &Bson::Null, cx),
             _ => Ok(value.into()),
         }
     }
@@ -258,10 +257,10 @@ impl WindowStep {
     }
 }
 
-impl Step for WindowStep {
-    fn push(&mut self, row: Row, cx: &EvalContext, _: Emit<'_>) -> Result<Flow> {
+impl RowStep for WindowStep {
+    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         self.rows.push(STAGE, row, cx)?;
-        Ok(Flow::More)
+        Ok(None)
     }
 
     fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {

@@ -152,14 +152,14 @@ impl Row {
     }
 
     /// Approximate memory that the row takes, in bytes.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Row>()
-            + match self {
-                Row::Raw(bytes) => bytes.bytes().len(),
-                Row::Tree(tree) => {
+            + match self.as_doc() {
+                DocRef::Raw(raw) => raw.bytes().len(),
+                DocRef::Tree(tree) => {
                     tree.iter().map(|(name, value)| 2 * name.len() + 40 + memory_bytes(value)).sum()
                 }
-                Row::Annotated(annotated) => annotated.row.memory_bytes(),
             }
     }
 }
