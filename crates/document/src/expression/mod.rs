@@ -187,9 +187,9 @@ impl Expression {
     /// Whether the value for one document counts as true.
     pub fn is_true(&self, root: DocRef<'_>, cx: &EvalContext) -> Result<bool> {
         let held = cx.memory.used();
-        let is_true = self.eval(&Scope { root, cx, frame: None })?.is_some_and(|value| value.is_true());
+        let value = self.eval(&Scope { root, cx, frame: None });
         cx.release_to(held, 0)?;
-        Ok(is_true)
+        Ok(value?.is_some_and(|value| value.is_true()))
     }
 
     /// The value if it is constant and not missing.
