@@ -1,11 +1,14 @@
-//! The cluster versions that a program supports.
+//! Cluster versions, and the features that they gate.
 //!
 //! A cluster version determines the messages between nodes and the content of replicated logs. Each program supports a
 //! range of versions. Nodes can form a cluster if their ranges overlap. The catalog has the version of the cluster,
 //! which all nodes support. It rises when all nodes support the next one. A program never sends or writes anything that
 //! is newer than the cluster's version, so nodes can be upgraded one after the other.
+//!
+//! Invariant: only this module orders versions. Other code asks whether a [`ClusterVersion`] has a [`Feature`].
 
 use std::fmt;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -14,93 +17,163 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions { min: 1, max: RANGE_DELETES };
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(11));
 
-/// From this version on, the catalog has users and roles, and the nodes of a cluster authenticate each other.
-pub const ACCESS_CONTROL: u32 = 2;
+/// Behaviour that must wait until every node of the cluster knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// The catalog has users and roles, and the nodes of a cluster authenticate each other.
+    AccessControl,
+    /// Indexes can have other options than `unique`, and other kinds of keys than `1` and `-1`.
+    IndexOptions,
+    /// Collections have options, and can be renamed.
+    CollectionOptions,
+    /// The catalog has views.
+    Views,
+    /// The filters and limits of a pipeline move to its beginning before it is divided.
+    EarlyFilters,
+    /// Collections have search indexes.
+    SearchIndexes,
+    /// Nodes keep the states of their shards for snapshot reads.
+    SnapshotReads,
+    /// Shards ask each other for the keys of unique indexes that lack the shard key.
+    GlobalUniqueIndexes,
+    /// A shard stores its open transactions apart from its state.
+    TransactionsRecord,
+    /// An upsert may insert its document into another shard than that of its filter.
+    MovedUpserts,
+    /// Shards limit the index entries of inserts that no snapshot of theirs has evaluated.
+    InsertsWithoutSnapshot,
+    /// The cluster rebuilds damaged replicas and nodes, and nodes migrate their stores to format 2.
+    SelfRepair,
+    /// The router plans a pipeline alone, and sends each shard, or all shards of a node, their part.
+    ShardParts,
+    /// Index entries have payloads, long keys are cut, and collections have implicit indexes.
+    RichEntries,
+    /// Documents and commands nest as deeply as in MongoDB.
+    DeepNesting,
+    /// The measurements of a time series may have equal `_id`s.
+    EqualIds,
+    /// A node counts, or searches for the statements of a write, in several of its shards at once.
+    JointCommands,
+    /// Shards and the catalog keep change logs.
+    ChangeLog,
+    /// Change logs obey the holds of backups, and have time series and the collations of views.
+    Backups,
+    /// The events in a Raft entry quote its documents.
+    Quotes,
+    /// Nodes compact their replicas on request.
+    Compact,
+    /// Shards stage the writes of large transactions.
+    LargeTransactions,
+    /// A node that opens a read time promises it, so a primary with a lease closes its shard alone.
+    PromisedTimes,
+    /// A Raft entry can delete a range of keys, and stores have data directory format 3.
+    RangeDeletes,
+    /// New text indexes have MongoDB's stop words.
+    MongodbStopWords,
+    /// A primary closes its shard at the cutoff of a causal or majority read.
+    ReadCutoffs,
+    /// A node whose wall clock has jumped asks the others for theirs.
+    ComparedClocks,
+    /// The catalog knows which nodes lack disk space.
+    FullNodes,
+    /// The replication factor can be changed, and the number of the catalog's voters follows it.
+    ReplicationChanges,
+}
 
-/// From this version on, indexes can have other options than `unique`, and other kinds of keys than `1` and `-1`.
-pub const INDEX_OPTIONS: u32 = 2;
-/// From this version on, collections have options, and can be renamed.
-pub const COLLECTION_OPTIONS: u32 = 2;
+impl Feature {
+    /// The first version that has the feature. A released version never gets another one.
+    #[inline]
+    pub const fn since(self) -> ClusterVersion {
+        ClusterVersion(match self {
+            Feature::AccessControl
+            | Feature::IndexOptions
+            | Feature::CollectionOptions
+            | Feature::Views
+            | Feature::EarlyFilters
+            | Feature::SearchIndexes
+            | Feature::SnapshotReads
+            | Feature::GlobalUniqueIndexes => 2,
+            Feature::TransactionsRecord | Feature::MovedUpserts | Feature::InsertsWithoutSnapshot => 3,
+            Feature::SelfRepair => 4,
+            Feature::ShardParts | Feature::RichEntries => 5,
+            Feature::DeepNesting | Feature::EqualIds | Feature::JointCommands | Feature::ChangeLog => 6,
+            Feature::Backups => 7,
+            Feature::Quotes | Feature::Compact => 8,
+            Feature::LargeTransactions => 9,
+            Feature::PromisedTimes => 10,
+            Feature::RangeDeletes
+            | Feature::MongodbStopWords
+            | Feature::ReadCutoffs
+            | Feature::ComparedClocks
+            | Feature::FullNodes
+            | Feature::ReplicationChanges => 11,
+        })
+    }
+}
 
-/// From this version on, the catalog has views.
-pub const VIEWS: u32 = 2;
+/// What a cluster can do. It is encoded as its number, but has no order and no accessor for that number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[serde(transparent)]
+#[cbor(transparent)]
+pub struct ClusterVersion(#[n(0)] u32);
 
-/// From this version on, the filters and limits of a pipeline move to its beginning before it is divided.
-pub const EARLY_FILTERS: u32 = 2;
+impl ClusterVersion {
+    /// The version of a cluster that does not state one. It has no feature.
+    pub const FIRST: ClusterVersion = ClusterVersion(1);
 
-/// From this version on, collections have search indexes.
-pub const SEARCH_INDEXES: u32 = 2;
+    /// The version with this number.
+    pub const fn new(number: u32) -> ClusterVersion {
+        ClusterVersion(number)
+    }
 
-/// From this version on, nodes keep the states of their shards for snapshot reads.
-pub const SNAPSHOT_READS: u32 = 2;
+    /// Whether every node of the cluster knows the feature.
+    #[inline]
+    pub const fn has(self, feature: Feature) -> bool {
+        self.0 >= feature.since().0
+    }
 
-/// From this version on, shards ask each other for the keys of unique indexes that lack the shard key.
-pub const GLOBAL_UNIQUE_INDEXES: u32 = 2;
+    /// The version after a request to raise this one. `None` if it stays: a version never falls.
+    pub fn raised_to(self, to: ClusterVersion) -> Option<ClusterVersion> {
+        (to.0 > self.0).then_some(to)
+    }
 
-/// From this version on, a shard stores its open transactions apart from its state.
-pub const TRANSACTIONS_RECORD: u32 = 3;
+    /// The predecessor.
+    #[must_use]
+    pub const fn previous(self) -> ClusterVersion {
+        ClusterVersion(self.0.saturating_sub(1))
+    }
 
-/// From this version on, an upsert may insert its document into another shard than that of its filter.
-pub const MOVED_UPSERTS: u32 = 3;
+    /// The successor.
+    #[must_use]
+    pub const fn next(self) -> ClusterVersion {
+        ClusterVersion(self.0.saturating_add(1))
+    }
+}
 
-/// From this version on, shards limit the index entries of inserts that no snapshot of theirs has evaluated.
-pub const INSERTS_WITHOUT_SNAPSHOT: u32 = 3;
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
-/// From this version on, the cluster rebuilds damaged replicas and nodes, and nodes migrate their stores to format 2.
-pub const SELF_REPAIR: u32 = 4;
+/// A [`ClusterVersion`] that threads share. It has no feature until it is raised.
+#[derive(Debug, Default)]
+pub struct AtomicClusterVersion(AtomicU32);
 
-/// From this version on, the router plans a pipeline alone, and sends each shard, or all shards of a node, their part.
-pub const SHARD_PARTS: u32 = 5;
+impl AtomicClusterVersion {
+    /// The newest version to which it was raised.
+    #[inline]
+    pub fn get(&self) -> ClusterVersion {
+        ClusterVersion(self.0.load(Ordering::Relaxed))
+    }
 
-/// From this version on, index entries have payloads, long keys are cut, and collections have implicit indexes.
-pub const RICH_ENTRIES: u32 = 5;
-
-/// From this version on, documents and commands nest as deeply as in MongoDB.
-pub const DEEP_NESTING: u32 = 6;
-
-/// From this version on, the measurements of a time series may have equal `_id`s.
-pub const EQUAL_IDS: u32 = 6;
-
-/// From this version on, a node counts, or searches for the statements of a write, in several of its shards at once.
-pub const JOINT_COMMANDS: u32 = 6;
-
-/// From this version on, shards and the catalog keep change logs.
-pub const CHANGE_LOG: u32 = 6;
-
-/// From this version on, change logs obey the holds of backups, and have time series and the collations of views.
-pub const BACKUPS: u32 = 7;
-
-/// From this version on, the events in a Raft entry quote its documents.
-pub const QUOTES: u32 = 8;
-
-/// From this version on, nodes compact their replicas on request.
-pub const COMPACT: u32 = 8;
-
-/// From this version on, shards stage the writes of large transactions.
-pub const LARGE_TRANSACTIONS: u32 = 9;
-
-/// From this version on, a node that opens a read time promises it, so a primary with a lease closes its shard alone.
-pub const PROMISED_TIMES: u32 = 10;
-
-/// From this version on, a Raft entry can delete a range of keys, and stores have data directory format 3.
-pub const RANGE_DELETES: u32 = 11;
-
-/// From this version on, new text indexes have MongoDB's stop words.
-pub const MONGODB_STOP_WORDS: u32 = 11;
-
-/// From this version on, a primary closes its shard at the cutoff of a causal or majority read.
-pub const READ_CUTOFFS: u32 = 11;
-
-/// From this version on, a node whose wall clock has jumped asks the others for theirs.
-pub const COMPARED_CLOCKS: u32 = 11;
-
-/// From this version on, the catalog knows which nodes lack disk space.
-pub const FULL_NODES: u32 = 11;
-
-/// From this version on, the replication factor can be changed, and the number of the catalog's voters follows it.
-pub const REPLICATION_CHANGES: u32 = 11;
+    /// Follows the cluster's version. An older one has no effect.
+    pub fn raise(&self, to: ClusterVersion) {
+        self.0.fetch_max(to.0, Ordering::Relaxed);
+    }
+}
 
 /// How many levels of documents and arrays a cluster accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,8 +189,8 @@ impl Nesting {
     pub const FIRST: Nesting = Nesting { stored: 100, command: 105 };
 
     /// The limits in a cluster of this version.
-    pub const fn of_version(version: u32) -> Nesting {
-        match version >= DEEP_NESTING {
+    pub const fn of_version(version: ClusterVersion) -> Nesting {
+        match version.has(Feature::DeepNesting) {
             true => Nesting { stored: NESTING_MAX, command: COMMAND_NESTING_MAX },
             false => Nesting::FIRST,
         }
@@ -130,24 +203,44 @@ impl Nesting {
 pub struct Versions {
     /// The oldest version.
     #[n(0)]
-    pub min: u32,
+    pub min: ClusterVersion,
     /// The newest version.
     #[n(1)]
-    pub max: u32,
+    pub max: ClusterVersion,
 }
 
 impl Versions {
     /// The version of programs and clusters that do not state one.
-    pub const FIRST: Versions = Versions { min: 1, max: 1 };
+    pub const FIRST: Versions = Versions::up_to(ClusterVersion::FIRST);
+
+    /// All versions from the first one to `max`.
+    pub const fn up_to(max: ClusterVersion) -> Versions {
+        Versions { min: ClusterVersion::FIRST, max }
+    }
+
+    /// The newest version that all of these ranges reach.
+    pub fn newest_common(ranges: impl Iterator<Item = Versions>) -> ClusterVersion {
+        ranges.map(|range| range.max.0).min().map_or(ClusterVersion::FIRST, ClusterVersion)
+    }
+
+    /// The versions of the range, oldest first.
+    pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {
+        (self.min.0..=self.max.0).map(ClusterVersion)
+    }
+
+    /// Whether a program with this range is too old for a version.
+    pub const fn end_before(self, version: ClusterVersion) -> bool {
+        self.max.0 < version.0
+    }
 
     /// Whether the range contains a version.
-    pub const fn contain(self, version: u32) -> bool {
-        self.min <= version && version <= self.max
+    pub const fn contain(self, version: ClusterVersion) -> bool {
+        self.min.0 <= version.0 && version.0 <= self.max.0
     }
 
     /// Whether both ranges have a version in common.
     pub const fn overlaps(self, other: Versions) -> bool {
-        self.min <= other.max && other.min <= self.max
+        !self.end_before(other.min) && !other.end_before(self.min)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The commands that change the catalog. Each command is one entry of the catalog's Raft log.
 
+use base::versions::ClusterVersion;
 use base::{CollectionId, Epoch, IndexId, Namespace, NodeId, ReplicaId, ReshardId, ShardId, Timestamp};
 use bson::Document;
 use serde::{Deserialize, Serialize};
@@ -233,7 +234,7 @@ pub enum Command {
     /// node does not support the new one.
     RaiseVersion {
         /// The new version.
-        to: u32,
+        to: ClusterVersion,
     },
     /// Adds indexes in the state "building". Ignores an index that exists with the same key and options. Fails with
     /// `WriteConflict` when an index was dropped since the proposer read the catalog, as `CreateCollection` does.

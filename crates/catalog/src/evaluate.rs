@@ -18,6 +18,7 @@ mod trust;
 mod version;
 mod views;
 
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Namespace, NodeId, ReplicaId, Result, ShardId};
 use document::HashRange;
 use storage::KvBatch;
@@ -321,7 +322,7 @@ impl Catalog {
     }
 
     fn change_access(&self, batch: &mut KvBatch, seen: u64, change: &AccessChange) -> Result<Reply> {
-        if self.cluster.version < base::versions::ACCESS_CONTROL {
+        if !self.has(Feature::AccessControl) {
             let message = "users and roles need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }

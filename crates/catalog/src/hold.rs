@@ -3,7 +3,7 @@
 //! A backup says regularly how far it has read the change logs, which then keep their later records beyond the retention. Each hold
 //! is a setting. Always holds: a hold that nobody renews ends, and none overrides a limit on the size of the logs.
 
-use base::versions::BACKUPS;
+use base::versions::Feature;
 use base::{Code, Error, Result, Timestamp};
 use bson::Bson;
 use serde::{Deserialize, Serialize};
@@ -56,9 +56,7 @@ impl Catalog {
     /// Fails when a node of the cluster runs an older release, which would ignore holds.
     pub fn check_backups(&self) -> Result<()> {
         let message = "backups need all nodes to run this release: upgrade the others first";
-        (self.cluster.version >= BACKUPS)
-            .then_some(())
-            .ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
+        self.has(Feature::Backups).then_some(()).ok_or_else(|| Error::new(Code::ILLEGAL_OPERATION, message))
     }
 
     /// The holds of all known backups, also those that have ended.
@@ -109,7 +107,8 @@ mod tests {
     #[test]
     fn the_oldest_live_hold_counts_and_their_number_is_limited() {
         let mut catalog = Catalog::default();
-        catalog.cluster = ClusterRecord { version: BACKUPS, ..ClusterRecord::default() }.into();
+        catalog.cluster =
+            ClusterRecord { version: Feature::Backups.since(), ..ClusterRecord::default() }.into();
         let at = Timestamp::from_millis;
         for number in 1..=20 {
             let (id, location) = (format!("{number}"), format!("/backups/{}", number % 2));

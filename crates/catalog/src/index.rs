@@ -13,7 +13,7 @@ mod wildcard;
 use std::sync::Arc;
 
 use base::IndexId;
-use base::versions::{INDEX_OPTIONS, Versions};
+use base::versions::{ClusterVersion, Feature};
 use bson::{Bson, Document};
 use document::Collation;
 use document::geo::Grid;
@@ -241,12 +241,12 @@ impl<Id> IndexSpec<Id> {
         self.key == other.key && self.options.has_same_signature(&other.options)
     }
 
-    /// The first version of a cluster in which every node knows this kind of index.
-    pub fn since(&self) -> u32 {
+    /// Whether every node of a cluster of this version knows such an index.
+    pub fn is_known_in(&self, version: ClusterVersion) -> bool {
         let is_plain = |kind: &KeyKind| matches!(kind, KeyKind::Ascending | KeyKind::Descending);
         let unique = IndexOptions::unique(self.options.unique);
         let is_first = self.options == unique && self.key.iter().all(|(_, kind)| is_plain(kind));
-        if is_first { Versions::FIRST.max } else { INDEX_OPTIONS }
+        is_first || version.has(Feature::IndexOptions)
     }
 }
 

@@ -6,6 +6,7 @@
 //! Always holds: a record is in the entry of its command. A shard that leaves [`CollectionRecord::logging_shards`] gets a record
 //! that says so.
 
+use base::versions::{ClusterVersion, Feature};
 use base::{CollectionId, EventPosition, HistoryId, IndexId, Namespace, ShardId, Timestamp};
 use bson::{Document, doc};
 use bytes::Bytes;
@@ -127,11 +128,11 @@ impl DefinitionChange {
         namespace: Namespace,
         existed: bool,
         now: Option<&ViewRecord>,
-        version: u32,
+        version: ClusterVersion,
     ) -> DefinitionChange {
         let options = now.map(|view| {
             let mut options = view.options();
-            if version < base::versions::BACKUPS {
+            if !version.has(Feature::Backups) {
                 options.remove("collation");
             }
             let whole = DocBuf::encode(&options);

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use base::id::CATALOG_SHARD;
-use base::versions::REPLICATION_CHANGES;
+use base::versions::Feature;
 use base::{NodeId, ReplicaId, ShardId};
 
 use crate::balance::Model;
@@ -80,7 +80,7 @@ pub fn unfit_voters(catalog: &Catalog, shard: ShardId) -> BTreeSet<NodeId> {
 pub fn voters_max(catalog: &Catalog, shard: ShardId) -> usize {
     let cluster = catalog.cluster();
     match shard {
-        CATALOG_SHARD if cluster.version < REPLICATION_CHANGES => CATALOG_VOTERS,
+        CATALOG_SHARD if !cluster.version.has(Feature::ReplicationChanges) => CATALOG_VOTERS,
         CATALOG_SHARD => {
             let staying = catalog.nodes().filter(|node| node.is_member() && node.state == NodeState::InUse);
             staying.count().clamp(1, CATALOG_VOTERS.max(cluster.replication_factor as usize))

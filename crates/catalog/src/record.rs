@@ -9,7 +9,7 @@ mod reshard;
 
 use std::collections::BTreeMap;
 
-use base::versions::Versions;
+use base::versions::{ClusterVersion, Versions};
 use base::{Code, CollectionId, Epoch, Error, IndexId, Namespace, NodeId, ReplicaId, ShardId};
 use bson::Document;
 use bytes::Bytes;
@@ -159,7 +159,7 @@ pub struct ClusterRecord {
     pub balancer: BalancerSettings,
     /// What its nodes may send each other and write into replicated logs: see `base::versions`.
     #[serde(default = "first_version")]
-    pub version: u32,
+    pub version: ClusterVersion,
     /// The recoveries from a lost majority that led to this cluster, oldest first. Nodes with other lists never form one cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recoveries: Vec<RecoveryId>,
@@ -196,8 +196,8 @@ fn first_versions() -> Versions {
     Versions::FIRST
 }
 
-fn first_version() -> u32 {
-    Versions::FIRST.max
+fn first_version() -> ClusterVersion {
+    ClusterVersion::FIRST
 }
 
 fn yes() -> bool {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
 use base::limits::VIEW_DEPTH_MAX;
+use base::versions::Feature;
 use base::{CollectionId, Namespace, NodeId, ReplicaId, Result, ShardId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -119,6 +120,12 @@ impl Catalog {
                 Ok(())
             }
         })
+    }
+
+    /// Whether the cluster's version has a feature.
+    #[inline]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.cluster.version.has(feature)
     }
 
     /// The properties of the cluster as a whole.

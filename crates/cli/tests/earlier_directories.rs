@@ -71,7 +71,7 @@ async fn a_directory_from_before_cluster_versions_is_opened() {
 
 #[tokio::test]
 async fn a_directory_of_every_cluster_version_is_opened() {
-    for version in SUPPORTED.min..=SUPPORTED.max {
+    for version in SUPPORTED.iter() {
         check(&format!("v{version}")).await;
     }
 }

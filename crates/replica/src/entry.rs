@@ -20,10 +20,10 @@ use self::quotes::Sources;
 
 /// The version that [`EntryBuilder`] writes.
 pub const VERSION: u8 = 1;
-/// The version of an entry whose changes are compressed. Nodes read it from the cluster version `SELF_REPAIR` on.
+/// The version of an entry whose changes are compressed. Nodes read it from `Feature::SelfRepair` on.
 const COMPRESSED: u8 = 2;
 /// The version of an entry with `quotes`, which ends with the size that it would have without them. Nodes read it from the cluster
-/// version `QUOTES` on.
+/// version with `Feature::Quotes` on.
 const QUOTING: u8 = 3;
 /// Largest entry that can be sent. The rest of its message is left to the others in its frame.
 pub const SENDABLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 4 * PEER_FRAME_BYTES;
@@ -35,7 +35,7 @@ const CHECKSUM_END: usize = 1 + 4;
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const PUT_WITH_QUOTES: u8 = 3;
-/// Nodes read it from the cluster version `RANGE_DELETES` on. An empty end stands for none.
+/// Nodes read it from `Feature::RangeDeletes` on. An empty end stands for none.
 const DELETE_RANGE: u8 = 4;
 
 /// A decoded entry.

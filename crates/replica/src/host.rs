@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 
 use arc_swap::ArcSwap;
 use base::id::CATALOG_SHARD;
+use base::versions::ClusterVersion;
 use base::{Generation, HybridClock, LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -395,8 +396,8 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     /// Lets the replicas use what all nodes of a cluster with this version can read.
-    pub fn follow_cluster_version(&self, version: u32) {
-        self.inner.context.cluster_version.fetch_max(version, Ordering::Relaxed);
+    pub fn follow_cluster_version(&self, version: ClusterVersion) {
+        self.inner.context.cluster_version.raise(version);
     }
 
     /// Refuses new requests, finishes proposed ones, and flushes the store.

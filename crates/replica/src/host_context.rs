@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use base::versions::{AtomicClusterVersion, Feature};
 use base::{Code, Entropy, Error, HybridClock, NodeId, ReplicaId, ShardId};
 use parking_lot::Mutex;
 use storage::{DiskBudget, FaultKind, KeyspaceName, LogBatch, LogWriter, RaftLog, Store};
@@ -86,7 +87,7 @@ pub(crate) struct HostContext {
     /// Whether the whole node is stopping, not just one replica.
     pub(crate) stopping: AtomicBool,
     /// A version that all nodes of the cluster support. Zero until this node has a catalog.
-    pub(crate) cluster_version: AtomicU32,
+    pub(crate) cluster_version: AtomicClusterVersion,
     /// Bytes applied since the last flush.
     pub(crate) unflushed_bytes: AtomicU64,
     /// Notified when these bytes exceed the limit.
@@ -107,7 +108,7 @@ impl HostContext {
             damages: Damages::default(),
             origin: Instant::now(),
             stopping: AtomicBool::new(false),
-            cluster_version: AtomicU32::new(0),
+            cluster_version: AtomicClusterVersion::default(),
             unflushed_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
             receiving: Mutex::default(),
@@ -130,7 +131,7 @@ impl HostContext {
 
     /// A form of an entry above [`crate::entry::SENDABLE_BYTES_MAX`] that can be sent, if there is one.
     pub(crate) fn compress(&self, data: &[u8]) -> Option<Vec<u8>> {
-        let is_readable = self.cluster_version.load(Ordering::Relaxed) >= base::versions::SELF_REPAIR;
+        let is_readable = self.cluster_version.get().has(Feature::SelfRepair);
         is_readable.then(|| crate::entry::compress(data)).flatten()
     }
 

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use base::versions::ClusterVersion;
 use base::{ShardId, Timestamp};
 use storage::{KvBatch, View};
 
@@ -29,7 +30,7 @@ pub struct EvaluateContext {
     /// The bug that a simulation has injected.
     pub bug: crate::bugs::InjectedBug,
     /// A version that all nodes of the cluster support.
-    pub cluster_version: u32,
+    pub cluster_version: ClusterVersion,
 }
 
 /// The state machine of a Raft group.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use catalog::{AuthorityRecord, Catalog, TrustChange};
 use parking_lot::Mutex;
 use router::{AccessBackend, Host, Router};
@@ -172,7 +172,7 @@ impl Certificates {
     /// Changes the catalog if the cluster needs an authority, or if this node has a certificate and has not reported it.
     async fn report(&self, router: &Router, catalog: &Catalog) -> base::Result<()> {
         let (trust, cluster) = (catalog.trust(), catalog.cluster());
-        if cluster.version < ACCESS_CONTROL {
+        if !cluster.version.has(Feature::AccessControl) {
             return Ok(());
         }
         let created = match trust.authority() {
@@ -207,7 +207,7 @@ impl Certificates {
             };
             self.apply(&catalog)?;
             let has_others = catalog.nodes().count() > 1;
-            if has_others || catalog.is_every_node_certified() || catalog.cluster().version < ACCESS_CONTROL {
+            if has_others || catalog.is_every_node_certified() || !catalog.has(Feature::AccessControl) {
                 return Ok(());
             }
             if let Err(error) = self.report(router, &catalog).await {

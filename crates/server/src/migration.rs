@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use base::versions::{RANGE_DELETES, SELF_REPAIR};
+use base::versions::Feature;
 use router::Host;
 use storage::{DataDirectory, Format, MigrationLimits};
 use tracing::info;
@@ -39,8 +39,8 @@ impl Migration {
         let (migration, stop) = (Arc::new(self), StopOnDrop(Arc::default()));
         loop {
             let copies = migration.engines.store.needs_migration();
-            let version = if copies { SELF_REPAIR } else { RANGE_DELETES };
-            if host.catalog_state().is_none_or(|catalog| catalog.cluster().version < version) {
+            let feature = if copies { Feature::SelfRepair } else { Feature::RangeDeletes };
+            if host.catalog_state().is_none_or(|catalog| !catalog.has(feature)) {
                 tokio::time::sleep(VERSION_CHECK_INTERVAL).await;
                 continue;
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::{ask, options};
 use base::id::CATALOG_SHARD;
-use base::versions::SUPPORTED;
+use base::versions::{ClusterVersion, SUPPORTED};
 use base::{BootId, CollectionId, HybridClock, IndexId, NodeId, ReplicaId, ShardId, Timestamp};
 use bson::{Document, doc};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -136,7 +136,7 @@ async fn catalog_commands_with_impossible_ids_are_answered_and_change_nothing() 
         catalog::Command::DropIndexes { collection: first, indexes: vec![IndexId(0), IndexId(u32::MAX)] },
         catalog::Command::ForgetIndexes { collection: first, indexes: vec![IndexId(0)] },
         catalog::Command::RetireReplica { shard: CATALOG_SHARD, node: TARGET },
-        catalog::Command::RaiseVersion { to: u32::MAX },
+        catalog::Command::RaiseVersion { to: ClusterVersion::new(u32::MAX) },
     ];
     for command in commands {
         let request = PeerRequest::CatalogWrite(Box::new(command.clone()));

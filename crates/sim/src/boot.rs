@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::versions::{SUPPORTED, Versions};
+use base::versions::{Feature, SUPPORTED, Versions};
 use base::{MemoryBudget, NodeId};
 use catalog::{Command, NodeFacts};
 use replica::spawn::Spawner;
@@ -24,9 +24,9 @@ use crate::world::process::Process;
 /// Interval for checking whether the new node has its replica of the catalog.
 const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// What the newer program supports. It does the same as the older one, and only says something else.
-pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max + 1 };
+pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.next() };
 /// What the last release without change logs supports.
-const OLDER: Versions = Versions { min: SUPPORTED.min, max: base::versions::CHANGE_LOG - 1 };
+const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.since().previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 

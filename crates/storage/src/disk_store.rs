@@ -1,10 +1,10 @@
-//! The store on disk. Its engine is `lsm`. In a data directory of format 1 it is `fjall` until the `migration`, so that the earlier
+//! The store on disk. Its engine is `lsm`. In a data directory of format 1 it is `fjall` until it is migrated, so that the earlier
 //! program can open the directory for as long as the cluster may still need that program.
 //!
 //! Invariant: the file `migrated` decides which engine has the data. Before it exists, the new engine's folder is an
 //! unfinished copy. Afterwards, the files of `fjall` are obsolete.
 
-mod migration;
+mod legacy;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use std::sync::{Arc, OnceLock};
 use base::LogIndex;
 use parking_lot::{Mutex, RwLock};
 
-use crate::fjall_store::{self, FjallStore};
+use crate::legacy::fjall_store::{self, FjallStore};
 use crate::lsm::{LsmStore, SalvagedStore};
 use crate::{
     CompactionDone, Fault, KeyspaceName, KvBatch, Result, Store, StoreOptions, StoreStatistics, View,
 };
 
-pub use self::migration::MigrationLimits;
+pub use self::legacy::MigrationLimits;
 
 const LSM_FOLDER: &str = "lsm";
 const MIGRATED_FILE: &str = "migrated";

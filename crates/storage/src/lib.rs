@@ -33,7 +33,7 @@ pub mod group_commit;
 // The store on disk: its two engines, and the choice between them.
 mod store_options;
 mod lsm;
-mod fjall_store;
+mod legacy;
 mod disk_store;
 
 // The store and the Raft log in memory, with injected faults.
@@ -45,9 +45,9 @@ pub use directory::{DataDirectory, Format, Identity};
 pub use disk_store::{DiskStore, MigrationLimits};
 pub use engine_log::{EngineRaftLog, LogOptions, SalvagedLog};
 pub use fault::{Fault, FaultKind, Result};
-pub use fjall_store::{FjallOptions, FjallStore};
 pub use group_commit::{GroupCommitOptions, GroupCommitStatistics, GroupCommitWriter};
 pub use kv::{Direction, KeyRange, KvBatch, KvOp};
+pub use legacy::fjall_store::{FjallOptions, FjallStore};
 pub use log::{LogBatch, LogEntry, LogWriter, RaftLog, ReplicaLogState, ReplicaWrites, WriteDone};
 pub use lost_range::LostRange;
 pub use lsm::{SalvagedStore, fuzz};

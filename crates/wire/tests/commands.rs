@@ -86,7 +86,7 @@ fn documents_and_commands_nest_as_deeply_as_the_version_of_the_cluster_allows() 
     let nested = |levels: usize| (1..levels).fold(Document::new(), |inner, _| bson::doc! { "a": inner });
     for (version, stored, command) in [(5, 100, 105), (6, 180, 201)] {
         let mut runner = Runner::start();
-        *runner.server.recorder.version.lock() = Some(version);
+        *runner.server.recorder.version.lock() = Some(base::versions::ClusterVersion::new(version));
         let client = runner.client.as_mut().expect("connected");
         let mut send = |command: Document| {
             runner.server.runtime.block_on(async {

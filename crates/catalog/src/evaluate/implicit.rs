@@ -3,7 +3,7 @@
 //!
 //! Always holds: only `explain` shows them to clients. They conflict with no index of a client, and count towards no limit.
 
-use base::versions::RICH_ENTRIES;
+use base::versions::Feature;
 
 use crate::{Catalog, CollectionRecord, IndexSpec, IndexState, KeyKind};
 
@@ -12,7 +12,7 @@ type Key = Vec<(String, KeyKind)>;
 impl Catalog {
     /// Adds the implicit indexes that a collection lacks, in this state. A reshard adds them at its end.
     pub(super) fn add_implicit_indexes(&self, record: &mut CollectionRecord, state: IndexState) {
-        if self.cluster.version < RICH_ENTRIES || record.reshard.is_some() {
+        if !self.has(Feature::RichEntries) || record.reshard.is_some() {
             return;
         }
         for key in wanted(record) {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use base::limits::INDEXES_MAX;
-use base::versions::{GLOBAL_UNIQUE_INDEXES, INDEX_OPTIONS, MONGODB_STOP_WORDS};
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Result, ShardId};
 use document::display::show_document;
 use document::text::StopList;
@@ -24,7 +24,7 @@ impl Catalog {
         if collation.is_simple() {
             return Ok(vec![(index, IndexState::Ready)]);
         }
-        if self.cluster.version < INDEX_OPTIONS {
+        if !self.has(Feature::IndexOptions) {
             let message = "a collation needs all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
@@ -48,7 +48,7 @@ impl Catalog {
             let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
             index.options.collation = (!collation.is_simple()).then_some(collation);
             if let Some(text) = &mut index.options.text {
-                let is_known = self.cluster.version >= MONGODB_STOP_WORDS;
+                let is_known = self.has(Feature::MongodbStopWords);
                 Arc::make_mut(text).stop_list = if is_known { StopList::MongoDb } else { StopList::Nltk };
             }
             let index = &index;
@@ -214,7 +214,7 @@ impl Catalog {
 
     /// Fails when a node does not know this kind of index.
     fn check_supports_index<Id>(&self, index: &IndexSpec<Id>) -> Result<()> {
-        if self.cluster.version >= index.since() {
+        if index.is_known_in(self.cluster.version) {
             return Ok(());
         }
         let message = "this kind of index needs all nodes to run this release: upgrade the others first";
@@ -227,7 +227,7 @@ impl Catalog {
 
     /// Fails when a node could not keep the index unique over several shards with this shard key.
     pub(super) fn check_enforceable(&self, spec: &IndexSpec, shard_key: &[String]) -> Result<()> {
-        if self.cluster.version >= GLOBAL_UNIQUE_INDEXES || spec.is_unique_by_shard(shard_key) {
+        if self.has(Feature::GlobalUniqueIndexes) || spec.is_unique_by_shard(shard_key) {
             return Ok(());
         }
         let message = format!(

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use base::versions::{BACKUPS, CHANGE_LOG};
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, EventPosition, HistoryId, Namespace, Result, ShardId, Timestamp};
 use bytes::Bytes;
 use storage::{KvBatch, KvOp};
@@ -26,7 +26,7 @@ const TRIMMED_MAX: usize = 5_000;
 impl Catalog {
     /// Whether collections have change logs, unless their options say otherwise.
     pub fn keeps_logs(&self) -> bool {
-        self.cluster.version >= CHANGE_LOG && self.settings().flag(CHANGE_LOG_ENABLED)
+        self.has(Feature::ChangeLog) && self.settings().flag(CHANGE_LOG_ENABLED)
     }
 
     /// Whether the writes of a collection should have events.
@@ -34,7 +34,7 @@ impl Catalog {
         let options = &record.options;
         self.keeps_logs()
             && !options.skips_change_log
-            && (options.time_series.is_none() || self.cluster.version >= BACKUPS)
+            && (options.time_series.is_none() || self.has(Feature::Backups))
             && !record.is_archive()
     }
 
@@ -48,7 +48,7 @@ impl Catalog {
     pub fn must_trim_log(&self, until: Timestamp) -> bool {
         match self.log_head() {
             Some(head) => head.bytes > BYTES_MAX || head.bytes > 0 && head.oldest <= until,
-            None => self.cluster.version >= CHANGE_LOG && !self.cluster.is_read_only,
+            None => self.has(Feature::ChangeLog) && !self.cluster.is_read_only,
         }
     }
 
@@ -147,7 +147,7 @@ impl Catalog {
 
     /// Fails when a node of the cluster runs an older release, which has no change logs.
     pub fn check_change_logs(&self) -> Result<()> {
-        if self.cluster.version >= CHANGE_LOG {
+        if self.has(Feature::ChangeLog) {
             return Ok(());
         }
         let message =
@@ -189,7 +189,7 @@ impl Catalog {
     ) -> storage::Result<()> {
         let before = Before::new(self, batch);
         self.apply(batch)?;
-        if self.cluster.version < CHANGE_LOG || self.cluster.is_read_only {
+        if !self.has(Feature::ChangeLog) || self.cluster.is_read_only {
             return Ok(());
         }
         let time = position.time;

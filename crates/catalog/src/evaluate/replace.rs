@@ -4,7 +4,7 @@
 //! Its group's leader adds the new replica as a learner, and swaps the two when the learner has caught up. Invariants:
 //! a repeated command has no effect, and a shard's only replica is never replaced.
 
-use base::versions::SELF_REPAIR;
+use base::versions::Feature;
 use base::{Code, Error, ReplicaId, Result, ShardId};
 use storage::KvBatch;
 
@@ -20,7 +20,7 @@ impl Catalog {
         shard: ShardId,
         damaged: ReplicaId,
     ) -> Result<Reply> {
-        if self.cluster.version < SELF_REPAIR {
+        if !self.has(Feature::SelfRepair) {
             let message = "replicas cannot be replaced until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
@@ -110,8 +110,10 @@ mod tests {
 
     #[test]
     fn neither_an_only_replica_is_replaced_nor_one_in_an_old_cluster() {
-        for mut catalog in [cluster(2, SUPPORTED), cluster(4, Versions { max: SELF_REPAIR - 1, ..SUPPORTED })]
-        {
+        for mut catalog in [
+            cluster(2, SUPPORTED),
+            cluster(4, Versions { max: Feature::SelfRepair.since().previous(), ..SUPPORTED }),
+        ] {
             let first = placement(&catalog).replicas[0].replica;
             assert_eq!(
                 replace(&mut catalog, first).map_err(|error| error.code),

@@ -4,7 +4,7 @@
 //! after the other, and refuse requests that were routed by an older one. Always holds: a collection is not changed during
 //! a reshard, whose targets come into use with the next version.
 
-use base::versions::COLLECTION_OPTIONS;
+use base::versions::Feature;
 use base::{Code, CollectionId, Epoch, Error, Namespace, Result};
 use storage::KvBatch;
 
@@ -74,7 +74,7 @@ impl Catalog {
 
     /// Fails when a node of the cluster runs an older release, which would ignore the options of collections.
     pub(super) fn check_collection_options(&self) -> Result<()> {
-        if self.cluster.version >= COLLECTION_OPTIONS {
+        if self.has(Feature::CollectionOptions) {
             return Ok(());
         }
         let message = "options and new names of collections need all nodes to run this release: upgrade the others first";

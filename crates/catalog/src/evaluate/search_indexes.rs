@@ -1,7 +1,7 @@
 //! Evaluates the command that replaces the search indexes of a collection.
 
 use base::limits::INDEXES_MAX;
-use base::versions::SEARCH_INDEXES;
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
 use storage::KvBatch;
 
@@ -25,7 +25,7 @@ impl Catalog {
         if record.search_index_changes != changes_seen {
             return Err(moved_on("the search indexes were changed"));
         }
-        if self.cluster().version < SEARCH_INDEXES {
+        if !self.has(Feature::SearchIndexes) {
             let message = "search indexes need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }

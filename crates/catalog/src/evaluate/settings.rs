@@ -1,6 +1,6 @@
 //! Evaluates the command that changes settings, and limits their number and their size.
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use base::{Code, Error, Result};
 use storage::KvBatch;
 
@@ -16,7 +16,7 @@ const SETTING_BYTES_MAX: usize = 64 * 1024;
 impl Catalog {
     /// Evaluates `Command::ChangeSettings`.
     pub(super) fn change_settings(&self, batch: &mut KvBatch, changes: &[SettingChange]) -> Result<Reply> {
-        if self.cluster().version < ACCESS_CONTROL {
+        if !self.has(Feature::AccessControl) {
             let message = "settings need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }

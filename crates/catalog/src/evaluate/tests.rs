@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use base::versions::{SUPPORTED, Versions};
+use base::versions::{ClusterVersion, SUPPORTED, Versions};
 use base::{Epoch, ReshardId};
 use document::HashRange;
 
@@ -611,8 +611,12 @@ fn a_shard_with_enough_replicas_gets_no_further_one() {
 
 #[test]
 fn the_version_rises_once_every_node_supports_the_next() {
-    let supporting =
-        |name: &str, max| NodeFacts { peer: name.into(), versions: Versions { min: 1, max }, ..facts(name) };
+    let version = ClusterVersion::new;
+    let supporting = |name: &str, max| NodeFacts {
+        peer: name.into(),
+        versions: Versions::up_to(version(max)),
+        ..facts(name)
+    };
     let mut catalog = Catalog::default();
     let found = Command::Found { name: "shop".into(), replication_factor: 3, node: supporting("n1", 1) };
     run(&mut catalog, &found).expect("founded");
@@ -620,18 +624,18 @@ fn the_version_rises_once_every_node_supports_the_next() {
     let renew = |node, name: &str, max| Command::RenewNode { node, facts: supporting(name, max) };
     run(&mut catalog, &join("n2", 1)).expect("joined");
     run(&mut catalog, &renew(NodeId(1), "n1", 3)).expect("renewed");
-    assert_eq!((catalog.cluster().version, catalog.supported_version()), (1, 1));
-    let raise = Command::RaiseVersion { to: 2 };
+    assert_eq!((catalog.cluster().version, catalog.supported_version()), (version(1), version(1)));
+    let raise = Command::RaiseVersion { to: version(2) };
     assert_eq!(run(&mut catalog, &raise).expect_err("n2 does not").code, Code::ILLEGAL_OPERATION);
     run(&mut catalog, &renew(NodeId(2), "n2", 2)).expect("renewed");
-    assert_eq!(catalog.supported_version(), 2);
+    assert_eq!(catalog.supported_version(), version(2));
     run(&mut catalog, &raise).expect("raised");
-    run(&mut catalog, &Command::RaiseVersion { to: 1 }).expect("does nothing");
-    assert_eq!(catalog.cluster().version, 2);
+    run(&mut catalog, &Command::RaiseVersion { to: version(1) }).expect("does nothing");
+    assert_eq!(catalog.cluster().version, version(2));
 
     let error = run(&mut catalog, &join("n3", 1)).expect_err("too old");
     assert!(error.message.contains("install a newer release"), "{error}");
-    let newer = NodeFacts { versions: Versions { min: 3, max: 4 }, ..facts("n3") };
+    let newer = NodeFacts { versions: Versions { min: version(3), max: version(4) }, ..facts("n3") };
     let error =
         run(&mut catalog, &Command::JoinNode { token: "n3".into(), facts: newer }).expect_err("too new");
     assert!(error.message.contains("first upgrade all nodes"), "{error}");

@@ -1,6 +1,6 @@
 //! Evaluates the commands that change whom the nodes of a cluster trust.
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use base::{Code, Error, Result};
 use storage::KvBatch;
 
@@ -11,7 +11,7 @@ use crate::{InvitationRecord, NodeFacts, NodeRecord, Reply, TrustChange};
 
 impl Catalog {
     pub(super) fn change_trust(&self, batch: &mut KvBatch, change: &TrustChange) -> Result<Reply> {
-        if self.cluster.version < ACCESS_CONTROL {
+        if !self.has(Feature::AccessControl) {
             let message =
                 "certificates and invitations need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::limits::VIEW_DEPTH_MAX;
-use base::versions::VIEWS;
+use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use storage::KvBatch;
 
@@ -16,7 +16,7 @@ use crate::{Catalog, Reply, ViewRecord};
 impl Catalog {
     /// Creates a view, or replaces the one that the proposer has read.
     pub(super) fn put_view(&self, batch: &mut KvBatch, view: &ViewRecord, drops_seen: u64) -> Result<Reply> {
-        if self.cluster().version < VIEWS {
+        if !self.has(Feature::Views) {
             let message = "views need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }

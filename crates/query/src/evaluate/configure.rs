@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use base::limits::ENTRY_BYTES_MAX;
-use base::versions::RANGE_DELETES;
+use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
 use catalog::IndexState;
@@ -189,7 +189,7 @@ pub(super) fn delete_range(
     let (mut batch, mut bytes) = (KvBatch::default(), 0);
     for pair in reader.scan(range.clone(), Direction::Forward) {
         let (key, _) = pair?;
-        if cx.cluster_version >= RANGE_DELETES {
+        if cx.cluster_version.has(Feature::RangeDeletes) {
             batch.delete_range(range);
             break;
         }

@@ -4,7 +4,7 @@
 //! together. A key with a suffix begins with the plain one, so the keys keep the order of `_id`.
 
 use base::Timestamp;
-use base::versions::EQUAL_IDS;
+use base::versions::{ClusterVersion, Feature};
 use document::{Value, key};
 use storage::Result;
 
@@ -19,11 +19,11 @@ impl Maintainer<'_> {
         &self,
         scratch: &Scratch<'_>,
         id: &Value<'_>,
-        cluster_version: u32,
+        cluster_version: ClusterVersion,
         time: Timestamp,
     ) -> Result<Vec<u8>> {
         let (state, mut key) = (self.state, encoding::document_key(id));
-        if state.options.time_series.is_none() || cluster_version < EQUAL_IDS {
+        if state.options.time_series.is_none() || !cluster_version.has(Feature::EqualIds) {
             return Ok(key);
         }
         // Otherwise an equal `_id` may be in another shard, or have other bytes.

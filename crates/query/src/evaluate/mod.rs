@@ -33,6 +33,7 @@ mod write;
 
 use std::sync::Arc;
 
+use base::versions::ClusterVersion;
 use base::{Epoch, IndexId, Interrupt, Namespace, ReshardId, SessionId, ShardId, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -293,7 +294,7 @@ pub struct WriteContext {
     /// Whether the shard may begin to write rich index entries, because all nodes can read them.
     pub allows_rich_entries: bool,
     /// The version of the cluster, which limits what a document and its key may be.
-    pub cluster_version: u32,
+    pub cluster_version: ClusterVersion,
 }
 
 /// The result of an evaluation.

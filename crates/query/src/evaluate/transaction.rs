@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use base::versions::LARGE_TRANSACTIONS;
+use base::versions::Feature;
 use base::{Code, Epoch, Error, Namespace, Result as Checked, SessionId, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionOptions;
@@ -163,7 +163,7 @@ pub(super) fn check_committable(
 }
 
 fn check_age(cx: &WriteContext, since: Timestamp) -> Checked<()> {
-    let age_ms_max = if cx.cluster_version >= LARGE_TRANSACTIONS {
+    let age_ms_max = if cx.cluster_version.has(Feature::LargeTransactions) {
         SNAPSHOT_AGE_MS_MAX
     } else {
         FORMER_SNAPSHOT_AGE_MS_MAX

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use base::limits::DOCUMENT_BYTES_MAX;
-use base::versions::Nesting;
+use base::versions::{ClusterVersion, Nesting};
 use base::{Code, Epoch, Error, Namespace, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -256,7 +256,7 @@ struct Writer<'a> {
     check: ScopedCheck<'a>,
     /// The shard's counters before the request.
     count: Count,
-    cluster_version: u32,
+    cluster_version: ClusterVersion,
     bug: Option<super::EvaluationBug>,
     /// Whether documents may move to other shards, and those that the current statement has moved.
     moves_documents: bool,
@@ -535,7 +535,7 @@ fn check_size_for_insert(document: &DocBuf) -> base::Result<()> {
 }
 
 /// Checks an updated document: its size and depth, and that its `_id` has not changed.
-fn check_updated(document_key: &Bytes, new: &DocBuf, cluster_version: u32) -> base::Result<()> {
+fn check_updated(document_key: &Bytes, new: &DocBuf, cluster_version: ClusterVersion) -> base::Result<()> {
     check_size_for_update(new, cluster_version)?;
     let id = new.as_doc().get("_id").unwrap_or(Value::Undefined);
     if document_key.starts_with(&encoding::document_key(&id)) {
@@ -548,7 +548,7 @@ fn check_updated(document_key: &Bytes, new: &DocBuf, cluster_version: u32) -> ba
     Err(Error::new(Code::IMMUTABLE_FIELD, message))
 }
 
-fn check_size_for_update(document: &DocBuf, cluster_version: u32) -> base::Result<()> {
+fn check_size_for_update(document: &DocBuf, cluster_version: ClusterVersion) -> base::Result<()> {
     if document.bytes().len() > DOCUMENT_BYTES_MAX {
         let message = format!("Resulting document after update is larger than {DOCUMENT_BYTES_MAX}");
         return Err(Error::new(Code(17_419), message));

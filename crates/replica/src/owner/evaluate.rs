@@ -9,6 +9,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use base::limits::ENTRY_BYTES_MAX;
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, Timestamp};
 use storage::{KvBatch, View};
 
@@ -116,8 +117,7 @@ impl<M: StateMachine> Owner<M> {
             true => clock.tick(),
             false => activity.begin_entry(&self.slot, self.group.last_index().next(), clock),
         };
-        let quotes =
-            self.context.cluster_version.load(std::sync::atomic::Ordering::Relaxed) >= base::versions::QUOTES;
+        let quotes = self.context.cluster_version.get().has(Feature::Quotes);
         Draft::new(
             time,
             if quotes { EntryBuilder::quoting(M::repeats_values) } else { EntryBuilder::default() },
@@ -157,7 +157,7 @@ impl<M: StateMachine> Owner<M> {
             commit_timestamp: time,
             command_timestamp: clock.tick(),
             bug: self.context.options.bug,
-            cluster_version: self.context.cluster_version.load(std::sync::atomic::Ordering::Relaxed),
+            cluster_version: self.context.cluster_version.get(),
         };
         let leader = self.role.leader_mut().expect("only a leader evaluates");
         let machine = leader.machine.as_mut().expect("a leader loads its machine before it evaluates");

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::Weak;
 use std::time::Duration;
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use bson::{Bson, Document, doc};
 use futures::future::join_all;
@@ -85,11 +85,11 @@ impl Cluster {
         if node == self.node {
             return Ok(self.client_operations_here(request));
         }
-        let since = match request {
-            ClientRequest::RefreshSessions(_) => base::versions::SELF_REPAIR,
-            _ => ACCESS_CONTROL,
+        let feature = match request {
+            ClientRequest::RefreshSessions(_) => Feature::SelfRepair,
+            _ => Feature::AccessControl,
         };
-        if self.catalog_copy().cluster().version < since {
+        if !self.has(feature) {
             let message =
                 "the clients of other nodes are not visible until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use base::versions::{ClusterVersion, Feature, Nesting};
 use base::{
     BootId, Code, Entropy, Error, HybridClock, LogIndex, MemoryBudget, NodeId, RequestId, Result, ShardId,
     SpillArea,
@@ -143,9 +144,19 @@ impl Cluster {
         RequestId { boot: self.boot, sequence: self.requests.fetch_add(1, Ordering::Relaxed) }
     }
 
+    /// The cluster's version, as far as this node knows.
+    pub(crate) fn version(&self) -> ClusterVersion {
+        self.catalog_copy().cluster().version
+    }
+
+    /// Whether the cluster's version has a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.version().has(feature)
+    }
+
     /// How deeply documents and commands may nest in this cluster.
-    pub(crate) fn nesting(&self) -> base::versions::Nesting {
-        base::versions::Nesting::of_version(self.catalog_copy().cluster().version)
+    pub(crate) fn nesting(&self) -> Nesting {
+        Nesting::of_version(self.version())
     }
 
     /// The parsed form of a read from a shard of this place.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::limits::READ_TIME_IDLE_MS_MAX;
-use base::versions::PROMISED_TIMES;
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, Namespace, Result, ShardId, Timestamp};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use futures::FutureExt;
@@ -30,7 +30,7 @@ impl Cluster {
     /// Opens a read time on this node, for any router.
     pub(crate) fn open_read_time(&self, time: Timestamp) -> PeerReply {
         let is_opened = self.host.open_read_time(time);
-        if is_opened && self.catalog_copy().cluster().version >= PROMISED_TIMES && self.clock.promise(time) {
+        if is_opened && self.has(Feature::PromisedTimes) && self.clock.promise(time) {
             return PeerReply::Promised;
         }
         PeerReply::Opened(is_opened)

@@ -5,6 +5,7 @@
 //! publishes.
 
 use base::Timestamp;
+use base::versions::Feature;
 use bytes::Bytes;
 use query::encoding::{STATE_KEY, TAG_CHANGE, TAG_EVENT, TAG_INDEX, TAG_RETRY, check_value};
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
@@ -49,7 +50,7 @@ impl StateMachine for ShardMachine {
             bug: evaluation_bug(|bug| cx.bug.is(bug)),
             interrupt: None,
             moves_documents: false,
-            allows_rich_entries: cx.cluster_version >= base::versions::RICH_ENTRIES,
+            allows_rich_entries: cx.cluster_version.has(Feature::RichEntries),
             cluster_version: cx.cluster_version,
         };
         let (changes, reply) = self.evaluator.evaluate(&cx, &ShardReader(reader), command)?;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use bson::{Document, doc};
 use catalog::{Catalog, NodeRecord};
@@ -55,7 +55,7 @@ pub fn refresh_ms(nodes: usize, extra: Duration) -> i64 {
 
 /// The nodes of the cluster. Fails if some of them may not understand a survey.
 pub(crate) fn members(catalog: &Catalog) -> Result<Vec<&Arc<NodeRecord>>> {
-    if catalog.cluster().version < ACCESS_CONTROL {
+    if !catalog.has(Feature::AccessControl) {
         let message =
             "this command is not available until all nodes of the cluster are upgraded: use psdbStatus";
         return Err(Error::new(Code::ILLEGAL_OPERATION, message));

@@ -10,6 +10,7 @@ pub(crate) mod search_index;
 mod seek;
 pub(crate) mod watch;
 
+use base::versions::{ClusterVersion, Feature};
 use base::{Error, Namespace, Reservation, Result, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -439,9 +440,9 @@ impl ExplainCommand {
     }
 
     /// The command for a cluster of this version. Older nodes explain only the read in it.
-    pub(crate) fn for_version(self, version: u32) -> ExplainCommand {
+    pub(crate) fn for_version(self, version: ClusterVersion) -> ExplainCommand {
         let is_newer = matches!(self, ExplainCommand::Count(_) | ExplainCommand::Write { .. });
-        let only_read = self.read().filter(|_| is_newer && version < base::versions::ACCESS_CONTROL).cloned();
+        let only_read = self.read().filter(|_| is_newer && !version.has(Feature::AccessControl)).cloned();
         match only_read {
             Some(read) => ExplainCommand::Read { namespace: self.namespace().clone(), read },
             None => self,

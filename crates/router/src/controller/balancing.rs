@@ -241,11 +241,10 @@ impl Controller {
 
     /// Raises the cluster's version once all nodes support a newer one.
     async fn raise_version(&self, catalog: &Catalog) -> Result<()> {
-        let to = catalog.supported_version();
-        if to <= catalog.cluster().version {
+        let Some(to) = catalog.cluster().version.raised_to(catalog.supported_version()) else {
             return Ok(());
-        }
-        tracing::info!(version = to, "all nodes support a newer version of the cluster");
+        };
+        tracing::info!(version = %to, "all nodes support a newer version of the cluster");
         self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
     }
 

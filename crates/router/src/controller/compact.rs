@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, Namespace, NodeId, Result, versions};
+use base::versions::Feature;
+use base::{Code, Error, Interrupt, Namespace, NodeId, Result};
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -67,7 +68,7 @@ impl Controller {
         if node == self.cluster.node {
             return self.compact_here(request, interrupt).await.map_err(refused);
         }
-        if self.cluster.catalog_copy().cluster().version < versions::COMPACT {
+        if !self.cluster.has(Feature::Compact) {
             return Err(PeerFailure::Unreachable("not all nodes of the cluster are upgraded".to_owned()));
         }
         let reply = tokio::select! {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::versions::SELF_REPAIR;
+use base::versions::Feature;
 use base::{LogIndex, NodeId};
 use bytes::Bytes;
 use replica::{ReplicaHandle, StateMachine};
@@ -18,7 +18,7 @@ use crate::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, 
 impl Controller {
     /// Whether all nodes understand a [`CopyRequest`].
     pub(super) fn may_ask_for_copies(&self) -> bool {
-        self.cluster.catalog_copy().cluster().version >= SELF_REPAIR
+        self.cluster.has(Feature::SelfRepair)
     }
 
     /// Asks a node, which may be this one. Fails with the reason why it has not answered.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::versions::FULL_NODES;
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, NodeId, ReshardId, Result, ShardId};
 use catalog::balance::{Action, Proposal};
 use catalog::{Catalog, Command, placement};
@@ -108,7 +108,7 @@ impl Controller {
 
     /// Records in the catalog which nodes lack space.
     pub(super) async fn mark_space(&self, catalog: &Catalog, loads: &Loads) -> Result<()> {
-        for (&node, load) in loads.iter().filter(|_| catalog.cluster().version >= FULL_NODES) {
+        for (&node, load) in loads.iter().filter(|_| catalog.has(Feature::FullNodes)) {
             let lacks_space = !load.has_room;
             if catalog.node(node).is_some_and(|record| record.lacks_space != lacks_space) {
                 self.cluster.change_catalog(Command::MarkSpace { node, lacks_space }).await?;

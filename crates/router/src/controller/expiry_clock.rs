@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use base::MonoTime;
-use base::versions::COMPARED_CLOCKS;
+use base::versions::Feature;
 use catalog::settings::TRUSTED_DATE;
 use futures::future::join_all;
 
@@ -46,7 +46,7 @@ impl Controller {
 
     /// Whether at least half of the nodes that answer, with this one, have another time.
     async fn is_clock_contradicted(&self) -> bool {
-        if self.cluster.catalog_copy().cluster().version < COMPARED_CLOCKS {
+        if !self.cluster.has(Feature::ComparedClocks) {
             return false;
         }
         let ask = |node| self.cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);

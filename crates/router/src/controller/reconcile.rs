@@ -98,7 +98,7 @@ impl Controller {
     }
 
     async fn reconcile_collection(&self, record: &Arc<CollectionRecord>) -> Result<bool> {
-        self.cluster.host.follow_cluster_version(self.cluster.catalog_copy().cluster().version);
+        self.cluster.host.follow_cluster_version(self.cluster.version());
         let mut pending = record.reshard.is_some();
         for placement in record.kept_shards() {
             if placement.members().all(|placed| placed.node != self.cluster.node) {

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use base::versions::SELF_REPAIR;
+use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
 use bson::{Document, doc};
 use catalog::{Catalog, CollectionState, Command, ShardPlacement};
@@ -138,7 +138,7 @@ impl Controller {
     async fn ask_members(&self, catalog: &Catalog, damaged: &[Damage]) -> Answers {
         let mut answers = Answers::default();
         answers.damaged.extend(damaged.iter().map(|damage| damage.name.replica));
-        if catalog.cluster().version < SELF_REPAIR {
+        if !catalog.has(Feature::SelfRepair) {
             return answers;
         }
         let mut asked: BTreeMap<NodeId, Vec<(ShardId, ReplicaId)>> = BTreeMap::new();
@@ -207,11 +207,11 @@ fn kept_placement(catalog: &Catalog, shard: ShardId) -> Option<&ShardPlacement> 
 }
 
 /// `others` are the other nodes on which the catalog has replicas of the shard.
-fn prospect(damage: &Damage, others: &[NodeId], version: u32, answers: &Answers) -> Prospect {
+fn prospect(damage: &Damage, others: &[NodeId], version: ClusterVersion, answers: &Answers) -> Prospect {
     if others.is_empty() {
         return Prospect::OnlyCopy;
     }
-    if version < SELF_REPAIR {
+    if !version.has(Feature::SelfRepair) {
         return Prospect::OldVersion;
     }
     let running = answers.running.get(&damage.name.shard).map_or(&[][..], Vec::as_slice);
@@ -281,7 +281,7 @@ mod tests {
         };
         let name = KeyspaceName { shard, replica: ReplicaId(1), generation: Generation(1) };
         let damage = Damage { name, reason: String::new(), since: MonoTime::default(), is_set_aside: false };
-        prospect(&damage, &Vec::from_iter((2..=members).map(NodeId)), SELF_REPAIR, &answers)
+        prospect(&damage, &Vec::from_iter((2..=members).map(NodeId)), Feature::SelfRepair.since(), &answers)
     }
 
     #[test]

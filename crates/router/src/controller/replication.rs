@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use base::id::CATALOG_SHARD;
-use base::versions::REPLICATION_CHANGES;
+use base::versions::Feature;
 use base::{Code, Error, Result};
 use catalog::placement::{voters_among, voters_max};
 use catalog::{Command, ShardPlacement};
@@ -32,7 +32,7 @@ impl Controller {
     /// with `IllegalOperation` (20) during an upgrade.
     pub(crate) async fn set_replication_factor(&self, factor: u32) -> Result<()> {
         let changed = self.change_seen_catalog(|catalog| {
-            if catalog.cluster().version < REPLICATION_CHANGES {
+            if !catalog.has(Feature::ReplicationChanges) {
                 let message =
                     "the replication factor can be changed once all nodes are upgraded to this release";
                 return Err(Error::new(Code::ILLEGAL_OPERATION, message));

@@ -42,7 +42,7 @@ impl Controller {
         doc! {
             "cluster": &catalog.cluster().name,
             "replicationFactor": i64::from(catalog.cluster().replication_factor),
-            "version": i64::from(catalog.cluster().version),
+            "version": bson::serialize_to_bson(&catalog.cluster().version).ok(),
             "answeredBy": i64::from(self.cluster.node.get()),
             "nodes": described.collect::<Vec<_>>(),
             "shards": shards(&catalog),
@@ -164,7 +164,7 @@ fn node_facts(node: &NodeRecord, held: usize) -> Document {
         "drainLeft": held as i64,
         "dead": node.dead,
         "labels": labels,
-        "supports": { "min": i64::from(versions.min), "max": i64::from(versions.max) },
+        "supports": bson::serialize_to_bson(&versions).ok(),
     }
 }
 

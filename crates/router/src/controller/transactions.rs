@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{CollectionId, ReplicaId, Result, versions};
+use base::versions::Feature;
+use base::{CollectionId, ReplicaId, Result};
 use catalog::{CollectionRecord, ShardPlacement};
 use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
@@ -107,8 +108,8 @@ impl Controller {
         record: &CollectionRecord,
         placement: &ShardPlacement,
     ) -> Removal {
-        let has_transactions = self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS
-            && !self.cluster.has_bug(Bug::RemoveWithCommitRecord);
+        let has_transactions =
+            self.cluster.has(Feature::SnapshotReads) && !self.cluster.has_bug(Bug::RemoveWithCommitRecord);
         let replica = self.cluster.host.shard(placement.shard);
         let must_tell = record.must_close(placement.shard) || record.must_archive(placement.shard);
         let Some(replica) = replica.filter(|_| has_transactions && must_tell) else {

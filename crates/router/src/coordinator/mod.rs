@@ -337,7 +337,7 @@ impl Coordinator {
             return Ok(explained);
         }
         let namespace = command.namespace().clone();
-        let command = command.for_version(self.cluster.catalog_copy().cluster().version);
+        let command = command.for_version(self.cluster.version());
         let explained =
             self.routed_document(cx, namespace, Operation::Explain(command.clone(), verbosity)).await;
         match explained {

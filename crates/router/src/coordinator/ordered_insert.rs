@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::{Code, Result, ShardId, versions};
+use base::versions::Feature;
+use base::{Code, Result, ShardId};
 use catalog::{CollectionRecord, CollectionState};
 use document::DocBuf;
 use query::transaction::RetriedOutcome;
@@ -49,7 +50,7 @@ impl Coordinator {
         command.statements.len() > 1
             && command.statements.iter().all(|statement| inserted(statement).is_some())
             && cx.at.writes().is_none()
-            && self.cluster.catalog_copy().cluster().version >= versions::INSERTS_WITHOUT_SNAPSHOT
+            && self.cluster.has(Feature::InsertsWithoutSnapshot)
     }
 
     /// Inserts the documents of an ordered command, up to the first that fails.

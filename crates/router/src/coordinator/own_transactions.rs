@@ -3,7 +3,8 @@
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
 
-use base::{Code, Error, Namespace, Result, versions};
+use base::versions::Feature;
+use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
 use document::DocBuf;
 use futures::future::BoxFuture;
@@ -158,7 +159,7 @@ impl Coordinator {
     /// What a retry of a statement that has moved a document is answered with.
     fn outcome_of_move(&self, upserted: Option<&Bson>, returned: Option<DocBuf>) -> Result<RetriedOutcome> {
         let Some(id) = upserted else { return Ok(RetriedOutcome::Updated(returned)) };
-        if self.cluster.catalog_copy().cluster().version < versions::MOVED_UPSERTS {
+        if !self.cluster.has(Feature::MovedUpserts) {
             let message = "An upsert whose document has another shard key than its filter needs all nodes to run this release: \
                            upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
-use base::{Code, Error, NodeId, Result, Timestamp, versions};
+use base::versions::Feature;
+use base::{Code, Error, NodeId, Result, Timestamp};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use replica::bugs::Bug;
@@ -107,7 +108,7 @@ impl ReadTimes {
         for proposal in 0..PROPOSALS_MAX {
             cx.check(self.cluster.clock.monotonic())?;
             let catalog = self.cluster.catalog_copy();
-            if catalog.cluster().version < versions::SNAPSHOT_READS {
+            if !catalog.has(Feature::SnapshotReads) {
                 let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
                 return Err(Error::new(Code::INVALID_OPTIONS, message));
             }

@@ -10,7 +10,8 @@
 
 use std::sync::Arc;
 
-use base::{Code, Result, versions};
+use base::versions::Feature;
+use base::{Code, Result};
 use bson::Bson;
 use catalog::CollectionRecord;
 use futures::FutureExt;
@@ -181,7 +182,7 @@ impl Coordinator {
         seek: &Operation,
     ) -> Result<bool> {
         let may_move = places.first().is_some_and(|place| place.record.shard_key != ["_id"])
-            && self.cluster.catalog_copy().cluster().version >= versions::SNAPSHOT_READS;
+            && self.cluster.has(Feature::SnapshotReads);
         if !may_move || cx.at.writes().is_some() {
             return Ok(true);
         }

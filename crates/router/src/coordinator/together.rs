@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use base::versions::{JOINT_COMMANDS, SHARD_PARTS};
+use base::versions::Feature;
 use base::{NodeId, Result};
 
 use crate::OperationContext;
@@ -45,12 +45,12 @@ pub(super) fn is_possible(client: &ShardClient, cx: &OperationContext, places: &
     places.get(1).is_some_and(|place| place.record.shard_key == ["_id"])
         && cx.reads.mode == ReadMode::Primary
         && matches!(cx.at, ReadAt::Now)
-        && client.cluster().catalog_copy().cluster().version >= SHARD_PARTS
+        && client.cluster().has(Feature::ShardParts)
 }
 
 /// Whether all nodes know a [`JointCommand`].
 pub(super) fn has_joint_commands(client: &ShardClient) -> bool {
-    client.cluster().catalog_copy().cluster().version >= JOINT_COMMANDS
+    client.cluster().has(Feature::JointCommands)
 }
 
 /// Asks each group of these shards once. If one refuses, each shard is asked on its own, which finds its primary or reports its fault.

@@ -13,6 +13,7 @@ pub(crate) mod settle;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, InterruptReason, NodeId, Result, ShardId};
 use catalog::ShardPlacement;
 use futures::future::{BoxFuture, join_all};
@@ -251,11 +252,7 @@ impl ShardClient {
             bypasses_validator: cx.bypasses_validator,
             at: cx.at.chosen().map(|at| at.as_ref().clone()),
             written: None,
-            cutoff: cx
-                .reads
-                .cutoff
-                .time()
-                .filter(|_| self.cluster.catalog_copy().cluster().version >= base::versions::READ_CUTOFFS),
+            cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.has(Feature::ReadCutoffs)),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::versions::TRANSACTIONS_RECORD;
+use base::versions::Feature;
 use base::{Code, Error, Interrupt, Result, ShardId};
 use bytes::Bytes;
 use document::HashRange;
@@ -178,7 +178,7 @@ impl ShardService {
             interrupt,
             moves_documents: true,
             allows_rich_entries: false,
-            cluster_version: self.cluster.catalog_copy().cluster().version,
+            cluster_version: self.cluster.version(),
         }
     }
 
@@ -242,7 +242,7 @@ impl ShardService {
             id,
             step,
             changes,
-            stores_apart: self.cluster.catalog_copy().cluster().version >= TRANSACTIONS_RECORD,
+            stores_apart: self.cluster.has(Feature::TransactionsRecord),
         };
         let shard = self.cluster.shard_of(place)?;
         if let Some(changes) = &command.changes {

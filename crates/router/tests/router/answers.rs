@@ -1,6 +1,6 @@
 //! Corners of groups, joins and text searches. The expected answers are those of MongoDB 8.0.
 
-use base::versions::MONGODB_STOP_WORDS;
+use base::versions::Feature;
 use bson::doc;
 use catalog::{IndexOptions, IndexSpec, KeyKind};
 use router::DefinitionBackend;
@@ -52,7 +52,9 @@ async fn a_text_index_keeps_the_stop_words_of_the_version_that_created_it() {
     let index =
         IndexSpec { options, ..IndexSpec::new([(KeyKind::TEXT_PATH.to_owned(), KeyKind::Text)], false) };
     let command = || CreateIndexesCommand { namespace: things(), indexes: vec![index.clone()] };
-    for (version, found) in [(MONGODB_STOP_WORDS - 1, "would"), (MONGODB_STOP_WORDS, "will")] {
+    for (version, found) in
+        [(Feature::MongodbStopWords.since().previous(), "would"), (Feature::MongodbStopWords.since(), "will")]
+    {
         let node = Node::of_version(version).await;
         node.router.create_indexes(&node.cx, command()).await.expect("builds");
         node.insert(["will", "would"].map(|word| doc! { "_id": word, "text": word })).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base::Code;
-use base::versions::LARGE_TRANSACTIONS;
+use base::versions::Feature;
 use bson::{Document, doc};
 use router::command::{CountCommand, FindCommand, GetMoreCommand, ReadSpec, WriteCommand, WriteStatement};
 use router::{
@@ -96,7 +96,7 @@ async fn a_transaction_that_a_restart_has_ended_is_removed() {
 
 #[tokio::test]
 async fn only_a_cluster_of_the_new_version_takes_more_than_16_mib() {
-    for version in [LARGE_TRANSACTIONS - 1, LARGE_TRANSACTIONS] {
+    for version in [Feature::LargeTransactions.since().previous(), Feature::LargeTransactions.since()] {
         let node = Node::of_version(version).await;
         node.insert((0..18).map(|id| doc! { "_id": id })).await;
         let grow = set_all(doc! {}, doc! { "$set": { "text": "x".repeat(1 << 20) } });
@@ -104,7 +104,7 @@ async fn only_a_cluster_of_the_new_version_takes_more_than_16_mib() {
         let errors = Vec::from_iter(reply.write_errors.iter().map(|(_, error)| error.code));
         let is_committed = node.router.commit_transaction(&cx, None).await.is_ok();
         let grown = count(&node, &node.cx, doc! { "text": { "$exists": true } }).await;
-        match version < LARGE_TRANSACTIONS {
+        match !version.has(Feature::LargeTransactions) {
             true => assert_eq!((errors, is_committed, grown), (vec![Code::TRANSACTION_TOO_LARGE], false, 0)),
             false => assert_eq!((reply.n_modified, is_committed, grown), (18, true, 18)),
         }

@@ -2,7 +2,7 @@
 
 use base::Code;
 use base::limits::{NESTING_MAX, STACK_BYTES};
-use base::versions::{DEEP_NESTING, Nesting};
+use base::versions::{Feature, Nesting};
 use bson::{Document, doc};
 use router::command::UpdateStatement;
 
@@ -23,7 +23,10 @@ fn on_server_stack(test: impl Future<Output = ()> + Send + 'static) {
 
 #[test]
 fn updates_and_pipelines_store_what_the_version_allows_and_no_more() {
-    for (version, levels) in [(DEEP_NESTING - 1, Nesting::FIRST.stored), (DEEP_NESTING, NESTING_MAX)] {
+    for (version, levels) in [
+        (Feature::DeepNesting.since().previous(), Nesting::FIRST.stored),
+        (Feature::DeepNesting.since(), NESTING_MAX),
+    ] {
         on_server_stack(async move {
             let node = Node::of_version(version).await;
             node.insert([doc! { "_id": 1 }]).await;

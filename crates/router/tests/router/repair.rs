@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::{SELF_REPAIR, SUPPORTED, Versions};
+use base::versions::{Feature, SUPPORTED, Versions};
 use base::{ReplicaId, ShardId};
 use bson::{Bson, Document, doc};
 use query::encoding::TAG_DOCUMENT;
@@ -302,7 +302,7 @@ async fn without_a_majority_elsewhere_the_node_stops_and_keeps_its_copy() {
     survivor.damage(1);
     assert!(survivor.last_words(1).await.contains("Start the missing nodes (n"));
 
-    let old = filled(3, Versions { max: SELF_REPAIR - 1, ..SUPPORTED }).await;
+    let old = filled(3, Versions { max: Feature::SelfRepair.since().previous(), ..SUPPORTED }).await;
     old.damage(2);
     assert!(old.last_words(2).await.contains("only when all nodes are upgraded"));
 }

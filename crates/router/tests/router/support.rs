@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::versions::{SUPPORTED, Versions};
+use base::versions::{ClusterVersion, SUPPORTED, Versions};
 use base::{Clock, Entropy, HybridClock, MemoryBudget, MonoTime, Namespace, NodeId};
 use bson::{Bson, Document, doc};
 use catalog::{Command, IndexSpec, NodeFacts};
@@ -58,7 +58,7 @@ pub(crate) struct Node {
 const MEMORY_BYTES: usize = 100 * 1024 * 1024;
 
 /// The first entry of the catalog.
-fn found(version: u32) -> Command {
+fn found(version: ClusterVersion) -> Command {
     let node = NodeFacts {
         name: "n1".to_owned(),
         listen: "127.0.0.1:27017".to_owned(),
@@ -76,13 +76,13 @@ impl Node {
     }
 
     /// The only node of a cluster that stays at this version.
-    pub(crate) async fn of_version(version: u32) -> Node {
+    pub(crate) async fn of_version(version: ClusterVersion) -> Node {
         Node::open(MemoryDisk::new(), 0, version).await
     }
 
     /// `numbers_from` is the first random number. A node that is opened again needs others than before: requests are told
     /// apart by them.
-    async fn open(disk: MemoryDisk, numbers_from: u64, version: u32) -> Node {
+    async fn open(disk: MemoryDisk, numbers_from: u64, version: ClusterVersion) -> Node {
         let (store, log) = disk.open().expect("the disk opens");
         let (clock, entropy) =
             (Arc::new(Counting::default()), Arc::new(Counting(AtomicU64::new(numbers_from))));

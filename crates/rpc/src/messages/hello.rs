@@ -103,7 +103,7 @@ impl Identity {
 
 /// The error for two nodes without a common version: which versions they support, and what to do.
 fn incompatible(one: NodeId, ones: Versions, two: NodeId, twos: Versions) -> String {
-    let (older, olders, newer, newers) = match ones.max < twos.min {
+    let (older, olders, newer, newers) = match ones.end_before(twos.min) {
         true => (one, ones, two, twos),
         false => (two, twos, one, ones),
     };
@@ -145,11 +145,11 @@ mod tests {
             let hello = Hello { versions: Versions { min, max }, ..identity("blue", 2).hello(NodeId(1)) };
             identity("blue", 1).check(Some(hello))
         };
-        assert!(checked(min, max + 5).is_ok());
-        assert!(checked(0, min).is_ok());
-        let newer = checked(max + 1, max + 2).expect_err("too new");
+        assert!(checked(min, max.next()).is_ok());
+        assert!(checked(min.previous(), min).is_ok());
+        let newer = checked(max.next(), max.next().next()).expect_err("too new");
         assert!(newer.message().contains("upgrade n1"), "{newer}");
-        let older = checked(0, min - 1).expect_err("too old");
+        let older = checked(min.previous(), min.previous()).expect_err("too old");
         assert!(older.message().contains("upgrade n2"), "{older}");
     }
 }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use base::NodeId;
 use base::cbor::{decode, encode};
-use base::versions::SUPPORTED;
+use base::versions::{ClusterVersion, SUPPORTED};
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
 
 use super::samples;
@@ -58,7 +58,7 @@ fn kinds() -> BTreeMap<&'static str, Kind> {
     ])
 }
 
-fn file(version: u32, kind: &str) -> PathBuf {
+fn file(version: ClusterVersion, kind: &str) -> PathBuf {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/recorded/v{version}"));
     folder.join(format!("{kind}.hex"))
 }
@@ -83,7 +83,7 @@ fn recorded_messages_of_every_supported_version_are_understood() {
             fs::write(path, to_lines(&kind.sent)).expect("written");
         }
     }
-    for version in SUPPORTED.min..=SUPPORTED.max {
+    for version in SUPPORTED.iter() {
         for (name, kind) in kinds() {
             let recorded = fs::read_to_string(file(version, name)).expect("every version has every kind");
             for (number, line) in (1..).zip(recorded.lines()) {

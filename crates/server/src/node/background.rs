@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::versions::ACCESS_CONTROL;
+use base::versions::Feature;
 use base::{BootId, NodeId};
 use catalog::settings::CHANGE_LOG_ENABLED;
 use catalog::{NodeFacts, SettingChange};
@@ -139,7 +139,7 @@ async fn update_facts(router: Arc<Router>, facts: NodeFacts) {
 /// Turns the cluster's change log off, and then updates the facts. They have the versions that this node supports, so the cluster
 /// cannot reach the version in which the log begins before that.
 async fn update_facts_without_log(router: Arc<Router>, host: Host, facts: NodeFacts) {
-    if host.catalog_state().is_some_and(|catalog| catalog.cluster().version < ACCESS_CONTROL) {
+    if host.catalog_state().is_some_and(|catalog| !catalog.has(Feature::AccessControl)) {
         // Such a cluster has no settings until its version has risen.
         update_facts(router.clone(), facts.clone()).await;
     }

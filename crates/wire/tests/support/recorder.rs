@@ -8,6 +8,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use base::versions::ClusterVersion;
 use base::{Error, Namespace, NodeId, Result, SessionId, Timestamp, UserId};
 use bson::{Bson, Document};
 use catalog::{
@@ -39,7 +40,7 @@ pub(crate) struct Recorder {
     /// The documents that cursors return.
     pub(crate) documents: Mutex<Vec<DocBuf>>,
     /// The version of the cluster, unless it is the newest.
-    pub(crate) version: Mutex<Option<u32>>,
+    pub(crate) version: Mutex<Option<ClusterVersion>>,
     /// The number of generated timestamps.
     times: AtomicU32,
     /// The users and roles.

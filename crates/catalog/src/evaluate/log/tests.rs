@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base::NodeId;
-use base::versions::Versions;
+use base::versions::{ClusterVersion, Feature, Versions};
 use storage::KeyRange;
 
 use super::*;
@@ -19,20 +19,13 @@ struct Logged {
     now: Timestamp,
 }
 
-fn node(max: u32) -> NodeFacts {
+fn node(max: ClusterVersion) -> NodeFacts {
     let (name, listen, peer) = ("n1".into(), "localhost:1".into(), String::new());
-    NodeFacts {
-        name,
-        listen,
-        peer,
-        storage: true,
-        labels: BTreeMap::new(),
-        versions: Versions { min: 1, max },
-    }
+    NodeFacts { name, listen, peer, storage: true, labels: BTreeMap::new(), versions: Versions::up_to(max) }
 }
 
 impl Logged {
-    fn founded(version: u32) -> Logged {
+    fn founded(version: ClusterVersion) -> Logged {
         let mut logged = Logged::default();
         logged.run(Command::Found { name: "shop".into(), replication_factor: 1, node: node(version) });
         logged
@@ -98,7 +91,7 @@ fn describe(change: DefinitionChange) -> String {
 
 #[test]
 fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived() {
-    let mut logged = Logged::founded(CHANGE_LOG);
+    let mut logged = Logged::founded(Feature::ChangeLog.since());
     assert_eq!(logged.create("shop", "a"), ["none to shop.a"]);
     logged.create("shop", "b");
     logged.create("other", "a");
@@ -120,7 +113,7 @@ fn a_database_is_dropped_in_one_record_and_its_shards_end_when_they_are_archived
 
 #[test]
 fn history_begins_when_the_last_collection_of_an_upgraded_cluster_has_its_log() {
-    let mut logged = Logged::founded(CHANGE_LOG - 1);
+    let mut logged = Logged::founded(Feature::ChangeLog.since().previous());
     assert!(logged.create("shop", "a").is_empty());
     assert!(logged.catalog.log_head().is_none() && logged.first().log.switch.is_unused());
     assert_eq!(
@@ -128,8 +121,8 @@ fn history_begins_when_the_last_collection_of_an_upgraded_cluster_has_its_log() 
         Code::ILLEGAL_OPERATION
     );
 
-    logged.run(Command::RenewNode { node: NodeId(1), facts: node(CHANGE_LOG) });
-    logged.run(Command::RaiseVersion { to: CHANGE_LOG });
+    logged.run(Command::RenewNode { node: NodeId(1), facts: node(Feature::ChangeLog.since()) });
+    logged.run(Command::RaiseVersion { to: Feature::ChangeLog.since() });
     assert_eq!(logged.trimmed(), logged.now);
     logged.switch();
     assert_eq!(logged.trimmed(), logged.now);
@@ -137,7 +130,7 @@ fn history_begins_when_the_last_collection_of_an_upgraded_cluster_has_its_log() 
 
 #[test]
 fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
-    let mut logged = Logged::founded(CHANGE_LOG);
+    let mut logged = Logged::founded(Feature::ChangeLog.since());
     logged.create("shop", "a");
     for (token, skips_change_log) in [(1, true), (2, false)] {
         let options = CollectionOptions { skips_change_log, ..CollectionOptions::default() };
@@ -161,7 +154,7 @@ fn only_the_switch_of_the_cluster_ends_the_history_of_other_collections() {
 
 #[test]
 fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
-    let mut logged = Logged::founded(CHANGE_LOG);
+    let mut logged = Logged::founded(Feature::ChangeLog.since());
     logged.create("shop", "a");
     let late = Command::LogStarted { collection: FIRST, switch: logged.first().log.switch };
     for is_enabled in [false, true] {
@@ -175,7 +168,7 @@ fn a_late_report_does_not_complete_a_log_that_was_switched_again() {
 
 #[test]
 fn old_records_are_trimmed() {
-    let mut logged = Logged::founded(CHANGE_LOG);
+    let mut logged = Logged::founded(Feature::ChangeLog.since());
     logged.create("shop", "a");
     let until = logged.now;
     logged.create("shop", "b");

@@ -77,8 +77,7 @@ impl Coordinator {
         }
         check_views(&self.cluster.catalog_for(cx), &namespace.database, pipeline, read)?;
         let context = self.cluster.read_context(cx, None, &command.read);
-        let scope =
-            Arc::new(PipelineScope::of_command(&command, self.cluster.catalog_copy().cluster().version));
+        let scope = Arc::new(PipelineScope::of_command(&command, self.cluster.version()));
         let input = PipelineInput::of_command(&command);
         let rows = self.open(cx, &context, &scope, input, command.pipeline).await?;
         self.first_reply(cx, &command.namespace.to_string(), command.batch_size, rows, context).await
@@ -109,8 +108,7 @@ impl Coordinator {
         stages: Vec<Stage>,
         context: EvalContext,
     ) -> Result<CursorReply> {
-        let scope =
-            Arc::new(PipelineScope::of_command(command, self.cluster.catalog_copy().cluster().version));
+        let scope = Arc::new(PipelineScope::of_command(command, self.cluster.version()));
         let rows = RowStream::Rows(rows.into_iter().map(Row::Tree).collect());
         let rows = self.through_stages(&scope, rows, stages)?;
         self.first_reply(cx, &command.namespace.to_string(), command.batch_size, rows, context).await

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base::limits::BATCH_BYTES_MAX;
-use base::versions::{EARLY_FILTERS, SHARD_PARTS};
+use base::versions::{ClusterVersion, Feature};
 use base::{Namespace, Result};
 use bson::Bson;
 use document::pipeline::{Pipeline, RouterStage, Row, Runner, Stage};
@@ -48,14 +48,14 @@ pub(super) struct PipelineScope {
 
 impl PipelineScope {
     /// The scope of a command's pipeline in a cluster of this version.
-    pub(super) fn of_command(command: &AggregateCommand, version: u32) -> PipelineScope {
+    pub(super) fn of_command(command: &AggregateCommand, version: ClusterVersion) -> PipelineScope {
         let mut variables = command.read.parse_variables();
-        variables.keeps_order = version < EARLY_FILTERS;
+        variables.keeps_order = !version.has(Feature::EarlyFilters);
         PipelineScope {
             database: command.namespace.database.clone(),
             read: ReadSpec { hint: None, ..command.read.clone() },
             variables,
-            sends_parts: version >= SHARD_PARTS,
+            sends_parts: version.has(Feature::ShardParts),
         }
     }
 

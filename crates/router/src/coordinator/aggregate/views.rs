@@ -147,8 +147,7 @@ impl Coordinator {
         let command =
             AggregateCommand { namespace, pipeline: Vec::new(), read: rest_of(read), batch_size: None };
         let context = self.cluster.eval_context(cx, command.read.parse_variables());
-        let scope =
-            Arc::new(PipelineScope::of_command(&command, self.cluster.catalog_copy().cluster().version));
+        let scope = Arc::new(PipelineScope::of_command(&command, self.cluster.version()));
         let input = PipelineInput::of_command(&command);
         let rows = self.open(cx, &context, &scope, input, pipeline).await?;
         self.pull_all(cx, &context, rows, |row| keep(row.into_tree())).await

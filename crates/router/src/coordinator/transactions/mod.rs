@@ -13,6 +13,7 @@ mod registry;
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, Namespace, Result, SessionId, Timestamp, UserId};
 use bson::{Document, doc};
 use document::HashRange;
@@ -155,7 +156,7 @@ impl Transactions {
         let running = self.registry.begin(cx, id, self.cluster.clock.monotonic())?;
         let chosen = self.read_times.choose(cx).await?;
         let shown = TransactionId { session: cx.client_session.unwrap_or(id.session), ..id };
-        let may_stage = self.cluster.catalog_copy().cluster().version >= base::versions::LARGE_TRANSACTIONS;
+        let may_stage = self.cluster.has(Feature::LargeTransactions);
         let owner = may_stage.then_some(Owner { id, since: chosen.time, router: self.cluster.node });
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(
             shown,

@@ -1,6 +1,6 @@
 //! Changes of the replication factor while a client writes.
 
-use base::versions::REPLICATION_CHANGES;
+use base::versions::Feature;
 use base::{Code, NodeId};
 use router::ClusterBackend;
 
@@ -84,7 +84,10 @@ async fn wrong_factors_delayed_duplicates_and_old_clusters_are_refused() {
     let refused = first.host().catalog().expect("it serves").write(duplicate).await;
     assert_eq!(refused.expect_err("is old").code, Code::WRITE_CONFLICT);
 
-    let old = Cluster::start(1, Versions { max: REPLICATION_CHANGES - 1, ..SUPPORTED }).await.node(1);
+    let old =
+        Cluster::start(1, Versions { max: Feature::ReplicationChanges.since().previous(), ..SUPPORTED })
+            .await
+            .node(1);
     assert_eq!(
         old.router().set_replication_factor(1).await.expect_err("is old").code,
         Code::ILLEGAL_OPERATION

@@ -98,7 +98,8 @@ impl Fixture {
             let processes = self.world.processes().into_iter();
             let mut catalogs =
                 processes.filter_map(|(node, process)| Some((node, process.host.catalog_state()?)));
-            let (node, _) = catalogs.find(|(_, catalog)| catalog.cluster().version < SUPPORTED.max)?;
+            let (node, _) =
+                catalogs.find(|(_, catalog)| catalog.cluster().version.raised_to(SUPPORTED.max).is_some())?;
             Some(format!("{node} has the previous version"))
         };
         check::await_none(60, behind).await

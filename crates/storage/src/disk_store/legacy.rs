@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::{DiskStore, Earlier, LSM_FOLDER, MIGRATED_FILE};
 use crate::directory::free_bytes;
 use crate::files::{PRIVATE_FILE, io, replace_file};
-use crate::fjall_store::{self, CrowdedKeyspace};
+use crate::legacy::fjall_store::{self, CrowdedKeyspace};
 use crate::lsm::LsmStore;
 use crate::{
     Direction, Fault, FaultKind, KeyRange, KeyspaceName, KvBatch, Result, Scan, Store, StoreOptions,
