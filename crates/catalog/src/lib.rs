@@ -9,7 +9,6 @@
 //! give equal batches.
 
 // What the catalog stores.
-pub mod index;
 pub mod options;
 pub mod search_index;
 pub mod record;
@@ -36,10 +35,7 @@ pub use access::{Access, AccessChange, AccessName, RoleRecord, UserRecord};
 pub use command::{Command, Reply, ReshardStep, Sharding};
 pub use evaluate::NewIds;
 pub use hold::Hold;
-pub use index::{
-    IndexOptions, IndexSpec, KeyKind, PartialFilter, PlaneSquare, WildcardProjection, WildcardScope,
-    key_document,
-};
+pub use indexing::{IndexOptions, IndexSpec, KeyKind, PartialFilter, key_document};
 pub use options::{
     CappedLimits, CollectionOptions, TimeSeries, TimeSpacing, Validation, ValidationAction, ValidationLevel,
 };

@@ -14,6 +14,7 @@ use base::{Code, CollectionId, Epoch, Error, IndexId, Namespace, NodeId, Replica
 use bson::Document;
 use bytes::Bytes;
 use document::{Collation, HashRange};
+use indexing::IndexSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,6 @@ pub use self::balancer::BalancerSettings;
 pub(crate) use self::log::archive_name;
 pub use self::log::{CollectionLog, LogSwitch};
 pub use self::reshard::{Reshard, ReshardOutcome, ReshardPhase, ReshardPlan};
-use crate::index::IndexSpec;
 use crate::{CollectionOptions, SearchIndexRecord};
 
 /// The format version that this program writes.

@@ -1,28 +1,25 @@
 //! The keys of a document in an index.
 //!
-//! Evaluation uses them to maintain indexes, and validation to check them. An array on the path of a field has one key
-//! for each element. An absent field is indexed as null, and an empty array as undefined. A sparse index has no key
-//! without any field, a partial index has only documents that match its filter, a wildcard index has a key for each path
-//! (`wildcard`), and indexes of locations and texts have parts of them (`special`). Always holds: in all other indexes,
-//! every value that a filter can see at an indexed path has a key, so a scan of the right bounds misses no document.
+//! Evaluation uses them to maintain indexes, and validation to check them. The kind of the index gives the values of each key
+//! (`indexing::IndexKind::entries`), and this module their stored form. A partial index has only documents that match its filter.
 //!
 //! A key that is too long for the store is cut: it has its first bytes and the hash of all. An entry also has a payload: the types of
-//! the values (`payload`), the score of a term, or a packed vector.
+//! the values in a plain index (`payload`), and otherwise what its kind stores.
 
+pub(crate) mod legacy;
 mod payload;
 mod run;
-mod special;
-mod wildcard;
 
 use std::collections::BTreeMap;
 
 use base::limits::{INDEX_KEYS_PER_DOCUMENT_MAX, KEY_BYTES_MAX};
 use base::{Code, Error, Result};
 use bson::Bson;
-use catalog::{IndexSpec, KeyKind};
-use document::key_values::{Arrays, Others, add_arrays, walk};
+use catalog::IndexSpec;
+use document::key_values::{Others, add_arrays};
 use document::sort::SortDirection;
 use document::{Collation, DocRef, Value, key};
+use indexing::{Entry, VisitEntry};
 use smallvec::SmallVec;
 
 pub(crate) use payload::Cover;
@@ -32,9 +29,6 @@ pub use run::{ChangedDocuments, Run, RunBuilder, RunPiece};
 const FIELDS_BYTES_MAX: usize = KEY_BYTES_MAX - crate::encoding::INDEX_PREFIX_BYTES - 1;
 /// The bytes that stay of them.
 pub(crate) const CUT_FIELDS_BYTES: usize = 1_024;
-
-/// An array in a field of a hashed index.
-const ARRAY_IN_HASHED_INDEX: Code = Code(16766);
 
 /// A document's keys in one index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,15 +44,15 @@ pub struct IndexKeys {
     pub generated_bytes: usize,
     /// Whether one was cut.
     pub has_cut: bool,
-    /// The payload of all keys that have no score.
+    /// The payload of all keys that have none of their own.
     payload: payload::Payload,
-    scores: BTreeMap<Vec<u8>, [u8; 4]>,
+    own_payloads: BTreeMap<Vec<u8>, payload::Payload>,
 }
 
 impl IndexKeys {
     /// The payload of one of the keys.
     pub fn payload(&self, fields: &[u8]) -> &[u8] {
-        self.scores.get(fields).map_or(&self.payload, |score| score)
+        self.own_payloads.get(fields).unwrap_or(&self.payload)
     }
 }
 
@@ -92,40 +86,31 @@ pub(crate) fn first_key(spec: &IndexSpec, document: DocRef<'_>) -> Option<Vec<u8
     first
 }
 
-/// The keys for which earlier versions may have written entries of `document`, in addition to its [`keys`]. They are removed
-/// with the document's other entries. Empty unless a path can take an element from a position.
-pub(crate) fn former_keys(spec: &IndexSpec, document: DocRef<'_>) -> IndexKeys {
-    match spec.key.iter().any(|(path, _)| path.split('.').skip(1).any(is_position)) {
-        true => keys_with(spec, (document, Others::All), &mut |_| Ok(())).unwrap_or_default(),
-        false => IndexKeys::default(),
-    }
-}
-
 /// Whether a component of a path can be a position in an array.
 pub(crate) fn is_position(component: &str) -> bool {
     component.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'_>) -> Result<IndexKeys> {
-    let (mut found, parts) = (IndexKeys::default(), special::Parts::of(spec, source.0)?);
-    visit_keys(spec, source, &parts, &mut |kinds, values, arrays| {
-        let mut fields = encode(kinds, values, spec.options.collation());
+    let mut found = IndexKeys::default();
+    visit_entries(spec, source, &mut |entry| {
+        let mut fields = encode(entry, spec.options.collation());
         admit(&fields)?;
         found.generated += 1;
         found.generated_bytes += fields.len();
         found.has_cut |= cut(&mut fields);
-        found.scores.extend(parts.score(kinds, values).map(|score| (fields.clone(), score.to_le_bytes())));
+        if !entry.payload.is_empty() {
+            found.own_payloads.insert(fields.clone(), SmallVec::from_slice(entry.payload));
+        }
         if found.keys.last() != Some(&fields) {
             found.keys.push(fields);
         }
-        add_arrays(&mut found.arrays, arrays);
+        add_arrays(&mut found.arrays, entry.arrays);
         check_count(found.generated)
     })?;
-    let is_plain = !spec.key.iter().any(|(_, kind)| kind.is_special() || kind.is_wildcard());
-    found.payload = match is_plain && !found.has_cut && !found.keys.is_empty() {
-        true => payload::of_document(spec, source.0),
-        false => parts.into_packed().into(),
-    };
+    if spec.is_plain() && !found.has_cut && !found.keys.is_empty() {
+        found.payload = payload::of_document(spec, source.0);
+    }
     if found.keys.len() > 1 {
         found.keys.sort_unstable();
         found.keys.dedup();
@@ -137,13 +122,13 @@ fn keys_with(spec: &IndexSpec, source: (DocRef<'_>, Others), admit: &mut Admit<'
 /// absent field is null. A wildcard has two values: the path and the value there.
 pub fn values_of_key(spec: &IndexSpec, document: DocRef<'_>, fields: &[u8]) -> Option<Vec<Bson>> {
     let mut found = None;
-    let parts = special::Parts::of(spec, document).ok()?;
-    visit_keys(spec, (document, Others::Documents), &parts, &mut |kinds, values, _| {
-        let mut own = encode(kinds, values, spec.options.collation());
+    visit_entries(spec, (document, Others::Documents), &mut |entry| {
+        let mut own = encode(entry, spec.options.collation());
         cut(&mut own);
         if own == fields {
-            found =
-                Some(values.iter().map(|value| value.map_or(Bson::Null, |value| value.to_bson())).collect());
+            found = Some(
+                entry.values.iter().map(|value| value.map_or(Bson::Null, |value| value.to_bson())).collect(),
+            );
         }
         Ok(())
     })
@@ -151,57 +136,20 @@ pub fn values_of_key(spec: &IndexSpec, document: DocRef<'_>, fields: &[u8]) -> O
     found
 }
 
-/// Gets the fields of a key: how each is indexed, and its value.
-type VisitKey<'v> = dyn FnMut(&[KeyKind], &[Option<Value<'_>>], &Arrays) -> Result<()> + 'v;
-
-/// Calls `visit` for every key that the document has in the index. Keys may repeat.
-fn visit_keys(
-    spec: &IndexSpec,
-    (document, others): (DocRef<'_>, Others),
-    parts: &special::Parts,
-    visit: &mut VisitKey<'_>,
-) -> Result<()> {
-    if parts.is_left_out {
-        return Ok(());
+/// Calls `visit` for every entry that the document has in the index. Entries may repeat.
+fn visit_entries(spec: &IndexSpec, source: (DocRef<'_>, Others), visit: &mut VisitEntry<'_>) -> Result<()> {
+    match &spec.options.partial_filter {
+        Some(filter) if !filter.matches(source.0, spec.options.collation())? => Ok(()),
+        _ => spec.kind().entries(spec, source, visit),
     }
-    let kinds: SmallVec<[KeyKind; 4]> = spec.key.iter().map(|(_, kind)| *kind).collect();
-    if kinds.iter().any(|kind| kind.is_wildcard()) {
-        return wildcard::visit_keys(spec, &kinds, document, visit);
-    }
-    if kinds.iter().any(|kind| kind.is_special()) {
-        return special::visit_keys(spec, &kinds, (document, others), parts, visit);
-    }
-    let paths = spec.key.iter().map(|(path, _)| path.as_str());
-    walk(paths, document, others, &mut |values, arrays| {
-        if spec.options.sparse && values.iter().all(Option::is_none) {
-            return Ok(());
-        }
-        let is_hashed = |field: u16| kinds.get(usize::from(field)) == Some(&KeyKind::Hashed);
-        if let Some((field, _)) = arrays.iter().find(|(field, _)| is_hashed(*field)) {
-            return Err(hashed_array(spec, *field));
-        }
-        visit(&kinds, values, arrays)
-    })
 }
 
 /// The encoded fields of a key.
-fn encode(kinds: &[KeyKind], values: &[Option<Value<'_>>], collation: &Collation) -> Vec<u8> {
-    let mut fields = Vec::with_capacity(16 * values.len());
-    let mut kinds = kinds.iter().peekable();
-    for value in values {
-        let Some(kind) = kinds.next() else { break };
+fn encode(entry: &Entry<'_>, collation: &Collation) -> Vec<u8> {
+    let mut fields = Vec::with_capacity(16 * entry.values.len());
+    for (kind, value) in entry.kinds.iter().zip(entry.values) {
         let value = value.as_ref().unwrap_or(&Value::Null);
-        match kind {
-            KeyKind::Hashed => {
-                let hash = Value::Int64(hash_of(value, collation));
-                encode_field(Some(&hash), kind.direction(), &mut fields);
-            }
-            // The path before the value of a wildcard consists of names, to which collations do not apply.
-            _ if kinds.peek().is_some_and(|next| next.is_wildcard()) => {
-                encode_field(Some(value), kind.direction(), &mut fields);
-            }
-            _ => encode_collated(value, kind.direction(), collation, &mut fields),
-        }
+        kind.properties().kind.encode(value, kind.direction(), collation, &mut fields);
     }
     fields
 }
@@ -213,26 +161,6 @@ fn cut(fields: &mut Vec<u8>) -> bool {
         *fields = [&fields[..CUT_FIELDS_BYTES], &key::wide_hash(fields)].concat();
     }
     is_long
-}
-
-/// Appends an encoded value of a document.
-pub(crate) fn encode_collated(
-    value: &Value<'_>,
-    direction: SortDirection,
-    collation: &Collation,
-    out: &mut Vec<u8>,
-) {
-    match direction {
-        SortDirection::Ascending => collation.encode(value, out),
-        SortDirection::Descending => collation.encode_descending(value, out),
-    }
-}
-
-/// The hash by which a hashed index has a value. Values that are equal have the same hash.
-pub(crate) fn hash_of(value: &Value<'_>, collation: &Collation) -> i64 {
-    let mut encoded = Vec::with_capacity(16);
-    collation.encode(value, &mut encoded);
-    key::hash(&encoded).cast_signed()
 }
 
 /// Appends an encoded field of a key.
@@ -250,11 +178,4 @@ fn check_count(keys: usize) -> Result<()> {
     }
     let message = format!("Generated more than {INDEX_KEYS_PER_DOCUMENT_MAX} keys for a single document");
     Err(Error::new(Code::CANNOT_BUILD_INDEX_KEYS, message))
-}
-
-fn hashed_array(spec: &IndexSpec, field: u16) -> Error {
-    let path = spec.key.get(usize::from(field)).map_or("", |(path, _)| path.as_str());
-    let message =
-        format!("hashed indexes do not currently support array values. Found array at path: {path}");
-    Error::new(ARRAY_IN_HASHED_INDEX, message)
 }

@@ -7,11 +7,12 @@ use base::{
 };
 use bson::{Bson, Document};
 use bytes::Bytes;
-use catalog::{IndexOptions, IndexSpec, KeyKind, PartialFilter, WildcardProjection};
+use catalog::{IndexOptions, IndexSpec, KeyKind, PartialFilter};
 use document::filter::Filter;
 use document::text::{Language, StopList, TextFields};
 use document::update::Update;
 use document::{Collation, DocBuf, DocRef, Value, Variables};
+use indexing::WildcardProjection;
 use query::encoding;
 use query::evaluate::{
     Candidates, ConfigChange, Evaluator, ReturnDocument, ShardCommand, ShardReply, Statement,

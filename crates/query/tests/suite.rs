@@ -16,6 +16,7 @@ mod scripts;
 mod seed;
 mod shard;
 mod transactions;
+mod wildcards;
 // The parser for values in shell syntax and the script runner are shared with the `document` crate.
 #[allow(dead_code)]
 #[path = "../../document/tests/support/mod.rs"]

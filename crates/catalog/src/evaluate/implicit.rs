@@ -19,12 +19,12 @@ impl Catalog {
             if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
                 continue;
             }
-            let is_vector = matches!(key[..], [(_, KeyKind::Vector)]);
+            let can_collate = key.iter().all(|(_, kind)| kind.properties().can_collate);
             let mut index = IndexSpec::new(key, false).with_id(record.next_index);
             index.name.insert_str(0, "(implicit) ");
             index.options.is_implicit = true;
             index.options.collation =
-                Some(record.collation().clone()).filter(|own| !own.is_simple() && !is_vector);
+                Some(record.collation().clone()).filter(|own| !own.is_simple() && can_collate);
             record.next_index = index.id.next();
             record.indexes.push((index, state));
         }
@@ -51,8 +51,7 @@ fn wanted(record: &CollectionRecord) -> Vec<Key> {
     let series = record.options.time_series.as_ref().filter(|_| record.options.expire_after_s.is_none());
     let time = series.map(|series| vec![ascending(&series.time_field)]);
     let searches = record.search_indexes.iter().filter_map(|index| index.vectors().ok());
-    let vectors = searches
-        .flat_map(|index| index.paths().map(|path| vec![(path, KeyKind::Vector)]).collect::<Vec<_>>());
+    let vectors = searches.flat_map(|index| indexing::vector_keys(&index));
     shard_key.into_iter().chain(time).chain(vectors).collect()
 }
 
@@ -60,10 +59,11 @@ fn wanted(record: &CollectionRecord) -> Vec<Key> {
 fn serves(spec: &IndexSpec, key: &Key) -> bool {
     let options = &spec.options;
     let is_same = |((path, kind), (own, own_kind)): (&(String, KeyKind), &(String, KeyKind))| {
-        path == own && (kind == own_kind || (!kind.is_special() && !own_kind.is_special()))
+        path == own
+            && (kind == own_kind || (!kind.properties().has_parts && !own_kind.properties().has_parts))
     };
     !(options.hidden || options.sparse || options.partial_filter.is_some())
         && key.len() <= spec.key.len()
         && key.iter().zip(&spec.key).all(is_same)
-        && spec.key.iter().skip(key.len()).all(|(_, kind)| !kind.is_special() && !kind.is_wildcard())
+        && spec.key.iter().skip(key.len()).all(|(_, kind)| kind.is_plain())
 }

@@ -4,10 +4,7 @@
 
 use base::{Code, Error, Result};
 
-use crate::{CollectionOptions, IndexSpec, KeyKind, TimeSeries};
-
-/// A key pattern with several wildcards. In MongoDB, one on measurements stands for two.
-const SEVERAL_WILDCARDS: Code = Code(7_246_201);
+use crate::{CollectionOptions, IndexSpec, TimeSeries};
 
 /// Fails if a collection with these options cannot have the index: with `CannotCreateIndex` (67), `InvalidOptions` (72) or
 /// `IndexOptionsConflict` (85).
@@ -18,8 +15,7 @@ pub(super) fn check(options: &CollectionOptions, index: &IndexSpec<()>) -> Resul
 
 /// Fails if the index has a collation, but compares no strings.
 fn check_collation(index: &IndexSpec<()>) -> Result<()> {
-    let compares_none = |kind: &KeyKind| matches!(kind, KeyKind::Plane | KeyKind::Text);
-    match index.key.iter().find(|(_, kind)| compares_none(kind)) {
+    match index.key.iter().find(|(_, kind)| !kind.properties().can_collate) {
         Some((_, kind)) if !index.options.collation().is_simple() => {
             let message = format!(
                 "Index type {} does not support a collation. Create the index with the collation {{locale: \"simple\"}}",
@@ -44,8 +40,11 @@ fn check_in_series(series: &TimeSeries, index: &IndexSpec<()>) -> Result<()> {
     if options.unique {
         return refuse(Code::INVALID_OPTIONS, "Unique indexes are not supported on time-series collections");
     }
-    if options.text.is_some() {
-        return refuse(Code::INVALID_OPTIONS, "Text indexes are not supported on time-series collections");
+    if let Some(properties) = index.properties().find(|properties| !properties.can_index_series) {
+        let (initial, rest) = properties.name.split_at(1);
+        let message =
+            format!("{}{rest} indexes are not supported on time-series collections", initial.to_uppercase());
+        return refuse(Code::INVALID_OPTIONS, &message);
     }
     if options.sparse && index.key.iter().any(|(path, _)| is_measured(path)) {
         return refuse(Code::INVALID_OPTIONS, "Sparse indexes are not supported on time-series measurements");
@@ -68,19 +67,6 @@ fn check_in_series(series: &TimeSeries, index: &IndexSpec<()>) -> Result<()> {
             "On a time-series collection, partialFilterExpression and collation arguments are incompatible";
         return refuse(Code::INDEX_OPTIONS_CONFLICT, message);
     }
-    let is_plain =
-        |kind: &KeyKind| matches!(kind, KeyKind::Ascending | KeyKind::Descending | KeyKind::Sphere);
-    match index.key.iter().find(|(path, kind)| is_measured(path) && !is_plain(kind)) {
-        None => Ok(()),
-        Some((path, kind)) if kind.is_wildcard() => {
-            let message = format!("A time series cannot have a wildcard index on its measurements: {path}");
-            Err(Error::new(SEVERAL_WILDCARDS, message))
-        }
-        Some((path, _)) => {
-            let message = format!(
-                "Indexes on measurement fields of a time series must be ascending, descending or '2dsphere': {path}"
-            );
-            refuse(Code::CANNOT_CREATE_INDEX, &message)
-        }
-    }
+    let mut measured = index.key.iter().filter(|(path, _)| is_measured(path));
+    measured.try_for_each(|field| field.1.properties().kind.check_measured(field))
 }

@@ -3,13 +3,10 @@
 //! Always holds: two live indexes of a collection differ in their names and in their signatures
 //! ([`IndexSpec::has_same_signature`]). A repeated command has no effect.
 
-use std::sync::Arc;
-
 use base::limits::INDEXES_MAX;
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Result, ShardId};
 use document::display::show_document;
-use document::text::StopList;
 use document::{Collation, DocRef};
 use storage::KvBatch;
 
@@ -47,9 +44,8 @@ impl Catalog {
             // An explicit simple collation is stored like none.
             let collation = index.options.collation.take().unwrap_or_else(|| record.collation().clone());
             index.options.collation = (!collation.is_simple()).then_some(collation);
-            if let Some(text) = &mut index.options.text {
-                let is_known = self.has(Feature::MongodbStopWords);
-                Arc::make_mut(text).stop_list = if is_known { StopList::MongoDb } else { StopList::Nltk };
+            for (_, kind) in &index.key {
+                kind.properties().kind.complete(&mut index.options, self.cluster.version);
             }
             let index = &index;
             index_rules::check(&record.options, index)?;
@@ -284,11 +280,14 @@ fn exists_already(record: &CollectionRecord, index: &IndexSpec<()>) -> Result<bo
             let what = "An equivalent index already exists with a different name and options.";
             conflict(Code::INDEX_OPTIONS_CONFLICT, what, spec)
         }
-        None => match live().find(|spec| spec.options.text.is_some() && index.options.text.is_some()) {
-            Some(spec) => {
-                conflict(Code::INDEX_OPTIONS_CONFLICT, "only one text index per collection allowed.", spec)
+        None => {
+            for (_, kind) in index.key.iter().filter(|(_, kind)| kind.properties().is_one_per_collection) {
+                if let Some(spec) = live().find(|spec| spec.key.iter().any(|(_, other)| other == kind)) {
+                    let what = format!("only one {} index per collection allowed.", kind.properties().name);
+                    return conflict(Code::INDEX_OPTIONS_CONFLICT, &what, spec);
+                }
             }
-            None => Ok(false),
-        },
+            Ok(false)
+        }
     }
 }

@@ -98,7 +98,8 @@ impl Maintainer<'_> {
         for (&index, old_keys) in touched.iter().zip(all_old) {
             let new_keys = self.new_keys(&mut allowance, index, new)?;
             new_bytes += counted_bytes(&new_keys, document_key);
-            let former = old_keys.as_ref().map(|_| index::former_keys(&index.spec, old.as_doc()).keys);
+            let former =
+                old_keys.as_ref().map(|_| index::legacy::former_keys(&index.spec, old.as_doc()).keys);
             let (old_keys, former) = (old_keys.unwrap_or_default(), former.unwrap_or_default());
             for fields in former.iter().filter(|fields| new_keys.keys.binary_search(fields).is_err()) {
                 staged.delete(encoding::index_entry_key(index.spec.id, fields, document_key));
@@ -154,7 +155,8 @@ impl Maintainer<'_> {
         staged.count(Some(old.bytes().len()), None);
         for index in self.maintained() {
             let Some(keys) = stored_keys(scratch, index, document_key, old)? else { continue };
-            for fields in keys.keys.iter().chain(&index::former_keys(&index.spec, old.as_doc()).keys) {
+            for fields in keys.keys.iter().chain(&index::legacy::former_keys(&index.spec, old.as_doc()).keys)
+            {
                 staged.delete(encoding::index_entry_key(index.spec.id, fields, document_key));
             }
         }
@@ -334,10 +336,8 @@ pub(super) fn check_key_length(bytes: usize, bytes_max: usize) -> Result<(), Err
 
 /// Whether the update can change the keys of a document in the index.
 fn touches(update: &Update, spec: &IndexSpec) -> bool {
-    let in_key = |(path, kind): &(String, KeyKind)| kind.is_wildcard() || update.touches(&Path::parse(path));
+    let in_key = |(path, kind): &(String, KeyKind)| kind.properties().kind.is_touched(spec, path, update);
     let filter = spec.options.partial_filter.as_ref();
-    let text = spec.options.text.as_ref();
     spec.key.iter().any(in_key)
-        || text.is_some_and(|fields| fields.is_touched(&|path| update.touches(path)))
         || filter.is_some_and(|filter| filter.paths().iter().any(|path| update.touches(path)))
 }

@@ -8,7 +8,7 @@ use storage::kv::prefix_end;
 use storage::{Direction, KeyRange};
 
 use crate::encoding;
-use crate::plan::{Access, IndexAccess, Search};
+use crate::plan::{Access, IndexAccess};
 use crate::position::Mark;
 
 /// A range still to be scanned.
@@ -105,9 +105,7 @@ pub(super) fn legs_of(access: &Access) -> VecDeque<Leg> {
         }
         Access::Index(_) | Access::Union { .. } => {
             // The executor adds one ring after the other.
-            for (branch, scan) in
-                (0..=u16::MAX).zip(access.scans()).filter(|(_, scan)| scan.search != Some(Search::Rings))
-            {
+            for (branch, scan) in (0..=u16::MAX).zip(access.scans()).filter(|(_, scan)| !scan.widens()) {
                 push_legs(branch, scan, &scan.ranges, &mut legs);
             }
         }

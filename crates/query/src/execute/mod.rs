@@ -6,7 +6,6 @@
 //! operation's interrupt ends it, and callers can limit the steps of the first call. Always holds: a document that does
 //! not match the filter costs no allocation here. Each document is returned at most once.
 
-mod candidates;
 mod distinct;
 mod duplicates;
 mod expired;

@@ -2,17 +2,16 @@
 
 use document::{Value, key};
 
-use super::candidates::Candidates;
 use super::order::Stage;
 use super::source::Next;
 use super::{FindExecutor, Located, is_wanted};
 use crate::Failure;
-use crate::plan::{Access, Plan, Rings, Search};
+use crate::plan::{Access, Candidates, Plan, Ranking, Widening};
 use crate::read::ReadRequest;
 
 /// The progress of a search.
 pub(super) enum Searching {
-    Rings(Rings),
+    Widening(Widening),
     /// Entries are read.
     Gathering(Candidates),
     /// Their documents are fetched.
@@ -24,9 +23,9 @@ impl Searching {
     #[inline]
     pub(super) fn of(plan: &Plan, request: &ReadRequest) -> Option<Box<Searching>> {
         let Access::Index(access) = &plan.access else { return None };
-        Some(Box::new(match access.search? {
-            Search::Rings => Searching::Rings(Rings::default()),
-            search => Searching::Gathering(Candidates::new(search, request.context.memory.clone())),
+        Some(Box::new(match Ranking::of(access, request)? {
+            Ranking::Widening(areas) => Searching::Widening(areas),
+            Ranking::BestFirst(candidates) => Searching::Gathering(candidates),
         }))
     }
 }
@@ -36,9 +35,9 @@ impl FindExecutor {
     pub(super) fn search(&mut self, stop_at: u64) -> Result<bool, Failure> {
         while let Some(searching) = self.searching.take() {
             let (next, is_paused) = match *searching {
-                Searching::Rings(mut rings) => match self.collect_scan(stop_at)? {
-                    true => (self.widen(&mut rings)?.then_some(Searching::Rings(rings)), false),
-                    false => (Some(Searching::Rings(rings)), true),
+                Searching::Widening(mut areas) => match self.collect_scan(stop_at)? {
+                    true => (self.widen(&mut areas)?.then_some(Searching::Widening(areas)), false),
+                    false => (Some(Searching::Widening(areas)), true),
                 },
                 Searching::Gathering(mut candidates) => match self.gather(&mut candidates, stop_at)? {
                     true => (Some(Searching::Fetching(candidates)), false),
@@ -58,11 +57,11 @@ impl FindExecutor {
     }
 
     /// Adds the next ring to the scan. Returns false if none is needed.
-    fn widen(&mut self, rings: &mut Rings) -> Result<bool, Failure> {
+    fn widen(&mut self, areas: &mut Widening) -> Result<bool, Failure> {
         let (Access::Index(access), Stage::Collecting(sorter)) = (&self.plan.access, &self.stage) else {
             return Ok(false);
         };
-        let ranges = rings.next(access, &self.request, self.counters.matched, sorter.last_key())?;
+        let ranges = areas.next(access, &self.request, self.counters.matched, sorter.last_key())?;
         Ok(ranges.map(|ranges| self.source.extend(access, &ranges)).is_some())
     }
 
@@ -72,7 +71,7 @@ impl FindExecutor {
             let has_room =
                 match self.source.next(&mut self.counters, stop_at, &self.request.context, &mut |_| true)? {
                     Next::Found(reached) => {
-                        reached.entry().map_or(Ok(true), |entry| candidates.add(entry, &self.request))?
+                        reached.entry().map_or(Ok(true), |entry| candidates.add(entry))?
                     }
                     Next::Paused => return Ok(false),
                     Next::Done => {

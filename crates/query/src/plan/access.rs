@@ -7,19 +7,20 @@ use std::cmp::Ordering;
 
 use base::IndexId;
 use bson::{Bson, Document};
-use catalog::KeyKind;
 use document::DocRef;
 use document::filter::Predicate;
 use document::sort::{SortDirection, SortSpec};
+use indexing::bounds::Bounds;
+use indexing::collation;
+use indexing::conditions::{Condition, Conditions, Group};
+use indexing::search::Search;
+use indexing::{IndexSpec, Layout, Resolved};
 use storage::{Direction, KeyRange};
 
-use super::bounds::{Bounds, encoded_ranges, key_ranges};
-use super::collation;
-use super::conditions::{Condition, Conditions, Group};
 use super::coverage::{self, Gap};
 use super::entries::{FieldCheck, FieldPattern};
-use super::search::Search;
-use super::{branches, scalar, special, wildcard};
+use super::key_ranges::{encoded_ranges, key_ranges};
+use super::{branches, scalar};
 use crate::state::ShardIndex;
 use crate::{encoding, index};
 
@@ -28,7 +29,7 @@ use crate::{encoding, index};
 pub struct IndexAccess {
     /// The index. `IndexId(0)` denotes the documents themselves, in the order of `_id`.
     pub index: ShardIndex,
-    /// A wildcard index as an index on the path that the scan uses. Its key has the fields of the entries.
+    /// An index with many paths as an index on the path that the scan uses. Its key has the fields of the entries.
     pub(super) on_path: Option<Box<ShardIndex>>,
     /// For each field of its entries, the values that the scan visits.
     pub bounds: Vec<Bounds>,
@@ -65,21 +66,21 @@ impl IndexAccess {
         conditions: &Conditions<'_>,
         sort: Option<&SortSpec>,
     ) -> IndexAccess {
-        let is_plain = is_plain(index);
+        let is_plain = index.spec.is_plain();
         let choose = |index: &ShardIndex| choose_bounds(index, conditions, is_plain);
-        let is_wildcard = index.spec.key.iter().any(|(_, kind)| kind.is_wildcard());
-        let on_path = if is_wildcard { wildcard::on_best_path(index, conditions, &choose) } else { None };
-        let (mut gap, mut has_many_paths) = (None, false);
-        let (on_path, bounds) = match on_path {
-            Some(used) => {
-                has_many_paths = used.has_many_paths;
-                (Some(Box::new(used.index)), used.bounds)
-            }
-            None => {
-                gap = is_wildcard.then_some(Gap::Wildcard);
-                (None, choose(index))
-            }
-        };
+        let (on_path, bounds, has_other_fields, gap) =
+            match index.spec.properties().find(|properties| properties.has_many_paths) {
+                None => (None, choose(index), false, None),
+                Some(properties) => {
+                    let bounds_of = |layout: &Layout| choose(&with_layout(index, layout.clone()));
+                    match properties.kind.resolve(&index.spec, &index.multikey, conditions, &bounds_of) {
+                        Some(Resolved { layout, bounds, has_other_fields }) => {
+                            (Some(Box::new(with_layout(index, layout))), bounds, has_other_fields, None)
+                        }
+                        None => (None, choose(index), true, Some(Gap::Unanswerable(properties.unanswerable))),
+                    }
+                }
+            };
         let scanned = on_path.as_deref().unwrap_or(index);
         let gap = gap.or_else(|| coverage::gap(scanned, &bounds, conditions));
         let fields: Vec<_> = scanned.spec.key.iter().map(|(_, kind)| kind.direction()).zip(&bounds).collect();
@@ -92,9 +93,6 @@ impl IndexAccess {
         let by_range = sort.filter(|_| sorted.is_none() && is_plain && index.spec.id != IndexId(0));
         let by_range = by_range.and_then(|sort| sort_direction(scanned, &bounds, in_ranges, sort));
         let patterns = if is_plain { patterns(index, conditions) } else { Vec::new() };
-        // A wildcard index has a field with the name `a.b` under the same path as the field `b` in `a`.
-        let has_other_fields =
-            has_many_paths || (is_wildcard && scanned.spec.key.iter().any(|(path, _)| path.contains('.')));
         let is_one_key = ranges.len() == 1 && in_ranges == bounds.len();
         let mut access = IndexAccess {
             index: index.clone(),
@@ -146,7 +144,7 @@ impl IndexAccess {
         }
     }
 
-    /// The index whose key has the fields of the entries. For a wildcard index, this is an index on one path.
+    /// The index whose key has the fields of the entries. For an index with many paths, this is an index on one path.
     pub fn scanned(&self) -> &ShardIndex {
         self.on_path.as_deref().unwrap_or(&self.index)
     }
@@ -159,6 +157,11 @@ impl IndexAccess {
     /// Whether the scan misses no document, and reads only a part of the index or provides the sort.
     pub(super) fn is_useful(&self) -> bool {
         self.gap.is_none() && (self.is_bounded() || self.provides_sort)
+    }
+
+    /// Whether the executor gets its ranges one area after the other.
+    pub(crate) fn widens(&self) -> bool {
+        matches!(self.search, Some(Search::Widening { .. }))
     }
 
     /// Whether the scan reads the documents themselves.
@@ -178,7 +181,7 @@ impl IndexAccess {
 
     /// Whether the entries have the whole values of fields, and no terms, cells or paths.
     pub(crate) fn is_plain(&self) -> bool {
-        is_plain(&self.index) && !self.index.has_cut_keys
+        self.index.spec.is_plain() && !self.index.has_cut_keys
     }
 
     /// Whether the scan visits the document, at an entry no farther than `until` if that is given.
@@ -235,6 +238,16 @@ impl IndexAccess {
     }
 }
 
+/// Whether an index can have bounds from the conditions, or provide the sort. Most have neither, and this is cheap to see.
+pub(super) fn is_related(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> bool {
+    let sorted = sort.and_then(|sort| sort.keys.first()).map(|(path, _)| path.first());
+    index
+        .spec
+        .key
+        .iter()
+        .any(|(path, kind)| !kind.is_plain() || conditions.mention(path) || path.split('.').next() == sorted)
+}
+
 /// The keys of an index whose first field lies within the bounds.
 pub(crate) fn first_field_ranges(index: &ShardIndex, bounds: &Bounds) -> Vec<KeyRange> {
     let Some((_, kind)) = index.spec.key.first() else { return Vec::new() };
@@ -261,8 +274,8 @@ struct Chosen {
     group: Group,
 }
 
-fn is_plain(index: &ShardIndex) -> bool {
-    !index.spec.key.iter().any(|(_, kind)| kind.is_special() || kind.is_wildcard())
+fn with_layout(index: &ShardIndex, Layout { key, multikey }: Layout) -> ShardIndex {
+    ShardIndex { spec: IndexSpec { key, ..index.spec.clone() }, multikey, ..*index }
 }
 
 /// Whether a field of a plain index has one value in each document.
@@ -278,7 +291,7 @@ fn with_outer<'c, 'f>(
     conditions: &'c Conditions<'f>,
 ) -> impl Iterator<Item = &'c Conditions<'f>> + Clone {
     let narrows = |_: &&Conditions<'_>| {
-        is_plain(index)
+        index.spec.is_plain()
             && !index.is_multikey()
             && index.spec.key.iter().any(|(path, _)| conditions.mention(path))
     };
@@ -337,14 +350,15 @@ fn has_text(index: &ShardIndex, field: usize) -> bool {
     is_scalar(index, field) && index.spec.id != IndexId(0) && index.spec.options.collation().is_simple()
 }
 
-/// `is_plain` is false for a wildcard index, also in the form that it has for one path.
+/// `is_plain` is false for an index with many paths, also in the form that it has for one path.
 fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool) -> Vec<Bounds> {
     let mut chosen: Vec<Chosen> = Vec::new();
     let mut all = Vec::with_capacity(index.spec.key.len());
-    let has_all_combinations = special::is_special(index);
-    for (field, (path, kind)) in index.spec.key.iter().enumerate() {
-        if kind.is_special() {
-            all.push(special::bounds(index, path, *kind, conditions));
+    let has_all_combinations = index.spec.properties().any(|properties| properties.has_parts);
+    for (field, definition @ (path, kind)) in index.spec.key.iter().enumerate() {
+        let properties = kind.properties();
+        if properties.has_parts {
+            all.push(properties.kind.part_bounds(&index.spec, definition, conditions));
             continue;
         }
         if is_plain && is_scalar(index, field) {
@@ -363,10 +377,7 @@ fn choose_bounds(index: &ShardIndex, conditions: &Conditions<'_>, is_plain: bool
                     || chosen.iter().all(|earlier| may_combine(index, earlier, field, *group))
             })
             .filter(|(_, bounds)| !may_lack_nulls(index, field, path) || !bounds.include(&Bson::Null))
-            .filter_map(|(group, bounds)| match kind {
-                KeyKind::Hashed => Some((group, bounds.hashed()?)),
-                _ => Some((group, bounds)),
-            })
+            .filter_map(|(group, bounds)| Some((group, properties.kind.value_bounds(bounds)?)))
             .min_by_key(|(_, bounds)| bounds.looseness());
         match best {
             Some((group, bounds)) => {
@@ -460,7 +471,7 @@ fn sort_direction(
     for (field, ((path, order), bounds)) in index.spec.key.iter().zip(bounds).enumerate() {
         let fixed = field < constant || matches!(&bounds.0[..], [only] if only.is_point());
         let Some((sort_path, sort_order)) = wanted.peek() else { break };
-        let is_ordered = order.is_by_value() || (fixed && !order.is_special());
+        let is_ordered = order.is_by_value() || (fixed && !order.properties().has_parts);
         if sort_path == path && arrays_of(index, field).is_empty() && is_ordered {
             if !fixed {
                 let needed =

@@ -6,11 +6,12 @@
 //! Always holds: only fields without arrays are narrowed, so a matching document keeps all its entries. A position therefore means the
 //! same in a scan that is not narrowed.
 
+use indexing::bounds::{Bounds, Interval};
+use indexing::conditions::Conditions;
 use storage::KeyRange;
 
 use super::access::{IndexAccess, field_checks, is_scalar, key_prefix, scalar_bounds};
-use super::bounds::{Bounds, Interval, key_ranges};
-use super::conditions::Conditions;
+use super::key_ranges::key_ranges;
 use crate::state::ShardIndex;
 
 /// The most branches that are examined for one scan.

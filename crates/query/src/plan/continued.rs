@@ -9,9 +9,9 @@ use std::sync::Arc;
 use base::{Code, Error, IndexId};
 use document::filter::Filter;
 use document::sort::SortSpec;
+use indexing::conditions::Conditions;
 use storage::Direction;
 
-use super::conditions::Conditions;
 use super::{Access, IndexAccess, Plan, by_id, id_index, is_readable, without_empty};
 use crate::Failure;
 use crate::position::{Mark, Place, Position, ScanPlace, Scanned, UsedIndex};

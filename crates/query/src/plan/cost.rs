@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use document::filter::Node;
 use document::sort::SortSpec;
+use indexing::conditions::Conditions;
 use storage::{Direction, View};
 
-use super::access::by_shape;
-use super::conditions::Conditions;
+use super::access::{by_shape, is_related};
 use super::estimate::{self, Probe};
 use super::{Access, IndexAccess, Plan, collection_scan, finish, without_empty};
 use crate::demand::Demand;
@@ -46,7 +46,7 @@ impl Goal<'_> {
     /// The cheapest plan with these indexes.
     pub(super) fn cheapest(&self, indexes: &[&ShardIndex]) -> Result<Plan, Failure> {
         let conditions = Conditions::of(&self.request.filter);
-        let related = indexes.iter().filter(|index| conditions.may_use(index, self.sort));
+        let related = indexes.iter().filter(|index| is_related(index, &conditions, self.sort));
         let complete = related.map(|index| IndexAccess::new(index, &conditions, self.sort));
         let mut accesses: Vec<IndexAccess> = complete.filter(|access| access.gap.is_none()).collect();
         let has_bounds = accesses.iter().any(IndexAccess::is_bounded);
@@ -214,7 +214,7 @@ pub(super) fn union_of(
     }
     let best = |branch: &Node| {
         let conditions = Conditions::of_branch(branch, outer);
-        let related = indexes.iter().filter(|index| conditions.may_use(index, None));
+        let related = indexes.iter().filter(|index| is_related(index, &conditions, None));
         let accesses = related.map(|index| IndexAccess::new(index, &conditions, sort));
         let complete = accesses.filter(|access| access.gap.is_none() && access.is_bounded());
         let best = complete.min_by(|a, b| {

@@ -5,16 +5,15 @@
 //! requirement follows, and then the planner uses another index.
 
 use bson::Bson;
-use document::filter::{Node, Predicate};
-use document::{Collation, Value};
-
-use super::bounds::Bounds;
-use super::collation;
-use super::conditions::{Condition, Conditions, Group};
-use super::special;
-use crate::index::{hash_of, is_position};
-use crate::state::ShardIndex;
 use catalog::KeyKind;
+use document::Collation;
+use document::filter::{Node, Predicate};
+use indexing::bounds::Bounds;
+use indexing::collation;
+use indexing::conditions::{Condition, Conditions, Group, shows_presence};
+
+use crate::index::is_position;
+use crate::state::ShardIndex;
 
 /// The maximum number of requirements that are compared with the filter for one index.
 const COMPARISONS_MAX: u32 = 1_000;
@@ -28,10 +27,8 @@ pub enum Gap {
     Sparse,
     /// It is partial, and the filter may match documents that it does not have.
     Partial,
-    /// It has locations or texts, and the filter has no condition on them.
-    Special,
-    /// It has a wildcard, and the filter has no condition on a path that the wildcard indexes.
-    Wildcard,
+    /// Its kind has entries only for certain conditions, and the filter has none of them. With the reason in a sentence.
+    Unanswerable(&'static str),
 }
 
 impl Gap {
@@ -41,8 +38,7 @@ impl Gap {
             Gap::Hidden => "the index is hidden",
             Gap::Sparse => "the index is sparse, and the filter may match documents without its fields",
             Gap::Partial => "the filter does not imply the partialFilterExpression of the index",
-            Gap::Special => "the filter has no condition on the locations or texts of the index",
-            Gap::Wildcard => "the filter has no condition that the wildcard index supports",
+            Gap::Unanswerable(reason) => reason,
         }
     }
 }
@@ -56,8 +52,8 @@ pub(super) fn gap(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions
     {
         return Some(Gap::Partial);
     }
-    if special::is_special(index) {
-        return (!special::has_entries(index, conditions)).then_some(Gap::Special);
+    if let Some(properties) = index.spec.properties().find(|properties| properties.has_parts) {
+        return (!has_parts(index, conditions)).then_some(Gap::Unanswerable(properties.unanswerable));
     }
     (options.sparse && !has_a_field(index, bounds, conditions)).then_some(Gap::Sparse)
 }
@@ -66,7 +62,7 @@ pub(super) fn gap(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions
 /// least one field is not absent.
 fn has_a_field(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions<'_>) -> bool {
     let kinds = index.spec.key.iter().map(|(_, kind)| *kind);
-    if kinds.zip(bounds).any(|(kind, bounds)| !bounds.include(&absent(kind))) {
+    if kinds.zip(bounds).any(|(kind, bounds)| excludes_absent(kind, bounds)) {
         return true;
     }
     let in_key = |path: &str| index.spec.key.iter().any(|(field, _)| field == path);
@@ -78,12 +74,15 @@ fn has_a_field(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions<'_
         })
 }
 
-/// The value by which an index has an absent field.
-fn absent(kind: KeyKind) -> Bson {
-    match kind {
-        KeyKind::Hashed => Bson::Int64(hash_of(&Value::Null, Collation::simple())),
-        _ => Bson::Null,
-    }
+/// Whether the entry of an absent field lies outside of the bounds.
+fn excludes_absent(kind: KeyKind, bounds: &Bounds) -> bool {
+    let absent = kind.properties().kind.value_bounds(Bounds::point(Bson::Null));
+    absent.is_some_and(|absent| bounds.intersect(&absent).0.is_empty())
+}
+
+/// Whether each document that meets the conditions has a part that the index has an entry for.
+pub(super) fn has_parts(index: &ShardIndex, conditions: &Conditions<'_>) -> bool {
+    index.spec.key.iter().any(|(path, kind)| kind.properties().kind.implies_parts(path, conditions))
 }
 
 /// Whether every document that meets the conditions also meets `required`.
@@ -162,34 +161,4 @@ fn entails(path: &str, known: &Predicate, required: &Predicate, collation: &Coll
         _ => false,
     };
     by_values || format!("{known:?}") == format!("{required:?}")
-}
-
-/// Whether only documents with a value at `path` satisfy the predicate.
-pub(super) fn shows_presence(path: &str, predicate: &Predicate) -> bool {
-    // `{"a.b": null}` does not match `{a: [1]}`, so its negation does, although `a.b` is absent.
-    let excludes_absent = |excluded: &Predicate| !path.contains('.') && accepts_absent(excluded);
-    match predicate {
-        Predicate::Ne(value) => excludes_absent(&Predicate::Eq(value.clone())),
-        Predicate::Not(excluded) => matches!(&excluded[..], [only] if excludes_absent(only)),
-        Predicate::Exists(present) => *present,
-        Predicate::Type(_)
-        | Predicate::Size(_)
-        | Predicate::Mod(_)
-        | Predicate::Bits { .. }
-        | Predicate::ElemMatchDocument(_)
-        | Predicate::ElemMatchValue(_)
-        | Predicate::Geo(_)
-        | Predicate::Near(_) => true,
-        _ => Bounds::of(predicate).is_some_and(|bounds| !bounds.include(&Bson::Null)),
-    }
-}
-
-/// Whether documents without the field satisfy the predicate.
-fn accepts_absent(predicate: &Predicate) -> bool {
-    match predicate {
-        Predicate::Eq(value) => *value == Bson::Null,
-        Predicate::In(list) => list.values().contains(&Bson::Null),
-        Predicate::Exists(present) => !present,
-        _ => false,
-    }
 }

@@ -6,24 +6,20 @@
 
 mod access;
 mod allowed;
-mod bounds;
 mod branches;
-mod collation;
-mod conditions;
+mod candidates;
 mod continued;
 mod cost;
 mod coverage;
 mod entries;
 mod estimate;
+mod key_ranges;
 mod range;
-mod rings;
 mod scalar;
 mod search;
 mod shortcut;
-mod special;
 mod suggestion;
 mod unusable;
-mod wildcard;
 
 use std::sync::{Arc, LazyLock};
 
@@ -34,17 +30,18 @@ use catalog::{IndexSpec, IndexState};
 use document::Value;
 use document::filter::{Filter, Node, Predicate};
 use document::sort::SortSpec;
+use indexing::conditions::Conditions;
 use storage::{Direction, View};
 
 pub use access::IndexAccess;
 pub(crate) use access::first_field_ranges;
 pub use allowed::{filters, shape_of};
-pub use bounds::{Bounds, Interval};
+pub(crate) use candidates::Candidates;
 pub use coverage::Gap;
 pub(crate) use entries::{EntryOrder, Jumps};
 pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
-pub(crate) use rings::Rings;
-pub(crate) use search::Search;
+pub use indexing::bounds::{Bounds, Interval};
+pub(crate) use search::{Ranking, Widening};
 pub use suggestion::IndexableFields;
 pub(crate) use unusable::unusable;
 
@@ -53,7 +50,6 @@ use crate::failure::Failure;
 use crate::position::Place;
 use crate::read::{Hint, IndexRange, ReadRequest};
 use crate::state::{ShardIndex, ShardState};
-use conditions::Conditions;
 use cost::{Goal, union_of};
 
 /// The documents themselves, as an index.
@@ -192,12 +188,12 @@ fn choose(goal: Goal<'_>) -> Result<Plan, Failure> {
     {
         return Ok(Plan::of(access, false));
     }
-    if special::is_needed(&request.filter) {
-        special::check(state, &readable(state), &request.filter, request.hint.as_ref())?;
+    if request.filter.is_search() {
+        search::check_required(state, request)?;
     }
     let is_restricted = !request.allowed_indexes.is_empty() || state.options.index_filters.is_some();
     if is_restricted
-        && !special::is_needed(&request.filter)
+        && !request.filter.is_search()
         && request.index_range == IndexRange::default()
         && let Some(plan) = allowed::plan(goal)?
     {
@@ -273,15 +269,20 @@ fn hinted(
     }
     let conditions = Conditions::of(&request.filter);
     let access = IndexAccess::new(index, &conditions, sort);
-    if access.gap != Some(Gap::Wildcard) {
+    let unresolved =
+        index.spec.properties().find(|properties| properties.has_many_paths && access.on_path.is_none());
+    let Some(unresolved) = unresolved else {
         // A hint for a sparse or partial index restricts the read to its documents, as in MongoDB.
         return Ok(finish(access, sort, Vec::new()));
-    }
+    };
     let mut ors = (0..).zip(&conditions.ors);
     let union = ors.find_map(|(or, branches)| Some((or, union_of(&[index], branches, &conditions, None)?)));
     let Some((or, accesses)) = union else {
-        let message = "error processing query: planner returned error :: caused by :: No query solutions: the hinted \
-                       wildcard index has no path of the filter";
+        let message = format!(
+            "error processing query: planner returned error :: caused by :: No query solutions: the hinted \
+                       {} index has no path of the filter",
+            unresolved.name
+        );
         return Err(Error::new(Code::NO_QUERY_EXECUTION_PLANS, message).into());
     };
     Ok(Plan::of(Access::Union { or, accesses }, sort.is_some()))

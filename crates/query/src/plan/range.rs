@@ -4,15 +4,15 @@
 //! visits the entries from `min` on to before `max`, whatever the filter is.
 
 use base::{Code, Error};
+use catalog::KeyKind;
 use document::DocBuf;
 use document::filter::Node;
 use document::sort::SortSpec;
+use indexing::conditions::Conditions;
 use storage::KeyRange;
 
 use super::IndexAccess;
 use super::access::key_prefix;
-use super::conditions::Conditions;
-use crate::index::encode_collated;
 use crate::read::IndexRange;
 use crate::state::ShardIndex;
 
@@ -55,9 +55,11 @@ fn key(index: &ShardIndex, values: &DocBuf) -> Result<Vec<u8>, Error> {
     let mut key = key_prefix(index.spec.id);
     let mut given = values.as_doc().iter();
     for (path, kind) in &index.spec.key {
-        let value = given.next().filter(|(name, _)| name == path && !kind.is_wildcard());
+        let value = given.next().filter(|(name, _)| name == path && !kind.properties().has_many_paths);
         let (_, value) = value.ok_or_else(other_index)?;
-        encode_collated(&value, kind.direction(), index.spec.options.collation(), &mut key);
+        // The client gives what the entries have, such as a hash.
+        let ordered = KeyKind::from(kind.direction()).properties().kind;
+        ordered.encode(&value, kind.direction(), index.spec.options.collation(), &mut key);
     }
     given.next().map_or(Ok(key), |_| Err(other_index()))
 }

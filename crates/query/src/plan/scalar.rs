@@ -8,9 +8,8 @@ use bson::Bson;
 use document::expression::FieldRange;
 use document::filter::{Predicate, Regex};
 use document::{Collation, Kind};
-
-use super::bounds::{Bounds, Interval, bracket, with_prefix};
-use super::collation;
+use indexing::bounds::{Bounds, Interval, bracket, with_prefix};
+use indexing::collation;
 
 /// The bounds of a predicate in addition to [`collation::bounds`]. `None` if there are none.
 pub(super) fn bounds(predicate: &Predicate, read: &Collation, index: &Collation) -> Option<Bounds> {

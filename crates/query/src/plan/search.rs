@@ -1,29 +1,38 @@
-//! Plans for the best documents of a search: the nearest locations, the best texts, or the most similar vectors.
+//! Plans searches: checks that a filter has the indexes that it requires, and finds the best documents without fetching all.
 //!
-//! The entries of texts and vectors give a score that their document cannot exceed. The executor fetches the documents with the
-//! highest of these bounds, until no other can be among the best. Always holds: the result has the scores of the documents
-//! themselves, so it is that of a scan.
+//! The kind of an index offers a strategy (`indexing::search`), and this module turns it into ranges of keys. Always holds: the result
+//! has the scores and distances of the documents themselves, so it is that of a scan.
 
-use catalog::KeyKind;
-use document::metadata::MetadataField;
-use document::sort::{SortDirection, SortSpec};
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use base::Result;
+use indexing::Required;
+use indexing::bounds::Bounds;
+use indexing::conditions::Conditions;
+use indexing::search::{Area, Areas, Search, TopK};
 use storage::KeyRange;
 
-use super::conditions::Conditions;
-use super::{Access, IndexAccess, Plan, readable, rings};
-use crate::encoding;
+use super::{Access, Candidates, IndexAccess, Plan, first_field_ranges, readable};
 use crate::read::ReadRequest;
-use crate::state::ShardState;
+use crate::state::{ShardIndex, ShardState};
 
-/// How a scan finds the first documents of its sort without fetching all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Search {
-    /// It widens around a point.
-    Rings,
-    /// The scores in a document's entries add up to a bound.
-    Terms,
-    /// The packed vector in an entry gives a bound.
-    Vectors,
+/// Fails if the filter has a search that the indexes do not support, and with 5626500 for `$near` in a time series.
+pub(super) fn check_required(state: &ShardState, request: &ReadRequest) -> Result<()> {
+    if state.options.time_series.is_some() {
+        request.filter.check_needs_no_index()?;
+    }
+    let indexes = readable(state);
+    let hidden = state.indexes.iter().map(|index| &index.spec).filter(|spec| spec.options.hidden);
+    indexing::check_required(&Required {
+        filter: &request.filter,
+        has_hint: request.hint.is_some(),
+        indexes: &indexes.iter().map(|index| &index.spec).collect::<Vec<_>>(),
+        hidden: &hidden.collect::<Vec<_>>(),
+        is_indexed: &|conditions| {
+            indexes.iter().any(|index| IndexAccess::new(index, conditions, None).is_useful())
+        },
+    })
 }
 
 /// Replaces a plan that fetches and sorts all matches of a search, if only the first are needed.
@@ -31,39 +40,93 @@ pub(super) fn improve(plan: Plan, state: &ShardState, request: &ReadRequest) -> 
     if !plan.sort_needed || request.limit.is_none() {
         return plan;
     }
-    let better = rings::scan(&plan, state, request).or_else(|| terms(&plan, request));
-    match better.or_else(|| vectors(&plan, state, request)) {
+    match ranked_scan(&plan.access, state, request) {
         Some(access) => Plan { access: Access::of_index(access), ..plan },
         None => plan,
     }
 }
 
-fn terms(plan: &Plan, request: &ReadRequest) -> Option<IndexAccess> {
-    let Access::Index(access) = &plan.access else { return None };
-    access.index.spec.options.text.as_ref()?;
-    let first = request
-        .sort
-        .as_ref()?
-        .keys
-        .first()
-        .filter(|(_, direction)| *direction == SortDirection::Descending)?;
-    let by_score = SortSpec { keys: vec![first.clone()] }.metadata().eq([MetadataField::TextScore]);
-    let has_search = Conditions::of(&request.filter).text.is_some();
-    (by_score && has_search).then(|| IndexAccess {
-        search: Some(Search::Terms),
-        repeats: false,
-        ..IndexAccess::clone(access)
-    })
+/// A filter with an index of its own is left to that one.
+fn ranked_scan(chosen: &Access, state: &ShardState, request: &ReadRequest) -> Option<IndexAccess> {
+    let offer =
+        |index: &ShardIndex, is_chosen| index.spec.kind().search(&index.spec, top_k(request), is_chosen);
+    let (search, mut scan) = match chosen {
+        Access::Index(access) => (offer(&access.index, true)?, IndexAccess::clone(access)),
+        Access::Collection { .. } => readable(state).into_iter().find_map(|index| {
+            Some((offer(index, false)?, IndexAccess::new(index, &Conditions::of(&request.filter), None)))
+        })?,
+        _ => return None,
+    };
+    match &search {
+        Search::Widening { field, .. } => {
+            // Unless the earlier fields have single values, an area is no range of the index.
+            if scan.gap.is_some() || scan.point_fields() < *field {
+                return None;
+            }
+            scan.repeats = true;
+        }
+        Search::BestFirst { prefix, .. } => {
+            // The bound of a document needs all its entries.
+            scan.repeats = false;
+            if let Some(prefix) = prefix {
+                scan.ranges = first_field_ranges(&scan.index, &Bounds::point(prefix.clone()));
+                (scan.is_exact, scan.gap) = (false, None);
+            }
+        }
+    }
+    Some(IndexAccess { search: Some(search), ..scan })
 }
 
-/// A filter with an index of its own is left to that one.
-fn vectors(plan: &Plan, state: &ShardState, request: &ReadRequest) -> Option<IndexAccess> {
-    let wanted = request.similar.as_ref().filter(|_| matches!(plan.access, Access::Collection { .. }))?;
-    let key = [(wanted.path().to_string(), KeyKind::Vector)];
-    let index = readable(state).into_iter().find(|index| index.spec.key == key)?;
-    let mut prefix = encoding::index_prefix(index.spec.id);
-    document::key::encode(&document::Value::Int32(wanted.packed_dimensions()?), &mut prefix);
-    let all = IndexAccess::new(index, &Conditions::default(), None);
-    let ranges = vec![KeyRange::prefix(prefix)];
-    Some(IndexAccess { search: Some(Search::Vectors), ranges, is_exact: false, gap: None, ..all })
+fn top_k(request: &ReadRequest) -> TopK<'_> {
+    TopK {
+        filter: &request.filter,
+        sort: request.sort.as_deref(),
+        similar: request.similar.as_ref(),
+        collation: request.collation(),
+        needed: request.limit.unwrap_or(0).saturating_add(request.skip),
+    }
+}
+
+/// The state with which the executor runs a [`Search`].
+pub(crate) enum Ranking {
+    Widening(Widening),
+    BestFirst(Candidates),
+}
+
+impl Ranking {
+    /// `None` if the scan is no search.
+    #[inline]
+    pub(crate) fn of(access: &IndexAccess, request: &ReadRequest) -> Option<Ranking> {
+        Some(match access.search.as_ref()? {
+            Search::Widening { start, .. } => Ranking::Widening(Widening(start())),
+            Search::BestFirst { scores, .. } => {
+                Ranking::BestFirst(Candidates::new(Arc::clone(scores), request.context.memory.clone()))
+            }
+        })
+    }
+}
+
+/// The progress of a widening search.
+pub(crate) struct Widening(Box<dyn Areas>);
+
+impl Widening {
+    /// The keys of the area that [`Areas::next`] gives.
+    pub(crate) fn next(
+        &mut self,
+        access: &IndexAccess,
+        request: &ReadRequest,
+        matched: u64,
+        last: Option<&[u8]>,
+    ) -> Result<Option<Vec<KeyRange>>> {
+        let Some(area) = self.0.next(top_k(request), matched, last) else { return Ok(None) };
+        request.context.steps.check()?;
+        let Area::Within(narrower) = &area else { return Ok(Some(access.ranges.clone())) };
+        let mut conditions = Conditions::of(&request.filter);
+        for condition in &mut conditions.all {
+            if discriminant(condition.predicate) == discriminant(narrower) {
+                condition.predicate = narrower;
+            }
+        }
+        Ok(Some(IndexAccess::new(&access.index, &conditions, None).ranges))
+    }
 }

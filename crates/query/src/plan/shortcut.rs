@@ -4,9 +4,9 @@
 use document::filter::Node;
 use document::path::Path;
 use document::sort::{SortDirection, SortSpec};
+use indexing::conditions::Conditions;
 
 use super::access::arrays_of;
-use super::conditions::Conditions;
 use super::cost::Goal;
 use super::{Access, Gap, IndexAccess, Plan, estimate, without_empty};
 use crate::demand::Demand;

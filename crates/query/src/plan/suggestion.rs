@@ -6,8 +6,7 @@
 
 use bson::{Bson, Document};
 use document::filter::{Filter, Predicate};
-
-use super::conditions::Conditions;
+use indexing::conditions::Conditions;
 
 /// Most fields with an equality in a suggested index. Further ones rarely repay their space.
 const EQUALITIES_MAX: usize = 4;

@@ -3,18 +3,16 @@
 //! Always holds: an index is listed only if it has a field of the filter or of the sort, and the planner cannot use it,
 //! neither for the whole filter nor for a branch of an `$or`. An index that is usable but costs more is not listed.
 
-use catalog::KeyKind;
 use document::filter::Node;
 use document::sort::SortSpec;
+use indexing::conditions::Conditions;
 
-use super::conditions::Conditions;
 use super::cost::UNION_BRANCHES_MAX;
-use super::{Gap, IndexAccess, Plan, collation, readable, ready, union_of};
+use super::{Gap, IndexAccess, Plan, coverage, readable, ready, union_of};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
 const COLLATION: &str = "the index has another collation than the read";
-const HASHED: &str = "the index is hashed, so it supports equalities, but no ranges and no order";
 const UNBOUNDED: &str = "no condition of the filter limits the first field of the index";
 const UNORDERED: &str =
     "the index does not provide the order of the sort, and no condition of the filter limits its first field";
@@ -82,26 +80,15 @@ fn obstacle(
     if IndexAccess::new(index, collated, sort).is_useful() {
         return Some(COLLATION);
     }
-    Some(match access.gap {
-        Some(gap) => gap.reason(),
-        None if needs_order_of_hashes(index, collated, sort) => HASHED,
-        None if sort.is_some() => UNORDERED,
-        None => UNBOUNDED,
-    })
-}
-
-/// Whether the first field of the index is hashed, and the read has a range on it or sorts by it.
-fn needs_order_of_hashes(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> bool {
-    let Some((path, KeyKind::Hashed)) = index.spec.key.first() else { return false };
-    let on_field = conditions.all.iter().filter(|condition| condition.path == *path);
-    let own = &conditions.collation;
-    let mut bounds = on_field.filter_map(|condition| collation::bounds(condition.predicate, own, own));
-    bounds.any(|bounds| !bounds.are_points())
-        || sort.is_some_and(|sort| sort.keys.iter().any(|(field, _)| field.to_string() == *path))
+    let of_kind = || {
+        let (path, kind) = index.spec.key.first()?;
+        kind.properties().kind.obstacle(path, collated, sort)
+    };
+    access.gap.map(Gap::reason).or_else(of_kind).or(Some(if sort.is_some() { UNORDERED } else { UNBOUNDED }))
 }
 
 fn has_filter_field(index: &ShardIndex, conditions: &Conditions<'_>) -> bool {
-    (conditions.text.is_some() && index.spec.options.text.is_some())
+    coverage::has_parts(index, conditions)
         || conditions.all.iter().any(|condition| has_field(index, &condition.path))
 }
 
@@ -110,6 +97,5 @@ fn has_sort_field(index: &ShardIndex, sort: &SortSpec) -> bool {
 }
 
 fn has_field(index: &ShardIndex, path: &str) -> bool {
-    index.spec.key.iter().any(|(field, _)| field == path)
-        || index.spec.wildcard().is_some_and(|(_, scope)| scope.has(path))
+    index.spec.kind().has_path(&index.spec, path)
 }

@@ -128,10 +128,7 @@ impl Place {
     /// The fields with locations that the collection has an index for.
     pub(crate) fn location_fields(&self) -> Vec<(&str, Grid)> {
         let ready = self.record.indexes.iter().filter(|(_, state)| *state == IndexState::Ready);
-        let fields = ready.flat_map(|(index, _)| {
-            index.key.iter().filter_map(|(path, kind)| Some((path.as_str(), index.grid(*kind)?)))
-        });
-        fields.collect()
+        ready.flat_map(|(index, _)| index.locations()).collect()
     }
 
     /// The placement of its replicas.

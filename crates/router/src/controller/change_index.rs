@@ -111,7 +111,8 @@ fn changed(spec: &IndexSpec, change: &IndexChange) -> Result<IndexOptions> {
     let refuse = |message: &str| Err(Error::new(Code::INVALID_OPTIONS, message));
     let mut options = spec.options.clone();
     if let Some(seconds) = change.expire_after_s {
-        let is_single = matches!(&spec.key[..], [(_, kind)] if !kind.is_wildcard()) && spec.id != IndexId(0);
+        let is_single = matches!(&spec.key[..], [(_, kind)] if !kind.properties().has_many_paths)
+            && spec.id != IndexId(0);
         if !is_single {
             return refuse(
                 "TTL indexes are single-field indexes on a field other than _id, without a wildcard",
@@ -130,7 +131,7 @@ fn changed(spec: &IndexSpec, change: &IndexChange) -> Result<IndexOptions> {
         if !is_alone {
             return refuse("cannot combine a change of 'prepareUnique' with another modification");
         }
-        if spec.id == IndexId(0) || spec.key.iter().any(|(_, kind)| kind.is_wildcard()) {
+        if spec.id == IndexId(0) || spec.key.iter().any(|(_, kind)| kind.properties().has_many_paths) {
             return refuse("cannot set 'prepareUnique' for this index");
         }
         options.prepare_unique = prepare;

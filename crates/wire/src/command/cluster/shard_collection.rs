@@ -13,7 +13,6 @@ use router::command::CreateIndexesCommand;
 
 use super::full_namespace::full_namespace;
 use crate::call::{Call, Needs, Spec};
-use crate::command::indexes::index_spec::key_pattern;
 use crate::fields::{
     Accepts, COLLECTION_UUID, Field, SHARD_KEY_COLLATION, Unless, field, ignored, refused, required,
 };
@@ -84,7 +83,7 @@ async fn make_unique(call: &Call<'_>, namespace: &Namespace, key: &Document) -> 
     if key.keys().eq(["_id"]) {
         return Ok(());
     }
-    let index = IndexSpec::new(key_pattern(DocRef::Tree(key))?, true);
+    let index = IndexSpec::new(indexing::key_pattern(DocRef::Tree(key))?, true);
     let command = CreateIndexesCommand { namespace: namespace.clone(), indexes: vec![index] };
     call.state.backend.create_indexes(&call.context, command).await.map(drop)
 }

@@ -6,7 +6,7 @@ use protocol::reply::Reply;
 use router::command::{ChangeIndexCommand, IndexChange, IndexSelector};
 
 use crate::call::Call;
-use crate::command::indexes::index_spec::selector_of_key;
+use crate::command::indexes::selector::selector_of_key;
 use crate::fields::{Accepts, Field, Fields, field, saturating};
 
 /// The fields of `index`.

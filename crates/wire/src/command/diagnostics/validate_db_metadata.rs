@@ -5,7 +5,7 @@ use access::action;
 use base::namespace::check_database;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
-use catalog::{IndexSpec, KeyKind};
+use catalog::IndexSpec;
 use document::RawDoc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -87,7 +87,7 @@ async fn errors(call: &Call<'_>, database: Option<&str>) -> Result<Vec<Bson>> {
 
 /// Whether version 1 of the API has such indexes.
 fn is_in_api(index: &IndexSpec) -> bool {
-    !index.options.sparse && index.key.iter().all(|(_, kind)| *kind != KeyKind::Text)
+    !index.options.sparse && index.properties().all(|properties| properties.is_in_stable_api)
 }
 
 fn error(namespace: &Namespace, index: &IndexSpec) -> Document {

@@ -4,16 +4,15 @@ use access::action;
 use base::limits::INDEX_SPEC_BYTES_MAX;
 use base::{Code, Error, Result};
 use bytes::Bytes;
-use catalog::{IndexOptions, IndexSpec, PartialFilter, WildcardProjection};
+use catalog::{IndexOptions, IndexSpec, PartialFilter};
 use document::number::Number;
 use document::{Collation, DocBuf, DocRef, RawDoc, Value};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use indexing::key_pattern;
 use protocol::reply::Reply;
 use router::command::CreateIndexesCommand;
 
-use super::index_spec::{self, expire_after_seconds, key_pattern};
-use super::index_special;
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{
     Accepts, COLLATION, COLLECTION_UUID, Field, Fields, TIME_SERIES, Unless, collation_of, field, ignored,
@@ -120,27 +119,19 @@ pub(crate) fn read(document: &DocBuf, ignore_unknown: bool) -> Result<IndexSpec<
     if name.is_empty() || name == "*" {
         return Err(Error::new(Code::CANNOT_CREATE_INDEX, format!("The index name '{name}' is not valid")));
     }
-    let mut key = key_pattern(DocRef::Raw(RawDoc::new(key.value)))?;
+    let key = key_pattern(DocRef::Raw(RawDoc::new(key.value)))?;
     if document.bytes().len() > INDEX_SPEC_BYTES_MAX {
-        return Err(index_spec::cannot(format!(
-            "An index specification may have at most {INDEX_SPEC_BYTES_MAX} bytes."
-        )));
+        return Err(cannot(format!("An index specification may have at most {INDEX_SPEC_BYTES_MAX} bytes.")));
     }
-    let text_paths = index_special::join_text_fields(&mut key)?;
-    let options = IndexOptions {
-        text: index_special::text_fields(&text_paths, &fields)?,
-        plane: index_special::plane(&key, &fields)?,
-        bits: index_special::bits(&key, &fields)?,
-        ..options(&fields)?
-    };
-    let index = IndexSpec { id: (), key, name: name.to_owned(), options };
-    check_version(&index, fields.value("v"))?;
-    index_spec::check(&index, document.as_doc())?;
+    let mut index = IndexSpec::parse(name, &key, document.as_doc())?;
+    index.options = with_common_options(index.options, &fields)?;
+    check_version(fields.value("v"))?;
+    index.check(document.as_doc())?;
     Ok(index)
 }
 
-/// Reads the options of an index.
-fn options(fields: &Fields<'_>) -> Result<IndexOptions> {
+/// Adds the options that every kind of index has.
+fn with_common_options(options: IndexOptions, fields: &Fields<'_>) -> Result<IndexOptions> {
     let flag = |name: &str| fields.bool(name).unwrap_or(false);
     // The specification is kept longer than the message that it is a part of.
     let document = |name: &str| {
@@ -157,9 +148,8 @@ fn options(fields: &Fields<'_>) -> Result<IndexOptions> {
             .transpose()?,
         hidden: flag("hidden"),
         prepare_unique: flag("prepareUnique"),
-        wildcard_projection: document("wildcardProjection").map(WildcardProjection::new).transpose()?,
         collation: collation(fields)?,
-        ..IndexOptions::default()
+        ..options
     })
 }
 
@@ -185,18 +175,35 @@ fn check_nulls(document: DocRef<'_>) -> Result<()> {
     Ok(())
 }
 
-fn check_version(index: &IndexSpec<()>, version: Option<Value<'_>>) -> Result<()> {
+fn check_version(version: Option<Value<'_>>) -> Result<()> {
     let whole = |version| match Number::of(&version).and_then(Number::integer) {
         Some(version) => Ok(version),
         None => Err(Error::bad_value("Index version must be representable as a 32-bit integer")),
     };
-    let message = match version.map(whole).transpose()? {
-        None | Some(2) => return Ok(()),
-        Some(1) if index.wildcard().is_none() => return Ok(()),
-        Some(1) => "Invalid index specification: a wildcard index needs version v=2".to_owned(),
-        Some(other) => format!("Invalid index specification: cannot create an index with version v={other}"),
-    };
-    Err(Error::new(Code::CANNOT_CREATE_INDEX, message))
+    match version.map(whole).transpose()? {
+        None | Some(1 | 2) => Ok(()),
+        Some(other) => {
+            Err(cannot(format!("Invalid index specification: cannot create an index with version v={other}")))
+        }
+    }
+}
+
+/// `expireAfterSeconds` of `createIndexes`: a number of seconds from 0 to 2147483647. Fractions are truncated.
+fn expire_after_seconds(value: &Value<'_>) -> Result<i32> {
+    let number = Number::of(value).ok_or_else(|| {
+        let kind = value.kind().name();
+        cannot(format!(
+            "TTL index 'expireAfterSeconds' option must be numeric, but received a type of '{kind}'"
+        ))
+    })?;
+    number.truncated().and_then(|seconds| i32::try_from(seconds).ok()).filter(|seconds| *seconds >= 0).ok_or_else(|| {
+        let shown = document::display::show_value(value);
+        cannot(format!("TTL index 'expireAfterSeconds' option must be within an acceptable range, from 0 to {}. Found: {shown}", i32::MAX))
+    })
+}
+
+fn cannot(message: String) -> Error {
+    Error::new(Code::CANNOT_CREATE_INDEX, message)
 }
 
 /// MongoDB's error for an unknown option of an index, which differs from that for an unknown field of a command.

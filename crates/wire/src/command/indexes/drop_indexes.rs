@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use protocol::reply::Reply;
 use router::command::IndexSelector;
 
-use super::index_spec::selector_of_key;
+use super::selector::selector_of_key;
 use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, COLLECTION_UUID, Field, TIME_SERIES, field, missing_field, wrong_type};
 

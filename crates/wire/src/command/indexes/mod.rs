@@ -2,7 +2,6 @@
 
 pub(super) mod create_indexes;
 pub(super) mod drop_indexes;
-pub(super) mod index_spec;
-mod index_special;
 pub(super) mod list_indexes;
 pub(super) mod search_indexes;
+pub(super) mod selector;

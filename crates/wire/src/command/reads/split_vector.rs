@@ -181,9 +181,9 @@ fn begins_with(index: &IndexSpec, pattern: &Document) -> bool {
     let options = &index.options;
     let leading: Vec<_> = index.key.iter().take(pattern.len()).cloned().collect();
     !pattern.is_empty()
-        && Hint::Key(pattern.clone()).is_key(&catalog::index::key_document(&leading))
+        && Hint::Key(pattern.clone()).is_key(&catalog::key_document(&leading))
         && leading.iter().all(|(_, kind)| *kind == KeyKind::Ascending)
-        && index.key.iter().all(|(_, kind)| matches!(kind, KeyKind::Ascending | KeyKind::Descending))
+        && index.key.iter().all(|(_, kind)| kind.is_ordered())
         && !(options.sparse || options.hidden || options.partial_filter.is_some())
 }
 

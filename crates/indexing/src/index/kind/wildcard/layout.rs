@@ -6,46 +6,39 @@
 //! from the filter and the arrays in the index, so that another shard can continue the scan.
 
 use bson::Bson;
-use catalog::{KeyKind, WildcardScope};
 use document::path::Path;
 
-use super::bounds::{Bounds, Interval};
-use super::conditions::Conditions;
-use super::coverage::shows_presence;
-use crate::state::ShardIndex;
+use super::{WildcardScope, wildcard};
+use crate::bounds::{Bounds, Interval};
+use crate::conditions::{Conditions, shows_presence};
+use crate::index::kind::{Layout, Resolved};
+use crate::index::{IndexSpec, KeyKind};
 
 /// The name of the field with the path, as `explain` shows it.
 const PATH_FIELD: &str = "$_path";
 /// The maximum number of parts of a path that may be positions in arrays.
 const POSITIONS_MAX: usize = 4;
 
-/// A wildcard index as an index on one path.
-pub(super) struct OnPath {
-    /// The index, whose key has two fields instead of the wildcard: the path and the value.
-    pub(super) index: ShardIndex,
-    /// The bounds of all fields.
-    pub(super) bounds: Vec<Bounds>,
-    /// Whether the scan visits the entries of several paths, which may belong to the same document.
-    pub(super) has_many_paths: bool,
-}
-
 /// The best use of a wildcard index for these conditions. `None` if it may miss matching documents. `bounds_of` chooses
 /// the bounds of the fields of an index.
 pub(super) fn on_best_path(
-    index: &ShardIndex,
+    index: &IndexSpec,
+    multikey: &[Vec<u16>],
     conditions: &Conditions<'_>,
-    bounds_of: &dyn Fn(&ShardIndex) -> Vec<Bounds>,
-) -> Option<OnPath> {
-    let (position, scope) = index.spec.wildcard()?;
+    bounds_of: &dyn Fn(&Layout) -> Vec<Bounds>,
+) -> Option<Resolved> {
+    let (position, scope) = wildcard(index)?;
     let mut paths: Vec<&str> = conditions.all.iter().map(|condition| condition.path.as_str()).collect();
     paths.sort_unstable();
     paths.dedup();
     let with_values = paths.iter().filter(|path| scope.has(path) && !has_position(path)).filter_map(|path| {
-        let expanded = expand(index, position, path);
+        let expanded = expand(index, multikey, position, path);
         let mut bounds = bounds_of(&expanded);
         *bounds.get_mut(position)? = Bounds::point((*path).into());
         let looseness = bounds.get(position + 1).filter(|values| are_indexed(values))?.looseness();
-        Some((looseness, OnPath { index: expanded, bounds, has_many_paths: false }))
+        // A field with the name `a.b` has the same path as the field `b` in `a`.
+        let has_other_fields = expanded.key.iter().any(|(path, _)| path.contains('.'));
+        Some((looseness, Resolved { layout: expanded, bounds, has_other_fields }))
     });
     let best = with_values.min_by_key(|(looseness, _)| *looseness).map(|(_, on_path)| on_path);
     best.or_else(|| {
@@ -55,24 +48,24 @@ pub(super) fn on_best_path(
         };
         let whole = paths.into_iter().filter(is_present).find_map(|path| Some((path, below(&scope, path)?)));
         // Each document has an entry if the key has other fields.
-        let whole = whole.or_else(|| (index.spec.key.len() > 1).then(|| ("$**", Bounds::full())));
+        let whole = whole.or_else(|| (index.key.len() > 1).then(|| ("$**", Bounds::full())));
         let (path, path_bounds) = whole?;
-        let expanded = expand(index, position, path);
+        let expanded = expand(index, multikey, position, path);
         let mut bounds = bounds_of(&expanded);
         *bounds.get_mut(position)? = path_bounds;
         *bounds.get_mut(position + 1)? = Bounds::full();
-        Some(OnPath { index: expanded, bounds, has_many_paths: true })
+        Some(Resolved { layout: expanded, bounds, has_other_fields: true })
     })
 }
 
-/// The index with the fields of its entries: the path and the value at `path` instead of the wildcard.
-fn expand(index: &ShardIndex, position: usize, path: &str) -> ShardIndex {
-    let mut expanded = index.clone();
-    if let Some((name, kind)) = expanded.spec.key.get_mut(position) {
+/// The fields of the entries: the path and the value at `path` instead of the wildcard.
+fn expand(index: &IndexSpec, multikey: &[Vec<u16>], position: usize, path: &str) -> Layout {
+    let mut expanded = Layout { key: index.key.clone(), multikey: multikey.to_vec() };
+    if let Some((name, kind)) = expanded.key.get_mut(position) {
         path.clone_into(name);
         *kind = kind.direction().into();
     }
-    expanded.spec.key.insert(position, (PATH_FIELD.to_owned(), KeyKind::Ascending));
+    expanded.key.insert(position, (PATH_FIELD.to_owned(), KeyKind::Ascending));
     if let Some(arrays) = expanded.multikey.get_mut(position).filter(|arrays| !arrays.is_empty()) {
         // The index only knows that there are arrays, not on which paths.
         let components = u16::try_from(path.split('.').count()).unwrap_or(u16::MAX);
@@ -142,18 +135,4 @@ fn variants(path: &str) -> Option<Vec<String>> {
     complete.sort_unstable();
     complete.dedup();
     Some(complete)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::variants;
-
-    #[test]
-    fn a_number_is_a_field_or_a_position() {
-        assert_eq!(variants("a.b"), Some(vec!["a.b".to_owned()]));
-        assert_eq!(variants("0.b"), Some(vec!["0.b".to_owned()]));
-        let expected = ["a", "a.0.b", "a.b"].map(str::to_owned).to_vec();
-        assert_eq!(variants("a.0.b"), Some(expected));
-        assert_eq!(variants("a.0.1.2.3.4"), None);
-    }
 }

@@ -5,26 +5,23 @@
 //! path, unless it is a document with fields, or an array in an array. Those have keys for their parts, or as a whole.
 
 use base::{Code, Error, Result};
-use catalog::{IndexSpec, KeyKind, WildcardScope};
+use document::key_values::{Arrays, Others, walk};
 use document::{DocRef, Value};
 use smallvec::SmallVec;
 
-use super::{Arrays, Others, VisitKey, walk};
+use super::{WildcardScope, is_wildcard, wildcard};
+use crate::index::kind::{Entry, VisitEntry};
+use crate::index::{IndexSpec, KeyKind};
 
 /// An array in a field beside a wildcard.
 const ARRAY_BESIDE_WILDCARD: Code = Code(7_246_301);
 
 /// Calls `visit` for every key that the document has in the index.
-pub(super) fn visit_keys(
-    spec: &IndexSpec,
-    kinds: &[KeyKind],
-    document: DocRef<'_>,
-    visit: &mut VisitKey<'_>,
-) -> Result<()> {
-    let Some((position, scope)) = spec.wildcard() else { return Ok(()) };
-    let kinds = entry_kinds(kinds);
+pub(super) fn entries(spec: &IndexSpec, document: DocRef<'_>, visit: &mut VisitEntry<'_>) -> Result<()> {
+    let Some((position, scope)) = wildcard(spec) else { return Ok(()) };
+    let kinds = entry_kinds(spec);
     let field = u16::try_from(position).unwrap_or(u16::MAX);
-    let beside = || spec.key.iter().filter(|(_, kind)| !kind.is_wildcard()).map(|(path, _)| path.as_str());
+    let beside = || spec.key.iter().filter(|(_, kind)| !is_wildcard(*kind)).map(|(path, _)| path.as_str());
     walk(beside(), document, Others::Documents, &mut |others, arrays| {
         if let Some((field, _)) = arrays.first() {
             return Err(array_beside_wildcard(beside().nth(usize::from(*field)).unwrap_or_default()));
@@ -35,7 +32,7 @@ pub(super) fn visit_keys(
             let values: SmallVec<[Option<Value<'_>>; 4]> =
                 before.iter().copied().chain(wildcard).chain(after.iter().copied()).collect();
             let arrays = if in_array { SmallVec::from_slice(&[(field, 0)]) } else { Arrays::new() };
-            visit(&kinds, &values, &arrays)
+            visit(&Entry { kinds: &kinds, values: &values, arrays: &arrays, payload: &[] })
         };
         let mut leaves = Leaves { scope, found: false, visit: &mut visit_leaf };
         leaves.document("", document, false)?;
@@ -44,14 +41,14 @@ pub(super) fn visit_keys(
     })
 }
 
-/// How each encoded field of an entry is indexed, if the key has a wildcard.
-fn entry_kinds(kinds: &[KeyKind]) -> SmallVec<[KeyKind; 4]> {
+/// How each value of an entry is encoded. The value after the path is an ordered field.
+fn entry_kinds(spec: &IndexSpec) -> SmallVec<[KeyKind; 4]> {
     let mut all = SmallVec::new();
-    for kind in kinds {
-        if kind.is_wildcard() {
-            all.push(KeyKind::Ascending);
-        }
+    for (_, kind) in &spec.key {
         all.push(*kind);
+        if is_wildcard(*kind) {
+            all.push(kind.direction().into());
+        }
     }
     all
 }

@@ -11,7 +11,7 @@ use document::projection::Projection;
 use document::{DocBuf, DocRef, Value, Variables};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::stored;
+use crate::stored;
 
 /// A value of `wildcardProjection` that is neither a number, nor a boolean, nor a document.
 const COMPUTED_FIELD: Code = Code(51271);
@@ -107,7 +107,7 @@ fn is_zero(value: &Value<'_>) -> bool {
 
 /// The paths that a wildcard field of a key indexes.
 #[derive(Clone, Copy, Debug)]
-pub struct WildcardScope<'s> {
+pub(super) struct WildcardScope<'s> {
     /// The path before `$**`; empty for all paths.
     root: &'s str,
     projection: Option<&'s WildcardProjection>,
@@ -119,7 +119,7 @@ impl<'s> WildcardScope<'s> {
     }
 
     /// Whether values at this path are indexed.
-    pub fn has(&self, path: &str) -> bool {
+    pub(super) fn has(&self, path: &str) -> bool {
         if !self.root.is_empty() {
             return is_within(path, self.root);
         }
@@ -132,7 +132,7 @@ impl<'s> WildcardScope<'s> {
     }
 
     /// Whether values at this path and at all paths below it are indexed.
-    pub fn has_all_below(&self, path: &str) -> bool {
+    pub(super) fn has_all_below(&self, path: &str) -> bool {
         let excludes_below = |projection: &WildcardProjection| {
             !projection.includes && projection.paths.iter().any(|listed| is_within(listed, path))
         };
@@ -164,51 +164,5 @@ impl<'de> Deserialize<'de> for WildcardProjection {
         deserializer: D,
     ) -> std::result::Result<WildcardProjection, D::Error> {
         stored::deserialize(deserializer, WildcardProjection::new)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bson::{Document, doc};
-
-    use super::*;
-
-    /// Which of some paths a wildcard index with this projection has.
-    fn indexed(key: &str, projection: Option<Document>) -> Vec<&'static str> {
-        let projection = projection
-            .map(|source| WildcardProjection::new(DocBuf::encode(&source).expect("encodes")).expect("valid"));
-        let scope = WildcardScope::new(key, projection.as_ref());
-        ["_id", "_id.x", "a", "a.b", "a.b.c", "ab", "z"].into_iter().filter(|path| scope.has(path)).collect()
-    }
-
-    #[test]
-    fn the_id_is_indexed_only_on_request() {
-        assert_eq!(indexed("$**", None), ["a", "a.b", "a.b.c", "ab", "z"]);
-        assert_eq!(indexed("$**", Some(doc! { "_id": 1 })), ["_id", "_id.x"]);
-        assert_eq!(indexed("$**", Some(doc! { "_id": 1, "a": 0 })), ["_id", "_id.x", "ab", "z"]);
-        assert_eq!(indexed("$**", Some(doc! { "_id": 0, "a": 1 })), ["a", "a.b", "a.b.c"]);
-        assert_eq!(indexed("_id.$**", None), ["_id", "_id.x"]);
-    }
-
-    #[test]
-    fn a_projection_selects_whole_subtrees() {
-        assert_eq!(indexed("a.$**", None), ["a", "a.b", "a.b.c"]);
-        assert_eq!(indexed("$**", Some(doc! { "a": { "b": 1 } })), ["a.b", "a.b.c"]);
-        assert_eq!(indexed("$**", Some(doc! { "a.b": 0 })), ["a", "ab", "z"]);
-        let excluded = WildcardProjection::new(DocBuf::encode(&doc! { "a.b": 0 }).expect("encodes"));
-        let excluded = excluded.expect("valid");
-        let scope = WildcardScope::new("$**", Some(&excluded));
-        assert!(scope.has("a") && !scope.has_all_below("a") && scope.has_all_below("z"));
-    }
-
-    #[test]
-    fn invalid_projections_have_mongodb_codes() {
-        let code = |source: Document| {
-            WildcardProjection::new(DocBuf::encode(&source).expect("encodes")).expect_err("invalid").code.0
-        };
-        assert_eq!(code(doc! {}), 9);
-        assert_eq!(code(doc! { "a": "yes" }), 51271);
-        assert_eq!(code(doc! { "a": 1, "b": 0 }), 31254);
-        assert_eq!(code(doc! { "a": 1, "a.b": 0 }), 31249);
     }
 }

@@ -9,7 +9,7 @@ use document::path::Path;
 use document::{Collation, DocBuf, DocRef, EvalContext, Variables};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::stored;
+use crate::stored;
 
 /// `partialFilterExpression`: an index has only the documents that match it. It is parsed once. Filters that differ only
 /// in the order of their conditions are equal.

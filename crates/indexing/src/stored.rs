@@ -3,13 +3,13 @@
 use document::DocBuf;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(super) fn serialize<S: Serializer>(document: &DocBuf, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(document: &DocBuf, serializer: S) -> Result<S::Ok, S::Error> {
     let subtype = bson::spec::BinarySubtype::Generic;
     bson::Binary { subtype, bytes: document.bytes().to_vec() }.serialize(serializer)
 }
 
 /// Decodes a document, and what `parse` makes of it.
-pub(super) fn deserialize<'de, D: Deserializer<'de>, T>(
+pub(crate) fn deserialize<'de, D: Deserializer<'de>, T>(
     deserializer: D,
     parse: impl Fn(DocBuf) -> base::Result<T>,
 ) -> Result<T, D::Error> {

@@ -4,83 +4,86 @@
 //! Always holds: the filter implies each condition. The conditions of a group are about the same array element, so
 //! their bounds may be combined even if documents have arrays.
 
+use bson::Bson;
 use document::Collation;
 use document::expression::FieldRange;
 use document::filter::{Filter, Node, Predicate, TextQuery};
-use document::sort::SortSpec;
 
-use crate::state::ShardIndex;
+use crate::bounds::Bounds;
 
 /// A predicate that every matching document satisfies.
 #[derive(Clone, Debug)]
-pub(super) struct Condition<'f> {
+pub struct Condition<'f> {
     /// The dotted path.
-    pub(super) path: String,
-    pub(super) predicate: &'f Predicate,
-    pub(super) group: Group,
+    pub path: String,
+    /// What holds for a value there.
+    pub predicate: &'f Predicate,
+    /// The conditions that are about the same element.
+    pub group: Group,
 }
 
 /// A group of conditions about the same array element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Group {
+pub struct Group {
     /// Zero for the top level of the filter, and another number for each `$elemMatch`.
     id: usize,
     /// The number of leading path components that the `$elemMatch` determines. Arrays at these components do not
     /// matter.
-    pub(super) fixed_components: usize,
+    pub fixed_components: usize,
 }
 
 impl Group {
-    pub(super) const TOP: Group = Group { id: 0, fixed_components: 0 };
+    /// The conditions outside of any `$elemMatch`.
+    pub const TOP: Group = Group { id: 0, fixed_components: 0 };
 }
 
 /// The conditions of a filter for which indexes can be used.
 #[derive(Default)]
-pub(super) struct Conditions<'f> {
-    pub(super) all: Vec<Condition<'f>>,
+pub struct Conditions<'f> {
+    /// The predicates on paths.
+    pub all: Vec<Condition<'f>>,
     /// The comparisons in `$expr`, with their dotted paths.
-    pub(super) ranges: Vec<(String, FieldRange<'f>)>,
+    pub ranges: Vec<(String, FieldRange<'f>)>,
     /// The branches of each `$or` at the top level.
-    pub(super) ors: Vec<&'f [Node]>,
+    pub ors: Vec<&'f [Node]>,
     /// The search of `$text`.
-    pub(super) text: Option<&'f TextQuery>,
+    pub text: Option<&'f TextQuery>,
     /// Whether the filter has other conditions than `all`.
-    pub(super) opaque: bool,
+    pub opaque: bool,
     /// How strings compare in them.
-    pub(super) collation: Collation,
+    pub collation: Collation,
     /// For a branch of an `$or`: the conditions around the `$or`, which also hold.
-    pub(super) outer: Option<&'f Conditions<'f>>,
+    pub outer: Option<&'f Conditions<'f>>,
     groups: usize,
 }
 
 impl<'f> Conditions<'f> {
-    pub(super) fn of(filter: &'f Filter) -> Conditions<'f> {
+    /// The conditions of a filter.
+    pub fn of(filter: &'f Filter) -> Conditions<'f> {
         Conditions::of_node(filter.root(), filter.collation())
     }
 
-    pub(super) fn of_node(node: &'f Node, collation: &Collation) -> Conditions<'f> {
+    /// The conditions of a part of a filter.
+    pub fn of_node(node: &'f Node, collation: &Collation) -> Conditions<'f> {
         let mut conditions = Conditions { collation: collation.clone(), ..Conditions::default() };
         conditions.collect(node, "", Group::TOP);
         conditions
     }
 
     /// The conditions of a branch of an `$or` among `outer`.
-    pub(super) fn of_branch(branch: &'f Node, outer: &'f Conditions<'f>) -> Conditions<'f> {
+    pub fn of_branch(branch: &'f Node, outer: &'f Conditions<'f>) -> Conditions<'f> {
         Conditions { outer: Some(outer), ..Conditions::of_node(branch, &outer.collation) }
     }
 
     /// Whether a condition or a comparison is on this path.
-    pub(super) fn mention(&self, path: &str) -> bool {
+    pub fn mention(&self, path: &str) -> bool {
         self.all.iter().any(|condition| condition.path == path)
             || self.ranges.iter().any(|(other, _)| other == path)
     }
 
-    /// Whether an index can have bounds from the conditions, or provide the sort. Most have neither, and this is cheap to see.
-    pub(super) fn may_use(&self, index: &ShardIndex, sort: Option<&SortSpec>) -> bool {
-        let sorted = sort.and_then(|sort| sort.keys.first()).map(|(path, _)| path.first());
-        index.spec.key.iter().any(|(path, kind)| {
-            kind.is_wildcard() || kind.is_special() || self.mention(path) || path.split('.').next() == sorted
-        })
+    /// The predicates on a path.
+    pub(crate) fn on_path(&self, path: &str) -> impl Iterator<Item = &'f Predicate> {
+        self.all.iter().filter(move |condition| condition.path == path).map(|condition| condition.predicate)
     }
 
     fn collect(&mut self, node: &'f Node, prefix: &str, group: Group) {
@@ -151,5 +154,35 @@ impl<'f> Conditions<'f> {
         self.opaque = true;
         self.groups += 1;
         Group { id: self.groups, fixed_components: path.split('.').count() }
+    }
+}
+
+/// Whether only documents with a value at `path` satisfy the predicate.
+pub fn shows_presence(path: &str, predicate: &Predicate) -> bool {
+    // `{"a.b": null}` does not match `{a: [1]}`, so its negation does, although `a.b` is absent.
+    let excludes_absent = |excluded: &Predicate| !path.contains('.') && accepts_absent(excluded);
+    match predicate {
+        Predicate::Ne(value) => excludes_absent(&Predicate::Eq(value.clone())),
+        Predicate::Not(excluded) => matches!(&excluded[..], [only] if excludes_absent(only)),
+        Predicate::Exists(present) => *present,
+        Predicate::Type(_)
+        | Predicate::Size(_)
+        | Predicate::Mod(_)
+        | Predicate::Bits { .. }
+        | Predicate::ElemMatchDocument(_)
+        | Predicate::ElemMatchValue(_)
+        | Predicate::Geo(_)
+        | Predicate::Near(_) => true,
+        _ => Bounds::of(predicate).is_some_and(|bounds| !bounds.include(&Bson::Null)),
+    }
+}
+
+/// Whether documents without the field satisfy the predicate.
+fn accepts_absent(predicate: &Predicate) -> bool {
+    match predicate {
+        Predicate::Eq(value) => *value == Bson::Null,
+        Predicate::In(list) => list.values().contains(&Bson::Null),
+        Predicate::Exists(present) => !present,
+        _ => false,
     }
 }

@@ -5,10 +5,8 @@
 //! does not have are the defaults, so records of older programs can be read, and the record of an index without options
 //! can be read by older programs.
 
-mod partial;
-mod special;
-mod stored;
-mod wildcard;
+pub(crate) mod kind;
+pub(crate) mod parse;
 
 use std::sync::Arc;
 
@@ -16,17 +14,19 @@ use base::IndexId;
 use base::versions::{ClusterVersion, Feature};
 use bson::{Bson, Document};
 use document::Collation;
-use document::geo::Grid;
 use document::sort::SortDirection;
 use document::text::TextFields;
 use serde::{Deserialize, Serialize};
 
-pub use partial::PartialFilter;
-pub use special::PlaneSquare;
-pub use wildcard::{WildcardProjection, WildcardScope};
+use self::kind::geo::PlaneSquare;
+use self::kind::wildcard::WildcardProjection;
+use crate::partial::PartialFilter;
 
 /// The name of the index on `_id`. No other index can have it.
 const ID_INDEX: &str = "_id_";
+
+/// A field of a key: its dotted path, and how it is indexed.
+pub type KeyField = (String, KeyKind);
 
 /// The definition of an index. `IndexSpec<()>` is one that has no id yet, because the catalog has not added it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct IndexSpec<Id = IndexId> {
     /// Its name.
     pub name: String,
     /// Dotted paths and how each is indexed. At least one.
-    pub key: Vec<(String, KeyKind)>,
+    pub key: Vec<KeyField>,
     /// Everything else that determines which documents it has and how it is used.
     #[serde(flatten)]
     pub options: IndexOptions,
@@ -44,7 +44,7 @@ pub struct IndexSpec<Id = IndexId> {
 
 /// The options of an index. The default is an index of all documents that is not unique.
 ///
-/// A new option is a field here, with a default, and a line in [`IndexOptions::describe`]. If indexes that differ in
+/// A new option is a field here, with a default, and a line in `describe`, here or in its kind. If indexes that differ in
 /// nothing else may exist side by side, it also needs a line in [`IndexOptions::has_same_signature`], and otherwise in
 /// [`IndexOptions::are_same`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,8 +77,8 @@ pub struct IndexOptions {
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
-        serialize_with = "special::serialize_text",
-        deserialize_with = "special::deserialize_text"
+        serialize_with = "kind::text::serialize_text",
+        deserialize_with = "kind::text::deserialize_text"
     )]
     pub text: Option<Arc<TextFields>>,
     /// `min` and `max` of a `2d` index. `None` if the client has set neither.
@@ -123,17 +123,23 @@ pub enum KeyKind {
 }
 
 impl KeyKind {
-    /// The path of the field with the terms of a text index.
-    pub const TEXT_PATH: &str = "_fts";
-
-    /// Whether entries have the values of the field, in their order.
-    pub fn is_by_value(self) -> bool {
-        !matches!(self, KeyKind::Hashed) && !self.is_special()
+    /// Whether it is `1` or `-1` on a single path.
+    #[inline]
+    pub fn is_ordered(self) -> bool {
+        matches!(self, KeyKind::Ascending | KeyKind::Descending)
     }
 
-    /// Whether an entry has a part of a value: a cell of a location, a term of a text, or a packed vector.
-    pub fn is_special(self) -> bool {
-        matches!(self, KeyKind::Sphere | KeyKind::Plane | KeyKind::Text | KeyKind::Vector)
+    /// See [`kind::Properties::has_values`].
+    #[inline]
+    pub fn is_by_value(self) -> bool {
+        self.properties().has_values
+    }
+
+    /// Whether an entry stands for one whole value at the field's path.
+    #[inline]
+    pub fn is_plain(self) -> bool {
+        let properties = self.properties();
+        !properties.has_parts && !properties.has_many_paths
     }
 
     /// The order of the entries.
@@ -144,21 +150,12 @@ impl KeyKind {
         }
     }
 
-    /// Whether the field stands for many paths.
-    pub fn is_wildcard(self) -> bool {
-        matches!(self, KeyKind::Wildcard | KeyKind::WildcardDescending)
-    }
-
     /// The value in a key pattern: `1`, `-1` or a name.
     pub fn to_bson(self) -> Bson {
-        match self {
-            KeyKind::Ascending | KeyKind::Wildcard => Bson::Int32(1),
-            KeyKind::Descending | KeyKind::WildcardDescending => Bson::Int32(-1),
-            KeyKind::Hashed => "hashed".into(),
-            KeyKind::Sphere => "2dsphere".into(),
-            KeyKind::Plane => "2d".into(),
-            KeyKind::Text => "text".into(),
-            KeyKind::Vector => "vector".into(),
+        match self.direction() {
+            _ if !self.is_by_value() => self.properties().name.into(),
+            SortDirection::Ascending => Bson::Int32(1),
+            SortDirection::Descending => Bson::Int32(-1),
         }
     }
 }
@@ -178,7 +175,7 @@ impl IndexSpec<()> {
         key: impl IntoIterator<Item = (String, Kind)>,
         unique: bool,
     ) -> IndexSpec<()> {
-        let key: Vec<(String, KeyKind)> = key.into_iter().map(|(path, kind)| (path, kind.into())).collect();
+        let key: Vec<KeyField> = key.into_iter().map(|(path, kind)| (path, kind.into())).collect();
         let text = |kind: KeyKind| match kind.to_bson() {
             Bson::String(name) => name,
             number => number.to_string(),
@@ -209,8 +206,8 @@ impl<Id> IndexSpec<Id> {
     pub fn definition(&self) -> Document {
         let mut definition = bson::doc! { "v": 2, "key": self.key_document(), "name": &self.name };
         self.options.describe(&mut definition);
-        if self.key.iter().any(|(_, kind)| *kind == KeyKind::Sphere) {
-            definition.insert("2dsphereIndexVersion", 3);
+        for option in self.properties().filter_map(|properties| properties.version_option) {
+            definition.insert(option, kind::VERSION);
         }
         // As in MongoDB, the index on `_id` has no field `unique`, although it is unique.
         if self.name == ID_INDEX && !self.options.clustered {
@@ -219,20 +216,26 @@ impl<Id> IndexSpec<Id> {
         definition
     }
 
-    /// The surface whose locations a field of this kind has. `None` for other kinds.
-    pub fn grid(&self, kind: KeyKind) -> Option<Grid> {
-        match kind {
-            KeyKind::Sphere => Some(Grid::Sphere),
-            KeyKind::Plane => Some(self.options.plane.unwrap_or_default().into()),
-            _ => None,
-        }
+    /// The properties of each field of the key.
+    pub fn properties(&self) -> impl Iterator<Item = &'static kind::Properties> {
+        self.key.iter().map(|(_, kind)| kind.properties())
     }
 
-    /// The wildcard in the key: its position, and the paths that it stands for.
-    pub fn wildcard(&self) -> Option<(usize, WildcardScope<'_>)> {
-        let position = self.key.iter().position(|(_, kind)| kind.is_wildcard())?;
-        let (path, _) = self.key.get(position)?;
-        Some((position, WildcardScope::new(path, self.options.wildcard_projection.as_ref())))
+    /// The kind that generates the entries. A field with many paths precedes the others, and ordered fields come last.
+    #[inline]
+    pub fn kind(&self) -> &'static dyn kind::IndexKind {
+        let others = self.key.iter().map(|(_, kind)| *kind).filter(|kind| !kind.is_ordered());
+        others
+            .min_by_key(|kind| !kind.properties().has_many_paths)
+            .unwrap_or(KeyKind::Ascending)
+            .properties()
+            .kind
+    }
+
+    /// Whether the entries have a whole value, or its hash, for each path of the key.
+    #[inline]
+    pub fn is_plain(&self) -> bool {
+        self.key.iter().all(|(_, kind)| kind.is_plain())
     }
 
     /// Whether both have the same signature: the key and the options by which a collection may have several indexes of
@@ -243,21 +246,19 @@ impl<Id> IndexSpec<Id> {
 
     /// Whether every node of a cluster of this version knows such an index.
     pub fn is_known_in(&self, version: ClusterVersion) -> bool {
-        let is_plain = |kind: &KeyKind| matches!(kind, KeyKind::Ascending | KeyKind::Descending);
         let unique = IndexOptions::unique(self.options.unique);
-        let is_first = self.options == unique && self.key.iter().all(|(_, kind)| is_plain(kind));
+        let is_first = self.options == unique && self.key.iter().all(|(_, kind)| kind.is_ordered());
         is_first || version.has(Feature::IndexOptions)
     }
 }
 
 /// The key pattern of an index as clients write it.
-pub fn key_document(key: &[(String, KeyKind)]) -> Document {
+pub fn key_document(key: &[KeyField]) -> Document {
     let mut pattern = Document::new();
     for (path, kind) in key {
         pattern.insert(path.clone(), kind.to_bson());
-        if *kind == KeyKind::Text {
-            // MongoDB's entries also have the score of the term.
-            pattern.insert("_ftsx", 1);
+        if let Some(path) = kind.properties().shown_after {
+            pattern.insert(path, 1);
         }
     }
     pattern
@@ -333,22 +334,8 @@ impl IndexOptions {
         if let Some(seconds) = self.expire_after_s {
             definition.insert("expireAfterSeconds", seconds);
         }
-        if let Some(projection) = &self.wildcard_projection {
-            definition.insert("wildcardProjection", projection.source().to_document());
-        }
-        if let Some(bits) = self.bits {
-            definition.insert("bits", bits);
-        }
-        if let Some(PlaneSquare { min, max }) = self.plane {
-            definition.extend(bson::doc! { "min": min, "max": max });
-        }
-        if let Some(text) = &self.text {
-            let weights =
-                text.weights.iter().map(|(path, weight)| (path.clone(), Bson::Int32(weight.cast_signed())));
-            definition.insert("weights", weights.collect::<Document>());
-            definition.insert("default_language", text.default_language.name());
-            definition.insert("language_override", &text.language_override);
-            definition.insert("textIndexVersion", 3);
+        for kind in kind::ALL {
+            kind.describe(self, definition);
         }
         if !self.collation().is_simple() {
             definition.insert("collation", self.collation().to_document());

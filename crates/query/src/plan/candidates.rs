@@ -3,21 +3,21 @@
 //! Always holds: an entry without a payload, as earlier releases have written, has an infinite bound.
 
 use std::collections::BinaryHeap;
+use std::sync::Arc;
 
 use base::Reservation;
+use indexing::search::ScoreBounds;
 
 use crate::encoding::{self, IndexEntry};
-use crate::plan::Search;
-use crate::read::ReadRequest;
 
-/// The vectors whose documents are fetched before further entries are read. Terms cannot be divided like this.
-const VECTORS_MAX: usize = 100_000;
+/// The entries whose documents are fetched before further ones are read, if each document has only one.
+const ENTRIES_MAX: usize = 100_000;
 /// More than the errors of rounding in a sum of scores.
 const MARGIN: f64 = 1.000_01;
 
 /// See the module's comment.
-pub(super) struct Candidates {
-    search: Search,
+pub(crate) struct Candidates {
+    scores: Arc<dyn ScoreBounds>,
     /// The keys of the documents, without their tag.
     ids: Vec<u8>,
     /// The bound of each entry, and where its id starts and ends.
@@ -25,14 +25,14 @@ pub(super) struct Candidates {
     /// The same for the documents that were not taken yet. The bits of numbers that are not negative have their order.
     best: BinaryHeap<(u32, usize, usize)>,
     /// Whether the scan has ended.
-    pub(super) has_all: bool,
+    pub(crate) has_all: bool,
     memory: Reservation,
 }
 
 impl Candidates {
-    pub(super) fn new(search: Search, memory: Reservation) -> Candidates {
+    pub(super) fn new(scores: Arc<dyn ScoreBounds>, memory: Reservation) -> Candidates {
         Candidates {
-            search,
+            scores,
             ids: Vec::new(),
             entries: Vec::new(),
             best: BinaryHeap::new(),
@@ -42,11 +42,8 @@ impl Candidates {
     }
 
     /// Adds an entry. Returns whether there is room for more. Fails with `ExceededMemoryLimit` (146).
-    pub(super) fn add(&mut self, entry: IndexEntry<'_>, request: &ReadRequest) -> base::Result<bool> {
-        let bound = match (self.search, &request.similar) {
-            (Search::Vectors, Some(wanted)) => wanted.bound(entry.payload),
-            _ => entry.payload.try_into().ok().map(f32::from_le_bytes),
-        };
+    pub(crate) fn add(&mut self, entry: IndexEntry<'_>) -> base::Result<bool> {
+        let bound = self.scores.of_entry(entry.payload);
         let start = self.ids.len();
         self.ids.extend_from_slice(entry.id);
         self.entries.push((
@@ -58,11 +55,11 @@ impl Candidates {
             self.memory
                 .set(self.ids.capacity() + 2 * self.entries.capacity() * size_of::<(f32, usize, usize)>())?;
         }
-        Ok(self.search != Search::Vectors || self.entries.len() < VECTORS_MAX)
+        Ok(self.entries.len() < ENTRIES_MAX || !self.scores.has_single_entries())
     }
 
     /// Orders the entries that were added, so that their documents can be taken.
-    pub(super) fn order(&mut self) {
+    pub(crate) fn order(&mut self) {
         let (ids, mut entries) = (&self.ids, std::mem::take(&mut self.entries));
         let id = |(_, start, end): &(f32, usize, usize)| &ids[*start..*end];
         // The entries of each term are in this order already.
@@ -75,18 +72,18 @@ impl Candidates {
     }
 
     /// The highest bound of a document that was not taken.
-    pub(super) fn highest(&self) -> Option<f64> {
+    pub(crate) fn highest(&self) -> Option<f64> {
         self.best.peek().map(|(bits, ..)| f64::from(f32::from_bits(*bits)))
     }
 
     /// The key of the document with that bound.
-    pub(super) fn take(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn take(&mut self) -> Option<Vec<u8>> {
         let (_, start, end) = self.best.pop()?;
         Some([&[encoding::TAG_DOCUMENT], &self.ids[start..end]].concat())
     }
 
     /// Forgets the documents that were not taken.
-    pub(super) fn dismiss(&mut self) {
+    pub(crate) fn dismiss(&mut self) {
         self.best.clear();
         self.ids.clear();
     }

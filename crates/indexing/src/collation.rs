@@ -9,10 +9,10 @@ use document::filter::{Filter, InList, Node, Predicate};
 use document::order::type_rank;
 use document::{Collation, Value};
 
-use super::bounds::{Bounds, Interval};
+use crate::bounds::{Bounds, Interval};
 
 /// The bounds of a read's predicate in an index. `None` if the index cannot exclude any value.
-pub(super) fn bounds(predicate: &Predicate, read: &Collation, index: &Collation) -> Option<Bounds> {
+pub fn bounds(predicate: &Predicate, read: &Collation, index: &Collation) -> Option<Bounds> {
     if read.is_simple() && index.is_simple() {
         return Bounds::of(predicate);
     }
@@ -35,7 +35,7 @@ pub(super) fn bounds(predicate: &Predicate, read: &Collation, index: &Collation)
 }
 
 /// Whether the bounds of a predicate are equivalent to it.
-pub(super) fn are_exact(predicate: &Predicate, read: &Collation, index: &Collation) -> bool {
+pub fn are_exact(predicate: &Predicate, read: &Collation, index: &Collation) -> bool {
     let is_same = |value: &Bson| !differs(value, read, index);
     Bounds::are_exact(predicate)
         && match predicate {
@@ -50,12 +50,12 @@ pub(super) fn are_exact(predicate: &Predicate, read: &Collation, index: &Collati
 }
 
 /// The same for an equality with this value.
-pub(super) fn is_exact_value(value: &Bson, read: &Collation, index: &Collation) -> bool {
-    super::bounds::is_plain(value) && !differs(value, read, index)
+pub fn is_exact_value(value: &Bson, read: &Collation, index: &Collation) -> bool {
+    crate::bounds::is_plain(value) && !differs(value, read, index)
 }
 
 /// Whether the filter of a partial index means the same in the read as in the index.
-pub(super) fn is_same_filter(filter: &Filter, read: &Collation, index: &Collation) -> bool {
+pub fn is_same_filter(filter: &Filter, read: &Collation, index: &Collation) -> bool {
     read == index || !has_text(filter.root())
 }
 
@@ -78,7 +78,7 @@ fn has_text(node: &Node) -> bool {
 }
 
 /// Whether an index with these bounds has its entries in the order of the read.
-pub(super) fn has_same_order(bounds: &[Bounds], read: &Collation, index: &Collation) -> bool {
+pub fn has_same_order(bounds: &[Bounds], read: &Collation, index: &Collation) -> bool {
     read == index || bounds.iter().all(|bounds| !bounds.0.iter().any(may_have_text))
 }
 

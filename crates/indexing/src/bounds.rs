@@ -1,4 +1,4 @@
-//! Index bounds: the values of an indexed field that can satisfy a predicate, as intervals and as key ranges.
+//! Index bounds: the values of an indexed field that can satisfy a predicate, as intervals.
 //!
 //! Always holds: bounds contain every value under which a matching document is indexed. They may contain more, because
 //! the filter is checked on every document that a scan fetches.
@@ -8,12 +8,7 @@ use std::cmp::Ordering;
 use bson::Bson;
 use document::filter::{InList, Predicate, Regex};
 use document::number::Number;
-use document::sort::SortDirection;
-use document::{Collation, Value, order};
-use storage::KeyRange;
-use storage::kv::prefix_end;
-
-use crate::index::{encode_field, hash_of};
+use document::{Value, order};
 
 /// The values from `low` to `high`.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,11 +33,12 @@ impl Interval {
         Interval { low: value.clone(), low_inclusive: true, high: value, high_inclusive: true }
     }
 
-    fn closed(low: Bson, high: Bson) -> Interval {
+    pub(crate) fn closed(low: Bson, high: Bson) -> Interval {
         Interval { low, low_inclusive: true, high, high_inclusive: true }
     }
 
-    pub(super) fn full() -> Interval {
+    /// Every value.
+    pub fn full() -> Interval {
         Interval::closed(Bson::MinKey, Bson::MaxKey)
     }
 
@@ -70,24 +66,6 @@ impl Interval {
         };
         (!both.is_empty()).then_some(both)
     }
-
-    /// The keys whose next field after `prefix` lies within the interval.
-    fn key_range(&self, prefix: &[u8], direction: SortDirection) -> KeyRange {
-        let encoded = |value: &Bson| {
-            let mut out = prefix.to_vec();
-            encode_field(Some(&Value::from(value)), direction, &mut out);
-            out
-        };
-        let (first, first_inclusive, last, last_inclusive) = match direction {
-            SortDirection::Ascending => (&self.low, self.low_inclusive, &self.high, self.high_inclusive),
-            SortDirection::Descending => (&self.high, self.high_inclusive, &self.low, self.low_inclusive),
-        };
-        let (first, last) = (encoded(first), encoded(last));
-        let start = if first_inclusive { Some(first.into()) } else { prefix_end(&first) };
-        let end = if last_inclusive { prefix_end(&last) } else { Some(last.into()) };
-        let start = start.expect("neither a key's tag nor a value's first byte is 0xFF");
-        KeyRange { start, end }
-    }
 }
 
 impl Bounds {
@@ -97,7 +75,7 @@ impl Bounds {
     }
 
     /// The bounds of one value.
-    pub(super) fn point(value: Bson) -> Bounds {
+    pub fn point(value: Bson) -> Bounds {
         Bounds(vec![Interval::point(value)])
     }
 
@@ -112,7 +90,7 @@ impl Bounds {
     }
 
     /// Sorts intervals and joins those that overlap.
-    pub(super) fn from_intervals(mut intervals: Vec<Interval>) -> Bounds {
+    pub fn from_intervals(mut intervals: Vec<Interval>) -> Bounds {
         intervals.retain(|interval| !interval.is_empty());
         intervals.sort_by(compare_low);
         let mut joined: Vec<Interval> = Vec::with_capacity(intervals.len());
@@ -146,7 +124,7 @@ impl Bounds {
     }
 
     /// All other values.
-    pub(super) fn complement(&self) -> Bounds {
+    pub fn complement(&self) -> Bounds {
         let (mut gaps, mut rest) = (Vec::with_capacity(self.0.len() + 1), Interval::full());
         for Interval { low, low_inclusive, high, high_inclusive } in self.0.iter().cloned() {
             let after = Interval { low: high, low_inclusive: !high_inclusive, ..Interval::full() };
@@ -162,17 +140,8 @@ impl Bounds {
     }
 
     /// Whether the bounds include this value.
-    pub(super) fn include(&self, value: &Bson) -> bool {
+    pub fn include(&self, value: &Bson) -> bool {
         !self.intersect(&Bounds::point(value.clone())).0.is_empty()
-    }
-
-    /// The bounds of the hashes of these values. `None` if they are not single values.
-    pub(super) fn hashed(&self) -> Option<Bounds> {
-        let hash = |interval: &Interval| {
-            let hash = hash_of(&Value::from(&interval.low), Collation::simple());
-            interval.is_point().then(|| Interval::point(Bson::Int64(hash)))
-        };
-        self.0.iter().map(hash).collect::<Option<Vec<_>>>().map(Bounds::from_intervals)
     }
 
     /// A rough measure of the number of values: lower is better. Each single value counts as one.
@@ -205,7 +174,7 @@ impl Bounds {
     }
 
     /// The bounds of `$in`. `prefix` gives the text with which all matches of a regular expression begin.
-    pub(super) fn of_list(list: &InList, prefix: fn(&Regex) -> Option<String>) -> Option<Bounds> {
+    pub fn of_list(list: &InList, prefix: fn(&Regex) -> Option<String>) -> Option<Bounds> {
         let mut intervals = Vec::with_capacity(list.values().len());
         for value in list.values() {
             intervals.extend(equal(value)?.0);
@@ -217,7 +186,7 @@ impl Bounds {
     }
 
     /// Whether a predicate is equivalent to its bounds, so that an index entry shows whether its document matches.
-    pub(super) fn are_exact(predicate: &Predicate) -> bool {
+    pub fn are_exact(predicate: &Predicate) -> bool {
         match predicate {
             Predicate::Eq(value) => is_plain(value),
             Predicate::Gt(value) | Predicate::Gte(value) | Predicate::Lt(value) | Predicate::Lte(value) => {
@@ -230,7 +199,7 @@ impl Bounds {
 }
 
 /// Whether an entry with this value exists exactly if the document has this value.
-pub(super) fn is_plain(value: &Bson) -> bool {
+pub(crate) fn is_plain(value: &Bson) -> bool {
     match value {
         Bson::Decimal128(number) => !number.to_string().contains("NaN"),
         _ => matches!(
@@ -244,60 +213,6 @@ pub(super) fn is_plain(value: &Bson) -> bool {
                 | Bson::DateTime(_)
                 | Bson::Timestamp(_)
         ),
-    }
-}
-
-/// The key ranges of an index scan, in key order: every combination of the single values of the leading fields,
-/// followed by the intervals of the first field that has others. Also returns the number of fields whose bounds the
-/// ranges include.
-pub(super) fn key_ranges(prefix: Vec<u8>, fields: &[(SortDirection, &Bounds)]) -> (Vec<KeyRange>, usize) {
-    /// The maximum number of ranges from combinations. The filter checks the remaining fields.
-    const RANGES_MAX: usize = 2_000;
-    let mut prefixes = vec![prefix];
-    let mut kept = 0;
-    for (direction, bounds) in fields {
-        if bounds.is_full() || prefixes.len().saturating_mul(bounds.0.len()) > RANGES_MAX.max(bounds.0.len())
-        {
-            break;
-        }
-        kept += 1;
-        let intervals = in_key_order(bounds, *direction);
-        if !bounds.are_points() {
-            let within =
-                |prefix: &Vec<u8>| field_ranges(prefix, &intervals, *direction).collect::<Vec<KeyRange>>();
-            return (prefixes.iter().flat_map(within).collect(), kept);
-        }
-        prefixes = prefixes
-            .iter()
-            .flat_map(|prefix| {
-                intervals.iter().map(|interval| {
-                    let mut longer = prefix.clone();
-                    encode_field(Some(&Value::from(&interval.low)), *direction, &mut longer);
-                    longer
-                })
-            })
-            .collect();
-    }
-    (prefixes.into_iter().map(KeyRange::prefix).collect(), kept)
-}
-
-/// The ranges of the encoded values of a field within its bounds.
-pub(super) fn encoded_ranges(bounds: &Bounds, direction: SortDirection) -> Vec<KeyRange> {
-    field_ranges(&[], &in_key_order(bounds, direction), direction).collect()
-}
-
-fn field_ranges(
-    prefix: &[u8],
-    intervals: &[&Interval],
-    direction: SortDirection,
-) -> impl Iterator<Item = KeyRange> {
-    intervals.iter().map(move |interval| interval.key_range(prefix, direction))
-}
-
-fn in_key_order(bounds: &Bounds, direction: SortDirection) -> Vec<&Interval> {
-    match direction {
-        SortDirection::Ascending => bounds.0.iter().collect(),
-        SortDirection::Descending => bounds.0.iter().rev().collect(),
     }
 }
 
@@ -339,7 +254,7 @@ fn range(predicate: &Predicate, value: &Bson) -> Option<Bounds> {
 }
 
 /// All values of the type of `value`. `None` for types that are compared with values of other types.
-pub(super) fn bracket(value: &Bson) -> Option<Interval> {
+pub fn bracket(value: &Bson) -> Option<Interval> {
     let half_open = |low, high| Interval { low, low_inclusive: true, high, high_inclusive: false };
     Some(match value {
         Bson::Double(_) | Bson::Int32(_) | Bson::Int64(_) | Bson::Decimal128(_) => {
@@ -358,7 +273,7 @@ pub(super) fn bracket(value: &Bson) -> Option<Interval> {
 
 /// The values that a regular expression can match: strings with its prefix, or all strings, and the expression itself as a
 /// value.
-pub(super) fn with_prefix(regex: &Regex, prefix: Option<String>) -> [Interval; 2] {
+pub fn with_prefix(regex: &Regex, prefix: Option<String>) -> [Interval; 2] {
     let prefix = prefix.unwrap_or_default();
     let high = after_prefix(&prefix).map_or_else(empty_document, Bson::String);
     let value = Value::Regex { pattern: regex.pattern(), options: regex.options() };
