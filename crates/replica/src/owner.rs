@@ -19,6 +19,7 @@ mod evaluate;
 mod fault_injection;
 mod follower;
 mod leader;
+mod legacy;
 mod log_writes;
 mod peers;
 mod proofs;

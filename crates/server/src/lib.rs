@@ -31,7 +31,7 @@ mod options;
 mod files;
 mod disk;
 mod engines;
-mod migration;
+mod legacy;
 mod stopped;
 mod audit;
 mod password_reset;

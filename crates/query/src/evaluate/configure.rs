@@ -186,18 +186,12 @@ pub(super) fn delete_range(
     range: KeyRange,
     limit: usize,
 ) -> Result<(KvBatch, bool), Fault> {
-    let (mut batch, mut bytes) = (KvBatch::default(), 0);
-    for pair in reader.scan(range.clone(), Direction::Forward) {
-        let (key, _) = pair?;
-        if cx.cluster_version.has(Feature::RangeDeletes) {
-            batch.delete_range(range);
-            break;
-        }
-        if batch.ops.len() >= limit.max(1) || bytes >= ENTRY_BYTES_MAX / 2 {
-            return Ok((batch, false));
-        }
-        bytes += key.len();
-        batch.delete(key);
+    if !cx.cluster_version.has(Feature::RangeDeletes) {
+        return super::legacy::delete_keys(reader, range, limit);
+    }
+    let mut batch = KvBatch::default();
+    if reader.scan(range.clone(), Direction::Forward).next().transpose()?.is_some() {
+        batch.delete_range(range);
     }
     Ok((batch, true))
 }

@@ -6,6 +6,8 @@
 //! overwritten or expire. Always holds: if a page of the latest transaction is stored, so is the first page, which says
 //! that there are others.
 
+mod legacy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -18,9 +20,6 @@ use storage::{Direction, Result};
 use super::{Outcome, Reader};
 use crate::encoding::{self, RetryKey};
 
-/// Stored times below this are milliseconds since the Unix epoch, as older programs wrote them. These reach the limit
-/// in the year 2109. Timestamps passed it 17 minutes after the Unix epoch.
-const MILLIS_END: u64 = 1 << 42;
 /// The number of statements in a page. A power of two.
 const PAGE_STATEMENTS: i32 = 1_024;
 
@@ -55,17 +54,6 @@ impl Run {
     fn last(&self) -> i32 {
         let count = i32::try_from(self.count).unwrap_or(i32::MAX);
         self.first.saturating_add(count.saturating_sub(1))
-    }
-
-    /// Splits the run at the ends of pages.
-    fn by_page(&self) -> Vec<Run> {
-        let mut parts: Vec<Run> = Vec::new();
-        for number in page_of(self.first)..=page_of(self.last()) {
-            let first = self.first.max(number * PAGE_STATEMENTS);
-            let last = self.last().min(number * PAGE_STATEMENTS + (PAGE_STATEMENTS - 1));
-            parts.push(Run { first, count: last.abs_diff(first) + 1, ..self.clone() });
-        }
-        parts
     }
 }
 
@@ -103,21 +91,6 @@ impl RetryRecord {
             RetryRecord { txn: page.txn, pages, changed: BTreeSet::new(), says_more, time: page.time };
         record.split_first_page();
         record
-    }
-
-    /// Splits a record that an older program has stored in the first page completely.
-    fn split_first_page(&mut self) {
-        let is_outside = |run: &Run| page_of(run.first) != 0 || page_of(run.last()) != 0;
-        let Some(runs) = self.pages.get(&0).filter(|runs| runs.iter().any(is_outside)).cloned() else {
-            return;
-        };
-        self.pages.clear();
-        for part in runs.iter().flat_map(Run::by_page) {
-            let number = page_of(part.first);
-            self.changed.insert(number);
-            Arc::make_mut(self.pages.entry(number).or_default()).push(part);
-        }
-        self.changed.insert(0);
     }
 
     /// Reads the retry record of a session.
@@ -330,16 +303,9 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Decodes a time. Older programs stored milliseconds since the Unix epoch.
-fn parse_time(stored: u64) -> Timestamp {
-    match i64::try_from(stored) {
-        Ok(ms) if stored < MILLIS_END => Timestamp::from_millis(ms),
-        _ => Timestamp::from_u64(stored),
-    }
-}
-
 fn parse(cursor: &mut Cursor<'_>) -> Option<RetryPage> {
-    let (txn, time) = (i64::from_le_bytes(cursor.fixed()?), parse_time(u64::from_le_bytes(cursor.fixed()?)));
+    let (txn, time) =
+        (i64::from_le_bytes(cursor.fixed()?), legacy::parse_time(u64::from_le_bytes(cursor.fixed()?)));
     let (mut runs, mut has_more) = (Runs::new(), false);
     while !cursor.0.is_empty() {
         let first = i32::from_le_bytes(cursor.fixed()?);

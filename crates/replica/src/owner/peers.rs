@@ -126,25 +126,6 @@ impl<M: StateMachine> Owner<M> {
         }
     }
 
-    /// Compresses an oversized entry that an earlier release has proposed. Returns false if the message must be dropped, because it
-    /// would break the connection that all shards share.
-    fn make_sendable(&self, message: &mut Message) -> bool {
-        for entry in
-            message.entries.iter_mut().filter(|entry| entry.data.len() > crate::entry::SENDABLE_BYTES_MAX)
-        {
-            match self.context.compress(&entry.data) {
-                Some(compressed) => entry.data = compressed.into(),
-                None if entry.data.len() < base::limits::PEER_MESSAGE_BYTES_MAX => {}
-                None => {
-                    let (shard, bytes) = (self.shard(), entry.data.len());
-                    tracing::warn!(%shard, bytes, "an entry is too large to be sent; upgrade all nodes, so that it is compressed");
-                    return false;
-                }
-            }
-        }
-        true
-    }
-
     /// Whether somebody waits for a message. These are not urgent:
     ///
     /// - The news that entries are committed: the next entries carry it as well. It is urgent in the catalog's group,

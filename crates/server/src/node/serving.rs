@@ -19,8 +19,8 @@ use crate::admin::{Admin, Running};
 use crate::engines::{Engines, write_port_file};
 use crate::facts::ProcessFacts;
 use crate::founding::Founding;
+use crate::legacy::Migration;
 use crate::logging::RecentLog;
-use crate::migration::Migration;
 use crate::{Failure, password_reset};
 
 impl Foundation {
