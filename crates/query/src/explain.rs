@@ -43,7 +43,8 @@ impl<'r> Explained<'r> {
 /// The `queryPlanner` section.
 pub fn query_planner(plan: &Plan, namespace: &Namespace, read: &ReadSpec, request: &ReadRequest) -> Document {
     let explained = &Explained::new(read, request);
-    let rejected = plan.rejected.iter().map(|access| {
+    let alternatives = plan.alternatives(request);
+    let rejected = alternatives.iter().map(|access| {
         let plan = Plan::of(access.clone(), !explained.sort.is_empty() && !access.provides_sort());
         Bson::Document(stages(&plan, explained, None))
     });

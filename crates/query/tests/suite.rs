@@ -8,6 +8,7 @@ mod copying;
 mod equivalence;
 mod generator;
 mod index_options;
+mod many_indexes;
 mod positions;
 mod properties;
 mod requests;

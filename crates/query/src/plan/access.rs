@@ -227,6 +227,28 @@ impl IndexAccess {
         after.checked_sub(1).and_then(|last| self.ranges.get(last)).is_some_and(|range| range.contains(key))
     }
 
+    /// Whether both scans fetch the same documents, in an equally useful order. They may pass over different entries on their way.
+    pub(super) fn fetches_like(&self, other: &IndexAccess) -> bool {
+        let is_comparable = |scan: &IndexAccess| {
+            let options = &scan.index.spec.options;
+            scan.is_plain()
+                && scan.is_bounded()
+                && !(scan.index.is_multikey() || options.sparse || options.partial_filter.is_some())
+        };
+        let order = |scan: &IndexAccess| (scan.provides_sort, scan.orders_ranges);
+        order(self) == order(other)
+            && is_comparable(self)
+            && is_comparable(other)
+            && self.index.spec.options.collation() == other.index.spec.options.collation()
+            && self.bounded().eq(other.bounded())
+    }
+
+    /// The paths that have bounds, whether these are of values, and the bounds.
+    fn bounded(&self) -> impl Iterator<Item = (&str, bool, &Bounds)> {
+        let fields = self.index.spec.key.iter().zip(&self.bounds).filter(|(_, bounds)| !bounds.is_full());
+        fields.map(|((path, kind), bounds)| (path.as_str(), kind.is_by_value(), bounds))
+    }
+
     /// The number of leading fields whose bounds are single values.
     pub(super) fn point_fields(&self) -> usize {
         self.bounds.iter().take_while(|bounds| bounds.are_points()).count()
@@ -236,16 +258,6 @@ impl IndexAccess {
     pub(super) fn bounded_fields(&self) -> usize {
         self.bounds.iter().filter(|bounds| !bounds.is_full()).count()
     }
-}
-
-/// Whether an index can have bounds from the conditions, or provide the sort. Most have neither, and this is cheap to see.
-pub(super) fn is_related(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> bool {
-    let sorted = sort.and_then(|sort| sort.keys.first()).map(|(path, _)| path.first());
-    index
-        .spec
-        .key
-        .iter()
-        .any(|(path, kind)| !kind.is_plain() || conditions.mention(path) || path.split('.').next() == sorted)
 }
 
 /// The keys of an index whose first field lies within the bounds.

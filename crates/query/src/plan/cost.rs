@@ -11,9 +11,10 @@ use document::sort::SortSpec;
 use indexing::conditions::Conditions;
 use storage::{Direction, View};
 
-use super::access::{by_shape, is_related};
-use super::estimate::{self, Probe};
-use super::{Access, IndexAccess, Plan, collection_scan, finish, without_empty};
+use super::access::by_shape;
+use super::equivalent::Related;
+use super::estimate::{self, Follower, Probe};
+use super::{Access, IndexAccess, Plan, Skipped, collection_scan, finish, without_empty};
 use crate::demand::Demand;
 use crate::failure::Failure;
 use crate::read::ReadRequest;
@@ -46,12 +47,27 @@ impl Goal<'_> {
     /// The cheapest plan with these indexes.
     pub(super) fn cheapest(&self, indexes: &[&ShardIndex]) -> Result<Plan, Failure> {
         let conditions = Conditions::of(&self.request.filter);
-        let related = indexes.iter().filter(|index| is_related(index, &conditions, self.sort));
-        let complete = related.map(|index| IndexAccess::new(index, &conditions, self.sort));
+        let Related { distinct, equivalent } = Related::among(indexes, &conditions, self.sort);
+        let complete = distinct.into_iter().map(|index| IndexAccess::new(index, &conditions, self.sort));
         let mut accesses: Vec<IndexAccess> = complete.filter(|access| access.gap.is_none()).collect();
         let has_bounds = accesses.iter().any(IndexAccess::is_bounded);
         accesses.retain(|access| access.is_useful() || (!has_bounds && access.can_jump()));
         accesses.sort_by(by_shape);
+        let is_rival = |id| accesses.iter().any(|access| access.index.spec.id == id);
+        let skipped: Vec<_> =
+            equivalent.into_iter().filter_map(|(first, id)| is_rival(first).then_some(id)).collect();
+        let skipped = (!skipped.is_empty())
+            .then(|| Box::new(Skipped { indexes: Arc::clone(&self.state.indexes), ids: skipped }));
+        Ok(Plan { skipped, ..self.cheapest_of(accesses, indexes, &conditions)? })
+    }
+
+    /// The cheapest of these scans, of the unions for each `$or`, and of a collection scan.
+    fn cheapest_of(
+        &self,
+        mut accesses: Vec<IndexAccess>,
+        indexes: &[&ShardIndex],
+        conditions: &Conditions<'_>,
+    ) -> Result<Plan, Failure> {
         let best = accesses.iter().position(IndexAccess::is_of_one_key);
         if let Some(best) = best.or_else(|| accesses.iter().position(|access| self.is_ideal(access))) {
             let best = accesses.remove(best);
@@ -62,12 +78,12 @@ impl Goal<'_> {
         let partial = self.sort.filter(|_| self.limit.is_some());
         for (or, branches) in (0..).zip(&conditions.ors) {
             self.request.context.steps.check()?;
-            let union = union_of(indexes, branches, &conditions, partial);
+            let union = union_of(indexes, branches, conditions, partial);
             let union = union.filter(|scans| !paths.iter().any(|path| supersedes(path, scans)));
             paths.extend(union.map(|accesses| Access::Union { or, accesses }));
         }
         if paths.is_empty() {
-            return self.without_bounds(indexes, &conditions);
+            return self.without_bounds(indexes, conditions);
         }
         self.measured(paths)
     }
@@ -142,14 +158,24 @@ impl Goal<'_> {
             Some(limit) => limit.saturating_mul(10).clamp(estimate::ENTRIES_FEW / 4, estimate::ENTRIES_MAX),
             None => estimate::ENTRIES_MAX,
         };
-        estimate::race(&mut probes, entries_max)?;
+        let followers = estimate::followers(paths);
+        estimate::race(&mut probes, &followers, entries_max)?;
         // The order of a path may make up for more entries than the best one has.
         let counted = probes.iter().filter(|probe| probe.is_complete).map(Probe::cost).min();
         let worthwhile = counted.map_or(0, |cost| cost.saturating_mul(8).saturating_add(64).min(entries_max));
-        for (probe, _) in probes.iter_mut().zip(paths).filter(|(_, path)| path.provides_sort()) {
-            probe.advance_to(worthwhile.min(estimate::ENTRIES_FEW))?;
+        for ((probe, path), follower) in probes.iter_mut().zip(paths).zip(&followers) {
+            if path.provides_sort() && follower.is_none() {
+                probe.advance_to(worthwhile.min(estimate::ENTRIES_FEW))?;
+            }
         }
-        Ok(probes.iter().map(|probe| (probe.estimate(documents), probe.is_complete)).collect())
+        let estimate = |(probe, follower): (&Probe<'_>, &Option<Follower>)| match follower {
+            // Nothing shows that it is better than its leader.
+            Some(Follower { leader, .. }) if !probe.is_complete => {
+                (probes[*leader].estimate(documents) + 1.0, false)
+            }
+            _ => (probe.estimate(documents), probe.is_complete),
+        };
+        Ok(probes.iter().zip(&followers).map(estimate).collect())
     }
 
     /// The cost of a path that fetches this many documents, if the most selective one fetches `fewest`.
@@ -174,6 +200,7 @@ impl Goal<'_> {
             access: without_empty(chosen),
             sort_needed,
             rejected: paths,
+            skipped: None,
             is_tentative: has_rival && ends_early,
         }
     }
@@ -214,7 +241,7 @@ pub(super) fn union_of(
     }
     let best = |branch: &Node| {
         let conditions = Conditions::of_branch(branch, outer);
-        let related = indexes.iter().filter(|index| is_related(index, &conditions, None));
+        let related = Related::among(indexes, &conditions, sort).distinct.into_iter();
         let accesses = related.map(|index| IndexAccess::new(index, &conditions, sort));
         let complete = accesses.filter(|access| access.gap.is_none() && access.is_bounded());
         let best = complete.min_by(|a, b| {

@@ -135,15 +135,48 @@ impl<'a> Probe<'a> {
     }
 }
 
+/// A path that fetches the same documents as another one, its leader. It can only save entries, so the followers of a leader are
+/// together measured no further than one path.
+#[derive(Clone, Copy)]
+pub(super) struct Follower {
+    /// The position of the leader.
+    pub(super) leader: usize,
+    /// The number of its followers.
+    count: u64,
+}
+
+/// For each path, whether it is a follower. A path that rejects no entries never follows one that does.
+pub(super) fn followers(paths: &[Access]) -> Vec<Option<Follower>> {
+    let scans = paths.iter().enumerate().filter_map(|(position, path)| match path {
+        Access::Index(scan) => Some((position, scan)),
+        _ => None,
+    });
+    let mut left: Vec<_> = scans.collect();
+    left.sort_by_key(|(_, scan)| scan.checks.len());
+    let mut followers = vec![None; paths.len()];
+    while left.len() > 1 {
+        let (leader, first) = left.remove(0);
+        let same: Vec<_> = left.extract_if(.., |(_, scan)| scan.fetches_like(first)).collect();
+        for (position, _) in &same {
+            followers[*position] = Some(Follower { leader, count: same.len() as u64 });
+        }
+    }
+    followers
+}
+
 /// Continues the probe that has the lowest cost so far, until that one is complete or all have visited `entries_max` together.
-pub(super) fn race(probes: &mut [Probe<'_>], entries_max: u64) -> Result<()> {
+pub(super) fn race(probes: &mut [Probe<'_>], followers: &[Option<Follower>], entries_max: u64) -> Result<()> {
     let mut visited = 0;
     while visited < entries_max {
-        let so_far =
-            |probe: &&mut Probe<'_>| (probe.fetched + probe.entries / PROBED_PER_FETCH, probe.is_complete);
-        let Some(probe) = probes.iter_mut().min_by_key(so_far).filter(|probe| !probe.is_complete) else {
-            break;
+        let so_far = |(probe, follower): &(&mut Probe<'_>, &Option<Follower>)| {
+            let cost = probe.fetched + probe.entries / PROBED_PER_FETCH;
+            // Even the first turn of many followers must be earned.
+            let weighted =
+                |Follower { count, .. }| cost * count + (count - 1) * TURN_ENTRIES_MIN / PROBED_PER_FETCH;
+            (follower.filter(|_| !probe.is_complete).map_or(cost, weighted), probe.is_complete)
         };
+        let next = probes.iter_mut().zip(followers).min_by_key(so_far);
+        let Some((probe, _)) = next.filter(|(probe, _)| !probe.is_complete) else { break };
         let turn = (probe.entries / 4).max(TURN_ENTRIES_MIN);
         probe.advance_to(probe.entries + turn)?;
         visited += turn;
@@ -154,13 +187,12 @@ pub(super) fn race(probes: &mut [Probe<'_>], entries_max: u64) -> Result<()> {
 /// The position of the cheapest path that is known to cost at most this many fetches.
 pub(crate) fn cheapest_within(view: &Arc<dyn View>, paths: &[Access], fetches: u64) -> Result<Option<usize>> {
     let mut best = None;
-    let mut fetches_max = fetches;
+    let (mut fetches_max, followers) = (fetches, followers(paths));
     for (position, path) in paths.iter().enumerate().filter(|(_, path)| !path.scans().is_empty()) {
         let mut probe = Probe::new(view, path.scans());
-        while !probe.is_complete && probe.cost() <= fetches_max && probe.entries < ENTRIES_MAX {
-            probe.advance_to(
-                probe.entries + (fetches_max - probe.cost()).clamp(TURN_ENTRIES_MIN, ENTRIES_MAX),
-            )?;
+        let share = fetches_max / followers[position].map_or(1, |follower| follower.count);
+        while !probe.is_complete && probe.cost() <= share && probe.entries < ENTRIES_MAX {
+            probe.advance_to(probe.entries + (share - probe.cost()).clamp(TURN_ENTRIES_MIN, ENTRIES_MAX))?;
         }
         if probe.is_complete && probe.cost() <= fetches_max {
             (best, fetches_max) = (Some(position), probe.cost());

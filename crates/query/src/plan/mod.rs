@@ -12,6 +12,7 @@ mod continued;
 mod cost;
 mod coverage;
 mod entries;
+mod equivalent;
 mod estimate;
 mod key_ranges;
 mod range;
@@ -76,6 +77,14 @@ pub struct Plan {
     pub rejected: Vec<Access>,
     /// Whether the executor changes to one of those if this one does not find its documents soon.
     pub is_tentative: bool,
+    pub(crate) skipped: Option<Box<Skipped>>,
+}
+
+/// The indexes that were not planned, because they are equivalent to one that was.
+#[derive(Clone, Debug)]
+pub(crate) struct Skipped {
+    indexes: Arc<Vec<ShardIndex>>,
+    ids: Vec<IndexId>,
 }
 
 /// An access path: how a plan reaches the documents.
@@ -118,7 +127,19 @@ pub enum Access {
 impl Plan {
     /// A plan that had no rivals.
     pub fn of(access: Access, sort_needed: bool) -> Plan {
-        Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false }
+        Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false, skipped: None }
+    }
+
+    /// For `explain`: the rejected access paths, and those that are equivalent to one that was considered.
+    pub(crate) fn alternatives(&self, request: &ReadRequest) -> Vec<Access> {
+        let conditions = Conditions::of_node(request.filter.root(), request.collation());
+        let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
+        let skipped = self
+            .skipped
+            .iter()
+            .flat_map(|skipped| skipped.indexes.iter().filter(|index| skipped.ids.contains(&index.spec.id)));
+        let skipped = skipped.map(|index| Access::of_index(IndexAccess::new(index, &conditions, sort)));
+        self.rejected.iter().cloned().chain(skipped).collect()
     }
 }
 
