@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use base::limits::ENTRY_BYTES_MAX;
 use base::versions::Feature;
 use base::{Code, Error, IndexId, Namespace, ReshardId, Timestamp};
 use bytes::Bytes;
