@@ -7,6 +7,7 @@ use catalog::{Access, AccessChange, Trust, TrustChange};
 use futures::future::BoxFuture;
 
 use crate::Router;
+use crate::controller::access;
 
 /// The part of [`Backend`](super::Backend) for access control.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -39,7 +40,7 @@ impl AccessBackend for Router {
         &'a self,
         change: &'a (dyn Fn(&Access) -> Result<AccessChange> + Send + Sync),
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.change_access(change))
+        Box::pin(access::change_access(&self.cluster, change))
     }
 
     fn current_trust(&self) -> BoxFuture<'_, Result<Trust>> {
@@ -47,6 +48,6 @@ impl AccessBackend for Router {
     }
 
     fn change_trust(&self, change: TrustChange) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.change_trust(change))
+        Box::pin(access::change_trust(&self.cluster, change))
     }
 }

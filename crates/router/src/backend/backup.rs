@@ -41,7 +41,7 @@ impl BackupBackend for Router {
         cx: &'a OperationContext,
         is_whole: bool,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        Box::pin(self.coordinator.definitions(cx, is_whole))
+        Box::pin(self.coordinator.backups.definitions(cx, is_whole))
     }
 
     fn scan<'a>(
@@ -50,7 +50,7 @@ impl BackupBackend for Router {
         collection: CollectionId,
         after: Option<Bson>,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        Box::pin(self.coordinator.scan(cx, collection, after))
+        Box::pin(self.coordinator.backups.scan(cx, collection, after))
     }
 
     fn changes<'a>(
@@ -62,10 +62,10 @@ impl BackupBackend for Router {
     }
 
     fn hold(&self, hold: Hold) -> BoxFuture<'_, Result<i64>> {
-        Box::pin(self.coordinator.hold(hold))
+        Box::pin(self.coordinator.backups.hold(hold))
     }
 
     fn forget_backups<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.coordinator.forget_backups(location))
+        Box::pin(self.coordinator.backups.forget_backups(location))
     }
 }

@@ -7,6 +7,7 @@ use catalog::{BalancerSettings, SettingChange, Settings};
 use futures::future::BoxFuture;
 
 use crate::command::OperationContext;
+use crate::controller::replication;
 use crate::{Members, NodeProgress, ReplicationProgress, Router};
 
 /// The part of [`Backend`](super::Backend) for the cluster.
@@ -37,45 +38,49 @@ pub trait ClusterBackend: Send + Sync + 'static {
 
 impl ClusterBackend for Router {
     fn balancer_settings(&self) -> BoxFuture<'_, Result<BalancerSettings>> {
-        Box::pin(self.controller.balancer_settings())
+        Box::pin(self.controller.balancer.settings())
     }
 
     fn change_balancer_settings(&self, settings: BalancerSettings) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.change_balancer_settings(settings))
+        Box::pin(self.controller.balancer.change_settings(settings))
     }
 
     fn set_balancer(&self, enabled: bool) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.set_balancer(enabled))
+        Box::pin(self.controller.balancer.set_enabled(enabled))
     }
 
     fn explain_balancer(&self) -> BoxFuture<'_, Result<Vec<String>>> {
-        Box::pin(self.controller.explain_balancer())
+        Box::pin(self.controller.balancer.explain())
     }
 
     fn drain_node<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.controller.drain_node(self.controller.node_named(node).await?).await })
+        Box::pin(async move { self.controller.nodes.drain_node(self.cluster.node_named(node).await?).await })
     }
 
     fn cancel_drain<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.controller.cancel_drain(self.controller.node_named(node).await?).await })
+        Box::pin(
+            async move { self.controller.nodes.cancel_drain(self.cluster.node_named(node).await?).await },
+        )
     }
 
     fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(
-            async move { self.controller.remove_node(cx, self.controller.node_named(node).await?).await },
+            async move { self.controller.nodes.remove_node(cx, self.cluster.node_named(node).await?).await },
         )
     }
 
     fn node_progress<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<NodeProgress>> {
-        Box::pin(async move { self.controller.node_progress(self.controller.node_named(node).await?).await })
+        Box::pin(
+            async move { self.controller.nodes.node_progress(self.cluster.node_named(node).await?).await },
+        )
     }
 
     fn set_replication_factor(&self, factor: u32) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.set_replication_factor(factor))
+        Box::pin(replication::set_replication_factor(&self.cluster, factor))
     }
 
     fn replication_progress(&self) -> BoxFuture<'_, Result<ReplicationProgress>> {
-        Box::pin(self.controller.replication_progress())
+        Box::pin(replication::replication_progress(&self.cluster))
     }
 
     fn members(&self) -> Members {
@@ -91,6 +96,6 @@ impl ClusterBackend for Router {
     }
 
     fn change_settings(&self, changes: Vec<SettingChange>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.change_settings(changes))
+        Box::pin(self.cluster.change_settings(changes))
     }
 }

@@ -79,6 +79,6 @@ impl CursorBackend for Router {
         documents: Vec<Document>,
         batch_size: Option<u64>,
     ) -> BoxFuture<'a, Result<CursorReply>> {
-        Box::pin(self.coordinator.cursor_over(cx, namespace, documents, batch_size))
+        Box::pin(self.coordinator.reads.cursor_over(cx, namespace, documents, batch_size))
     }
 }

@@ -101,18 +101,18 @@ impl DefinitionBackend for Router {
     fn create<'a>(&'a self, cx: &'a OperationContext, command: CreateCommand) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             match cx.at {
-                ReadAt::Now => self.controller.create(cx, command).await,
+                ReadAt::Now => self.controller.definitions.create(cx, command).await,
                 _ => self.coordinator.create_in_transaction(cx, command).await,
             }
         })
     }
 
     fn create_view(&self, command: CreateViewCommand) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.create_view(command))
+        Box::pin(self.controller.definitions.create_view(command))
     }
 
     fn change_view<'a>(&'a self, namespace: &'a Namespace, change: ViewChange) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.change_view(namespace, change))
+        Box::pin(self.controller.definitions.change_view(namespace, change))
     }
 
     fn drop_collection<'a>(
@@ -126,7 +126,7 @@ impl DefinitionBackend for Router {
                 return self.cluster.client_operations(None, request).await.map(|_| 1);
             }
             self.coordinator.cursors.registry().end_namespaces(|name| name == namespace.to_string());
-            self.controller.drop_collection(cx, namespace).await
+            self.controller.definitions.drop_collection(cx, namespace).await
         })
     }
 
@@ -136,7 +136,7 @@ impl DefinitionBackend for Router {
                 .cursors
                 .registry()
                 .end_namespaces(|name| name.split_once('.').is_some_and(|(of, _)| of == database));
-            self.controller.drop_database(cx, database).await
+            self.controller.definitions.drop_database(cx, database).await
         })
     }
 
@@ -147,7 +147,7 @@ impl DefinitionBackend for Router {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let names = [command.from.full_name(), command.to.full_name()];
-            self.controller.rename_collection(cx, command).await?;
+            self.controller.definitions.rename_collection(cx, command).await?;
             self.coordinator
                 .cursors
                 .registry()
@@ -174,7 +174,7 @@ impl DefinitionBackend for Router {
         namespace: &'a Namespace,
         change: &'a OptionsChange<'a>,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.change_options(cx, namespace, change))
+        Box::pin(self.controller.definitions.change_options(cx, namespace, change))
     }
 
     fn compact<'a>(
@@ -183,7 +183,7 @@ impl DefinitionBackend for Router {
         namespace: Namespace,
         command: CompactCommand,
     ) -> BoxFuture<'a, Result<Compacted>> {
-        Box::pin(async move { self.controller.compact(cx, &namespace, command).await })
+        Box::pin(async move { self.controller.compactor.compact(cx, &namespace, command).await })
     }
 
     fn convert_to_capped<'a>(
@@ -192,7 +192,7 @@ impl DefinitionBackend for Router {
         namespace: Namespace,
         limits: CappedLimits,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.convert_to_capped(cx, namespace, limits))
+        Box::pin(self.controller.resharding.convert_to_capped(cx, namespace, limits))
     }
 
     fn list_collections<'a>(
@@ -200,11 +200,11 @@ impl DefinitionBackend for Router {
         cx: &'a OperationContext,
         database: &'a str,
     ) -> BoxFuture<'a, Result<Vec<CollectionInfo>>> {
-        Box::pin(self.controller.list_collections(cx, database))
+        Box::pin(self.controller.definitions.list_collections(cx, database))
     }
 
     fn list_databases<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Vec<DatabaseInfo>>> {
-        Box::pin(self.controller.list_databases(cx))
+        Box::pin(self.controller.definitions.list_databases(cx))
     }
 
     fn create_indexes<'a>(
@@ -214,7 +214,7 @@ impl DefinitionBackend for Router {
     ) -> BoxFuture<'a, Result<CreateIndexesReply>> {
         Box::pin(async move {
             match cx.at {
-                ReadAt::Now => self.controller.create_indexes(cx, command).await,
+                ReadAt::Now => self.controller.definitions.create_indexes(cx, command).await,
                 _ => self.coordinator.create_indexes_in_transaction(cx, command).await,
             }
         })
@@ -225,7 +225,7 @@ impl DefinitionBackend for Router {
         cx: &'a OperationContext,
         namespace: Namespace,
     ) -> BoxFuture<'a, Result<Vec<IndexSpec>>> {
-        Box::pin(self.controller.list_indexes(cx, namespace))
+        Box::pin(self.controller.indexes.list_indexes(cx, namespace))
     }
 
     fn change_index<'a>(
@@ -233,7 +233,7 @@ impl DefinitionBackend for Router {
         cx: &'a OperationContext,
         command: ChangeIndexCommand,
     ) -> BoxFuture<'a, Result<ChangedIndex>> {
-        Box::pin(self.controller.change_index(cx, command))
+        Box::pin(self.controller.indexes.change_index(cx, command))
     }
 
     fn drop_indexes<'a>(
@@ -242,7 +242,7 @@ impl DefinitionBackend for Router {
         namespace: Namespace,
         selector: IndexSelector,
     ) -> BoxFuture<'a, Result<usize>> {
-        Box::pin(self.controller.drop_indexes(cx, namespace, selector))
+        Box::pin(self.controller.indexes.drop_indexes(cx, namespace, selector))
     }
 
     fn change_search_indexes<'a>(
@@ -251,6 +251,6 @@ impl DefinitionBackend for Router {
         namespace: &'a Namespace,
         change: SearchIndexChange,
     ) -> BoxFuture<'a, Result<Vec<SearchIndexRecord>>> {
-        Box::pin(self.controller.change_search_indexes(namespace, change))
+        Box::pin(self.controller.indexes.change_search_indexes(namespace, change))
     }
 }

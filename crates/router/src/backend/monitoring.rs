@@ -71,7 +71,7 @@ impl MonitoringBackend for Router {
         cx: &'a OperationContext,
         namespace: Namespace,
     ) -> BoxFuture<'a, Result<CollectionStats>> {
-        Box::pin(self.coordinator.collection_stats(cx, namespace))
+        Box::pin(self.coordinator.statistics.collection_stats(cx, namespace))
     }
 
     fn statistics_by_node<'a>(
@@ -79,7 +79,7 @@ impl MonitoringBackend for Router {
         cx: &'a OperationContext,
         namespace: &'a Namespace,
     ) -> BoxFuture<'a, Result<Option<BTreeMap<String, CollectionStats>>>> {
-        Box::pin(self.coordinator.statistics_by_node(cx, namespace))
+        Box::pin(self.coordinator.statistics.statistics_by_node(cx, namespace))
     }
 
     fn validate<'a>(
@@ -87,19 +87,19 @@ impl MonitoringBackend for Router {
         cx: &'a OperationContext,
         namespace: Namespace,
     ) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(self.coordinator.validate(cx, namespace))
+        Box::pin(self.coordinator.statistics.validate(cx, namespace))
     }
 
     fn cluster_status(&self) -> BoxFuture<'_, Document> {
-        Box::pin(self.controller.cluster_status())
+        Box::pin(self.controller.status.cluster_status())
     }
 
     fn health<'a>(&'a self, cx: &'a OperationContext, with_shards: bool) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(self.controller.health(cx, with_shards))
+        Box::pin(self.controller.monitor.health(cx, with_shards))
     }
 
     fn scrub<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<Document>> {
-        Box::pin(self.controller.scrub_cluster(cx))
+        Box::pin(self.controller.scrubber.scrub_cluster(cx))
     }
 
     fn survey<'a>(&'a self, node: Option<&'a str>, request: ClientRequest) -> BoxFuture<'a, Result<Survey>> {
@@ -112,7 +112,7 @@ impl MonitoringBackend for Router {
         namespace: Namespace,
         read: ReadSpec,
     ) -> BoxFuture<'a, Option<Document>> {
-        Box::pin(self.coordinator.advise(cx, namespace, read))
+        Box::pin(self.coordinator.advisor.advise(cx, namespace, read))
     }
 
     fn client_operations(
@@ -136,11 +136,12 @@ impl MonitoringBackend for Router {
     }
 
     fn expiry_metrics(&self) -> ExpiryMetrics {
-        self.controller.expiry_metrics()
+        self.controller.expiry.metrics()
     }
 
     fn change_metrics(&self) -> ChangeMetrics {
-        self.coordinator.change_metrics()
+        let open = self.coordinator.cursors.registry().watches();
+        self.coordinator.changes.metrics(open, self.controller.change_logs.log_metrics())
     }
 
     fn transaction_metrics(&self) -> TransactionMetrics {

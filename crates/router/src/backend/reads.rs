@@ -49,9 +49,9 @@ impl ReadBackend for Router {
     ) -> BoxFuture<'a, Result<CursorReply>> {
         match cx.at {
             ReadAt::Now if wants_cutoff(cx) => Box::pin(async move {
-                self.coordinator.find(&self.cluster.choose_cutoff(cx).await?, command).await
+                self.coordinator.reads.find(&self.cluster.choose_cutoff(cx).await?, command).await
             }),
-            ReadAt::Now => self.coordinator.find(cx, command),
+            ReadAt::Now => self.coordinator.reads.find(cx, command),
             _ => Box::pin(self.coordinator.find_at(cx, command)),
         }
     }
@@ -62,7 +62,7 @@ impl ReadBackend for Router {
                 async move { self.count(&self.cluster.choose_cutoff(cx).await?, command).await },
             );
         }
-        Box::pin(self.coordinator.count(cx, command))
+        Box::pin(self.coordinator.reads.count(cx, command))
     }
 
     fn distinct<'a>(
@@ -76,7 +76,7 @@ impl ReadBackend for Router {
                     self.distinct(&self.cluster.choose_cutoff(cx).await?, command).await
                 }
                 ReadAt::Now => {
-                    let values = self.coordinator.distinct(cx, command).await?;
+                    let values = self.coordinator.reads.distinct(cx, command).await?;
                     Ok(DistinctReply { values, read_time: None })
                 }
                 _ => self.coordinator.distinct_at(cx, command).boxed().await,
@@ -110,10 +110,10 @@ impl ReadBackend for Router {
             if let ExplainCommand::Aggregate(aggregate) = &command
                 && is_change_stream(&aggregate.pipeline)
             {
-                return self.coordinator.explain_stream(cx, aggregate);
+                return self.coordinator.changes.explain(cx, aggregate);
             }
-            let cx = &self.coordinator.at_read_time(cx).await?;
-            self.coordinator.explain(cx, command, verbosity).await
+            let cx = &self.coordinator.transactions.at_read_time(cx).await?;
+            self.coordinator.reads.explain(cx, command, verbosity).await
         })
     }
 }

@@ -66,7 +66,7 @@ impl ShardingBackend for Router {
         cx: &'a OperationContext,
         request: ShardRequest,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.shard_collection(cx, request))
+        Box::pin(self.controller.resharding.shard_collection(cx, request))
     }
 
     fn reshard_collection<'a>(
@@ -74,7 +74,7 @@ impl ShardingBackend for Router {
         cx: &'a OperationContext,
         request: ShardRequest,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.reshard_collection(cx, request))
+        Box::pin(self.controller.resharding.reshard_collection(cx, request))
     }
 
     fn abort_reshard<'a>(
@@ -82,7 +82,7 @@ impl ShardingBackend for Router {
         cx: &'a OperationContext,
         namespace: &'a Namespace,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.abort_reshard(cx, namespace))
+        Box::pin(self.controller.resharding.abort_reshard(cx, namespace))
     }
 
     fn pause_reshard<'a>(
@@ -91,7 +91,7 @@ impl ShardingBackend for Router {
         namespace: &'a Namespace,
         paused: bool,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.pause_reshard(cx, namespace, paused))
+        Box::pin(self.controller.resharding.pause_reshard(cx, namespace, paused))
     }
 
     fn split_shard<'a>(
@@ -101,7 +101,7 @@ impl ShardingBackend for Router {
         shard: &'a ShardSelector,
         into: u32,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.split_shard(cx, namespace, shard, into))
+        Box::pin(self.controller.resharding.split_shard(cx, namespace, shard, into))
     }
 
     fn merge_shards<'a>(
@@ -111,7 +111,7 @@ impl ShardingBackend for Router {
         first: &'a ShardSelector,
         last: &'a ShardSelector,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.merge_shards(cx, namespace, first, last))
+        Box::pin(self.controller.resharding.merge_shards(cx, namespace, first, last))
     }
 
     fn move_shard<'a>(
@@ -121,7 +121,7 @@ impl ShardingBackend for Router {
         shard: &'a ShardSelector,
         to: &'a str,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.move_shard(cx, namespace, shard, to))
+        Box::pin(self.controller.moves.move_shard(cx, namespace, shard, to))
     }
 
     fn cancel_move<'a>(
@@ -129,6 +129,6 @@ impl ShardingBackend for Router {
         namespace: &'a Namespace,
         shard: &'a ShardSelector,
     ) -> BoxFuture<'a, Result<String>> {
-        Box::pin(self.controller.cancel_move(namespace, shard))
+        Box::pin(self.controller.moves.cancel_move(namespace, shard))
     }
 }

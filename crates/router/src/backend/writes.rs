@@ -42,8 +42,8 @@ impl WriteBackend for Router {
     ) -> BoxFuture<'a, Result<WriteReply>> {
         Box::pin(async move {
             match cx.at {
-                ReadAt::Now => self.coordinator.write(cx, command).await,
-                _ => self.coordinator.write_in_transaction(cx, command).boxed().await,
+                ReadAt::Now => self.coordinator.writes.write(cx, command).await,
+                _ => self.coordinator.writes.write_in_transaction(cx, command).boxed().await,
             }
         })
     }
@@ -55,8 +55,8 @@ impl WriteBackend for Router {
     ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
         Box::pin(async move {
             match cx.at {
-                ReadAt::Now => self.coordinator.find_and_modify(cx, command).await,
-                _ => self.coordinator.find_and_modify_in_transaction(cx, command).boxed().await,
+                ReadAt::Now => self.coordinator.writes.find_and_modify(cx, command).await,
+                _ => self.coordinator.writes.find_and_modify_in_transaction(cx, command).boxed().await,
             }
         })
     }
@@ -67,7 +67,7 @@ impl WriteBackend for Router {
         namespace: &'a Namespace,
         copies: usize,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.coordinator.await_copies(cx, namespace, copies).await })
+        Box::pin(async move { self.coordinator.writes.await_copies(cx, namespace, copies).await })
     }
 
     fn copies_max(&self) -> usize {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, LogIndex, NodeId, Result};
-use catalog::{Catalog, Command, Reply};
+use catalog::{Catalog, Command, Reply, SettingChange};
 use futures::future::BoxFuture;
 use replica::CatalogHandle;
 
 use super::Cluster;
+use super::retry::{Attempts, unavailable};
 use crate::OperationContext;
-use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::ReadMode;
 use crate::context::read_time::Cutoff;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -22,6 +22,8 @@ use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 const ATTEMPT_MS_MAX: u64 = 5_000;
 /// How long a read that may be stale waits for the catalog's leader.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// How often a wait for the catalog checks whether the operation was cancelled.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// This node's copy of the catalog. It may be behind.
@@ -32,6 +34,47 @@ impl Cluster {
     /// This node's replica of the catalog.
     pub(crate) fn catalog_replica(&self) -> CatalogHandle {
         self.host.catalog().expect("a node has a replica of the catalog before it has a router")
+    }
+
+    /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the
+    /// command arrives, the command is computed again.
+    pub(crate) async fn change_seen_catalog(
+        &self,
+        command: &(dyn Fn(&Catalog) -> Result<Command> + Sync),
+    ) -> Result<Reply> {
+        loop {
+            let command = command(self.catalog_now().await?.as_ref())?;
+            match self.change_catalog(command).await {
+                Err(error) if error.code == Code::WRITE_CONFLICT => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// Waits until this node's copy of the catalog contains what `find` looks for.
+    pub(crate) async fn await_catalog<T>(
+        &self,
+        cx: &OperationContext,
+        find: impl Fn(&Catalog) -> Option<T>,
+    ) -> Result<T> {
+        self.catalog_now().await?;
+        self.unreconciled.notify_one();
+        loop {
+            let replica = self.catalog_replica();
+            let applied = replica.applied_index();
+            if let Some(found) = find(&self.catalog_copy()) {
+                return Ok(found);
+            }
+            cx.check(self.clock.monotonic())?;
+            // Look again whether or not the catalog has changed, and check the deadline.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, replica.changed(applied, replica.leader())).await;
+        }
+    }
+
+    /// Changes settings. See [`crate::ClusterBackend::change_settings`].
+    pub(crate) async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
+        self.change_catalog(Command::ChangeSettings { changes }).await?;
+        self.catalog_now().await.map(drop)
     }
 
     /// The current catalog: a linearizable read.

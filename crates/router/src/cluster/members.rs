@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use base::{LogIndex, NodeId, ReplicaId, Term};
+use base::{Code, Error, LogIndex, NodeId, ReplicaId, Result, Term};
 use catalog::NodeRecord;
 
 use super::Cluster;
@@ -23,6 +23,12 @@ pub struct Members {
 }
 
 impl Cluster {
+    /// The address of this node for clients.
+    pub(crate) fn host_name(&self) -> String {
+        let catalog = self.catalog_copy();
+        catalog.node(self.node).map_or_else(String::new, |node| node.facts.listen.clone())
+    }
+
     /// See [`Members`].
     pub(crate) fn members(&self) -> Members {
         let replica = self.catalog_replica();
@@ -37,5 +43,20 @@ impl Cluster {
     pub(crate) async fn members_changed(&self, known: &Members) {
         let (applied, leader) = known.source;
         self.catalog_replica().changed(applied, leader).await;
+    }
+
+    /// The node of this name or client address. Ids are not accepted: they look like common names, so a repeated removal
+    /// of `n2` would find the node with the id 2 when the node of this name is gone. Fails with `NodeNotFound` (74).
+    pub(crate) async fn node_named(&self, name: &str) -> Result<NodeId> {
+        let catalog = self.catalog_now().await?;
+        let mut members = catalog.nodes().filter(|node| node.is_member());
+        let found = members.find(|node| node.facts.name == name || node.facts.listen == name);
+        found.map(|node| node.id).ok_or_else(|| {
+            let mut message = format!("the cluster has no node named '{name}'");
+            if let Some(node) = catalog.nodes().find(|node| node.is_member() && node.id.to_string() == name) {
+                message.push_str(&format!("; {name} is the id of the node named '{}'", node.facts.name));
+            }
+            Error::new(Code::NODE_NOT_FOUND, message)
+        })
     }
 }

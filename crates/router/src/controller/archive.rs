@@ -9,25 +9,53 @@ use std::time::Duration;
 
 use base::{Code, CollectionId, Error, Result};
 use catalog::{CollectionRecord, Command, ShardPlacement};
-use query::Failure;
-use query::change_log::{self, ArchiveBatch, LogHead, LogId};
+use query::change_log::{ArchiveBatch, LogHead, LogId};
 use query::staged::Area;
+use query::{Failure, change_log};
 use replica::bugs::Bug;
 use storage::View;
 
-use super::Controller;
-use super::transactions::can_have_primary;
+use super::background::Transfers;
+use super::transactions::{Resolver, can_have_primary};
+use crate::cluster::Cluster;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::is_stale;
 use crate::context::offload;
 use crate::peer::Operation;
+use crate::shard_client::ShardClient;
+use crate::shard_service::ShardService;
 use crate::{OperationContext, ShardHandle};
 
 /// After this time without an answer of the archive, a log is discarded. Its shard's documents take space until then.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-impl Controller {
+/// Archives the logs of the ended shards that this node leads.
+pub(super) struct Archiver {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    client: Arc<ShardClient>,
+    resolver: Arc<Resolver>,
+    transfers: Arc<Transfers>,
+}
+
+impl Archiver {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+        resolver: &Arc<Resolver>,
+        transfers: &Arc<Transfers>,
+    ) -> Archiver {
+        Archiver {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            client: Arc::clone(client),
+            resolver: Arc::clone(resolver),
+            transfers: Arc::clone(transfers),
+        }
+    }
+
     /// This node's replica of an ended shard, if it must stay for its log. One whose group has lost its majority for good need not.
     pub(super) fn replica_to_archive(
         &self,
@@ -40,16 +68,19 @@ impl Controller {
     }
 
     /// Archives the log of a shard that no longer serves, in the background, if this node's replica leads.
-    pub(super) fn archive_log(&self, collection: CollectionId, replica: ShardHandle) {
-        let Some(guard) =
-            self.cluster.is_here(&replica).then(|| self.copies.begin(vec![replica.shard()])).flatten()
+    pub(super) fn archive_log(self: &Arc<Self>, collection: CollectionId, replica: ShardHandle) {
+        let Some(guard) = self
+            .cluster
+            .is_here(&replica)
+            .then(|| self.transfers.running.begin(vec![replica.shard()]))
+            .flatten()
         else {
             return;
         };
-        let controller = self.shared();
+        let archiver = Arc::clone(self);
         self.cluster.spawner.spawn(Box::pin(async move {
             let _guard = guard;
-            if let Err(error) = controller.archive(collection, &replica).await {
+            if let Err(error) = archiver.archive(collection, &replica).await {
                 // The next reconciliation tries again.
                 tracing::debug!(%error, shard = %replica.shard(), "the change log of an ended shard is not archived yet");
             }
@@ -64,7 +95,7 @@ impl Controller {
         };
         // Nobody can ask the shard for an outcome afterwards, and the events of what it has prepared are not in its log yet.
         if state.has_open_transactions() && !is_skipped {
-            self.settle(collection, replica, &state).await?;
+            self.resolver.settle(collection, replica, &state).await?;
             let is_unlogged = |area: &Area| area.unlogged().is_some();
             self.shards.advance_areas(replica, &is_unlogged).await?;
             (view, state) = replica.read_internal().await?;
@@ -105,7 +136,7 @@ impl Controller {
             }
             after = batch.end();
             let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
-            tokio::time::sleep(self.copy_pace.wait(batch.size_bytes() as u64, operations, now)).await;
+            tokio::time::sleep(self.transfers.pace.wait(batch.size_bytes() as u64, operations, now)).await;
         }
     }
 

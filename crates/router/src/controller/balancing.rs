@@ -12,23 +12,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{MonoTime, NodeId, Result, ShardId};
-use bson::{Bson, Document, doc};
 use catalog::balance::{Action, Observed, Proposal, ShardLoad, plan};
-use catalog::{Catalog, Command, ReshardPlan};
+use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
 use document::HashRange;
 use futures::future::BoxFuture;
-use query::execute::collection_count;
-use storage::Purpose;
+use parking_lot::Mutex;
 
-use super::Controller;
-use super::replication::complete_copies;
-use crate::ShardHandle;
-use crate::peer::{PeerReply, PeerRequest};
+use super::disk_space::{DiskSpace, mark_space};
+use super::loads::{Loads, ReportedShard, survey_loads};
+use super::primaries::Primaries;
+use crate::cluster::Cluster;
 
 /// The interval between two rounds of the balancer.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a node may take to report its load.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A shorter interval is not used to measure operations per second.
 const MEASURED_MS_MIN: u64 = 500;
 /// The weight of the previous mean of operations per second in each round. Old load is forgotten within minutes.
@@ -36,7 +32,7 @@ const MEAN_KEPT_PERCENT: u64 = 95;
 
 /// What the balancer remembers between rounds. A new leader begins without it.
 #[derive(Default)]
-pub(crate) struct Memory {
+struct Memory {
     /// Since when each node has not answered.
     silent: BTreeMap<NodeId, MonoTime>,
     /// For each shard and each node that has led it: the number of operations that the node had counted, when, and
@@ -44,35 +40,52 @@ pub(crate) struct Memory {
     operations: BTreeMap<(ShardId, NodeId), (u64, MonoTime, u64)>,
 }
 
-/// The answers of the nodes to a request for their load.
-pub(super) type Loads = BTreeMap<NodeId, ReportedNode>;
-
-pub(super) struct ReportedNode {
-    /// Whether its disk allows background work, and how much of it.
-    pub(super) has_room: bool,
-    pub(super) room_bytes: u64,
-    /// The shards that it leads.
-    pub(super) shards: Vec<ReportedShard>,
+/// See the module's comment.
+pub(crate) struct Balancer {
+    cluster: Arc<Cluster>,
+    disk_space: Arc<DiskSpace>,
+    primaries: Arc<Primaries>,
+    memory: Mutex<Memory>,
 }
 
-pub(super) struct ReportedShard {
-    pub(super) shard: ShardId,
-    pub(super) load: ShardLoad,
-    is_settled: bool,
-    /// The size of the replica on disk.
-    pub(super) stored_bytes: u64,
-    /// See [`complete_copies`].
-    pub(super) copies: u64,
-}
+impl Balancer {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        disk_space: &Arc<DiskSpace>,
+        primaries: &Arc<Primaries>,
+    ) -> Balancer {
+        Balancer {
+            cluster: Arc::clone(cluster),
+            disk_space: Arc::clone(disk_space),
+            primaries: Arc::clone(primaries),
+            memory: Mutex::default(),
+        }
+    }
 
-impl Controller {
+    /// The current settings.
+    pub(crate) async fn settings(&self) -> Result<BalancerSettings> {
+        Ok(self.cluster.catalog_now().await?.cluster().balancer)
+    }
+
+    /// Switches the balancer on or off.
+    pub(crate) async fn set_enabled(&self, enabled: bool) -> Result<()> {
+        self.cluster.change_catalog(Command::SetBalancer { enabled }).await?;
+        self.cluster.unreconciled.notify_one();
+        Ok(())
+    }
+
+    /// Changes the settings. Fails with `BadValue` (2) if a number is invalid.
+    pub(crate) async fn change_settings(&self, settings: BalancerSettings) -> Result<()> {
+        self.cluster.change_catalog(Command::ChangeBalancerSettings { settings }).await.map(drop)
+    }
+
     /// Runs the balancer while this node leads the catalog, until the task is dropped.
     pub(crate) fn keep_balanced(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
                 tokio::time::sleep(LOOK_INTERVAL).await;
                 if !self.cluster.is_here(&self.cluster.catalog_replica()) {
-                    *self.balancer.lock() = Memory::default();
+                    *self.memory.lock() = Memory::default();
                     continue;
                 }
                 if let Err(error) = self.balance_once().await {
@@ -84,23 +97,23 @@ impl Controller {
 
     /// The changes that the balancer would make now, the most important first: a sentence for each change and its
     /// reason. Only the catalog's leader knows the load of the shards.
-    pub(crate) async fn explain_balancer(&self) -> Result<Vec<String>> {
+    pub(crate) async fn explain(&self) -> Result<Vec<String>> {
         let catalog = self.cluster.catalog_now().await?;
-        let loads = self.survey_loads(&catalog).await;
+        let loads = survey_loads(&self.cluster, &catalog).await;
         let mut proposals = plan(&catalog, &self.observe(&catalog, &loads));
-        let postponed = self.postpone(&catalog, &loads, &mut proposals);
+        let postponed = self.disk_space.postpone(&catalog, &loads, &mut proposals);
         Ok(proposals.into_iter().map(|proposal| proposal.reason).chain(postponed).collect())
     }
 
     async fn balance_once(&self) -> Result<()> {
         let catalog = self.cluster.catalog_copy();
-        let loads = self.survey_loads(&catalog).await;
+        let loads = survey_loads(&self.cluster, &catalog).await;
         let observed = self.observe(&catalog, &loads);
         self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
         self.raise_version(&catalog).await?;
-        self.mark_space(&catalog, &loads).await?;
+        mark_space(&self.cluster, &catalog, &loads).await?;
         let mut proposals = plan(&catalog, &observed);
-        self.postpone(&catalog, &loads, &mut proposals);
+        self.disk_space.postpone(&catalog, &loads, &mut proposals);
         for Proposal { action, reason } in proposals {
             tracing::info!(%reason, "the balancer acts");
             if let Err(error) = self.act(&catalog, action).await {
@@ -117,9 +130,8 @@ impl Controller {
         match action {
             Action::TransferPrimary { shard, to } => {
                 let Some((_, placement)) = catalog.placement(shard) else { return Ok(()) };
-                let here = self.cluster.host.shard(shard);
-                match self.client.primary_node(placement, here.as_ref()) {
-                    Some(primary) => self.transfer_primary(shard, primary, to).await,
+                match self.primaries.expected_primary(placement) {
+                    Some(primary) => self.primaries.transfer_primary(shard, primary, to).await,
                     None => Ok(()),
                 }
             }
@@ -141,14 +153,6 @@ impl Controller {
         let plan = ReshardPlan::of_key(record, sources.to_vec(), targets);
         let (collection, reshards_seen) = (record.id, record.reshards);
         self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
-    }
-
-    /// Asks every node for its load.
-    pub(super) async fn survey_loads(&self, catalog: &Catalog) -> Loads {
-        let nodes: Vec<NodeId> =
-            catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
-        let answers = futures::future::join_all(nodes.iter().map(|node| self.ask_loads(*node))).await;
-        nodes.into_iter().zip(answers).filter_map(|(node, answer)| Some((node, loads_of(&answer?)))).collect()
     }
 
     /// A node whose disk is nearly full gets no more replicas, as if it were not there.
@@ -176,25 +180,15 @@ impl Controller {
             .flat_map(|record| record.kept_shards())
             .map(|placement| placement.shard);
         observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));
-        self.balancer.lock().operations.retain(|(shard, _), _| led.contains(shard));
+        self.memory.lock().operations.retain(|(shard, _), _| led.contains(shard));
         observed
-    }
-
-    async fn ask_loads(&self, node: NodeId) -> Option<Document> {
-        if node == self.cluster.node {
-            return Some(self.loads_here().await);
-        }
-        match self.cluster.peers.call(node, PeerRequest::Loads, ANSWER_TIMEOUT).await {
-            Ok(PeerReply::Status(loads)) => Some(loads),
-            _ => None,
-        }
     }
 
     /// The mean number of operations per second on a shard. `counted` is the current count of the node that leads it.
     /// A paused node that still believes that it leads has counts of its own.
     fn mean_operations(&self, shard: ShardId, node: NodeId, counted: u64) -> u64 {
         let now = self.cluster.clock.monotonic();
-        let mut memory = self.balancer.lock();
+        let mut memory = self.memory.lock();
         let Some((before, at, mean)) = memory.operations.get(&(shard, node)).copied() else {
             memory.operations.insert((shard, node), (counted, now, 0));
             return 0;
@@ -217,7 +211,7 @@ impl Controller {
         let limit = Duration::from_secs(u64::from(catalog.cluster().balancer.node_dead_after_s));
         let mut commands = Vec::new();
         {
-            let mut memory = self.balancer.lock();
+            let mut memory = self.memory.lock();
             memory.silent.retain(|node, _| !answered.contains(node));
             for node in catalog.nodes().filter(|node| node.is_member()) {
                 let is_silent = !answered.contains(&node.id);
@@ -247,71 +241,4 @@ impl Controller {
         tracing::info!(version = %to, "all nodes support a newer version of the cluster");
         self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
     }
-
-    /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
-    /// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`.
-    pub(crate) async fn loads_here(&self) -> Document {
-        let catalog = self.cluster.catalog_copy();
-        let mut shards = Vec::new();
-        for replica in self.cluster.host.shards().into_iter().filter(|replica| self.cluster.is_here(replica))
-        {
-            let Some((_, placement)) = catalog.placement(replica.shard()) else { continue };
-            let membership = replica.membership();
-            let is_settled = !membership.is_joint()
-                && placement.leaving.is_empty()
-                && placement.replicas.len() == membership.nodes.len()
-                && placement.replicas.iter().all(|placed| membership.nodes.contains_key(&placed.replica));
-            let Some((documents, bytes)) = self.size_of(&replica).await else { continue };
-            shards.push(Bson::Array(vec![
-                long(replica.shard().get()),
-                long(bytes),
-                long(documents),
-                long(replica.operations()),
-                is_settled.into(),
-                long(replica.size_bytes().unwrap_or(bytes)),
-                long(complete_copies(&replica).await),
-            ]));
-        }
-        let disk = self.cluster.host.disk();
-        let (has_room, room_bytes) = (disk.allows(Purpose::Background), long(disk.room(Purpose::Background)));
-        doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards }
-    }
-
-    /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
-    pub(super) async fn size_of(&self, replica: &ShardHandle) -> Option<(u64, u64)> {
-        let (view, _) = replica.read_behind().await.ok()?;
-        let count = self.cluster.step(replica.shard(), collection_count(view.as_ref())).ok()?;
-        Some((count.documents, count.bytes))
-    }
-}
-
-/// Parses a node's reply. Invalid shards are left out. Older programs send no sizes on disk and no copies.
-fn loads_of(answer: &Document) -> ReportedNode {
-    let shards = answer.get_array("shards").map(Vec::as_slice).unwrap_or_default();
-    let load = |shard: &Bson| {
-        let fields = shard.as_array()?;
-        let number = |at: usize| fields.get(at)?.as_i64().and_then(|number| u64::try_from(number).ok());
-        let load = ShardLoad {
-            bytes: number(1)?,
-            documents: number(2)?,
-            operations_per_s: number(3)?,
-            primary: None,
-        };
-        Some(ReportedShard {
-            shard: ShardId(number(0)?),
-            load,
-            is_settled: fields.get(4)?.as_bool()?,
-            stored_bytes: number(5).unwrap_or(load.bytes),
-            copies: number(6).unwrap_or(0),
-        })
-    };
-    ReportedNode {
-        has_room: answer.get_bool("hasRoom").unwrap_or(true),
-        room_bytes: answer.get_i64("roomBytes").map_or(u64::MAX, i64::unsigned_abs),
-        shards: shards.iter().filter_map(load).collect(),
-    }
-}
-
-fn long(value: u64) -> Bson {
-    Bson::Int64(i64::try_from(value).unwrap_or(i64::MAX))
 }

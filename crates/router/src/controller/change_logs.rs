@@ -13,15 +13,18 @@ use catalog::settings::{CHANGE_LOG_NODE_MIB, CHANGE_LOG_SECONDS, CHANGE_LOG_SHAR
 use catalog::{Catalog, Command, Hold};
 use futures::StreamExt;
 use parking_lot::Mutex;
-use query::Failure;
-use query::change_log::{self, TrimLimits};
+use query::change_log::TrimLimits;
+use query::{Failure, change_log};
 
-use super::Controller;
+use super::adoption::await_shards;
+use super::background::Running;
 use super::expiry_clock::AgeProof;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::Place;
 use crate::command::{BackupStatus, ChangeMetrics};
 use crate::context::offload;
 use crate::peer::Operation;
+use crate::shard_client::ShardClient;
 use crate::{OperationContext, ShardHandle};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,13 +38,6 @@ const OVERDUE_MS_MAX: i64 = 60 * 60 * 1000;
 const DISK_PART: u64 = 20;
 const NODE_BYTES: std::ops::RangeInclusive<u64> = 1 << 30..=50 << 30;
 
-/// What this node knows of its logs.
-#[derive(Default)]
-pub(super) struct LogSizes {
-    disk_bytes: AtomicU64,
-    replicas: Mutex<BTreeMap<ShardId, Measured>>,
-}
-
 /// The logs of one replica.
 #[derive(Clone, Copy)]
 struct Measured {
@@ -52,19 +48,39 @@ struct Measured {
     trimmed: Timestamp,
 }
 
-impl Controller {
+/// Switches, measures and trims change logs.
+pub(crate) struct ChangeLogs {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    /// Whether logs are being switched.
+    switching: Running<()>,
+    disk_bytes: AtomicU64,
+    measured: Mutex<BTreeMap<ShardId, Measured>>,
+}
+
+impl ChangeLogs {
+    pub(super) fn new(cluster: &Arc<Cluster>, client: &Arc<ShardClient>) -> ChangeLogs {
+        ChangeLogs {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            switching: Running::default(),
+            disk_bytes: AtomicU64::new(0),
+            measured: Mutex::default(),
+        }
+    }
+
     /// Brings the logs of all collections to what their options and the settings say, in the background.
-    pub(super) fn switch_logs(&self, catalog: &Catalog) {
+    pub(super) fn switch_logs(self: &Arc<Self>, catalog: &Catalog) {
         let switching = catalog.active().filter(|record| catalog.is_switching_log(record));
         let collections: Vec<CollectionId> = switching.map(|record| record.id).collect();
         let Some(guard) = (!collections.is_empty()).then(|| self.switching.begin(vec![()])).flatten() else {
             return;
         };
-        let controller = self.shared();
+        let logs = Arc::clone(self);
         self.cluster.spawner.spawn(Box::pin(async move {
-            let (_guard, controller) = (guard, &controller);
+            let (_guard, logs) = (guard, &logs);
             let switch = |collection| async move {
-                if let Err(error) = controller.switch_log(&OperationContext::default(), collection).await {
+                if let Err(error) = logs.switch_log(&OperationContext::default(), collection).await {
                     // The next reconciliation tries again.
                     tracing::debug!(%error, %collection, "a change log is not switched yet");
                 }
@@ -83,7 +99,7 @@ impl Controller {
         let Some(record) = self.cluster.catalog_now().await?.collection(collection).cloned() else {
             return Ok(());
         };
-        self.await_shards(cx, &record).await?;
+        await_shards(&self.client, cx, &record).await?;
         self.cluster
             .change_catalog(Command::LogStarted { collection, switch: record.log.switch })
             .await
@@ -92,12 +108,12 @@ impl Controller {
 
     /// Says how large this node's disk is.
     pub(crate) fn set_disk_size(&self, bytes: u64) {
-        self.log_sizes.disk_bytes.store(bytes, Ordering::Relaxed);
+        self.disk_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// The logs of this node as of its last round, without streams.
     pub(crate) fn log_metrics(&self) -> ChangeMetrics {
-        let (catalog, replicas) = (self.cluster.catalog_copy(), self.log_sizes.replicas.lock());
+        let (catalog, replicas) = (self.cluster.catalog_copy(), self.measured.lock());
         let now_ms = self.cluster.clock.state().events_ms;
         let retained =
             Timestamp::from_millis(held_after_ms(&catalog, now_ms).min(now_ms - retention_ms(&catalog)));
@@ -180,16 +196,14 @@ impl Controller {
         let mut all = Vec::new();
         for replica in self.cluster.host.shards() {
             let at = (replica.replica(), replica.applied_index());
-            let known =
-                self.log_sizes.replicas.lock().get(&replica.shard()).copied().filter(|known| known.at == at);
+            let known = self.measured.lock().get(&replica.shard()).copied().filter(|known| known.at == at);
             let measured = match known {
                 Some(known) => Some(known),
                 None => self.measure(&replica, at).await.ok(),
             };
             all.extend(measured.map(|measured| (replica, measured)));
         }
-        *self.log_sizes.replicas.lock() =
-            all.iter().map(|(replica, logs)| (replica.shard(), *logs)).collect();
+        *self.measured.lock() = all.iter().map(|(replica, logs)| (replica.shard(), *logs)).collect();
         all
     }
 
@@ -208,7 +222,7 @@ impl Controller {
     fn node_bytes_max(&self, catalog: &Catalog) -> u64 {
         match bytes_of(catalog, CHANGE_LOG_NODE_MIB) {
             0 => default_node_bytes(
-                self.log_sizes.disk_bytes.load(Ordering::Relaxed),
+                self.disk_bytes.load(Ordering::Relaxed),
                 self.cluster.host.disk().reserve_bytes(),
             ),
             bytes => bytes,

@@ -4,6 +4,7 @@
 //! that does not answer is left out, and a compaction that has begun is finished even if its client has left.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
@@ -11,8 +12,8 @@ use base::{Code, Error, Interrupt, Namespace, NodeId, Result};
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::Controller;
 use crate::OperationContext;
+use crate::cluster::Cluster;
 use crate::cluster::shard_machine::ShardHandle;
 use crate::peer::{CompactCommand, CompactRequest, PeerFailure, PeerReply, PeerRequest};
 
@@ -30,7 +31,16 @@ pub struct Compacted {
     pub skipped: Vec<String>,
 }
 
-impl Controller {
+/// Executes `compact`, and the requests of other nodes for it.
+pub(crate) struct Compactor {
+    cluster: Arc<Cluster>,
+}
+
+impl Compactor {
+    pub(super) fn new(cluster: &Arc<Cluster>) -> Compactor {
+        Compactor { cluster: Arc::clone(cluster) }
+    }
+
     /// Fails with `NamespaceNotFound` (26), and with `OutOfDiskSpace` if a node cannot rewrite the data that stays.
     pub(crate) async fn compact(
         &self,

@@ -3,6 +3,7 @@
 //! Always holds: an answer says what the node has now, needs no quorum, and changes no data. Only the news of a damaged
 //! leader wakes a quiesced group. Since the cluster's version 4.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
@@ -11,25 +12,35 @@ use base::{LogIndex, NodeId};
 use bytes::Bytes;
 use replica::{ReplicaHandle, StateMachine};
 
-use super::Controller;
-use crate::cluster::survey;
+use super::scrub_state::ScrubState;
+use crate::cluster::{Cluster, survey};
 use crate::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, PeerRequest};
 
-impl Controller {
+/// Asks and answers these requests.
+pub(crate) struct Copies {
+    cluster: Arc<Cluster>,
+    scrub: Arc<ScrubState>,
+}
+
+impl Copies {
+    pub(super) fn new(cluster: &Arc<Cluster>, scrub: &Arc<ScrubState>) -> Copies {
+        Copies { cluster: Arc::clone(cluster), scrub: Arc::clone(scrub) }
+    }
+
     /// Whether all nodes understand a [`CopyRequest`].
-    pub(super) fn may_ask_for_copies(&self) -> bool {
+    pub(super) fn may_ask(&self) -> bool {
         self.cluster.has(Feature::SelfRepair)
     }
 
     /// Asks a node, which may be this one. Fails with the reason why it has not answered.
-    pub(super) async fn ask_copies(
+    pub(super) async fn ask(
         &self,
         node: NodeId,
         request: CopyRequest,
         timeout: Duration,
     ) -> Result<CopyReply, String> {
         if node == self.cluster.node {
-            return Ok(self.serve_copies(request).await);
+            return Ok(self.serve(request).await);
         }
         match self.cluster.ask_node_within(node, PeerRequest::Copies(request), timeout).await {
             Ok(PeerReply::Copies(reply)) => Ok(*reply),
@@ -38,7 +49,7 @@ impl Controller {
     }
 
     /// Answers a request.
-    pub(crate) async fn serve_copies(&self, request: CopyRequest) -> CopyReply {
+    pub(crate) async fn serve(&self, request: CopyRequest) -> CopyReply {
         let host = &self.cluster.host;
         match request {
             CopyRequest::Held => {
@@ -66,10 +77,12 @@ impl Controller {
                 report.map_or(CopyReply::Nothing, CopyReply::Digest)
             }
             CopyRequest::Suspect(shard) => {
-                self.compare_soon(shard);
+                self.scrub.compare_soon(shard);
                 CopyReply::Nothing
             }
-            CopyRequest::Scrub => self.scrub_here().await.map_or(CopyReply::Nothing, CopyReply::Scrubbed),
+            CopyRequest::Scrub => {
+                self.scrub.scrub_here().await.map_or(CopyReply::Nothing, CopyReply::Scrubbed)
+            }
         }
     }
 }

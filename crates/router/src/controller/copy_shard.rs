@@ -18,7 +18,9 @@ use std::time::Duration;
 use base::histogram::DurationHistogram;
 use base::{Code, CollectionId, Error, Result};
 use bytes::Bytes;
-use catalog::{Catalog, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep};
+use catalog::{
+    Catalog, CollectionRecord, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep,
+};
 use document::ShardKey;
 use query::copy::{Copy, Pairs, Piece, PieceSize};
 use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
@@ -27,13 +29,15 @@ use query::state::{Driver, Origin, Reached, ShardState};
 use replica::bugs::Bug;
 use storage::{DiskReservation, Purpose};
 
-use super::Controller;
+use super::background::{PENDING_INTERVAL, Transfers};
 use super::disk_space::reshard_bytes;
+use super::loads::replica_size;
+use super::transactions::Resolver;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::{Attempts, ends_command};
-use crate::controller::reconcile::PENDING_INTERVAL;
 use crate::peer::{Operation, OperationReply};
-use crate::shard_client::{Asked, unexpected};
+use crate::shard_client::{Asked, ShardClient, unexpected};
 use crate::{OperationContext, ShardHandle};
 
 /// The size of a piece, which is normally sent as one batch.
@@ -41,8 +45,6 @@ const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 
 /// A piece with more bytes for one target is sent in several batches. One note may cover many documents, and they may
 /// have grown.
 const COPY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum bytes that a node copies per second while it serves clients.
-pub(crate) const COPY_BYTES_PER_S: u64 = 48 * 1024 * 1024;
 /// A source with at most this many notes to send has caught up.
 const TAIL_NOTES_MAX: usize = 64;
 /// How long a source that has caught up waits before it looks for new notes.
@@ -61,28 +63,52 @@ pub struct CopyCounts {
     pub sealed: DurationHistogram,
 }
 
-impl Controller {
+/// Runs a [`Copier`] for each source of a reshard that this node leads.
+pub(crate) struct ReshardCopies {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    resolver: Arc<Resolver>,
+    transfers: Arc<Transfers>,
+    counts: CopyCounts,
+}
+
+impl ReshardCopies {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        resolver: &Arc<Resolver>,
+        transfers: &Arc<Transfers>,
+    ) -> ReshardCopies {
+        ReshardCopies {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            resolver: Arc::clone(resolver),
+            transfers: Arc::clone(transfers),
+            counts: CopyCounts::default(),
+        }
+    }
+
     /// See [`CopyCounts`].
-    pub(crate) fn copy_counts(&self) -> &CopyCounts {
-        &self.copy_counts
+    pub(crate) fn counts(&self) -> &CopyCounts {
+        &self.counts
     }
 
     /// Copies a source of the reshard in the background, unless this is already in progress.
-    pub(crate) fn copy_shard(&self, collection: CollectionId, reshard: &Reshard, source: &ShardHandle) {
-        let Some(guard) = self.copies.begin(vec![source.shard()]) else { return };
-        let (controller, reshard, source) = (self.shared(), reshard.clone(), source.clone());
+    fn copy_shard(self: &Arc<Self>, collection: CollectionId, reshard: &Reshard, source: &ShardHandle) {
+        let Some(guard) = self.transfers.running.begin(vec![source.shard()]) else { return };
+        let (copies, reshard, source) = (Arc::clone(self), reshard.clone(), source.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
             let id = reshard.id;
-            let copied = match Copier::begin(&controller, collection, reshard, source).await {
+            let copied = match Copier::begin(&copies, collection, reshard, source).await {
                 Ok(Some(copier)) => copier.run().await,
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
             if let Err(error) = copied {
-                controller.end_copying(collection, id, error).await;
+                copies.end_copying(collection, id, error).await;
             }
             drop(guard);
-            controller.cluster.unreconciled.notify_one();
+            copies.cluster.unreconciled.notify_one();
         }));
     }
 
@@ -107,7 +133,7 @@ impl Controller {
 
     /// Reopens a shard that still records its changes, or is sealed, for an aborted reshard. `catalog` must be
     /// current.
-    pub(crate) async fn reopen_shard(&self, catalog: &Catalog, replica: &ShardHandle) -> Result<()> {
+    async fn reopen_shard(&self, catalog: &Catalog, replica: &ShardHandle) -> Result<()> {
         let Some(noting) = replica.state().noting else { return Ok(()) };
         let Some((record, _)) = catalog.placement(replica.shard()) else { return Ok(()) };
         let is_mapped = record.shard_map.shards.iter().any(|shard| shard.shard == replica.shard());
@@ -120,11 +146,32 @@ impl Controller {
         }
         Ok(())
     }
+
+    /// The leader's work for a shard that is, or was, a source of a reshard.
+    pub(super) async fn reconcile(
+        self: &Arc<Self>,
+        record: &CollectionRecord,
+        replica: &ShardHandle,
+    ) -> Result<()> {
+        let reshard = record.reshard.as_deref();
+        if let Some(reshard) = reshard.filter(|reshard| reshard.sources.contains(&replica.shard())) {
+            if !reshard.paused && !reshard.complete.contains(&replica.shard()) {
+                self.copy_shard(record.id, reshard, replica);
+            }
+            return Ok(());
+        }
+        if replica.state().noting.is_some() {
+            // The shard may record its changes for a reshard that this node's copy of the catalog does not have yet.
+            let now = self.cluster.catalog_now().await?;
+            self.reopen_shard(&now, replica).await?;
+        }
+        Ok(())
+    }
 }
 
 /// The copy of one source.
 struct Copier<'a> {
-    controller: &'a Arc<Controller>,
+    copies: &'a ReshardCopies,
     collection: CollectionId,
     reshard: Reshard,
     source: ShardHandle,
@@ -139,22 +186,22 @@ impl<'a> Copier<'a> {
     /// Makes the source record its changes, and asks the targets for their progress. `None` if there is nothing to
     /// do.
     async fn begin(
-        controller: &'a Arc<Controller>,
+        copies: &'a ReshardCopies,
         collection: CollectionId,
         reshard: Reshard,
         source: ShardHandle,
     ) -> Result<Option<Copier<'a>>> {
         // This node's copy of the catalog may be old, and the targets may be gone.
-        let catalog = controller.cluster.catalog_now().await?;
+        let catalog = copies.cluster.catalog_now().await?;
         let Some(record) = catalog.collection(collection) else { return Ok(None) };
         let is_current = |now: &&Reshard| now.id == reshard.id && !now.complete.contains(&source.shard());
         let Some(now) = record.reshard.as_deref().filter(is_current) else { return Ok(None) };
         if now.paused {
             return Ok(None);
         }
-        let driver = Driver { term: source.term(), run: controller.cluster.next_request().sequence };
+        let driver = Driver { term: source.term(), run: copies.cluster.next_request().sequence };
         // The source may still record its changes for a reshard that was aborted just before this one began.
-        controller.reopen_shard(&catalog, &source).await?;
+        copies.reopen_shard(&catalog, &source).await?;
         source.write(ShardCommand::Configure(ConfigChange::Note(reshard.id))).await?;
         let (_, state) = source.read_internal().await?;
         let targets: Vec<Place> =
@@ -165,7 +212,7 @@ impl<'a> Copier<'a> {
         let numbers = vec![0; targets.len()];
         let reached = Reached::default();
         let mut copier =
-            Copier { controller, collection, reshard, source, targets, driver, copy, numbers, reached };
+            Copier { copies, collection, reshard, source, targets, driver, copy, numbers, reached };
         copier.ask_targets(&state).await?;
         Ok(Some(copier))
     }
@@ -189,7 +236,7 @@ impl<'a> Copier<'a> {
 
     /// Reserves this node's share of a copy that begins. Fails with `OutOfDiskSpace` (14031).
     async fn reserve_space(&self) -> Result<DiskReservation> {
-        let (cluster, targets) = (&self.controller.cluster, &self.reshard.targets);
+        let (cluster, targets) = (&self.copies.cluster, &self.reshard.targets);
         let here = targets
             .iter()
             .filter(|target| target.members().any(|placed| placed.node == cluster.node))
@@ -197,7 +244,8 @@ impl<'a> Copier<'a> {
         let mut bytes = 0;
         if here > 0 && self.reached == Reached::default() {
             self.source.check_space(|| Purpose::Background)?;
-            let (_, document_bytes) = self.controller.size_of(&self.source).await.unwrap_or_default();
+            let (_, document_bytes) =
+                replica_size(&self.copies.cluster, &self.source).await.unwrap_or_default();
             bytes =
                 reshard_bytes(self.source.size_bytes()?, document_bytes) / targets.len() as u64 * here as u64;
         }
@@ -216,7 +264,7 @@ impl<'a> Copier<'a> {
             let view = self.source.read_internal().await?.0;
             let piece = self.copy.scan(view.as_ref(), &self.reached, PIECE);
             drop(view);
-            let piece = self.controller.cluster.step(self.source.shard(), piece)?;
+            let piece = self.copies.cluster.step(self.source.shard(), piece)?;
             // It goes to the Raft log and to the store.
             space.give_back(2 * bytes_of(&piece.pairs));
             self.send_at_pace(piece).await?;
@@ -238,7 +286,7 @@ impl<'a> Copier<'a> {
                 Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Some(_) => {
                     self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
-                    let replica = self.controller.cluster.catalog_replica();
+                    let replica = self.copies.cluster.catalog_replica();
                     let changed = replica.changed(replica.applied_index(), replica.leader());
                     // There may be new notes, whether or not the catalog has changed.
                     let _ = tokio::time::timeout(FOLLOW_INTERVAL, changed).await;
@@ -250,7 +298,7 @@ impl<'a> Copier<'a> {
 
     /// Seals the source and sends the remaining changes.
     async fn finish(mut self) -> Result<()> {
-        let sealed_at = self.controller.cluster.clock.monotonic();
+        let sealed_at = self.copies.cluster.clock.monotonic();
         self.seal().await?;
         self.await_transactions().await?;
         self.follow_to_end().await?;
@@ -259,17 +307,17 @@ impl<'a> Copier<'a> {
         self.send(nothing, reached).await?;
         let step = ReshardStep::Complete { source: self.source.shard() };
         let (collection, reshard) = (self.collection, self.reshard.id);
-        self.controller.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await?;
-        let sealed = self.controller.cluster.clock.monotonic().since(sealed_at);
-        self.controller.copy_counts.sealed.record(sealed);
-        self.controller.copy_counts.shards.fetch_add(1, Ordering::Relaxed);
+        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await?;
+        let sealed = self.copies.cluster.clock.monotonic().since(sealed_at);
+        self.copies.counts.sealed.record(sealed);
+        self.copies.counts.shards.fetch_add(1, Ordering::Relaxed);
         let sealed_ms = sealed.as_millis();
         tracing::info!(source = %self.source.shard(), %sealed_ms, "a shard was copied to its targets");
         Ok(())
     }
 
     async fn seal(&self) -> Result<()> {
-        if self.controller.cluster.has_bug(Bug::ServeAfterSeal) {
+        if self.copies.cluster.has_bug(Bug::ServeAfterSeal) {
             return Ok(());
         }
         self.source.write(ShardCommand::Configure(ConfigChange::Seal(self.reshard.id))).await.map(drop)
@@ -277,12 +325,12 @@ impl<'a> Copier<'a> {
 
     /// Waits until all shards know the outcome of the transactions that this one takes part in. A sealed shard begins no others.
     async fn await_transactions(&self) -> Result<()> {
-        if self.controller.cluster.has_bug(Bug::CompleteWithPrepared) {
+        if self.copies.cluster.has_bug(Bug::CompleteWithPrepared) {
             return Ok(());
         }
         // The published state may lack the last entries before the seal, which a read waits for.
         while self.source.read_internal().await?.1.has_open_transactions() {
-            self.controller.settle_transactions(self.collection, &self.source, Duration::ZERO);
+            self.copies.resolver.settle_transactions(self.collection, &self.source, Duration::ZERO);
             let next = self.source.applied_index().next();
             let _ = tokio::time::timeout(PENDING_INTERVAL, self.source.applied(next)).await;
             if self.phase().is_none() || self.source.is_stopped() {
@@ -293,7 +341,7 @@ impl<'a> Copier<'a> {
     }
 
     async fn follow_to_end(&mut self) -> Result<()> {
-        if self.controller.cluster.has_bug(Bug::TailNotSent) {
+        if self.copies.cluster.has_bug(Bug::TailNotSent) {
             return Ok(());
         }
         while self.follow().await? > 0 {}
@@ -305,7 +353,7 @@ impl<'a> Copier<'a> {
         let view = self.source.read_internal().await?.0;
         let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
         drop(view);
-        let piece = self.controller.cluster.step(self.source.shard(), piece)?;
+        let piece = self.copies.cluster.step(self.source.shard(), piece)?;
         let examined = piece.examined;
         if examined > 0 {
             self.send(piece.pairs, piece.reached).await?;
@@ -314,13 +362,13 @@ impl<'a> Copier<'a> {
     }
 
     async fn send_at_pace(&mut self, piece: Piece) -> Result<()> {
-        let (bytes, now) = (bytes_of(&piece.pairs), self.controller.cluster.clock.monotonic());
-        let wait = self.controller.copy_pace.wait(bytes, self.controller.cluster.host.operations(), now);
+        let (bytes, now) = (bytes_of(&piece.pairs), self.copies.cluster.clock.monotonic());
+        let wait = self.copies.transfers.pace.wait(bytes, self.copies.cluster.host.operations(), now);
         tokio::time::sleep(wait).await;
-        let started = self.controller.cluster.clock.monotonic();
+        let started = self.copies.cluster.clock.monotonic();
         self.send(piece.pairs, piece.reached).await?;
-        let taken = self.controller.cluster.clock.monotonic().since(started);
-        tokio::time::sleep(self.controller.copy_pace.rest(taken)).await;
+        let taken = self.copies.cluster.clock.monotonic().since(started);
+        tokio::time::sleep(self.copies.transfers.pace.rest(taken)).await;
         Ok(())
     }
 
@@ -334,9 +382,9 @@ impl<'a> Copier<'a> {
 
     async fn send_batch(&mut self, pairs: Vec<Pairs>, reached: Reached) -> Result<()> {
         self.numbers.iter_mut().for_each(|number| *number += 1);
-        self.controller.copy_counts.bytes.fetch_add(bytes_of(&pairs), Ordering::Relaxed);
+        self.copies.counts.bytes.fetch_add(bytes_of(&pairs), Ordering::Relaxed);
         let origins = vec![Vec::new(); self.targets.len()];
-        let pairs = self.controller.cluster.pairs_to_copy(pairs);
+        let pairs = self.copies.cluster.pairs_to_copy(pairs);
         self.deliver(pairs, reached.clone(), origins).await?;
         self.reached = reached;
         Ok(())
@@ -371,7 +419,7 @@ impl<'a> Copier<'a> {
                 Some(Asked { place, node: None, operation: Operation::Receive(batch.clone()) })
             };
             let asked = waiting.iter().filter_map(ask).collect();
-            let answers = self.controller.client.attempt_all(&cx, asked, &mut 0).await;
+            let answers = self.copies.client.attempt_all(&cx, asked, &mut 0).await;
             let (mut left, mut failed) = (Vec::new(), None);
             for ((at, mut batch), answer) in waiting.into_iter().zip(answers) {
                 let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(self.numbers.get_mut(at));
@@ -402,7 +450,7 @@ impl<'a> Copier<'a> {
                 if self.phase().is_none() {
                     return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
                 }
-                attempts.again(&self.controller.cluster, &cx, error).await?;
+                attempts.again(&self.copies.cluster, &cx, error).await?;
             }
         }
         Ok(arrived)
@@ -414,17 +462,13 @@ impl<'a> Copier<'a> {
             return Ok(());
         }
         let (collection, reshard) = (self.collection, self.reshard.id);
-        self.controller
-            .cluster
-            .change_catalog(Command::StepReshard { collection, reshard, step })
-            .await
-            .map(drop)
+        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await.map(drop)
     }
 
     /// The reshard in this node's copy of the catalog. `None` if it is over, also by a drop: the source then stays until its log is
     /// archived, which waits for this copy to end.
     fn now(&self) -> Option<Reshard> {
-        let catalog = self.controller.cluster.catalog_copy();
+        let catalog = self.copies.cluster.catalog_copy();
         let record =
             catalog.collection(self.collection).filter(|record| record.state == CollectionState::Active);
         let reshard = record?.reshard.as_deref()?;

@@ -1,38 +1,69 @@
-//! Creates, drops and lists collections and indexes.
+//! Creates, drops and lists collections and databases.
 //!
 //! Always holds: a definition is committed in the catalog before a shard applies it. On return, it is fsynced on a
 //! majority and in effect. The catalog orders the definitions of different nodes, and each node applies them to its
 //! replicas (`reconcile`).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod abandoned_outputs;
+mod options;
+mod rename;
+mod views;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
+use base::{Code, Error, Namespace, Result};
 use catalog::{
-    Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, KeyKind,
-    Reply, ShardPlacement, Sharding, TimeSeries, key_document,
+    Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, IndexSpec, KeyKind, Reply,
+    ShardPlacement, Sharding, TimeSeries,
 };
+use futures::FutureExt;
 
-use super::Controller;
-use super::views::describe_view;
+use self::views::describe_view;
+use super::change_logs::ChangeLogs;
+use super::disk_space::check_space_for_shards;
+use super::indexes::Indexes;
+use super::reconcile::Reconciler;
 use crate::OperationContext;
-use crate::cluster::resolve::Place;
-use crate::cluster::resolve::{counted_indexes, live_indexes};
-use crate::cluster::retry::{Attempts, unavailable};
+use crate::cluster::Cluster;
+use crate::cluster::resolve::counted_indexes;
 use crate::command::buckets::check_not_buckets;
-use crate::command::config_database::{self, CONFIG_DATABASE, check_not_catalog_view};
+use crate::command::config_database::{CONFIG_DATABASE, check_not_catalog_view};
 use crate::command::{
-    CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, IndexSelector,
+    CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, config_database,
 };
-use crate::peer::Operation;
+use crate::shard_client::ShardClient;
+use crate::shard_service::ShardService;
 
-/// How often a wait for the catalog checks whether the operation was cancelled.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The code for `dropIndexes` of a clustered index.
-const CANNOT_DROP_CLUSTERED_INDEX: Code = Code(5_979_800);
+/// Executes the commands that define collections, views and databases.
+pub(crate) struct Definitions {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    client: Arc<ShardClient>,
+    reconciler: Arc<Reconciler>,
+    change_logs: Arc<ChangeLogs>,
+    indexes: Arc<Indexes>,
+}
 
-impl Controller {
+impl Definitions {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+        reconciler: &Arc<Reconciler>,
+        change_logs: &Arc<ChangeLogs>,
+        indexes: &Arc<Indexes>,
+    ) -> Definitions {
+        Definitions {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            client: Arc::clone(client),
+            reconciler: Arc::clone(reconciler),
+            change_logs: Arc::clone(change_logs),
+            indexes: Arc::clone(indexes),
+        }
+    }
+
     /// `create`. Fails with `NamespaceExists` (48) unless the collection exists with the same options.
     pub(crate) async fn create(&self, cx: &OperationContext, command: CreateCommand) -> Result<()> {
         if let Some(existing) = self.cluster.collection(&command.namespace).await? {
@@ -64,7 +95,8 @@ impl Controller {
         if let Some(record) = self.cluster.collection(namespace).await? {
             return Ok(record);
         }
-        match self.create_collection(namespace, CollectionOptions::default(), None).await {
+        // Boxed, so that the future of an insert does not contain the reconciler's.
+        match self.create_collection(namespace, CollectionOptions::default(), None).boxed().await {
             Err(error) if error.code == Code::NAMESPACE_EXISTS => {
                 self.cluster.existing_collection(namespace).await
             }
@@ -81,38 +113,23 @@ impl Controller {
         check_not_catalog_view(namespace)?;
         check_not_buckets(namespace)?;
         check_system_name(namespace)?;
-        self.check_space_for_shards()?;
+        check_space_for_shards(&self.cluster)?;
         let uuid = self.cluster.random_uuid();
-        let created = self.change_seen_catalog(|catalog| {
+        let command = |catalog: &Catalog| {
             if options.concern_change_log() {
                 catalog.check_change_logs()?;
             }
             let (namespace, options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
             let sharding = sharding.clone().map(Box::new);
             Ok(Command::CreateCollection { namespace, uuid, options, sharding, drops_seen })
-        });
-        let Reply::Collection(record) = created.await? else {
+        };
+        let Reply::Collection(record) = self.cluster.change_seen_catalog(&command).await? else {
             unreachable!("the reply to a creation is the collection")
         };
         // Other nodes learn of the collection by replication. This node creates its replicas at once.
         self.cluster.catalog_now().await?;
-        self.reconcile_one(record.id).await?;
+        self.reconciler.reconcile_one(record.id).await?;
         Ok(Arc::from(record))
-    }
-
-    /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the
-    /// command arrives, the command is computed again.
-    pub(crate) async fn change_seen_catalog(
-        &self,
-        command: impl Fn(&Catalog) -> Result<Command> + Send,
-    ) -> Result<Reply> {
-        loop {
-            let command = command(self.cluster.catalog_now().await?.as_ref())?;
-            match self.cluster.change_catalog(command).await {
-                Err(error) if error.code == Code::WRITE_CONFLICT => {}
-                other => return other,
-            }
-        }
     }
 
     /// `drop`. Returns the number of indexes of the collection. On return, no primary answers any more.
@@ -138,7 +155,7 @@ impl Controller {
     }
 
     /// Waits for the removal of dropped collections that had this name.
-    pub(super) async fn await_removals(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
+    async fn await_removals(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
         let catalog = self.cluster.catalog_now().await?;
         let is_meant = |record: &&Arc<CollectionRecord>| {
             record.state == CollectionState::Dropping && record.namespace == *namespace
@@ -168,33 +185,14 @@ impl Controller {
                 })
             })
         };
-        self.await_catalog(cx, |catalog| (!is_left(catalog, true)).then_some(())).await?;
+        self.cluster.await_catalog(cx, |catalog| (!is_left(catalog, true)).then_some(())).await?;
         let lease_ends = self.cluster.clock.monotonic() + replica::LEASE_MAX;
-        self.await_catalog(cx, |catalog| {
-            let over = self.cluster.clock.monotonic() >= lease_ends;
-            (over || !is_left(catalog, false)).then_some(())
-        })
-        .await
-    }
-
-    /// Waits until this node's copy of the catalog contains what `find` looks for.
-    pub(crate) async fn await_catalog<T>(
-        &self,
-        cx: &OperationContext,
-        find: impl Fn(&Catalog) -> Option<T>,
-    ) -> Result<T> {
-        self.cluster.catalog_now().await?;
-        self.cluster.unreconciled.notify_one();
-        loop {
-            let replica = self.cluster.catalog_replica();
-            let applied = replica.applied_index();
-            if let Some(found) = find(&self.cluster.catalog_copy()) {
-                return Ok(found);
-            }
-            cx.check(self.cluster.clock.monotonic())?;
-            // Look again whether or not the catalog has changed, and check the deadline.
-            let _ = tokio::time::timeout(CHECK_INTERVAL, replica.changed(applied, replica.leader())).await;
-        }
+        self.cluster
+            .await_catalog(cx, |catalog| {
+                let over = self.cluster.clock.monotonic() >= lease_ends;
+                (over || !is_left(catalog, false)).then_some(())
+            })
+            .await
     }
 
     /// `dropDatabase`. Succeeds if the database does not exist.
@@ -238,7 +236,7 @@ impl Controller {
         let drop = |catalog: &Catalog| {
             Ok(Command::DropDatabase { database: database.to_owned(), drops_seen: catalog.drops() })
         };
-        self.change_seen_catalog(drop).await?;
+        self.cluster.change_seen_catalog(&drop).await?;
         let catalog = self.cluster.catalog_now().await?;
         for record in catalog
             .collections()
@@ -290,8 +288,7 @@ impl Controller {
             .collect())
     }
 
-    /// `createIndexes`. On return, the indexes are ready. If a build fails, for example because of a duplicate key,
-    /// all new indexes of the command are dropped.
+    /// `createIndexes`, which creates the collection if it does not exist. See [`Indexes::create_indexes`].
     pub(crate) async fn create_indexes(
         &self,
         cx: &OperationContext,
@@ -299,154 +296,10 @@ impl Controller {
     ) -> Result<CreateIndexesReply> {
         let created_collection = self.cluster.collection(&command.namespace).await?.is_none();
         self.collection_or_create(&command.namespace).await?;
-        let before = self.cluster.existing_collection(&command.namespace).await?;
-        let added = self.add_indexes(cx, before.id, &command.indexes).await?;
-        let built = self.await_catalog(cx, |catalog| match active(catalog, before.id) {
-            Some(record) => built(record, &command.indexes),
-            None => Some(Err(Error::new(Code::INDEX_BUILD_ABORTED, "the collection was dropped"))),
-        });
-        let built = built.await?;
-        // By its id: another collection may have its name now.
-        let after = active(&self.cluster.catalog_copy(), before.id).cloned();
-        if let Err(error) = built {
-            if let Some(record) = &after {
-                self.drop_index_ids(cx, record, added).await?;
-            }
-            return Err(error.context(format!("Index build failed: Collection {}", command.namespace)));
-        }
-        let after = after.as_ref().unwrap_or(&before);
         Ok(CreateIndexesReply {
-            num_indexes_before: counted_indexes(&before).count(),
-            num_indexes_after: counted_indexes(after).count(),
             created_collection,
+            ..self.indexes.create_indexes(cx, command).boxed().await?
         })
-    }
-
-    /// Adds indexes to the catalog. Waits while the collection is being resharded.
-    pub(super) async fn add_indexes(
-        &self,
-        cx: &OperationContext,
-        collection: CollectionId,
-        indexes: &[IndexSpec<()>],
-    ) -> Result<Vec<IndexId>> {
-        loop {
-            let added = self.change_seen_catalog(|catalog| {
-                let record = catalog.collection(collection);
-                let record = record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
-                let (drops_seen, indexes) = (record.index_drops, indexes.to_vec());
-                Ok(Command::AddIndexes { collection, drops_seen, indexes })
-            });
-            match added.await {
-                Ok(Reply::Indexes(added)) => return Ok(added),
-                Ok(other) => unreachable!("the catalog replied to AddIndexes with {other:?}"),
-                Err(error) if error.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
-                    self.await_reshard_end(cx, collection).await?;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Waits until the collection is not being resharded.
-    pub(super) async fn await_reshard_end(
-        &self,
-        cx: &OperationContext,
-        collection: CollectionId,
-    ) -> Result<()> {
-        let is_free = |catalog: &Catalog| {
-            let record = catalog.collection(collection);
-            record.is_none_or(|record| record.reshard.is_none()).then_some(())
-        };
-        self.await_catalog(cx, is_free).await
-    }
-
-    /// `listIndexes`. Fails with `NamespaceNotFound` (26).
-    pub(crate) async fn list_indexes(
-        &self,
-        cx: &OperationContext,
-        namespace: Namespace,
-    ) -> Result<Vec<IndexSpec>> {
-        let catalog = self.cluster.catalog_to_read(cx).await?;
-        catalog.check_no_view(&namespace)?;
-        check_not_buckets(&namespace)?;
-        let record = catalog.find(&namespace).ok_or_else(|| {
-            Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}"))
-        })?;
-        // As in MongoDB, a time series does not show the index on `_id`.
-        let is_shown = |spec: &&IndexSpec| spec.id != IndexId(0) || record.options.time_series.is_none();
-        let mut shown: Vec<IndexSpec> = live_indexes(record).filter(is_shown).cloned().collect();
-        if let (Some(name), Some(index)) = (&record.options.clustered_index, shown.first_mut()) {
-            index.name.clone_from(name);
-            index.options.clustered = true;
-            let expiry = record.options.expire_after_s;
-            index.options.expire_after_s = expiry.map(|seconds| i32::try_from(seconds).unwrap_or(i32::MAX));
-        }
-        Ok(shown)
-    }
-
-    /// `dropIndexes`. Returns the number of indexes before. Fails with `IndexNotFound` (27), and with
-    /// `InvalidOptions` (72) for the index on `_id`.
-    pub(crate) async fn drop_indexes(
-        &self,
-        cx: &OperationContext,
-        namespace: Namespace,
-        selector: IndexSelector,
-    ) -> Result<usize> {
-        let catalog = self.cluster.catalog_now().await?;
-        catalog.check_no_view(&namespace)?;
-        check_not_buckets(&namespace)?;
-        let record = catalog.find(&namespace);
-        let record = record
-            .ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns not found {namespace}")))?;
-        match select(record, &selector) {
-            Ok(ids) => self.drop_index_ids(cx, record, ids).await?,
-            Err(error) => {
-                // Another client may still be dropping it. Wait until it is gone before reporting that it does not
-                // exist.
-                if record.indexes.iter().any(|(_, state)| *state == IndexState::Dropping) {
-                    self.await_shards(cx, record).await?;
-                }
-                return Err(error);
-            }
-        }
-        Ok(counted_indexes(record).count())
-    }
-
-    /// On return, no query reads the indexes, and no write fails because of them.
-    async fn drop_index_ids(
-        &self,
-        cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-        indexes: Vec<IndexId>,
-    ) -> Result<()> {
-        if indexes.is_empty() {
-            return Ok(());
-        }
-        self.cluster.change_catalog(Command::DropIndexes { collection: record.id, indexes }).await?;
-        self.await_shards(cx, record).await
-    }
-
-    /// On return, all shards have adopted the collection's current revision and the current options of its indexes, and none
-    /// uses an index that was dropped before. This includes shards that are about to come into use.
-    pub(super) async fn await_shards(
-        &self,
-        cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-    ) -> Result<()> {
-        let mut attempts = Attempts::new();
-        loop {
-            let catalog = self.cluster.catalog_now().await?;
-            let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
-            let Some(now) = now else { return Ok(()) };
-            let places = now.kept_shards().map(|placement| Place::of_placement(now, placement)).collect();
-            match self.client.ask_all(cx, places, &Operation::Reconcile).await {
-                Ok(_) => return Ok(()),
-                Err(error) => attempts
-                    .again(&self.cluster, cx, error)
-                    .await
-                    .map_err(|error| unavailable(&record.namespace, error))?,
-            }
-        }
     }
 }
 
@@ -478,81 +331,4 @@ fn check_same_options(existing: &CollectionRecord, command: &CreateCommand) -> R
 fn index_of_series(series: &TimeSeries) -> Option<IndexSpec<()>> {
     let fields = [series.meta_field.clone()?, series.time_field.clone()];
     Some(IndexSpec::new(fields.map(|field| (field, KeyKind::Ascending)).to_vec(), false))
-}
-
-/// The ids of the selected indexes. Fails with `InvalidOptions` (72) for the index on `_id`.
-fn select(record: &CollectionRecord, selector: &IndexSelector) -> Result<Vec<IndexId>> {
-    let chosen = selected(record, selector)?;
-    if chosen.iter().any(|spec| spec.id == IndexId(0)) {
-        if record.options.clustered_index.is_some() {
-            return Err(Error::new(CANNOT_DROP_CLUSTERED_INDEX, "cannot drop the clustered index"));
-        }
-        return Err(Error::new(Code::INVALID_OPTIONS, "cannot drop _id index"));
-    }
-    Ok(chosen.into_iter().map(|spec| spec.id).collect())
-}
-
-/// The selected indexes. Fails with `IndexNotFound` (27).
-pub(super) fn selected<'r>(
-    record: &'r CollectionRecord,
-    selector: &IndexSelector,
-) -> Result<Vec<&'r IndexSpec>> {
-    let not_found = |what: String| Error::new(Code::INDEX_NOT_FOUND, what);
-    Ok(match selector {
-        IndexSelector::All => live_indexes(record).filter(|spec| spec.id != IndexId(0)).collect(),
-        IndexSelector::Names(names) => {
-            let find = |name: &String| {
-                let found = live_indexes(record).find(|spec| spec.name == *name);
-                found.ok_or_else(|| not_found(format!("index not found with name [{name}]")))
-            };
-            // As in MongoDB, the second of two equal names is not found, because the first one drops the index.
-            let mut seen = BTreeSet::new();
-            if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
-                return Err(not_found(format!("index not found with name [{name}]")));
-            }
-            names.iter().map(find).collect::<Result<_>>()?
-        }
-        IndexSelector::Key(key) => {
-            let found: Vec<&IndexSpec> = live_indexes(record).filter(|spec| spec.key == *key).collect();
-            match found.len() {
-                0 => return Err(not_found(format!("can't find index with key: {}", key_document(key)))),
-                1 => found,
-                count => {
-                    let message = format!(
-                        "{count} indexes found for key: {}, identify by name instead",
-                        key_document(key)
-                    );
-                    return Err(Error::new(Code::AMBIGUOUS_INDEX_KEY_PATTERN, message));
-                }
-            }
-        }
-    })
-}
-
-/// The collection with this id, unless it was dropped.
-fn active(catalog: &Catalog, collection: CollectionId) -> Option<&Arc<CollectionRecord>> {
-    catalog.collection(collection).filter(|record| record.state == CollectionState::Active)
-}
-
-/// Whether the wanted indexes are ready, or the reason why one cannot be built. `None` while they are being built.
-fn built(record: &CollectionRecord, wanted: &[IndexSpec<()>]) -> Option<Result<()>> {
-    let id_key = IndexSpec::id_index().key;
-    let mut is_building = false;
-    // The index on `_id` exists, whatever a command calls it.
-    for index in wanted.iter().filter(|index| index.key != id_key) {
-        let named =
-            || record.indexes.iter().filter(|(spec, _)| spec.name == index.name && !spec.options.is_implicit);
-        if let Some((_, state)) = named().find(|(_, state)| state.is_live()) {
-            is_building |= *state == IndexState::Building;
-            continue;
-        }
-        let failed = named().find(|(_, state)| *state == IndexState::Failed);
-        let failure = failed.and_then(|(failed, _)| {
-            record.failures.iter().find(|failure| failure.index == failed.id).map(|failure| failure.error())
-        });
-        // Another client may have dropped it, also because its own command for the same index has failed.
-        let dropped = || Error::new(Code::INDEX_BUILD_ABORTED, "the index was dropped");
-        return Some(Err(failure.unwrap_or_else(dropped)));
-    }
-    (!is_building).then_some(Ok(()))
 }

@@ -4,17 +4,19 @@
 //! checked again, because the expectation may be wrong.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, MonoTime, NodeId, ReshardId, Result, ShardId};
 use catalog::balance::{Action, Proposal};
 use catalog::{Catalog, Command, placement};
+use parking_lot::Mutex;
 use storage::Purpose;
 
-use super::Controller;
-use super::balancing::Loads;
+use super::loads::{Loads, survey_loads};
 use crate::ShardHandle;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::name_of;
 
 /// The most by which a copy is expected to let the Raft log grow.
@@ -26,7 +28,7 @@ const WAITING_MAX: usize = 4;
 
 /// What this node remembers about disk space.
 #[derive(Default)]
-pub(super) struct SpaceMemory {
+struct SpaceMemory {
     /// The last stopped purpose that the leaders on this node were woken for.
     stopped: Option<Purpose>,
     /// Since when clients' writes have been stopped.
@@ -37,11 +39,21 @@ pub(super) struct SpaceMemory {
     aborted: BTreeMap<(CollectionId, ReshardId), MonoTime>,
 }
 
-impl Controller {
+/// Follows this node's disk, and remembers what waits for space.
+pub(super) struct DiskSpace {
+    cluster: Arc<Cluster>,
+    memory: Mutex<SpaceMemory>,
+}
+
+impl DiskSpace {
+    pub(super) fn new(cluster: &Arc<Cluster>) -> DiskSpace {
+        DiskSpace { cluster: Arc::clone(cluster), memory: Mutex::default() }
+    }
+
     /// Wakes the quiesced leaders of this node when its disk has become fuller, so that they hand over.
     pub(super) async fn follow_disk(&self) {
         let stopped = self.cluster.host.disk().stopped();
-        let before = std::mem::replace(&mut self.space.lock().stopped, stopped);
+        let before = std::mem::replace(&mut self.memory.lock().stopped, stopped);
         self.disk_full_for();
         if stopped > before {
             for replica in self.cluster.host.shards().iter().filter(|replica| self.cluster.is_here(replica)) {
@@ -52,7 +64,7 @@ impl Controller {
 
     /// For how long this node has had no room for clients' writes, counted from the first call that saw it.
     pub(super) fn disk_full_for(&self) -> Option<Duration> {
-        let since = &mut self.space.lock().full_since;
+        let since = &mut self.memory.lock().full_since;
         if self.cluster.host.disk().allows(Purpose::Write) {
             *since = None;
             return None;
@@ -74,47 +86,13 @@ impl Controller {
             ))
         };
         let is_balancer = self.cluster.is_here(&self.cluster.catalog_replica());
-        let postponed = Vec::from_iter(self.space.lock().postponed.values().filter(|_| is_balancer).cloned());
+        let postponed =
+            Vec::from_iter(self.memory.lock().postponed.values().filter(|_| is_balancer).cloned());
         postponed
             .into_iter()
             .chain(self.cluster.host.shards().into_iter().filter_map(of_replica))
             .take(WAITING_MAX)
             .collect()
-    }
-
-    /// Fails with `OutOfDiskSpace` (14031) if neither this node nor another one has room for new shards.
-    pub(super) fn check_space_for_shards(&self) -> Result<()> {
-        let Err(shortage) = self.cluster.host.disk().check(Purpose::Write) else { return Ok(()) };
-        let catalog = self.cluster.catalog_copy();
-        let mut others = catalog.nodes().filter(|node| node.id != self.cluster.node);
-        match others.any(|node| node.takes_replicas() && !node.lacks_space) {
-            true => Ok(()),
-            false => Err(shortage.error("writes are refused")),
-        }
-    }
-
-    /// Fails with `OutOfDiskSpace` (14031) if a node has no room to lead a shard, or for its replica if it `needs_copy`.
-    pub(super) async fn check_space_on(&self, node: NodeId, shard: ShardId, needs_copy: bool) -> Result<()> {
-        let catalog = self.cluster.catalog_copy();
-        let loads = self.survey_loads(&catalog).await;
-        let bytes = if needs_copy { stored_bytes(&loads, shard) } else { 0 };
-        match shortage(&catalog, &loads, [(node, bytes)].into()) {
-            Some(why) => {
-                Err(Error::new(Code::OUT_OF_DISK_SPACE, format!("shard {shard} cannot move: {why}")))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Records in the catalog which nodes lack space.
-    pub(super) async fn mark_space(&self, catalog: &Catalog, loads: &Loads) -> Result<()> {
-        for (&node, load) in loads.iter().filter(|_| catalog.has(Feature::FullNodes)) {
-            let lacks_space = !load.has_room;
-            if catalog.node(node).is_some_and(|record| record.lacks_space != lacks_space) {
-                self.cluster.change_catalog(Command::MarkSpace { node, lacks_space }).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Takes the proposals out that must wait for disk space, and returns a sentence for each.
@@ -124,7 +102,7 @@ impl Controller {
         loads: &Loads,
         proposals: &mut Vec<Proposal>,
     ) -> Vec<String> {
-        let (now, mut memory) = (self.cluster.clock.monotonic(), self.space.lock());
+        let (now, mut memory) = (self.cluster.clock.monotonic(), self.memory.lock());
         let aborted = catalog.active().filter_map(|record| {
             let last = record.last_reshard.as_ref()?;
             (Code(last.failure.as_ref()?.code) == Code::OUT_OF_DISK_SPACE).then_some((record.id, last.id))
@@ -167,6 +145,44 @@ impl Controller {
         memory.postponed = postponed;
         memory.postponed.values().cloned().collect()
     }
+}
+
+/// Fails with `OutOfDiskSpace` (14031) if neither this node nor another one has room for new shards.
+pub(super) fn check_space_for_shards(cluster: &Cluster) -> Result<()> {
+    let Err(shortage) = cluster.host.disk().check(Purpose::Write) else { return Ok(()) };
+    let catalog = cluster.catalog_copy();
+    let mut others = catalog.nodes().filter(|node| node.id != cluster.node);
+    match others.any(|node| node.takes_replicas() && !node.lacks_space) {
+        true => Ok(()),
+        false => Err(shortage.error("writes are refused")),
+    }
+}
+
+/// Fails with `OutOfDiskSpace` (14031) if a node has no room to lead a shard, or for its replica if it `needs_copy`.
+pub(super) async fn check_space_on(
+    cluster: &Cluster,
+    node: NodeId,
+    shard: ShardId,
+    needs_copy: bool,
+) -> Result<()> {
+    let catalog = cluster.catalog_copy();
+    let loads = survey_loads(cluster, &catalog).await;
+    let bytes = if needs_copy { stored_bytes(&loads, shard) } else { 0 };
+    match shortage(&catalog, &loads, [(node, bytes)].into()) {
+        Some(why) => Err(Error::new(Code::OUT_OF_DISK_SPACE, format!("shard {shard} cannot move: {why}"))),
+        None => Ok(()),
+    }
+}
+
+/// Records in the catalog which nodes lack space.
+pub(super) async fn mark_space(cluster: &Cluster, catalog: &Catalog, loads: &Loads) -> Result<()> {
+    for (&node, load) in loads.iter().filter(|_| catalog.has(Feature::FullNodes)) {
+        let lacks_space = !load.has_room;
+        if catalog.node(node).is_some_and(|record| record.lacks_space != lacks_space) {
+            cluster.change_catalog(Command::MarkSpace { node, lacks_space }).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The space that a reshard is expected to need for a source: its tables, and the entries that carry its documents. The tables may

@@ -13,11 +13,14 @@ use std::time::Duration;
 use base::{IndexId, MonoTime};
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
 use catalog::{Catalog, IndexSpec, IndexState, KeyKind, TimeSeries};
-use futures::future::BoxFuture;
+use replica::pace::Pace;
 
-use super::Controller;
+use super::definition::Definitions;
+use super::indexes::Indexes;
 use crate::OperationContext;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::{Place, all_places, live_indexes};
+use crate::shard_service::ShardService;
 
 /// How often the settings are read, and whether a round is due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,14 +31,7 @@ const FIRST_ROUND_MS_MAX: u64 = 60_000;
 const ROUND_MAX: Duration = Duration::from_secs(60);
 /// The number of documents that a node deletes in a second while it serves clients. Otherwise, it deletes several times as
 /// many.
-pub(super) const DOCUMENTS_PER_S: u64 = 5_000;
-
-/// What the rounds have done since the process started.
-#[derive(Debug, Default)]
-pub(crate) struct ExpiryCounts {
-    deleted: AtomicU64,
-    passes: AtomicU64,
-}
+const DOCUMENTS_PER_S: u64 = 5_000;
 
 /// `serverStatus.metrics.ttl`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,19 +56,38 @@ fn is_by_time(spec: &IndexSpec, series: &TimeSeries) -> bool {
     is_first && spec.options.partial_filter.is_none()
 }
 
-impl Controller {
-    /// Deletes expired documents and old events in rounds, until the task is dropped.
-    pub(crate) fn keep_expired(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            futures::join!(
-                self.keep_documents_expired(),
-                self.keep_logs_trimmed(),
-                self.keep_clock_watched()
-            );
-        })
+/// Deletes the expired documents of the shards that this node leads.
+pub(crate) struct Expiry {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    definitions: Arc<Definitions>,
+    indexes: Arc<Indexes>,
+    pace: Pace,
+    /// What the rounds have done since the process started.
+    deleted: AtomicU64,
+    passes: AtomicU64,
+}
+
+impl Expiry {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        definitions: &Arc<Definitions>,
+        indexes: &Arc<Indexes>,
+    ) -> Expiry {
+        Expiry {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            definitions: Arc::clone(definitions),
+            indexes: Arc::clone(indexes),
+            pace: Pace::new(DOCUMENTS_PER_S),
+            deleted: AtomicU64::new(0),
+            passes: AtomicU64::new(0),
+        }
     }
 
-    async fn keep_documents_expired(&self) {
+    /// Does not end.
+    pub(super) async fn keep_documents_expired(&self) {
         let mut waited = Duration::ZERO;
         let mut pause_max = Duration::from_millis(self.cluster.entropy.below(FIRST_ROUND_MS_MAX));
         loop {
@@ -84,7 +99,7 @@ impl Controller {
             if waited < pause {
                 continue;
             }
-            self.drop_abandoned_outputs(&catalog).await;
+            self.definitions.drop_abandoned_outputs(&catalog).await;
             if catalog.settings().flag(TTL_MONITOR_ENABLED) {
                 self.expire_once(&catalog).await;
             }
@@ -93,10 +108,10 @@ impl Controller {
     }
 
     /// The metrics of this node.
-    pub(crate) fn expiry_metrics(&self) -> ExpiryMetrics {
+    pub(crate) fn metrics(&self) -> ExpiryMetrics {
         ExpiryMetrics {
-            deleted_documents: self.expiry_counts.deleted.load(Ordering::Relaxed),
-            passes: self.expiry_counts.passes.load(Ordering::Relaxed),
+            deleted_documents: self.deleted.load(Ordering::Relaxed),
+            passes: self.passes.load(Ordering::Relaxed),
         }
     }
 
@@ -115,7 +130,7 @@ impl Controller {
             let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
             match self.shards.expire_here(&target.place, target.index, until_ms).await {
                 Ok(batch) => {
-                    self.expiry_counts.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
+                    self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
                     if batch.more {
                         targets.push_back(target);
                         self.rest_after(batch.deleted, started).await;
@@ -125,7 +140,7 @@ impl Controller {
                 Err(error) => tracing::debug!(%error, "expired documents could not be deleted"),
             }
         }
-        self.expiry_counts.passes.fetch_add(1, Ordering::Relaxed);
+        self.passes.fetch_add(1, Ordering::Relaxed);
     }
 
     /// What has expiring documents in the shards that this node leads: their TTL indexes, and the collections with
@@ -162,7 +177,7 @@ impl Controller {
             let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
                 let index = IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false);
-                if let Err(error) = self.add_indexes(&cx, record.id, &[index]).await {
+                if let Err(error) = self.indexes.add_indexes(&cx, record.id, &[index]).await {
                     tracing::warn!(namespace = %record.namespace, %error, "no index can be added for expireAfterSeconds");
                 }
             }
@@ -172,7 +187,7 @@ impl Controller {
     /// Pauses after a batch that started at `started`.
     async fn rest_after(&self, deleted: u64, started: MonoTime) {
         let now = self.cluster.clock.monotonic();
-        let wait = self.expiry_pace.wait(deleted, self.cluster.host.operations(), now);
-        tokio::time::sleep(wait.max(self.expiry_pace.rest(now.since(started)))).await;
+        let wait = self.pace.wait(deleted, self.cluster.host.operations(), now);
+        tokio::time::sleep(wait.max(self.pace.rest(now.since(started)))).await;
     }
 }

@@ -10,55 +10,53 @@ use base::versions::Feature;
 use catalog::settings::TRUSTED_DATE;
 use futures::future::join_all;
 
-use super::Controller;
+use crate::cluster::Cluster;
 use crate::peer::{PeerReply, PeerRequest};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Controller {
-    /// Does not end.
-    pub(super) async fn keep_clock_watched(&self) {
-        let (clock, mut next_warning) = (&self.cluster.clock, MonoTime::default());
-        loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            let trusted = self.cluster.catalog_copy().settings().number(TRUSTED_DATE);
-            clock.confirm_wall_clock(|wall_ms| date_number(wall_ms) == Some(trusted));
-            let state = clock.state();
-            if state.agrees_with(state.expiry_ms()) {
-                next_warning = MonoTime::default();
-            } else if clock.monotonic() >= next_warning {
-                next_warning = clock.monotonic() + WARNING_INTERVAL;
-                let is_contradicted = self.is_clock_contradicted().await;
-                if is_contradicted {
-                    clock.contradict_wall_clock();
-                }
-                tracing::warn!(
-                    minutes = state.wall_ms.saturating_sub(state.expiry_ms()) / 60_000,
-                    other_nodes_disagree = is_contradicted,
-                    "the wall clock is far ahead of the time that this node has counted, so expired documents are deleted late. If the \
-                     clock is wrong, correct it now. If it is right, set the parameter trustedDate to today (YYYYMMDD in UTC), or wait"
-                );
+/// Does not end.
+pub(super) async fn keep_clock_watched(cluster: &Cluster) {
+    let (clock, mut next_warning) = (&cluster.clock, MonoTime::default());
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        let trusted = cluster.catalog_copy().settings().number(TRUSTED_DATE);
+        clock.confirm_wall_clock(|wall_ms| date_number(wall_ms) == Some(trusted));
+        let state = clock.state();
+        if state.agrees_with(state.expiry_ms()) {
+            next_warning = MonoTime::default();
+        } else if clock.monotonic() >= next_warning {
+            next_warning = clock.monotonic() + WARNING_INTERVAL;
+            let is_contradicted = is_clock_contradicted(cluster).await;
+            if is_contradicted {
+                clock.contradict_wall_clock();
             }
+            tracing::warn!(
+                minutes = state.wall_ms.saturating_sub(state.expiry_ms()) / 60_000,
+                other_nodes_disagree = is_contradicted,
+                "the wall clock is far ahead of the time that this node has counted, so expired documents are deleted late. If the \
+                 clock is wrong, correct it now. If it is right, set the parameter trustedDate to today (YYYYMMDD in UTC), or wait"
+            );
         }
     }
+}
 
-    /// Whether at least half of the nodes that answer, with this one, have another time.
-    async fn is_clock_contradicted(&self) -> bool {
-        if !self.cluster.has(Feature::ComparedClocks) {
-            return false;
-        }
-        let ask = |node| self.cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);
-        let answers = join_all(self.cluster.other_members().into_iter().map(ask)).await;
-        let (own, mut margin) = (self.cluster.clock.state(), 1);
-        for answer in answers {
-            if let Ok(PeerReply::WallClock(wall_ms)) = answer {
-                margin += if own.agrees_with(wall_ms) { 1 } else { -1 };
-            }
-        }
-        margin <= 0
+/// Whether at least half of the nodes that answer, with this one, have another time.
+async fn is_clock_contradicted(cluster: &Cluster) -> bool {
+    if !cluster.has(Feature::ComparedClocks) {
+        return false;
     }
+    let ask = |node| cluster.peers.call(node, PeerRequest::WallClock, ANSWER_TIMEOUT);
+    let answers = join_all(cluster.other_members().into_iter().map(ask)).await;
+    let (own, mut margin) = (cluster.clock.state(), 1);
+    for answer in answers {
+        if let Ok(PeerReply::WallClock(wall_ms)) = answer {
+            margin += if own.agrees_with(wall_ms) { 1 } else { -1 };
+        }
+    }
+    margin <= 0
 }
 
 /// A date as YYYYMMDD. The library ends at the year 9999.

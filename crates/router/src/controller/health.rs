@@ -12,6 +12,7 @@ mod tasks;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
@@ -20,12 +21,17 @@ use bson::{Bson, DateTime, Document, doc};
 use catalog::balance::ZONE_LABEL;
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
 use futures::future::join_all;
+use parking_lot::Mutex;
 
 use self::report::CommitMarks;
-use super::Controller;
-use super::status::number;
+use super::copies::Copies;
+use super::disk_space::DiskSpace;
+use super::number::number;
+use super::scrub_state::ScrubState;
+use super::status::Describe;
 use crate::OperationContext;
-use crate::cluster::survey::{self, ANSWER_TIMEOUT};
+use crate::cluster::survey::ANSWER_TIMEOUT;
+use crate::cluster::{Cluster, survey};
 use crate::command::BackupStatus;
 use crate::command::config_database::number_of_hash;
 use crate::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
@@ -39,7 +45,7 @@ const MISSED_REFRESHES_MAX: u32 = 5;
 
 /// What a node remembers between requests.
 #[derive(Default)]
-pub(super) struct HealthMemory {
+struct HealthMemory {
     marks: CommitMarks,
     sightings: Sightings,
 }
@@ -129,7 +135,34 @@ enum GroupState {
     NoQuorum,
 }
 
-impl Controller {
+/// Reports the health of this node, and judges that of the cluster.
+pub(crate) struct HealthMonitor {
+    cluster: Arc<Cluster>,
+    describe: Arc<Describe>,
+    copies: Arc<Copies>,
+    scrub: Arc<ScrubState>,
+    disk_space: Arc<DiskSpace>,
+    memory: Mutex<HealthMemory>,
+}
+
+impl HealthMonitor {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        describe: &Arc<Describe>,
+        copies: &Arc<Copies>,
+        scrub: &Arc<ScrubState>,
+        disk_space: &Arc<DiskSpace>,
+    ) -> HealthMonitor {
+        HealthMonitor {
+            cluster: Arc::clone(cluster),
+            describe: Arc::clone(describe),
+            copies: Arc::clone(copies),
+            scrub: Arc::clone(scrub),
+            disk_space: Arc::clone(disk_space),
+            memory: Mutex::default(),
+        }
+    }
+
     /// The reply to `psdbHealth`.
     pub(crate) async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
         let catalog = self.cluster.catalog_copy();
@@ -157,7 +190,7 @@ impl Controller {
         let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
         let mut picture = Picture::new(&catalog, self.catalog_voters(), self.cluster.clock.wall_ms());
         let mut reply = {
-            let sightings = &mut self.health_memory.lock().sightings;
+            let sightings = &mut self.memory.lock().sightings;
             sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
             for (record, reply) in nodes.iter().zip(replies) {
                 let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
@@ -181,10 +214,10 @@ impl Controller {
 
     /// The last entry of each running replica of these nodes. `None` if the cluster's version is too old to ask.
     async fn ask_held(&self, nodes: Vec<NodeId>) -> Option<BTreeMap<ReplicaId, LogIndex>> {
-        if !self.may_ask_for_copies() {
+        if !self.copies.may_ask() {
             return None;
         }
-        let asked = nodes.into_iter().map(|node| self.ask_copies(node, CopyRequest::Held, ANSWER_TIMEOUT));
+        let asked = nodes.into_iter().map(|node| self.copies.ask(node, CopyRequest::Held, ANSWER_TIMEOUT));
         let mut all = BTreeMap::new();
         for reply in join_all(asked).await {
             if let Ok(CopyReply::Held(held)) = reply {

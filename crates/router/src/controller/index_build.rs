@@ -20,17 +20,16 @@ use query::index::{ChangedDocuments, Run, RunBuilder};
 use storage::Purpose;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::Controller;
+use super::background::{PENDING_INTERVAL, Running};
 use crate::cluster::Cluster;
 use crate::cluster::retry::ends_command;
-use crate::controller::reconcile::PENDING_INTERVAL;
 use crate::shard_service::ShardService;
 use crate::{OperationContext, ShardHandle};
 
 /// Most documents in one backfill entry. Client writes are executed in between.
 const BACKFILL_BATCH: usize = 500;
 /// The runs that a node has in memory at a time.
-pub(super) const RUNS_MAX: usize = 2;
+const RUNS_MAX: usize = 2;
 /// The documents that are added to a run before other queries have their turn.
 const RUN_SLICE: usize = 500;
 /// Number of index entries that one purge entry removes.
@@ -40,20 +39,38 @@ const PURGE_BATCH: usize = 2_000;
 const LOCKED_PAUSE: Duration = Duration::from_millis(5);
 
 /// An index of a collection in a shard.
-pub(crate) type BuildKey = (ShardId, CollectionId, IndexId);
+type BuildKey = (ShardId, CollectionId, IndexId);
 
-impl Controller {
+/// The index builds of the shards that this node leads.
+pub(super) struct IndexBuilds {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    running: Running<BuildKey>,
+    /// Limits the memory of the builds.
+    runs: Arc<Semaphore>,
+}
+
+impl IndexBuilds {
+    pub(super) fn new(cluster: &Arc<Cluster>, shards: &Arc<ShardService>) -> IndexBuilds {
+        IndexBuilds {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            running: Running::default(),
+            runs: Arc::new(Semaphore::new(RUNS_MAX)),
+        }
+    }
+
     /// Builds an index in the background, unless this is already in progress.
-    pub(crate) fn build_index(&self, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
+    fn build_index(self: &Arc<Self>, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
         // No client would repeat the build of an implicit index, so it waits for space instead of failing.
         if spec.options.is_implicit && shard.check_space(|| Purpose::Background).is_err() {
             return;
         }
-        let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
+        let Some(running) = self.running.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
         let builder = self.builder(record, spec, shard);
-        let (controller, collection) = (self.shared(), record.id);
+        let (builds, collection) = (Arc::clone(self), record.id);
         self.cluster.spawner.spawn(Box::pin(async move {
-            if !controller.still_building(collection, builder.spec.id).await {
+            if !builds.still_building(collection, builder.spec.id).await {
                 return;
             }
             let built = builder.run().await;
@@ -69,7 +86,7 @@ impl Controller {
                     // Without a pause, a shard that is being removed would fail again and again.
                     tokio::time::sleep(PENDING_INTERVAL).await;
                     drop(running);
-                    controller.cluster.unreconciled.notify_one();
+                    builds.cluster.unreconciled.notify_one();
                     return;
                 }
                 Err(error) => {
@@ -79,7 +96,7 @@ impl Controller {
                 }
             };
             // The next leader, or the next reconciliation, builds the index again.
-            if let Err(error) = controller.cluster.change_catalog(command).await {
+            if let Err(error) = builds.cluster.change_catalog(command).await {
                 tracing::debug!(%error, "could not report the result of an index build to the catalog");
             }
             drop(running);
@@ -88,16 +105,11 @@ impl Controller {
 
     /// Builds an index again in one shard, because this program has other sort keys for its collation than the one that has
     /// written the entries. The shard has already stopped using it. Runs in the background.
-    pub(crate) fn rebuild_index(
-        &self,
-        record: &Arc<CollectionRecord>,
-        spec: &IndexSpec,
-        shard: &ShardHandle,
-    ) {
+    fn rebuild_index(&self, record: &Arc<CollectionRecord>, spec: &IndexSpec, shard: &ShardHandle) {
         if shard.check_space(|| Purpose::Background).is_err() {
             return;
         }
-        let Some(running) = self.builds.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
+        let Some(running) = self.running.begin(vec![(shard.shard(), record.id, spec.id)]) else { return };
         let builder = self.builder(record, spec, shard);
         self.cluster.spawner.spawn(Box::pin(async move {
             let _running = running;
@@ -129,17 +141,17 @@ impl Controller {
     }
 
     /// Removes the entries of dropped indexes in the background, and then the indexes from the catalog.
-    pub(crate) fn purge_indexes(&self, collection: CollectionId, shard: &ShardHandle, indexes: Vec<IndexId>) {
+    fn purge_indexes(self: &Arc<Self>, collection: CollectionId, shard: &ShardHandle, indexes: Vec<IndexId>) {
         let keys = indexes.iter().map(|index| (shard.shard(), collection, *index)).collect();
-        let Some(running) = self.builds.begin(keys) else { return };
-        let (controller, shard) = (self.shared(), shard.clone());
+        let Some(running) = self.running.begin(keys) else { return };
+        let (builds, shard) = (Arc::clone(self), shard.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
             let _running = running;
             let purge = async {
                 for &index in &indexes {
                     purge_index(&shard, index).await?;
                 }
-                controller
+                builds
                     .cluster
                     .change_catalog(Command::ForgetIndexes { collection, indexes: indexes.clone() })
                     .await
@@ -149,6 +161,37 @@ impl Controller {
                 tracing::debug!(%error, "dropped indexes are not purged yet");
             }
         }));
+    }
+
+    /// The leader's work for the indexes of a shard: builds new ones and those whose sort keys have changed, and removes
+    /// dropped ones.
+    pub(super) async fn reconcile(
+        self: &Arc<Self>,
+        record: &Arc<CollectionRecord>,
+        replica: &ShardHandle,
+    ) -> Result<()> {
+        let has = |spec: &IndexSpec| {
+            let state = replica.state();
+            let index = state.index(spec.id);
+            // The keys of the index on `_id` are those of the documents, which have no sort keys.
+            spec.id == IndexId(0)
+                || index.is_some_and(|index| index.state == IndexState::Ready && index.has_known_keys())
+        };
+        for (spec, state) in &record.indexes {
+            match state {
+                IndexState::Building => self.build_index(record, spec, replica),
+                IndexState::Ready if !spec.options.collation().is_simple() && !has(spec) => {
+                    self.rebuild_index(record, spec, replica);
+                }
+                _ => {}
+            }
+        }
+        self.shards.adopt_index_options(record, replica).await?;
+        let dropped = self.shards.stop_using_dropped_indexes(record, replica).await?;
+        if !dropped.is_empty() {
+            self.purge_indexes(record.id, replica, dropped);
+        }
+        Ok(())
     }
 }
 

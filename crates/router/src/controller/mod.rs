@@ -1,128 +1,174 @@
-//! The cluster controller: makes this node match the catalog, and changes the catalog.
+//! The cluster controller: changes the catalog, and makes this node match it.
 //!
-//! Collections, indexes (`definition`), shards (`sharding`, `move_shard`) and nodes (`nodes`, `administer`) are
-//! defined by entries of the catalog. Each node reconciles its replicas with the catalog (`reconcile`) whenever the
-//! catalog or a leader changes: it creates and drops replicas, changes the membership of the groups that it leads
-//! (`group_steps`), builds indexes (`index_build`), copies shards that are being resharded (`copy_shard`), deletes
-//! expired documents (`expire`), and completes transactions whose router was lost (`transactions`, `areas`). A crash interrupts this work,
-//! and the next leader continues it. On the node of the catalog's leader, the balancer watches all nodes and acts (`balancing`).
-//! It also switches and trims change logs (`change_logs`), and keeps those of ended shards (`archive`).
-//! Each node looks for damage in its own replicas (`scrub`), and has damaged ones replaced (`repair`).
+//! A command becomes an entry of the catalog. Each node reconciles its replicas with the catalog whenever that or a leader changes, and
+//! starts the work of the shards that it leads. A crash interrupts this work, and the next leader continues it.
+//!
+//! Each job with state or with collaborators is a type, and the others are functions. A module uses only those that are declared
+//! before it. [`Controller`] builds the types and joins their background tasks. None of them knows it.
 
-mod abandoned_outputs;
-pub(crate) mod administer;
-mod archive;
-mod areas;
+// What several jobs use.
+mod number;
 mod background;
-mod balancer_settings;
-mod balancing;
-mod change_index;
-mod change_logs;
-pub(crate) mod compact;
-mod copies;
-pub(crate) mod copy_shard;
-mod definition;
+mod adoption;
+pub(crate) mod loads;
 mod disk_space;
-mod expire;
+mod primaries;
 mod expiry_clock;
-mod group_steps;
-mod health;
-mod index_build;
-mod move_shard;
-pub(crate) mod nodes;
-mod options;
-mod reconcile;
-mod rename;
-mod repair;
-pub(crate) mod replication;
-mod scrub;
-mod search_indexes;
-pub mod sharding;
-mod status;
+
+// The work of primaries, and the reconciler that starts it.
 mod transactions;
-mod views;
+mod archive;
+pub(crate) mod copy_shard;
+mod index_build;
+mod change_logs;
+mod reconcile;
 
-use std::sync::{Arc, Weak};
+// Damage, and reports about the cluster.
+mod scrub_state;
+mod copies;
+mod scrub;
+mod repair;
+mod status;
+mod health;
 
-use base::ShardId;
-use parking_lot::Mutex;
-use replica::pace::Pace;
+// The commands of clients and operators.
+mod indexes;
+mod definition;
+pub mod sharding;
+mod move_shard;
+pub(crate) mod replication;
+pub(crate) mod nodes;
+pub(crate) mod access;
+pub(crate) mod compact;
 
+// Changes that the cluster makes by itself.
+mod expire;
+mod balancing;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+
+use self::archive::Archiver;
+use self::background::Transfers;
+use self::balancing::Balancer;
+use self::change_logs::ChangeLogs;
+use self::compact::Compactor;
+use self::copies::Copies;
+use self::copy_shard::ReshardCopies;
+use self::disk_space::DiskSpace;
+use self::expire::Expiry;
+use self::expiry_clock::keep_clock_watched;
+use self::health::HealthMonitor;
+use self::indexes::Indexes;
+use self::move_shard::ShardMoves;
+use self::nodes::Nodes;
+use self::primaries::Primaries;
+use self::reconcile::Reconciler;
+use self::repair::Repair;
+use self::scrub::Scrubber;
+use self::scrub_state::ScrubState;
+use self::sharding::Resharding;
+use self::status::Describe;
+use self::transactions::Resolver;
 use crate::cluster::Cluster;
 use crate::shard_client::ShardClient;
 use crate::shard_service::ShardService;
-use copy_shard::CopyCounts;
-use expire::ExpiryCounts;
 
+pub(crate) use definition::Definitions;
 pub use expire::ExpiryMetrics;
+pub(crate) use status::Status;
 
 /// See the module's comment.
 pub(crate) struct Controller {
-    own: Weak<Controller>,
     cluster: Arc<Cluster>,
-    shards: Arc<ShardService>,
-    client: Arc<ShardClient>,
-    /// Describes this process, for the cluster's status.
-    describe: Arc<dyn Fn() -> bson::Document + Send + Sync>,
-    builds: background::Running<index_build::BuildKey>,
-    /// Limits the memory of these builds.
-    runs: Arc<tokio::sync::Semaphore>,
-    copies: background::Running<ShardId>,
-    /// The shards whose transactions are being completed.
-    settling: background::Running<ShardId>,
-    /// The shards whose open areas are being checked, and those whose other areas are being copied or removed.
-    watching: background::Running<ShardId>,
-    advancing: background::Running<ShardId>,
-    /// Whether change logs are being switched.
-    switching: background::Running<()>,
-    log_sizes: change_logs::LogSizes,
-    copy_pace: Pace,
-    copy_counts: CopyCounts,
-    expiry_pace: Pace,
-    expiry_counts: ExpiryCounts,
-    balancer: Mutex<balancing::Memory>,
-    health_memory: Mutex<health::HealthMemory>,
-    space: Mutex<disk_space::SpaceMemory>,
-    scrub: scrub::Scrub,
-    reconciling: tokio::sync::Mutex<()>,
+    reconciler: Arc<Reconciler>,
+    repair: Repair,
+    pub(crate) primaries: Arc<Primaries>,
+    pub(crate) reshard_copies: Arc<ReshardCopies>,
+    pub(crate) change_logs: Arc<ChangeLogs>,
+    pub(crate) copies: Arc<Copies>,
+    pub(crate) scrubber: Arc<Scrubber>,
+    pub(crate) status: Arc<Status>,
+    pub(crate) indexes: Arc<Indexes>,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) balancer: Arc<Balancer>,
+    pub(crate) monitor: HealthMonitor,
+    pub(crate) resharding: Resharding,
+    pub(crate) moves: ShardMoves,
+    pub(crate) nodes: Nodes,
+    pub(crate) compactor: Compactor,
+    pub(crate) expiry: Expiry,
 }
 
 impl Controller {
     /// A controller without tasks. [`Controller::keep_reconciled`] must run in the background.
     pub(crate) fn new(
-        cluster: Arc<Cluster>,
-        shards: Arc<ShardService>,
-        client: Arc<ShardClient>,
-        describe: Arc<dyn Fn() -> bson::Document + Send + Sync>,
-    ) -> Arc<Controller> {
-        Arc::new_cyclic(|own| Controller {
-            own: own.clone(),
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+        describe: &Arc<Describe>,
+    ) -> Controller {
+        let transfers = Arc::new(Transfers::default());
+        let disk_space = Arc::new(DiskSpace::new(cluster));
+        let primaries = Arc::new(Primaries::new(cluster, client));
+        let resolver = Arc::new(Resolver::new(cluster, shards, client));
+        let archiver = Arc::new(Archiver::new(cluster, shards, client, &resolver, &transfers));
+        let reshard_copies = Arc::new(ReshardCopies::new(cluster, client, &resolver, &transfers));
+        let change_logs = Arc::new(ChangeLogs::new(cluster, client));
+        let reconciler = Arc::new(Reconciler::new(
             cluster,
             shards,
-            client,
-            describe,
-            builds: background::Running::default(),
-            runs: Arc::new(tokio::sync::Semaphore::new(index_build::RUNS_MAX)),
-            copies: background::Running::default(),
-            settling: background::Running::default(),
-            watching: background::Running::default(),
-            advancing: background::Running::default(),
-            switching: background::Running::default(),
-            log_sizes: change_logs::LogSizes::default(),
-            copy_pace: Pace::new(copy_shard::COPY_BYTES_PER_S),
-            copy_counts: CopyCounts::default(),
-            expiry_pace: Pace::new(expire::DOCUMENTS_PER_S),
-            expiry_counts: ExpiryCounts::default(),
-            balancer: Mutex::default(),
-            health_memory: Mutex::default(),
-            space: Mutex::default(),
-            scrub: scrub::Scrub::default(),
-            reconciling: tokio::sync::Mutex::new(()),
+            &disk_space,
+            &resolver,
+            &archiver,
+            &reshard_copies,
+            &change_logs,
+        ));
+        let indexes = Arc::new(Indexes::new(cluster, client));
+        let definitions =
+            Arc::new(Definitions::new(cluster, shards, client, &reconciler, &change_logs, &indexes));
+        let scrub_state = Arc::new(ScrubState::new(cluster));
+        let copies = Arc::new(Copies::new(cluster, &scrub_state));
+        let status = Arc::new(Status::new(cluster, describe, &scrub_state));
+        Controller {
+            cluster: Arc::clone(cluster),
+            repair: Repair::new(cluster, &copies),
+            scrubber: Arc::new(Scrubber::new(cluster, client, &copies, &scrub_state)),
+            balancer: Arc::new(Balancer::new(cluster, &disk_space, &primaries)),
+            monitor: HealthMonitor::new(cluster, describe, &copies, &scrub_state, &disk_space),
+            resharding: Resharding::new(cluster, &definitions, &indexes),
+            moves: ShardMoves::new(cluster, &primaries),
+            nodes: Nodes::new(cluster, &primaries, &status),
+            compactor: Compactor::new(cluster),
+            expiry: Expiry::new(cluster, shards, &definitions, &indexes),
+            reconciler,
+            primaries,
+            reshard_copies,
+            change_logs,
+            copies,
+            status,
+            indexes,
+            definitions,
+        }
+    }
+
+    /// Reconciles whenever the catalog or its leader changes, and repairs damaged replicas, until the task is dropped.
+    pub(crate) fn keep_reconciled(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // Apart from each other, so that a reconciliation that waits for a damaged shard does not delay its repair.
+            futures::join!(self.reconciler.follow_catalog(), self.repair.keep_repaired());
         })
     }
 
-    /// This controller, for background tasks.
-    fn shared(&self) -> Arc<Controller> {
-        self.own.upgrade().expect("a controller that is in use exists")
+    /// Deletes expired documents and old events in rounds, until the task is dropped.
+    pub(crate) fn keep_expired(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            futures::join!(
+                self.expiry.keep_documents_expired(),
+                self.change_logs.keep_logs_trimmed(),
+                keep_clock_watched(&self.cluster)
+            );
+        })
     }
 }

@@ -2,17 +2,20 @@
 //!
 //! `server` calls it for nodes that want to join, and for this node when it starts.
 
+pub(crate) mod remove;
 mod replace;
 
 use std::sync::Arc;
 
 use base::{Code, Error, NodeId, ReplicaId, Result};
-use catalog::{Catalog, Command, NodeFacts, Reply, TrustChange};
+use catalog::{Catalog, Command, NodeFacts, Reply};
 use futures::future::BoxFuture;
 use replica::Membership;
 
-use super::Controller;
+use super::primaries::Primaries;
+use super::status::Status;
 use crate::Host;
+use crate::cluster::Cluster;
 
 /// The node that founds a cluster.
 pub const FIRST_NODE: NodeId = NodeId(1);
@@ -51,7 +54,18 @@ pub fn found_cluster<'a>(
     })
 }
 
-impl Controller {
+/// Changes which nodes belong to the cluster.
+pub(crate) struct Nodes {
+    cluster: Arc<Cluster>,
+    primaries: Arc<Primaries>,
+    status: Arc<Status>,
+}
+
+impl Nodes {
+    pub(super) fn new(cluster: &Arc<Cluster>, primaries: &Arc<Primaries>, status: &Arc<Status>) -> Nodes {
+        Nodes { cluster: Arc::clone(cluster), primaries: Arc::clone(primaries), status: Arc::clone(status) }
+    }
+
     /// Adds a node to the cluster. On return, the node's id is fsynced on a majority, and the returned catalog
     /// contains the node. The same token always gets the same node.
     pub(crate) async fn join_node(&self, token: String, facts: NodeFacts) -> Result<(NodeId, Arc<Catalog>)> {
@@ -66,11 +80,6 @@ impl Controller {
         let catalog = self.cluster.catalog_now().await?;
         self.cluster.unreconciled.notify_one();
         Ok((node.id, catalog))
-    }
-
-    /// Changes whom the nodes trust.
-    pub(crate) async fn change_trust(&self, change: TrustChange) -> Result<()> {
-        self.cluster.change_catalog(Command::ChangeTrust(Box::new(change))).await.map(drop)
     }
 
     /// Stores this node's facts in the catalog, if they have changed. A node that was started without a name keeps the one it has.

@@ -5,47 +5,81 @@
 //! behind, and does nothing that a newer catalog could forbid. Ids are never reused. This distinguishes what the copy
 //! does not know yet from what the catalog has forgotten.
 
+mod group_steps;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{CollectionId, IndexId, Result, ShardId};
-use catalog::balance::{self, Proposal};
-use catalog::placement::{self, GroupWanted};
+use base::{CollectionId, Result, ShardId};
+use catalog::balance::Proposal;
+use catalog::placement::GroupWanted;
 use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, ReplicaPlacement,
-    ShardPlacement,
+    ShardPlacement, balance, placement,
 };
 use document::ShardKey;
-use futures::future::BoxFuture;
 use query::state::{Driver, Reached, ShardIndex, ShardState, Source};
 use replica::Membership;
 
-use super::Controller;
+use self::group_steps::Leaving;
+use super::archive::Archiver;
+use super::background::PENDING_INTERVAL;
+use super::change_logs::ChangeLogs;
+use super::copy_shard::ReshardCopies;
+use super::disk_space::DiskSpace;
+use super::index_build::IndexBuilds;
+use super::transactions::{Removal, Resolver, UNSETTLED_MAX};
 use crate::ShardHandle;
+use crate::cluster::Cluster;
 use crate::cluster::retry::is_stale;
-use crate::controller::group_steps::Leaving;
-use crate::controller::transactions::{Removal, UNSETTLED_MAX};
+use crate::shard_service::ShardService;
 
 /// The interval between reconciliations if nothing changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval while learners are catching up or a replica is missing.
-pub(crate) const PENDING_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the first replica of a new group campaigns until the others exist.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(20);
 const CAMPAIGNS_MAX: usize = 100;
 
-impl Controller {
-    /// Reconciles whenever the catalog or its leader changes, and repairs damaged replicas, until the task is dropped.
-    pub(crate) fn keep_reconciled(self: Arc<Self>) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            // Apart from each other, so that a reconciliation that waits for a damaged shard does not delay its repair.
-            futures::join!(self.follow_catalog(), self.keep_repaired());
-        })
+/// Compares this node with the catalog, and starts the work that is due.
+pub(super) struct Reconciler {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    disk_space: Arc<DiskSpace>,
+    resolver: Arc<Resolver>,
+    archiver: Arc<Archiver>,
+    reshard_copies: Arc<ReshardCopies>,
+    change_logs: Arc<ChangeLogs>,
+    index_builds: Arc<IndexBuilds>,
+    reconciling: tokio::sync::Mutex<()>,
+}
+
+impl Reconciler {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        disk_space: &Arc<DiskSpace>,
+        resolver: &Arc<Resolver>,
+        archiver: &Arc<Archiver>,
+        reshard_copies: &Arc<ReshardCopies>,
+        change_logs: &Arc<ChangeLogs>,
+    ) -> Reconciler {
+        Reconciler {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            disk_space: Arc::clone(disk_space),
+            resolver: Arc::clone(resolver),
+            archiver: Arc::clone(archiver),
+            reshard_copies: Arc::clone(reshard_copies),
+            change_logs: Arc::clone(change_logs),
+            index_builds: Arc::new(IndexBuilds::new(cluster, shards)),
+            reconciling: tokio::sync::Mutex::new(()),
+        }
     }
 
-    async fn follow_catalog(&self) {
+    /// Reconciles whenever the catalog or its leader changes. Does not end.
+    pub(super) async fn follow_catalog(&self) {
         loop {
             let replica = self.cluster.catalog_replica();
             let (applied, leader) = (replica.applied_index(), replica.leader());
@@ -69,10 +103,10 @@ impl Controller {
 
     /// Makes this node match its copy of the catalog. Does nothing if it already does. Returns whether changes are
     /// pending.
-    pub(crate) async fn reconcile(&self) -> Result<bool> {
+    async fn reconcile(&self) -> Result<bool> {
         let _one_at_a_time = self.reconciling.lock().await;
         let catalog = self.cluster.catalog_copy();
-        self.follow_disk().await;
+        self.disk_space.follow_disk().await;
         self.drop_forgotten_replicas(&catalog).await?;
         let mut pending = false;
         for record in catalog.collections() {
@@ -118,39 +152,22 @@ impl Controller {
                 };
                 let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
                 pending |= self.step_group(&wanted, leaving, &replica).await?;
-                self.tend_areas(&replica);
+                self.resolver.tend_areas(&replica);
                 self.shards.adopt_revision(record, &replica).await?;
-                self.lead_indexes(record, &replica).await?;
-                self.lead_reshard(record, &replica).await?;
-                self.settle_transactions(record.id, &replica, UNSETTLED_MAX);
+                self.index_builds.reconcile(record, &replica).await?;
+                self.reshard_copies.reconcile(record, &replica).await?;
+                self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
             }
         }
         self.drop_retired(record).await?;
         Ok(pending)
     }
 
-    /// The leader's work for a shard that is, or was, a source of a reshard.
-    async fn lead_reshard(&self, record: &CollectionRecord, replica: &ShardHandle) -> Result<()> {
-        let reshard = record.reshard.as_deref();
-        if let Some(reshard) = reshard.filter(|reshard| reshard.sources.contains(&replica.shard())) {
-            if !reshard.paused && !reshard.complete.contains(&replica.shard()) {
-                self.copy_shard(record.id, reshard, replica);
-            }
-            return Ok(());
-        }
-        if replica.state().noting.is_some() {
-            // The shard may record its changes for a reshard that this node's copy of the catalog does not have yet.
-            let now = self.cluster.catalog_now().await?;
-            self.reopen_shard(&now, replica).await?;
-        }
-        Ok(())
-    }
-
     /// Removes this node's replicas of shards that a reshard has replaced, and of targets that never came into use.
     async fn drop_retired(&self, record: &CollectionRecord) -> Result<()> {
         for placement in &record.retired {
-            if let Some(replica) = self.replica_to_archive(record, placement) {
-                self.archive_log(record.id, replica);
+            if let Some(replica) = self.archiver.replica_to_archive(record, placement) {
+                self.archiver.archive_log(record.id, replica);
                 continue;
             }
             self.cluster.keep_source(placement).await;
@@ -208,7 +225,7 @@ impl Controller {
                 if self.keeps_for_log(record, placement, &mut pending).await? {
                     continue;
                 }
-                let gone = match self.prepare_removal(record, placement).await {
+                let gone = match self.resolver.prepare_removal(record, placement).await {
                     Removal::Closed => {
                         Command::ClosedReplicaGone { shard: placement.shard, replica: mine.replica }
                     }
@@ -236,10 +253,10 @@ impl Controller {
         if record.must_archive(shard) && record.must_close(shard) {
             self.start_replica(placement).await?;
         }
-        let Some(replica) = self.replica_to_archive(record, placement) else { return Ok(false) };
+        let Some(replica) = self.archiver.replica_to_archive(record, placement) else { return Ok(false) };
         if !record.must_close(shard) {
-            self.archive_log(record.id, replica);
-        } else if self.try_close(&replica).await {
+            self.archiver.archive_log(record.id, replica);
+        } else if self.resolver.try_close(&replica).await {
             self.cluster.change_catalog(Command::ShardClosed { shard }).await?;
         } else {
             *pending = true;
@@ -288,7 +305,7 @@ impl Controller {
         // Moves of the catalog's replicas are never cancelled.
         let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };
         let mut pending = self.step_group(&wanted, leaving, &replica).await?;
-        self.switch_logs(catalog);
+        self.change_logs.switch_logs(catalog);
         for Proposal { action, reason } in balance::repairs(catalog) {
             let Some(command) = action.command(catalog) else { continue };
             tracing::info!(%reason, "the catalog's leader repairs a placement");
@@ -301,33 +318,6 @@ impl Controller {
             }
         }
         Ok(pending)
-    }
-
-    /// The leader's work for the indexes of a shard: builds new ones and those whose sort keys have changed, and removes
-    /// dropped ones.
-    async fn lead_indexes(&self, record: &Arc<CollectionRecord>, replica: &ShardHandle) -> Result<()> {
-        let has = |spec: &IndexSpec| {
-            let state = replica.state();
-            let index = state.index(spec.id);
-            // The keys of the index on `_id` are those of the documents, which have no sort keys.
-            spec.id == IndexId(0)
-                || index.is_some_and(|index| index.state == IndexState::Ready && index.has_known_keys())
-        };
-        for (spec, state) in &record.indexes {
-            match state {
-                IndexState::Building => self.build_index(record, spec, replica),
-                IndexState::Ready if !spec.options.collation().is_simple() && !has(spec) => {
-                    self.rebuild_index(record, spec, replica);
-                }
-                _ => {}
-            }
-        }
-        self.shards.adopt_index_options(record, replica).await?;
-        let dropped = self.shards.stop_using_dropped_indexes(record, replica).await?;
-        if !dropped.is_empty() {
-            self.purge_indexes(record.id, replica, dropped);
-        }
-        Ok(())
     }
 }
 

@@ -8,20 +8,20 @@
 //! its successor has all of the shard, or when the current catalog needs no replica of the shard here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::{ClusterVersion, Feature};
 use base::{MonoTime, NodeId, ReplicaId, Result, ShardId};
-use bson::{Document, doc};
 use catalog::{Catalog, CollectionState, Command, ShardPlacement};
 use futures::future::join_all;
 use replica::damage::Damage;
 use storage::Fault;
 use tokio::time::timeout;
 
-use super::Controller;
-use super::status::number;
+use super::copies::Copies;
 use crate::OperationContext;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::name_of;
 use crate::peer::{CopyReply, CopyRequest, GroupReport};
 
@@ -76,7 +76,17 @@ impl Prospect {
 /// For each replica that cannot be replaced: how long that may last, and since when it does.
 type Obstacles = BTreeMap<ReplicaId, (Duration, MonoTime)>;
 
-impl Controller {
+/// See the module's comment.
+pub(super) struct Repair {
+    cluster: Arc<Cluster>,
+    copies: Arc<Copies>,
+}
+
+impl Repair {
+    pub(super) fn new(cluster: &Arc<Cluster>, copies: &Arc<Copies>) -> Repair {
+        Repair { cluster: Arc::clone(cluster), copies: Arc::clone(copies) }
+    }
+
     /// Repairs replicas whenever some are damaged, until the task is dropped.
     pub(super) async fn keep_repaired(&self) {
         let mut obstacles = Obstacles::new();
@@ -148,7 +158,7 @@ impl Controller {
             }
         }
         let ask = |(node, lost)| async move {
-            (node, self.ask_copies(node, CopyRequest::Damaged(lost), ANSWER_TIMEOUT).await)
+            (node, self.copies.ask(node, CopyRequest::Damaged(lost), ANSWER_TIMEOUT).await)
         };
         for (node, reply) in join_all(asked.into_iter().map(ask)).await {
             if let Ok(CopyReply::Groups { running, damaged }) = reply {
@@ -179,23 +189,6 @@ impl Controller {
             tracing::warn!(%shard, %replica, "a damaged replica was set aside, and is rebuilt from the other copies");
         }
         Ok(())
-    }
-
-    /// The damaged replicas of this node, for its status.
-    pub(super) fn describe_damage(&self) -> Vec<Document> {
-        let (catalog, now) = (self.cluster.catalog_copy(), self.cluster.clock.monotonic());
-        let describe = |damage: Damage| {
-            let record = catalog.placement(damage.name.shard).map(|(record, _)| record);
-            doc! {
-                "shard": number(damage.name.shard.get()),
-                "replica": number(damage.name.replica.get()),
-                "collection": record.map(|record| record.namespace.to_string()),
-                "state": if damage.is_set_aside { "rebuilding" } else { "waiting" },
-                "reason": damage.reason,
-                "seconds": number(now.since(damage.since).as_secs()),
-            }
-        };
-        self.cluster.host.damaged().into_iter().map(describe).collect()
     }
 }
 

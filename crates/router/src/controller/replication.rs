@@ -9,10 +9,10 @@ use base::id::CATALOG_SHARD;
 use base::versions::Feature;
 use base::{Code, Error, Result};
 use catalog::placement::{voters_among, voters_max};
-use catalog::{Command, ShardPlacement};
+use catalog::{Catalog, Command, ShardPlacement};
 
-use super::Controller;
-use crate::ShardHandle;
+use super::loads::survey_loads;
+use crate::cluster::Cluster;
 
 /// The replication factor, and the progress of its last change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,57 +27,38 @@ pub struct ReplicationProgress {
     pub pending: usize,
 }
 
-impl Controller {
-    /// Changes the factor, and returns before replicas were added or removed. Fails with `BadValue` (2) if it is out of range, and
-    /// with `IllegalOperation` (20) during an upgrade.
-    pub(crate) async fn set_replication_factor(&self, factor: u32) -> Result<()> {
-        let changed = self.change_seen_catalog(|catalog| {
-            if !catalog.has(Feature::ReplicationChanges) {
-                let message =
-                    "the replication factor can be changed once all nodes are upgraded to this release";
-                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
-            }
-            Ok(Command::SetReplicationFactor { factor, changes_seen: catalog.cluster().factor_changes })
-        });
-        changed.await.map(drop)
-    }
-
-    pub(crate) async fn replication_progress(&self) -> Result<ReplicationProgress> {
-        let catalog = self.cluster.catalog_now().await?;
-        let (loads, copies) = (self.survey_loads(&catalog).await, catalog.replicas_wanted());
-        let reported: BTreeMap<_, _> =
-            loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.copies)).collect();
-        let shards =
-            Vec::from_iter(catalog.active().chain(catalog.archive()).flat_map(|record| record.kept_shards()));
-        let is_complete = |shard: &ShardPlacement| {
-            shard.replicas.len() == copies
-                && shard.leaving.is_empty()
-                && reported.get(&shard.shard) == Some(&(copies as u64))
-        };
-        let membership = self.cluster.catalog_replica().membership();
-        let voters = voters_among(catalog.cluster().catalog.len().min(voters_max(&catalog, CATALOG_SHARD)));
-        let is_catalog_pending = membership.is_joint() || membership.voters.len() != voters;
-        Ok(ReplicationProgress {
-            factor: catalog.cluster().replication_factor,
-            copies,
-            shards: shards.len() + 1,
-            pending: shards.iter().filter(|shard| !is_complete(shard)).count()
-                + usize::from(is_catalog_pending),
-        })
-    }
+/// Changes the factor, and returns before replicas were added or removed. Fails with `BadValue` (2) if it is out of range, and
+/// with `IllegalOperation` (20) during an upgrade.
+pub(crate) async fn set_replication_factor(cluster: &Cluster, factor: u32) -> Result<()> {
+    let command = |catalog: &Catalog| {
+        if !catalog.has(Feature::ReplicationChanges) {
+            let message = "the replication factor can be changed once all nodes are upgraded to this release";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        Ok(Command::SetReplicationFactor { factor, changes_seen: catalog.cluster().factor_changes })
+    };
+    cluster.change_seen_catalog(&command).await.map(drop)
 }
 
-/// The number of a led group's members, if all have received the shard and enough of them vote. Otherwise zero.
-pub(super) async fn complete_copies(replica: &ShardHandle) -> u64 {
-    let membership = replica.membership();
-    let is_complete = !membership.is_joint()
-        && membership.voters.len() == voters_among(membership.nodes.len())
-        && (membership.learners.is_empty() || {
-            let progress = replica.progress().await;
-            membership
-                .learners
-                .iter()
-                .all(|learner| progress.get(learner).is_some_and(|matched| matched.get() > 0))
-        });
-    if is_complete { membership.nodes.len() as u64 } else { 0 }
+pub(crate) async fn replication_progress(cluster: &Cluster) -> Result<ReplicationProgress> {
+    let catalog = cluster.catalog_now().await?;
+    let (loads, copies) = (survey_loads(cluster, &catalog).await, catalog.replicas_wanted());
+    let reported: BTreeMap<_, _> =
+        loads.values().flat_map(|node| &node.shards).map(|led| (led.shard, led.copies)).collect();
+    let shards =
+        Vec::from_iter(catalog.active().chain(catalog.archive()).flat_map(|record| record.kept_shards()));
+    let is_complete = |shard: &ShardPlacement| {
+        shard.replicas.len() == copies
+            && shard.leaving.is_empty()
+            && reported.get(&shard.shard) == Some(&(copies as u64))
+    };
+    let membership = cluster.catalog_replica().membership();
+    let voters = voters_among(catalog.cluster().catalog.len().min(voters_max(&catalog, CATALOG_SHARD)));
+    let is_catalog_pending = membership.is_joint() || membership.voters.len() != voters;
+    Ok(ReplicationProgress {
+        factor: catalog.cluster().replication_factor,
+        copies,
+        shards: shards.len() + 1,
+        pending: shards.iter().filter(|shard| !is_complete(shard)).count() + usize::from(is_catalog_pending),
+    })
 }

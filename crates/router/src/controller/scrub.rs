@@ -12,22 +12,22 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
-use base::{Code, Error, MonoTime, Result, ShardId};
+use base::{Code, Error, Result, ShardId};
 use bson::{Document, doc};
 use catalog::NodeRecord;
 use futures::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
 use replica::pace::Pace;
 use replica::scrub::Files;
-use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::compare::Comparison;
-use super::Controller;
-use super::status::number;
+use super::copies::Copies;
+use super::number::number;
+use super::scrub_state::{ScrubState, numbers};
 use crate::OperationContext;
-use crate::cluster::survey;
+use crate::cluster::{Cluster, survey};
 use crate::peer::{CopyReply, CopyRequest};
+use crate::shard_client::ShardClient;
 
 /// The time from the node's start to the first pass.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
@@ -42,34 +42,31 @@ const FILE_STEP_BYTES: u64 = 1024 * 1024;
 /// A step counts as this many bytes at least, which limits the requests for many small shards.
 const STEP_BYTES_MIN: u64 = 32 * 1024;
 
-/// The scrub of this node.
-pub(super) struct Scrub {
+/// Runs the passes of this node.
+pub(crate) struct Scrubber {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    copies: Arc<Copies>,
+    state: Arc<ScrubState>,
     pace: Pace,
-    state: Mutex<State>,
-    wanted: Notify,
 }
 
-#[derive(Default)]
-struct State {
-    /// Those who wait for the next pass.
-    waiting: Vec<oneshot::Sender<Document>>,
-    /// While a pass runs: the replicas that it is done with, and all of them.
-    progress: Option<(usize, usize)>,
-    /// When the last pass ended.
-    ended: Option<MonoTime>,
-    /// Shards whose replica is compared again before the next pass.
-    uncompared: BTreeSet<ShardId>,
-    /// Shards whose copies differ without a majority that says which one is right.
-    differing: BTreeSet<ShardId>,
-}
-
-impl Default for Scrub {
-    fn default() -> Scrub {
-        Scrub { pace: Pace::new(BYTES_PER_S), state: Mutex::default(), wanted: Notify::new() }
+impl Scrubber {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        copies: &Arc<Copies>,
+        state: &Arc<ScrubState>,
+    ) -> Scrubber {
+        Scrubber {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            copies: Arc::clone(copies),
+            state: Arc::clone(state),
+            pace: Pace::new(BYTES_PER_S),
+        }
     }
-}
 
-impl Controller {
     /// Scrubs this node from time to time, and on request, until the task is dropped.
     pub(crate) fn keep_scrubbed(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -77,10 +74,10 @@ impl Controller {
             loop {
                 // A request and the end of the time lead to the same checks.
                 let _ =
-                    timeout_at(due.min(Instant::now() + RETRY_INTERVAL), self.scrub.wanted.notified()).await;
-                let waiting = std::mem::take(&mut self.scrub.state.lock().waiting);
+                    timeout_at(due.min(Instant::now() + RETRY_INTERVAL), self.state.wanted.notified()).await;
+                let waiting = std::mem::take(&mut self.state.passes.lock().waiting);
                 if waiting.is_empty() && Instant::now() < due {
-                    let uncompared = self.scrub.state.lock().uncompared.clone();
+                    let uncompared = self.state.passes.lock().uncompared.clone();
                     for shard in uncompared {
                         self.scrub_replica(shard, true).await;
                     }
@@ -97,14 +94,14 @@ impl Controller {
 
     /// The reply to `psdbScrub`: runs a pass on all nodes, and waits for them.
     pub(crate) async fn scrub_cluster(&self, cx: &OperationContext) -> Result<Document> {
-        if !self.may_ask_for_copies() {
+        if !self.copies.may_ask() {
             let message = "a scrub cannot be requested until all nodes of the cluster are upgraded";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
         let catalog = self.cluster.catalog_copy();
         let scrub = async |node: &Arc<NodeRecord>| {
             let mut described = doc! { "node": &node.facts.name };
-            described.extend(match self.ask_copies(node.id, CopyRequest::Scrub, Duration::MAX).await {
+            described.extend(match self.copies.ask(node.id, CopyRequest::Scrub, Duration::MAX).await {
                 Ok(CopyReply::Scrubbed(report)) => report,
                 Ok(_) => doc! { "clean": false, "reason": "it is stopping; its log says why" },
                 Err(reason) => doc! { "clean": false, "reason": reason },
@@ -124,57 +121,20 @@ impl Controller {
         Ok(doc! { "clean": is_clean, "nodes": nodes })
     }
 
-    /// Waits for a pass that begins after the call. `None` if the node stops.
-    pub(super) async fn scrub_here(&self) -> Option<Document> {
-        let (waiter, report) = oneshot::channel();
-        {
-            let waiting = &mut self.scrub.state.lock().waiting;
-            waiting.retain(|waiter| !waiter.is_closed());
-            waiting.push(waiter);
-        }
-        self.scrub.wanted.notify_one();
-        report.await.ok()
-    }
-
-    /// Compares this node's replica of a shard as soon as no pass runs.
-    pub(super) fn compare_soon(&self, shard: ShardId) {
-        if shard == CATALOG_SHARD || self.cluster.host.shard(shard).is_some() {
-            self.scrub.state.lock().uncompared.insert(shard);
-            self.scrub.wanted.notify_one();
-        }
-    }
-
-    /// `damaged` and `scrub` in the status of this node.
-    pub(super) fn describe_copies(&self) -> Document {
-        let (damaged, now) = (self.describe_damage(), self.cluster.clock.monotonic());
-        let passes = self.cluster.host.metrics().scrub_passes.load(Ordering::Relaxed);
-        let state = self.scrub.state.lock();
-        let (done, total) = state.progress.unwrap_or_default();
-        let scrub = doc! {
-            "running": state.progress.is_some(),
-            "replicasDone": number(done as u64),
-            "replicasTotal": number(total as u64),
-            "passes": number(passes),
-            "endedSecondsAgo": state.ended.map(|ended| number(now.since(ended).as_secs())),
-            "differing": numbers(&state.differing),
-        };
-        doc! { "damaged": damaged, "scrub": scrub }
-    }
-
     async fn scrub_pass(&self) -> Result<Document> {
         let (host, metrics) = (&self.cluster.host, self.cluster.host.metrics());
         let (known, found_before) = (host.damaged().len(), metrics.damages_found.load(Ordering::Relaxed));
         let listed = || Vec::from_iter(host.replicas().iter().map(|replica| replica.name.shard));
-        self.scrub.state.lock().progress = Some((0, listed().len()));
+        self.state.passes.lock().progress = Some((0, listed().len()));
         for files in [Files::Store, Files::RaftLog] {
             while !host.verify(files, FILE_STEP_BYTES).await? {
                 self.pace_scrub(FILE_STEP_BYTES).await;
             }
         }
         let (shards, mut uncompared) = (listed(), BTreeSet::new());
-        self.scrub.state.lock().differing.retain(|shard| shards.binary_search(shard).is_ok());
+        self.state.passes.lock().differing.retain(|shard| shards.binary_search(shard).is_ok());
         for (done, shard) in shards.iter().enumerate() {
-            self.scrub.state.lock().progress = Some((done, shards.len()));
+            self.state.passes.lock().progress = Some((done, shards.len()));
             if self.scrub_replica(*shard, false).await == Comparison::Incomplete {
                 uncompared.insert(*shard);
             }
@@ -184,7 +144,7 @@ impl Controller {
         }
         let damaged = known as u64 + metrics.damages_found.load(Ordering::Relaxed) - found_before;
         metrics.scrub_passes.fetch_add(1, Ordering::Relaxed);
-        let mut state = self.scrub.state.lock();
+        let mut state = self.state.passes.lock();
         (state.progress, state.ended) = (None, Some(self.cluster.clock.monotonic()));
         tracing::info!(replicas = shards.len(), damaged, uncompared = uncompared.len(), "a scrub has ended");
         Ok(doc! {
@@ -203,7 +163,7 @@ impl Controller {
             None if shard == CATALOG_SHARD => self.compare(&self.cluster.catalog_replica(), is_retry).await,
             None => Comparison::Ended,
         };
-        let mut state = self.scrub.state.lock();
+        let mut state = self.state.passes.lock();
         match comparison {
             Comparison::Incomplete => state.uncompared.insert(shard),
             Comparison::Undecided => state.uncompared.remove(&shard) | state.differing.insert(shard),
@@ -216,10 +176,6 @@ impl Controller {
 
     async fn pace_scrub(&self, bytes: u64) {
         let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
-        sleep(self.scrub.pace.wait(bytes.max(STEP_BYTES_MIN), operations, now)).await;
+        sleep(self.pace.wait(bytes.max(STEP_BYTES_MIN), operations, now)).await;
     }
-}
-
-fn numbers(shards: &BTreeSet<ShardId>) -> Vec<i64> {
-    shards.iter().map(|shard| number(shard.get())).collect()
 }

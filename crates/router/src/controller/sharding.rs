@@ -8,14 +8,18 @@ use std::sync::Arc;
 use base::{Code, Error, Namespace, ReshardId, Result, ShardId};
 use bson::{Bson, Document};
 use catalog::{
-    Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, Failure, IndexState, Reply,
-    ReshardPlan, ReshardStep, ShardPlacement, Sharding,
+    CappedLimits, Catalog, CollectionOptions, CollectionRecord, CollectionState, Command, Failure,
+    IndexState, Reply, ReshardPlan, ReshardStep, ShardPlacement, Sharding,
 };
 use document::HashRange;
 use document::shard_key::SHARD_KEY_FIELDS_MAX;
 
-use super::Controller;
+use super::definition::Definitions;
+use super::disk_space::check_space_for_shards;
+use super::indexes::Indexes;
 use crate::OperationContext;
+use crate::cluster::Cluster;
+use crate::command::IndexSelector;
 
 /// The token of reshards that the balancer starts.
 const BALANCER_TOKEN: u64 = 0;
@@ -50,7 +54,26 @@ pub struct ShardRequest {
     pub shards: Option<u32>,
 }
 
-impl Controller {
+/// Plans reshards for clients, and waits for them. The primaries of the sources do the work (`copy_shard`).
+pub(crate) struct Resharding {
+    cluster: Arc<Cluster>,
+    definitions: Arc<Definitions>,
+    indexes: Arc<Indexes>,
+}
+
+impl Resharding {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        definitions: &Arc<Definitions>,
+        indexes: &Arc<Indexes>,
+    ) -> Resharding {
+        Resharding {
+            cluster: Arc::clone(cluster),
+            definitions: Arc::clone(definitions),
+            indexes: Arc::clone(indexes),
+        }
+    }
+
     /// `shardCollection`. Creates the collection if it does not exist. The default is one shard for each node that
     /// holds data. Fails with `AlreadyInitialized` (23) if the collection is sharded by another key, and with
     /// `InvalidOptions` (72) if it is capped.
@@ -62,7 +85,7 @@ impl Controller {
         {
             return Ok(());
         }
-        self.collection_or_create(&request.namespace).await?;
+        self.definitions.collection_or_create(&request.namespace).await?;
         let record = self.cluster.existing_collection(&request.namespace).await?;
         if !record.key_pattern.is_empty() && record.key_pattern != request.key {
             let message = format!(
@@ -74,7 +97,7 @@ impl Controller {
         if record.key_pattern == request.key {
             return Ok(());
         }
-        self.reshard(cx, &request.namespace, |catalog, record| {
+        self.reshard(cx, &request.namespace, &|catalog, record| {
             let count = request.shards.unwrap_or_else(|| data_nodes(catalog));
             Ok(whole_plan(record, fields.clone(), request.key.clone(), count))
         })
@@ -85,7 +108,11 @@ impl Controller {
     async fn create_sharded(&self, request: &ShardRequest, shard_key: Vec<String>) -> Result<bool> {
         let shards = request.shards.unwrap_or_else(|| data_nodes(&self.cluster.catalog_copy()));
         let sharding = Sharding { shard_key, key_pattern: request.key.clone(), shards };
-        match self.create_collection(&request.namespace, CollectionOptions::default(), Some(sharding)).await {
+        match self
+            .definitions
+            .create_collection(&request.namespace, CollectionOptions::default(), Some(sharding))
+            .await
+        {
             // The second is for a cluster with a node of an older release, which creates one shard and divides it.
             Err(error) if matches!(error.code, Code::NAMESPACE_EXISTS | Code::ILLEGAL_OPERATION) => Ok(false),
             created => created.map(|_| true),
@@ -103,12 +130,40 @@ impl Controller {
         check_count(request.shards)?;
         let record = self.cluster.existing_collection(&request.namespace).await?;
         check_sharded(&record)?;
-        self.reshard(cx, &request.namespace, |_, record| {
+        self.reshard(cx, &request.namespace, &|_, record| {
             let now = u32::try_from(record.shard_map.shards.len()).unwrap_or(SHARDS_MAX);
             let count = request.shards.unwrap_or(now);
             Ok(whole_plan(record, fields.clone(), request.key.clone(), count))
         })
         .await
+    }
+
+    /// `convertToCapped`: copies the documents into a new shard, in the order in which they were last written. Like MongoDB, drops all
+    /// indexes except the one on `_id`. Fails with `NamespaceNotFound` (26).
+    pub(crate) async fn convert_to_capped(
+        &self,
+        cx: &OperationContext,
+        namespace: Namespace,
+        limits: CappedLimits,
+    ) -> Result<()> {
+        self.reshard(cx, &namespace, &|_, record: &CollectionRecord| {
+            if record.options.time_series.is_some() {
+                let message = format!("{namespace} is a time series collection, which cannot be capped");
+                return Err(Error::new(Code::COMMAND_NOT_SUPPORTED_ON_VIEW, message));
+            }
+            let capped = Some(limits);
+            let options = CollectionOptions {
+                capped,
+                clustered_index: None,
+                expire_after_s: None,
+                ..record.options.clone()
+            };
+            let sources = record.shard_map.shards.iter().map(|shard| shard.shard).collect();
+            let plan = ReshardPlan::of_key(record, sources, vec![HashRange::WHOLE]);
+            Ok(ReshardPlan { options: Some(options), shards_min: Some(1), ..plan })
+        })
+        .await?;
+        self.indexes.drop_indexes(cx, namespace, IndexSelector::All).await.map(drop)
     }
 
     /// `split`: divides a shard into `into` shards of the same size. Fails with `CannotSplit` (147).
@@ -120,7 +175,7 @@ impl Controller {
         into: u32,
     ) -> Result<()> {
         check_count(Some(into))?;
-        self.reshard(cx, namespace, |_, record| {
+        self.reshard(cx, namespace, &|_, record| {
             let shard = select(record, selector)?;
             let targets = shard.hashes.split(into as usize);
             if targets.len() < 2 {
@@ -142,7 +197,7 @@ impl Controller {
         first: &ShardSelector,
         last: &ShardSelector,
     ) -> Result<()> {
-        self.reshard(cx, namespace, |_, record| {
+        self.reshard(cx, namespace, &|_, record| {
             let (first, last) = (select(record, first)?, select(record, last)?);
             let merged = HashRange {
                 first: first.hashes.first.min(last.hashes.first),
@@ -194,13 +249,13 @@ impl Controller {
     }
 
     /// Starts a reshard in the catalog, after one that the balancer has started is over, and waits for its end.
-    pub(super) async fn reshard(
+    async fn reshard(
         &self,
         cx: &OperationContext,
         namespace: &Namespace,
-        plan: impl Fn(&Catalog, &CollectionRecord) -> Result<ReshardPlan> + Send + Sync,
+        plan: &(dyn Fn(&Catalog, &CollectionRecord) -> Result<ReshardPlan> + Sync),
     ) -> Result<()> {
-        self.check_space_for_shards()?;
+        check_space_for_shards(&self.cluster)?;
         let record = self.cluster.existing_collection(namespace).await?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(BALANCER_TOKEN + 1);
@@ -212,7 +267,7 @@ impl Controller {
             Ok(Command::BeginReshard { collection, reshards_seen, plan })
         };
         loop {
-            match self.change_seen_catalog(&command).await {
+            match self.cluster.change_seen_catalog(&command).await {
                 Ok(reply) => {
                     if let Reply::Reshard(id) = reply {
                         self.await_reshard(cx, &record, id).await?;
@@ -256,14 +311,15 @@ impl Controller {
 
     /// Waits until no implicit index of the collection is being built.
     async fn await_implicit_indexes(&self, cx: &OperationContext, record: &CollectionRecord) -> Result<()> {
-        self.await_catalog(cx, |catalog| {
-            let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
-            let mut indexes = now.iter().flat_map(|now| &now.indexes);
-            indexes
-                .all(|(spec, state)| *state != IndexState::Building || !spec.options.is_implicit)
-                .then_some(())
-        })
-        .await
+        self.cluster
+            .await_catalog(cx, |catalog| {
+                let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
+                let mut indexes = now.iter().flat_map(|now| &now.indexes);
+                indexes
+                    .all(|(spec, state)| *state != IndexState::Building || !spec.options.is_implicit)
+                    .then_some(())
+            })
+            .await
     }
 
     /// Waits for the end of a reshard. Fails with the error for which it was aborted.
@@ -274,6 +330,7 @@ impl Controller {
         id: ReshardId,
     ) -> Result<()> {
         let outcome = self
+            .cluster
             .await_catalog(cx, |catalog| {
                 let Some(now) = catalog.collection(record.id) else { return Some(None) };
                 match &now.last_reshard {

@@ -4,6 +4,7 @@
 //! Placements are current if the catalog's leader answers within a second.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::{LogIndex, NodeId, ReplicaId};
@@ -11,8 +12,10 @@ use bson::{Bson, DateTime, Document, doc};
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, Reshard, ReshardPhase};
 use replica::{Membership, ReplicaHandle, StateMachine};
 
-use super::Controller;
+use super::number::number;
+use super::scrub_state::ScrubState;
 use crate::ShardHandle;
+use crate::cluster::Cluster;
 use crate::command::config_database::number_of_hash;
 use crate::command::{ChangeMetrics, StreamStatus};
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
@@ -22,7 +25,21 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most change streams of one node that a status lists.
 const LISTED_STREAMS_MAX: usize = 100;
 
-impl Controller {
+/// Describes this process.
+pub(crate) type Describe = dyn Fn() -> Document + Send + Sync;
+
+/// Describes this node, and asks the others for the same.
+pub(crate) struct Status {
+    cluster: Arc<Cluster>,
+    describe: Arc<Describe>,
+    scrub: Arc<ScrubState>,
+}
+
+impl Status {
+    pub(super) fn new(cluster: &Arc<Cluster>, describe: &Arc<Describe>, scrub: &Arc<ScrubState>) -> Status {
+        Status { cluster: Arc::clone(cluster), describe: Arc::clone(describe), scrub: Arc::clone(scrub) }
+    }
+
     /// The status of the cluster, as this node and all that answer see it: `cluster`, `replicationFactor`, `version`,
     /// `nodes` (each with its facts, `health` and, if it has answered, `replicas`), `shards` with their placements,
     /// the same for the `archive` of change logs, and the `reshards` in progress.
@@ -91,7 +108,7 @@ impl Controller {
         }
         let mut status = (self.describe)();
         status.extend(self.cluster.clients_status());
-        status.extend(self.describe_copies());
+        status.extend(self.scrub.describe_copies());
         status.insert("replicas", replicas);
         status.insert("receiving", self.receiving());
         status
@@ -261,9 +278,4 @@ fn role(membership: &Membership, replica: ReplicaId, leads: bool) -> &'static st
         () if membership.voters.contains(&replica) => "secondary",
         () => "learner",
     }
-}
-
-/// A count as BSON has it.
-pub(super) fn number(value: u64) -> i64 {
-    i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -3,11 +3,13 @@
 //! The node of each shard's primary does this for what the shard has prepared, or has committed as an anchor, and what no shard
 //! has heard of for a while. Every step can be repeated, also by the router, if it is only slow.
 
+mod areas;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
-use base::{CollectionId, ReplicaId, Result};
+use base::{CollectionId, ReplicaId, Result, ShardId};
 use catalog::{CollectionRecord, ShardPlacement};
 use query::evaluate::{ConfigChange, ShardCommand};
 use query::state::ShardState;
@@ -15,7 +17,10 @@ use query::transaction::{Committed, Decision, Prepared, ShardAddress};
 use replica::Membership;
 use replica::bugs::Bug;
 
-use super::Controller;
+use super::background::Running;
+use crate::cluster::Cluster;
+use crate::shard_client::ShardClient;
+use crate::shard_service::ShardService;
 use crate::{OperationContext, ShardHandle};
 
 /// How long the router has time to complete a transaction itself.
@@ -26,28 +31,60 @@ const COMMIT_ROUND_TRIPS: u32 = 6;
 /// How long this node waits for a shard before it removes a replica. Then it tries again a little later.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-impl Controller {
+/// Resolves the transactions that are in doubt in the shards that this node leads.
+pub(super) struct Resolver {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    client: Arc<ShardClient>,
+    /// The shards whose transactions are being completed.
+    settling: Running<ShardId>,
+    /// The shards whose open areas are being checked, and those whose other areas are being copied or removed.
+    watching: Running<ShardId>,
+    advancing: Running<ShardId>,
+}
+
+impl Resolver {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+    ) -> Resolver {
+        Resolver {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            client: Arc::clone(client),
+            settling: Running::default(),
+            watching: Running::default(),
+            advancing: Running::default(),
+        }
+    }
+
     /// Completes the transactions that a shard knows now and still knows after `age`, in the background. Does nothing if this is
     /// in progress by then. Their timestamps do not tell their age: a client can put the hybrid clock minutes ahead, and then it
     /// stands still.
-    pub(super) fn settle_transactions(&self, collection: CollectionId, replica: &ShardHandle, age: Duration) {
+    pub(super) fn settle_transactions(
+        self: &Arc<Self>,
+        collection: CollectionId,
+        replica: &ShardHandle,
+        age: Duration,
+    ) {
         let earlier = replica.state();
         if !earlier.has_open_transactions() {
             return;
         }
-        let (controller, replica) = (self.shared(), replica.clone());
+        let (resolver, replica) = (Arc::clone(self), replica.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
             if !age.is_zero() {
-                tokio::time::sleep(age + controller.cluster.peers.longest_round_trip() * COMMIT_ROUND_TRIPS)
+                tokio::time::sleep(age + resolver.cluster.peers.longest_round_trip() * COMMIT_ROUND_TRIPS)
                     .await;
             }
             let is_young =
-                |open: &Prepared| controller.cluster.clock.now().millis() - open.time.millis() < 1_000;
-            if controller.cluster.has_bug(Bug::AgeByHybridClock) && earlier.prepared.iter().any(is_young) {
+                |open: &Prepared| resolver.cluster.clock.now().millis() - open.time.millis() < 1_000;
+            if resolver.cluster.has_bug(Bug::AgeByHybridClock) && earlier.prepared.iter().any(is_young) {
                 return;
             }
-            let Some(_guard) = controller.settling.begin(vec![replica.shard()]) else { return };
-            if let Err(error) = controller.settle(collection, &replica, &earlier).await {
+            let Some(_guard) = resolver.settling.begin(vec![replica.shard()]) else { return };
+            if let Err(error) = resolver.settle(collection, &replica, &earlier).await {
                 // The next reconciliation tries again.
                 tracing::debug!(%error, shard = %replica.shard(), "a transaction is not completed yet");
             }

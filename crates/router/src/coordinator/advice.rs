@@ -3,6 +3,8 @@
 //! Hashes spread the documents evenly, so one shard stands for the collection, however many it has. Always holds: advice
 //! executes no query and contains no values of a filter, and an index that exists is never suggested.
 
+use std::sync::Arc;
+
 use base::Namespace;
 use bson::{Bson, Document, doc};
 use catalog::CollectionRecord;
@@ -10,11 +12,12 @@ use document::{DocBuf, DocRef};
 use futures::FutureExt;
 use query::plan::IndexableFields;
 
-use super::Coordinator;
 use crate::OperationContext;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::{Place, live_indexes};
 use crate::command::{ExplainCommand, ReadSpec, Verbosity};
 use crate::peer::{Operation, OperationReply};
+use crate::shard_client::ShardClient;
 
 /// The assumed size of an index entry without its fields, and of each field, in bytes.
 const ENTRY_BYTES: f64 = 20.0;
@@ -82,7 +85,17 @@ pub fn leading_read(pipeline: &[Bson]) -> ReadSpec {
     ReadSpec { sort: argument(usize::from(filter.is_some()), "$sort"), filter, ..ReadSpec::default() }
 }
 
-impl Coordinator {
+/// Summarises plans and suggests indexes.
+pub(crate) struct Advisor {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+}
+
+impl Advisor {
+    pub(super) fn new(cluster: &Arc<Cluster>, client: &Arc<ShardClient>) -> Advisor {
+        Advisor { cluster: Arc::clone(cluster), client: Arc::clone(client) }
+    }
+
     /// `planSummary` and `suggestedIndex` of a read as it would run now. `None` if the shard does not tell.
     pub(crate) async fn advise(
         &self,

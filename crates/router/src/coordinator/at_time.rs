@@ -4,79 +4,21 @@
 //! repeated with a newer time only if the client has seen nothing of the first one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base::{Code, Error, Namespace, Result};
 use catalog::CollectionRecord;
 
 use super::Coordinator;
-use super::transactions::Chosen;
+use super::transactions::Repeats;
 use crate::OperationContext;
 use crate::cluster::resolve::live_indexes;
-use crate::cluster::retry::is_stale;
 use crate::command::{
     AggregateCommand, CreateCommand, CreateIndexesCommand, CreateIndexesReply, CursorReply, DistinctCommand,
-    DistinctReply, FindAndModifyCommand, FindAndModifyReply, FindCommand, GetMoreCommand, ReadSpec,
-    WriteCommand, WriteReply, WriteStatement,
+    DistinctReply, FindCommand, GetMoreCommand, ReadSpec,
 };
-use crate::context::read_time::{Cutoff, ReadAt, TransactionStatement};
-use crate::peer::{Operation, OperationReply};
-use crate::shard_client::unexpected;
-
-/// How often a read is repeated with a newer time because a shard does not have its state at the first one.
-const REPEATS_MAX: u32 = 5;
-
-/// Counts how often a read was repeated with a newer time.
-#[derive(Default)]
-struct Repeats(u32);
-
-impl Repeats {
-    /// Waits before the first statement of a transaction is repeated: the transaction that writes the same document may end.
-    async fn pause(&self, error: &Error) {
-        if error.code == Code::WRITE_CONFLICT {
-            tokio::time::sleep(Duration::from_millis(1 << self.0)).await;
-        }
-    }
-
-    /// Whether a failed operation may be repeated with a newer time: the client has not named one, and has seen nothing of it.
-    fn allow(&mut self, cx: &OperationContext, error: &Error) -> bool {
-        self.0 += 1;
-        let is_too_old = matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD);
-        let may_succeed = match cx.at {
-            ReadAt::Snapshot(None) => is_too_old,
-            ReadAt::Transaction(TransactionStatement { starts: true, .. }) => {
-                is_too_old || error.code == Code::WRITE_CONFLICT || is_stale(error)
-            }
-            _ => false,
-        };
-        may_succeed && self.0 <= REPEATS_MAX
-    }
-}
+use crate::context::read_time::ReadAt;
 
 impl Coordinator {
-    /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
-    /// time in the future.
-    pub(crate) async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
-        if let Cutoff::Wanted(_) = cx.reads.cutoff {
-            Box::pin(self.cluster.reach_wanted_time(cx)).await?;
-        }
-        let at = match &cx.at {
-            ReadAt::Transaction(statement) => {
-                let chosen = self.transactions.enter(cx, *statement).await?;
-                chosen.at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
-                return Ok(chosen);
-            }
-            ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx).await?),
-            ReadAt::Snapshot(Some(time)) => {
-                self.read_times.await_clock(*time).await;
-                ReadAt::Time(self.read_times.named_time(*time)?)
-            }
-            other => other.clone(),
-        };
-        at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
-        Ok(Chosen { cx: OperationContext { at, ..cx.with_cutoff(Cutoff::None) }, running: None })
-    }
-
     /// `find` with read concern `snapshot`.
     pub(crate) async fn find_at(&self, cx: &OperationContext, command: FindCommand) -> Result<CursorReply> {
         if command.tailable.is_some() {
@@ -86,8 +28,8 @@ impl Coordinator {
         }
         let mut repeats = Repeats::default();
         loop {
-            let chosen = self.at_read_time(cx).await?;
-            match self.find(&chosen, command.clone()).await {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            match self.reads.find(&chosen, command.clone()).await {
                 Ok(reply) => {
                     chosen.complete();
                     return Ok(reply);
@@ -114,9 +56,9 @@ impl Coordinator {
             let message = "$out and $merge are not supported in a multi-document transaction";
             return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
         }
-        let mut repeats = Repeats(if writes { REPEATS_MAX } else { 0 });
+        let mut repeats = if writes { Repeats::NONE } else { Repeats::default() };
         loop {
-            let chosen = self.at_read_time(cx).await?;
+            let chosen = self.transactions.at_read_time(cx).await?;
             match self.aggregate(&chosen, command.clone()).await {
                 Ok(reply) => {
                     chosen.complete();
@@ -136,8 +78,8 @@ impl Coordinator {
     ) -> Result<DistinctReply> {
         let mut repeats = Repeats::default();
         loop {
-            let chosen = self.at_read_time(cx).await?;
-            match self.distinct(&chosen, command.clone()).await {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            match self.reads.distinct(&chosen, command.clone()).await {
                 Ok(values) => {
                     let read_time = chosen.at.shown_time();
                     chosen.complete();
@@ -149,77 +91,13 @@ impl Coordinator {
         }
     }
 
-    /// `insert`, `update` or `delete` in a transaction.
-    pub(crate) async fn write_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: WriteCommand,
-    ) -> Result<WriteReply> {
-        let create = command.statements.iter().any(WriteStatement::may_insert);
-        let namespace = command.namespace.clone();
-        match self.change(cx, &namespace, create, Operation::Write(command)).await? {
-            (chosen, OperationReply::Write(reply)) => {
-                // An error of one statement aborts the transaction.
-                if reply.write_errors.is_empty() {
-                    chosen.complete();
-                }
-                Ok(reply)
-            }
-            (_, other) => Err(unexpected(&other)),
-        }
-    }
-
-    /// `findAndModify` in a transaction.
-    pub(crate) async fn find_and_modify_in_transaction(
-        &self,
-        cx: &OperationContext,
-        command: FindAndModifyCommand,
-    ) -> Result<FindAndModifyReply> {
-        let create = command.statement.may_insert();
-        let namespace = command.namespace.clone();
-        match self.change(cx, &namespace, create, Operation::FindAndModify(command)).await? {
-            (chosen, OperationReply::FindAndModify(reply)) => {
-                chosen.complete();
-                Ok(reply)
-            }
-            (_, other) => Err(unexpected(&other)),
-        }
-    }
-
-    async fn change(
-        &self,
-        cx: &OperationContext,
-        namespace: &base::Namespace,
-        create: bool,
-        operation: Operation,
-    ) -> Result<(Chosen, OperationReply)> {
-        let mut repeats = Repeats::default();
-        loop {
-            let chosen = self.at_read_time(cx).await?;
-            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
-            match self
-                .route(&chosen, namespace, create, None, operation.clone())
-                .await
-                .inspect_err(count_conflict)
-            {
-                Ok(reply) => {
-                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
-                    self.transactions.between_statements(&chosen).await?;
-                    return Ok((chosen, reply));
-                }
-                Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
     /// `create` in a transaction. The collection exists at once, for everybody, and stays if the transaction is aborted.
     pub(crate) async fn create_in_transaction(
         &self,
         cx: &OperationContext,
         command: CreateCommand,
     ) -> Result<()> {
-        let chosen = self.at_read_time(cx).await?;
+        let chosen = self.transactions.at_read_time(cx).await?;
         let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
         let namespace = command.namespace.clone();
         if self.has_documents_in_snapshot(&chosen, &namespace).await? {
@@ -228,7 +106,7 @@ impl Coordinator {
                 format!("Collection {namespace} already exists."),
             ));
         }
-        self.controller.create(&now, command).await?;
+        self.definitions.create(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
         if let (Some(writes), Some(record)) =
             (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
@@ -246,7 +124,7 @@ impl Coordinator {
         cx: &OperationContext,
         command: CreateIndexesCommand,
     ) -> Result<CreateIndexesReply> {
-        let chosen = self.at_read_time(cx).await?;
+        let chosen = self.transactions.at_read_time(cx).await?;
         let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
         let namespace = command.namespace.clone();
         let existing = self.cluster.collection_for(&chosen, &namespace).await?;
@@ -260,7 +138,7 @@ impl Coordinator {
             );
             return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
         }
-        let reply = self.controller.create_indexes(&now, command).await?;
+        let reply = self.definitions.create_indexes(&now, command).await?;
         self.note_created(&chosen, &namespace).await?;
         chosen.complete();
         Ok(reply)
@@ -273,7 +151,7 @@ impl Coordinator {
         let cx = OperationContext { at: ReadAt::Time(Arc::new(at.with_writes(None))), ..cx.clone() };
         let read = ReadSpec { limit: Some(1), ..ReadSpec::default() };
         let command = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
-        Ok(!self.find(&cx, command).await?.batch.is_empty())
+        Ok(!self.reads.find(&cx, command).await?.batch.is_empty())
     }
 
     async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
@@ -289,7 +167,7 @@ impl Coordinator {
         cx: &OperationContext,
         command: GetMoreCommand,
     ) -> Result<CursorReply> {
-        let chosen = self.at_read_time(cx).await?;
+        let chosen = self.transactions.at_read_time(cx).await?;
         let reply = self.get_more(&chosen, command).await?;
         chosen.complete();
         Ok(reply)

@@ -12,21 +12,42 @@ use catalog::{Catalog, CollectionRecord, CollectionState, Hold};
 use document::{Collation, DocBuf};
 use futures::{FutureExt, StreamExt};
 
-use super::Coordinator;
 use super::changes::raw;
+use super::reads::Reads;
+use super::transactions::Transactions;
 use crate::OperationContext;
+use crate::cluster::Cluster;
 use crate::command::{CountCommand, CursorReply, FindCommand, Hint, ReadPreference, ReadSpec};
 use crate::context::read_time::ReadAt;
 
 /// How many collections are counted at a time.
 const COUNTS_AT_A_TIME: usize = 16;
 
-impl Coordinator {
+/// Serves the commands of `psdb backup`.
+pub(crate) struct Backups {
+    cluster: Arc<Cluster>,
+    transactions: Arc<Transactions>,
+    reads: Arc<Reads>,
+}
+
+impl Backups {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        transactions: &Arc<Transactions>,
+        reads: &Arc<Reads>,
+    ) -> Backups {
+        Backups {
+            cluster: Arc::clone(cluster),
+            transactions: Arc::clone(transactions),
+            reads: Arc::clone(reads),
+        }
+    }
+
     /// See [`crate::BackupBackend::definitions`].
     pub(crate) async fn definitions(&self, cx: &OperationContext, is_whole: bool) -> Result<CursorReply> {
         self.cluster.catalog_copy().check_backups()?;
         let counted = match is_whole {
-            true => Some(self.at_read_time(&at_snapshot(cx)).await?),
+            true => Some(self.transactions.at_read_time(&at_snapshot(cx)).await?),
             false => None,
         };
         let catalog = self.cluster.catalog_now().await?;
@@ -49,7 +70,7 @@ impl Coordinator {
             }
         }
         records.extend(unlogged(&catalog));
-        self.cursor_over(cx, Namespace::of_command("psdbDefinitions"), records, None).await
+        self.reads.cursor_over(cx, Namespace::of_command("psdbDefinitions"), records, None).await
     }
 
     /// Without `documents` if the snapshot lacks the collection.
@@ -59,7 +80,7 @@ impl Coordinator {
         let then = self.cluster.collection_for(cx, &record.namespace).await;
         if then.is_ok_and(|then| then.is_some_and(|then| then.id == record.id)) {
             let command = CountCommand { namespace: record.namespace.clone(), read: ReadSpec::default() };
-            let count = self.count(cx, command).await.ok();
+            let count = self.reads.count(cx, command).await.ok();
             described.extend(count.map(|count| ("documents".to_owned(), count.cast_signed().into())));
         }
         Some(described)
@@ -77,7 +98,7 @@ impl Coordinator {
         let record = record.filter(|record| !record.is_archive());
         let record =
             record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "The collection was dropped"))?;
-        let chosen = self.at_read_time(&at_snapshot(cx)).await?;
+        let chosen = self.transactions.at_read_time(&at_snapshot(cx)).await?;
         if self
             .cluster
             .collection_for(&chosen, &record.namespace)
@@ -102,7 +123,7 @@ impl Coordinator {
                     (after.map(later).transpose()?, Some(DocBuf::encode(&doc! { "_id": 1 })?));
             }
         }
-        self.find(&chosen, FindCommand::new(record.namespace.clone(), read)).await
+        self.reads.find(&chosen, FindCommand::new(record.namespace.clone(), read)).await
     }
 
     /// See [`crate::BackupBackend::hold`].
@@ -110,7 +131,7 @@ impl Coordinator {
         let catalog = self.cluster.catalog_now().await?;
         catalog.check_backups()?;
         let hold = Hold { renewed: self.cluster.clock.now(), ..hold };
-        self.controller.change_settings(catalog.renew_hold(&hold)?).await?;
+        self.cluster.change_settings(catalog.renew_hold(&hold)?).await?;
         Ok(unlogged_version(&catalog))
     }
 
@@ -122,7 +143,7 @@ impl Coordinator {
                 format!("The cluster knows no backup in {location}. Write it as 'psdb status' does");
             return Err(Error::bad_value(message));
         }
-        self.controller.change_settings(changes).await
+        self.cluster.change_settings(changes).await
     }
 }
 

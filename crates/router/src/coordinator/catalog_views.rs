@@ -1,85 +1,40 @@
-//! Reads of the collections that show the catalog: the database `config`, in which MongoDB's routers keep theirs,
-//! `system.views`, and the users and roles in `admin`. Also reads of `system.profile`, whose entries are on all nodes.
+//! The collections that show the catalog: the database `config`, in which MongoDB's routers keep theirs,
+//! `system.views`, and the users and roles in `admin`. Also `system.profile`, whose entries are on all nodes.
 //!
 //! Always holds: each read uses the current catalog.
 
+use std::sync::Arc;
+
 use base::{Namespace, Result};
 use bson::oid::ObjectId;
-use bson::{Binary, Bson, DateTime, Document, Timestamp, doc, spec::BinarySubtype};
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, DateTime, Document, Timestamp, doc};
 use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ShardPlacement, ViewRecord};
-use document::filter::Filter;
-use document::path::Path;
-use document::pipeline::Stage;
-use document::sort::SortSpec;
-use document::{Collation, DocRef, EvalContext, Variables};
-use query::execute::Distinct;
+use document::Collation;
 use query::read::Hint;
 use storage::Direction;
 
-use super::Coordinator;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::name_of;
 use crate::command::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
-use crate::command::{AggregateCommand, CountCommand, CursorReply, DistinctCommand, FindCommand, ReadSpec};
+use crate::controller::Status;
+use crate::shard_client::ShardClient;
 use crate::{ClientRequest, OperationContext};
 
-impl Coordinator {
-    /// `find`.
-    pub(crate) async fn find_config(
-        &self,
-        cx: &OperationContext,
-        command: FindCommand,
-    ) -> Result<CursorReply> {
-        self.cluster.offload(cx).await;
-        let context = self.cluster.eval_context(cx, command.read.parse_variables());
-        let (sort, hint) = command.read.parse_order()?;
-        let stages = find_stages(&command.read, sort.as_deref(), &context.variables)?;
-        let rows = self.config_scan(cx, &command.namespace, hint).await?;
-        let single_batch = command.single_batch;
-        let over = AggregateCommand {
-            namespace: command.namespace,
-            pipeline: Vec::new(),
-            read: ReadSpec::default(),
-            batch_size: command.batch_size,
-        };
-        let mut reply = self.aggregate_rows(cx, &over, rows, stages, context).await?;
-        if single_batch && let Some(cursor) = reply.cursor.take() {
-            self.cursors.registry().kill(cursor);
-        }
-        Ok(reply)
-    }
+/// Makes the documents of these collections.
+pub(crate) struct CatalogViews {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    status: Arc<Status>,
+}
 
-    /// `count`.
-    pub(crate) async fn count_config(&self, cx: &OperationContext, command: &CountCommand) -> Result<u64> {
-        let found = self.config_matches(cx, &command.namespace, &command.read).await?;
-        let rest = (found.len() as u64).saturating_sub(command.read.skip);
-        Ok(command.read.limit.map_or(rest, |limit| rest.min(limit)))
-    }
-
-    /// `distinct`.
-    pub(crate) async fn distinct_config(
-        &self,
-        cx: &OperationContext,
-        command: &DistinctCommand,
-    ) -> Result<Vec<Bson>> {
-        let mut distinct = Distinct::new(Path::parse_bounded(&command.key)?);
-        let found = self.config_matches(cx, &command.namespace, &command.read).await?;
-        let context = self.cluster.eval_context(cx, command.read.parse_variables());
-        found.iter().try_for_each(|document| distinct.add(DocRef::Tree(document), &context))?;
-        Ok(distinct.into_values())
-    }
-
-    async fn config_matches(
-        &self,
-        cx: &OperationContext,
-        namespace: &Namespace,
-        read: &ReadSpec,
-    ) -> Result<Vec<Document>> {
-        self.cluster.offload(cx).await;
-        let context = self.cluster.eval_context(cx, read.parse_variables());
-        let filter = read.parse_filter(&context.variables)?;
-        let mut documents = self.config_documents(cx, namespace).await?;
-        keep_matches(&filter, &mut documents, &context)?;
-        Ok(documents)
+impl CatalogViews {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        status: &Arc<Status>,
+    ) -> CatalogViews {
+        CatalogViews { cluster: Arc::clone(cluster), client: Arc::clone(client), status: Arc::clone(status) }
     }
 
     /// What the profilers of all nodes have recorded for a database, in the order of time.
@@ -90,14 +45,14 @@ impl Coordinator {
         Ok(entries)
     }
 
-    /// Like [`Coordinator::config_documents`], in the direction of a `$natural` hint.
-    pub(crate) async fn config_scan(
+    /// Like [`CatalogViews::documents`], in the direction of a `$natural` hint.
+    pub(crate) async fn scan(
         &self,
         cx: &OperationContext,
         namespace: &Namespace,
         hint: Option<Hint>,
     ) -> Result<Vec<Document>> {
-        let mut documents = self.config_documents(cx, namespace).await?;
+        let mut documents = self.documents(cx, namespace).await?;
         if hint == Some(Hint::Natural(Direction::Reverse)) {
             documents.reverse();
         }
@@ -105,7 +60,7 @@ impl Coordinator {
     }
 
     /// The documents of a collection that shows the catalog. Empty for any other name.
-    pub(crate) async fn config_documents(
+    pub(crate) async fn documents(
         &self,
         cx: &OperationContext,
         namespace: &Namespace,
@@ -163,20 +118,11 @@ impl Coordinator {
             "uuid": uuid(record),
             "min": min,
             "max": max,
-            "shard": self.likely_primary(catalog, placement),
+            "shard": self.client.likely_primary(catalog, placement),
             "lastmod": Timestamp { time: major, increment: minor },
             "psdbShard": i64::try_from(placement.shard.get()).unwrap_or(i64::MAX),
             "psdbNodes": names,
         }
-    }
-
-    /// The name of the node of a shard's primary, as far as this node knows. Otherwise the node of the first replica,
-    /// which is the preferred primary.
-    pub(crate) fn likely_primary(&self, catalog: &Catalog, placement: &ShardPlacement) -> String {
-        let here = self.cluster.host.shard(placement.shard).and_then(|replica| replica.leader_node());
-        let heard = || self.client.known_primary(placement.shard);
-        let first = || placement.replicas.first().map(|replica| replica.node);
-        here.or_else(heard).or_else(first).map_or_else(String::new, |node| name_of(catalog, node))
     }
 
     /// One document for each database that has a collection. Its primary is that of the first shard of its first
@@ -190,7 +136,7 @@ impl Coordinator {
             let Some(first) = record.shard_map.shards.first().filter(|_| !is_known) else { continue };
             databases.push(doc! {
                 "_id": name,
-                "primary": self.likely_primary(catalog, first),
+                "primary": self.client.likely_primary(catalog, first),
                 "version": { "uuid": uuid(record), "lastMod": 1 },
             });
         }
@@ -199,7 +145,7 @@ impl Coordinator {
 
     /// One document for each node, because all of them are routers. Only nodes that are up have a time.
     async fn routers(&self) -> Vec<Document> {
-        let status = self.controller.cluster_status().await;
+        let status = self.status.cluster_status().await;
         let nodes = status.get_array("nodes").into_iter().flatten().filter_map(Bson::as_document);
         let now_ms = self.cluster.clock.wall_ms();
         let router = |node: &Document| {
@@ -216,30 +162,6 @@ impl Coordinator {
         };
         nodes.map(router).collect()
     }
-}
-
-/// Converts a read to the equivalent stages.
-fn find_stages(read: &ReadSpec, sort: Option<&SortSpec>, variables: &Variables) -> Result<Vec<Stage>> {
-    let mut stages = vec![Stage::Match(read.parse_filter(variables)?)];
-    stages.extend(sort.map(|sort| Stage::Sort { spec: sort.clone(), limit: None }));
-    if read.skip > 0 {
-        stages.push(Stage::Skip(read.skip));
-    }
-    stages.extend(read.limit.map(Stage::Limit));
-    stages.extend(read.parse_projection(variables)?.map(Stage::Project));
-    Ok(stages)
-}
-
-fn keep_matches(filter: &Filter, documents: &mut Vec<Document>, context: &EvalContext) -> Result<()> {
-    let mut failure = Ok(());
-    documents.retain(|document| match filter.matches(DocRef::Tree(document), context) {
-        Ok(matches) => matches,
-        Err(error) => {
-            failure = Err(error);
-            false
-        }
-    });
-    failure
 }
 
 fn described(record: &CollectionRecord) -> Document {

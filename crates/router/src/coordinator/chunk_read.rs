@@ -12,12 +12,12 @@ use catalog::{CollectionRecord, IndexSpec, IndexState};
 use document::{DocBuf, DocRef, HashRange, Value};
 
 use super::gather::Gather;
-use super::{Coordinator, FindStart};
+use super::reads::{FindStart, Reads};
 use crate::OperationContext;
 use crate::command::config_database::hash_of_number;
 use crate::command::{IndexRange, ReadSpec, ScanCommand};
 
-impl Coordinator {
+impl Reads {
     /// Begins the read of a chunk. `None` if the scan is another one.
     pub(super) fn begin_chunk(
         &self,

@@ -1,18 +1,18 @@
-//! The open cursors of this node's clients, and the sizes of their batches.
+//! The open cursors of this node's clients.
 //!
 //! A `getMore` takes its cursor out, fills a batch from it, and hands it back (`get_more`). Always holds: the memory of a batch
 //! is reserved before it becomes a reply.
 
 use std::sync::Arc;
 
-use base::limits::{BATCH_BYTES_MAX, CURSORS_MAX, CURSORS_PER_CONNECTION_MAX, FIRST_BATCH_DOCUMENTS};
 use base::{Reservation, Result, Timestamp};
 use document::DocBuf;
 
 use super::aggregate::AggregateCursor;
-use super::changes::Stream;
+use super::changes::{OpenedStream, Stream};
 use super::gather::{BatchSize, Gather};
 use super::tail::Tail;
+use super::transactions::Transactions;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::command::{CursorId, CursorReply, FindCommand, GetMoreCommand, ScanCommand, ScanSize};
@@ -37,15 +37,24 @@ pub(crate) struct ClientCursor {
     pub(super) cutoff: Option<Timestamp>,
 }
 
-/// See the module's comment.
+/// The open cursors of this node's clients.
 pub(crate) struct Cursors {
     cluster: Arc<Cluster>,
-    registry: Registry<ClientCursor>,
+    transactions: Arc<Transactions>,
+    registry: Arc<Registry<ClientCursor>>,
 }
 
 impl Cursors {
-    pub(super) fn new(cluster: Arc<Cluster>) -> Cursors {
-        Cursors { cluster, registry: Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX) }
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        transactions: &Arc<Transactions>,
+        registry: &Arc<Registry<ClientCursor>>,
+    ) -> Cursors {
+        Cursors {
+            cluster: Arc::clone(cluster),
+            transactions: Arc::clone(transactions),
+            registry: Arc::clone(registry),
+        }
     }
 
     /// The registry, in which cursors are counted and closed.
@@ -53,13 +62,41 @@ impl Cursors {
         &self.registry
     }
 
-    /// Registers the rest of an operation's result.
-    pub(super) fn open(
+    /// The reply with the first batch. Registers the cursor for the rest.
+    pub(crate) fn reply(
         &self,
         cx: &OperationContext,
         namespace: String,
-        mut cursor: Cursor,
-    ) -> Result<CursorId> {
+        cursor: Option<Cursor>,
+        batch: Vec<DocBuf>,
+    ) -> Result<CursorReply> {
+        let memory = self.reserve(&batch)?;
+        let cursor = cursor.map(|cursor| self.open(cx, namespace.clone(), cursor)).transpose()?;
+        if let Some(cursor) = cursor {
+            self.transactions.add_cursor(cx, cursor)?;
+        }
+        Ok(CursorReply {
+            cursor,
+            namespace,
+            batch,
+            memory,
+            read_time: cx.at.shown_time(),
+            resume_token: None,
+        })
+    }
+
+    /// The same for a change stream.
+    pub(super) fn reply_with_stream(
+        &self,
+        cx: &OperationContext,
+        opened: OpenedStream,
+    ) -> Result<CursorReply> {
+        let reply = self.reply(cx, opened.namespace, opened.rest.map(Cursor::Changes), opened.batch)?;
+        Ok(CursorReply { resume_token: Some(opened.resume_token), ..reply })
+    }
+
+    /// Registers the rest of an operation's result.
+    fn open(&self, cx: &OperationContext, namespace: String, mut cursor: Cursor) -> Result<CursorId> {
         cursor.detach();
         let watch =
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
@@ -128,7 +165,7 @@ impl Cursors {
     }
 
     /// Reserves the memory of the documents in a reply. Fails with `ExceededMemoryLimit` (146).
-    pub(super) fn reserve(&self, batch: &[DocBuf]) -> Result<Reservation> {
+    fn reserve(&self, batch: &[DocBuf]) -> Result<Reservation> {
         let memory = self.cluster.memory.reservation();
         memory.grow(batch.iter().map(|document| document.bytes().len()).sum())?;
         Ok(memory)
@@ -154,19 +191,6 @@ impl Cursor {
             Cursor::Changes(_) => {}
         }
     }
-}
-
-/// The size of a first batch.
-pub(crate) fn first_batch(batch_size: Option<u64>) -> BatchSize {
-    let documents = batch_size.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
-    BatchSize { documents_max: documents.unwrap_or(FIRST_BATCH_DOCUMENTS), bytes_max: BATCH_BYTES_MAX }
-}
-
-/// The size of a later batch. Without a `batchSize`, or with 0, it is as much as fits.
-pub(super) fn next_batch(batch_size: Option<u64>) -> BatchSize {
-    let documents =
-        batch_size.filter(|size| *size > 0).map(|size| usize::try_from(size).unwrap_or(usize::MAX));
-    BatchSize { documents_max: documents.unwrap_or(usize::MAX), bytes_max: BATCH_BYTES_MAX }
 }
 
 /// The scan that each shard executes for a find, and whether the client wants only the first batch.

@@ -9,14 +9,14 @@ use catalog::CollectionRecord;
 use document::pipeline::Pipeline;
 use query::tree::PlanTree;
 
-use super::Coordinator;
+use super::reads::Reads;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, places_of, places_of_read};
 use crate::command::{CountCommand, ExplainCommand, Verbosity};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
 
-impl Coordinator {
+impl Reads {
     /// Asks every affected shard for its plan, and combines the plans.
     pub(crate) async fn spread_explain(
         &self,

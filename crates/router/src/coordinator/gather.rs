@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::limits::BATCH_BYTES_MAX;
+use base::limits::{BATCH_BYTES_MAX, FIRST_BATCH_DOCUMENTS};
 use base::{Code, Error, NodeId, Reservation, Result, Timestamp};
 use bytes::Bytes;
 use catalog::CollectionRecord;
@@ -39,6 +39,19 @@ const PART_BYTES_MIN: usize = 256 * 1024;
 pub(crate) struct BatchSize {
     pub(crate) documents_max: usize,
     pub(crate) bytes_max: usize,
+}
+
+/// The size of a first batch.
+pub(crate) fn first_batch(batch_size: Option<u64>) -> BatchSize {
+    let documents = batch_size.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+    BatchSize { documents_max: documents.unwrap_or(FIRST_BATCH_DOCUMENTS), bytes_max: BATCH_BYTES_MAX }
+}
+
+/// The size of a later batch. Without a `batchSize`, or with 0, it is as much as fits.
+pub(super) fn next_batch(batch_size: Option<u64>) -> BatchSize {
+    let documents =
+        batch_size.filter(|size| *size > 0).map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+    BatchSize { documents_max: documents.unwrap_or(usize::MAX), bytes_max: BATCH_BYTES_MAX }
 }
 
 /// The rest of a read of one or several shards.

@@ -1,15 +1,14 @@
-//! Replies with a cursor: the first batch, and `getMore`.
+//! `getMore`: hands a cursor to the type that has opened it.
 
-use base::{Namespace, Result};
-use bson::Document;
-use document::{DocBuf, Variables};
+use base::Result;
+use document::DocBuf;
 use futures::FutureExt;
 
 use super::Coordinator;
-use super::cursors::{Cursor, next_batch};
-use super::gather::BatchSize;
+use super::cursors::Cursor;
+use super::gather::{BatchSize, next_batch};
 use crate::OperationContext;
-use crate::command::{AggregateCommand, CursorReply, GetMoreCommand, ReadSpec};
+use crate::command::{CursorReply, GetMoreCommand};
 use crate::context::read_time::Cutoff;
 
 impl Coordinator {
@@ -48,51 +47,12 @@ impl Coordinator {
                 gather.begin_request();
                 gather.fill(cx, size, batch).await
             }
-            Cursor::Aggregate(aggregate) => self.fill_aggregate(cx, aggregate, size, batch).await,
+            Cursor::Aggregate(aggregate) => self.reads.fill_aggregate(cx, aggregate, size, batch).await,
             // There may always be more, except after the collection was dropped.
             Cursor::Tail(tail) => tail.resume(&self.client, cx, size, batch).boxed().await.map(|()| true),
-            Cursor::Changes(stream) => self.continue_stream(cx, stream, size, batch).boxed().await,
+            Cursor::Changes(stream) => {
+                self.changes.resume(&*self.reads, cx, stream, size, batch).boxed().await
+            }
         }
-    }
-
-    /// The reply with the first batch. Registers the cursor for the rest.
-    pub(crate) fn reply(
-        &self,
-        cx: &OperationContext,
-        namespace: String,
-        cursor: Option<Cursor>,
-        batch: Vec<DocBuf>,
-    ) -> Result<CursorReply> {
-        let memory = self.cursors.reserve(&batch)?;
-        let cursor = cursor.map(|cursor| self.cursors.open(cx, namespace.clone(), cursor)).transpose()?;
-        if let Some(cursor) = cursor {
-            self.transactions.add_cursor(cx, cursor)?;
-        }
-        Ok(CursorReply {
-            cursor,
-            namespace,
-            batch,
-            memory,
-            read_time: cx.at.shown_time(),
-            resume_token: None,
-        })
-    }
-
-    /// See [`crate::CursorBackend::cursor_over`].
-    pub(crate) async fn cursor_over(
-        &self,
-        cx: &OperationContext,
-        namespace: Namespace,
-        documents: Vec<Document>,
-        batch_size: Option<u64>,
-    ) -> Result<CursorReply> {
-        let context = self.cluster.eval_context(cx, Variables::default());
-        let command = AggregateCommand {
-            namespace,
-            pipeline: Vec::new(),
-            read: ReadSpec::default(),
-            batch_size: Some(batch_size.unwrap_or(u64::MAX)),
-        };
-        self.aggregate_rows(cx, &command, documents, Vec::new(), context).await
     }
 }

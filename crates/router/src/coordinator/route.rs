@@ -1,100 +1,112 @@
-//! Sends an operation to the shards of its collection, and retries it until it succeeds or its deadline has passed.
+//! Sends an operation that writes nothing to the shards of its collection, and retries it until it succeeds or its deadline has passed.
 //!
-//! Always holds: each attempt at a write has the same identity. In a transaction, only the last attempt has an effect.
+//! Writes have a loop of their own (`writes`), because an attempt that fails may have been executed.
 
-use base::{Code, CollectionId, Error, Namespace, Result};
-use futures::FutureExt;
+use std::sync::Arc;
+
+use base::{Namespace, Result, ShardId};
+use catalog::CollectionRecord;
 use futures::future::BoxFuture;
-use replica::bugs::Bug;
 
-use super::Coordinator;
 use crate::OperationContext;
-use crate::cluster::resolve::sole_place;
-use crate::cluster::retry::{Attempts, is_refusal, unavailable};
+use crate::cluster::resolve::{all_places, sole_place};
+use crate::cluster::retry::{Attempts, is_stale, unavailable};
 use crate::command::buckets::check_not_buckets;
 use crate::peer::{Operation, OperationReply};
+use crate::shard_client::ShardClient;
 
-impl Coordinator {
-    /// Executes an operation on the primaries of the affected shards, on whichever nodes they are, and merges the
-    /// replies. Creates the collection if it does not exist and `create` is set. Without a collection, this node
-    /// replies itself. Fails with `CommandNotSupportedOnView` (166) for the name of a view. `tried` is the collection in which a write may already have been executed. The write goes to
-    /// no other collection.
-    pub(crate) fn route<'a>(
+/// How an operation is divided among several shards, and how their replies are merged.
+pub(super) trait Scatter: Sync {
+    /// One attempt. Fails as stale if a shard has moved or was replaced.
+    fn scatter<'a>(
         &'a self,
         cx: &'a OperationContext,
-        namespace: &'a Namespace,
-        create: bool,
-        mut tried: Option<CollectionId>,
+        record: &'a Arc<CollectionRecord>,
+        operation: Operation,
+    ) -> BoxFuture<'a, Result<OperationReply>>;
+}
+
+/// Executes an operation on the only shard of a collection, or lets `several` divide it.
+pub(super) fn route<'a>(
+    client: &'a ShardClient,
+    cx: &'a OperationContext,
+    namespace: &'a Namespace,
+    operation: Operation,
+    several: &'a dyn Scatter,
+) -> BoxFuture<'a, Result<OperationReply>> {
+    Box::pin(async move {
+        let (cluster, mut cx) = (client.cluster(), cx.clone());
+        cx.identity.get_or_insert_with(|| cluster.next_request());
+        let (cx, mut attempts) = (&cx, Attempts::of_read());
+        let unavailable = |error| unavailable(namespace, error);
+        loop {
+            let Some(record) = cluster.collection_for(cx, namespace).await.map_err(unavailable)? else {
+                return without_collection(client, cx, namespace, operation).await;
+            };
+            let mut operation = operation.clone();
+            operation.use_default_collation(&record);
+            let executed = match sole_place(&record) {
+                Some(place) => client.attempt(cx, &place, operation).await,
+                None => several.scatter(cx, &record, operation).await,
+            };
+            let Err(error) = executed else { return executed };
+            cluster.note_unserved(&error).await.map_err(unavailable)?;
+            attempts.again(cluster, cx, error).await.map_err(unavailable)?;
+        }
+    })
+}
+
+/// Adds the reply of another shard to the total.
+type AddReply = fn(total: &mut OperationReply, ShardId, OperationReply) -> Result<()>;
+
+/// Executes the same operation on every shard of a collection, and adds the other replies to the first.
+pub(super) async fn broadcast(
+    client: &ShardClient,
+    cx: &OperationContext,
+    namespace: &Namespace,
+    operation: Operation,
+    add: AddReply,
+) -> Result<OperationReply> {
+    route(client, cx, namespace, operation, &Broadcast { client, add }).await
+}
+
+struct Broadcast<'a> {
+    client: &'a ShardClient,
+    add: AddReply,
+}
+
+impl Scatter for Broadcast<'_> {
+    fn scatter<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        record: &'a Arc<CollectionRecord>,
         operation: Operation,
     ) -> BoxFuture<'a, Result<OperationReply>> {
         Box::pin(async move {
-            let mut cx = cx.clone();
-            cx.identity.get_or_insert_with(|| self.cluster.next_request());
-            let cx = &cx;
-            let is_write = operation.is_write();
-            let mut attempts = if is_write { Attempts::new() } else { Attempts::of_read() };
-            loop {
-                if create && cx.at.writes().is_some() {
-                    self.cluster.check_not_gone(cx, namespace).boxed().await?;
-                }
-                let record = match create && tried.is_none() {
-                    true => Some(
-                        self.controller
-                            .collection_or_create(namespace)
-                            .await
-                            .map_err(|error| unavailable(namespace, error))?,
-                    ),
-                    false => self
-                        .cluster
-                        .collection_for(cx, namespace)
-                        .await
-                        .map_err(|error| unavailable(namespace, error))?,
-                };
-                let is_another =
-                    tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried));
-                if is_another && operation.is_write() {
-                    return Err(dropped_meanwhile(namespace));
-                }
-                let Some(record) = record else {
-                    self.cluster.catalog_for(cx).check_no_view(namespace)?;
-                    check_not_buckets(namespace)?;
-                    return self.shards.execute(cx, None, operation).await;
-                };
-                if create && cx.at.writes().is_some() {
-                    self.cluster.note_new_collection(cx, &record).boxed().await?;
-                }
-                let mut operation = operation.clone();
-                operation.use_default_collation(&record);
-                let savepoint =
-                    cx.at.writes().filter(|_| is_write).map(|writes| (writes, writes.savepoint()));
-                let executed = match sole_place(&record) {
-                    Some(place) => self.client.attempt(cx, &place, operation).await,
-                    None => self.spread(cx, &record, operation).await,
-                };
-                let error = match executed {
-                    Ok(reply) => return Ok(reply),
-                    Err(error) => error,
-                };
-                match savepoint {
-                    Some(_) if self.cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
-                    // The shards keep nothing of a statement in a transaction.
-                    Some((writes, savepoint)) => writes.roll_back(savepoint),
-                    None if is_refusal(&error) => {}
-                    None => tried = Some(record.id),
-                }
-                self.cluster.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
-                attempts
-                    .again(&self.cluster, cx, error)
-                    .await
-                    .map_err(|error| unavailable(namespace, error))?;
-            }
+            let replies = self.client.ask_all(cx, all_places(record), &operation).await?;
+            let mut replies = record.shard_map.shards.iter().zip(replies);
+            let (_, mut total) = replies.next().expect("a collection has a shard");
+            replies.try_for_each(|(placement, reply)| (self.add)(&mut total, placement.shard, reply))?;
+            Ok(total)
         })
     }
 }
 
-fn dropped_meanwhile(namespace: &Namespace) -> Error {
-    let message = format!(
-        "collection {namespace} was dropped or renamed during this write, which may have been executed in whole or in part"
-    );
-    Error::new(Code::QUERY_PLAN_KILLED, message)
+/// This node's own reply for a collection that does not exist. Fails with `CommandNotSupportedOnView` (166) for the name of a view.
+pub(super) fn without_collection<'a>(
+    client: &'a ShardClient,
+    cx: &'a OperationContext,
+    namespace: &'a Namespace,
+    operation: Operation,
+) -> BoxFuture<'a, Result<OperationReply>> {
+    Box::pin(async move {
+        client.cluster().catalog_for(cx).check_no_view(namespace)?;
+        check_not_buckets(namespace)?;
+        client.service().execute(cx, None, operation).await
+    })
+}
+
+/// Whether the shard's primary is elsewhere or is about to change.
+pub(super) fn has_moved<T>(outcome: &Result<T>) -> bool {
+    outcome.as_ref().is_err_and(is_stale)
 }

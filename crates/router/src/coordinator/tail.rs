@@ -13,14 +13,14 @@ use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
 
-use super::Coordinator;
+use super::cursors::{Cursor, scan_of};
+use super::gather::{BatchSize, dropped, exceed_batch, first_batch};
+use super::reads::Reads;
 use crate::OperationContext;
 use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::config_database::check_not_oplog;
 use crate::command::{CursorReply, FindCommand, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize};
-use crate::coordinator::cursors::{Cursor, first_batch, scan_of};
-use crate::coordinator::gather::{BatchSize, dropped, exceed_batch};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{ShardClient, unexpected};
 
@@ -40,7 +40,7 @@ pub(crate) struct Tail {
     reads: ReadPreference,
 }
 
-impl Coordinator {
+impl Reads {
     /// A find with `tailable`. The cursor of an empty or missing collection is closed at once. Fails with `BadValue` (2) if the
     /// collection is not capped, and with `InvalidPipelineOperator` (168) for a view or a time series.
     pub(crate) async fn find_tailable(
@@ -58,7 +58,7 @@ impl Coordinator {
             }
             let scan = scan_of(command, &size).0;
             self.shards.execute(cx, None, Operation::Scan(scan)).await?;
-            return self.reply(cx, namespace, None, Vec::new());
+            return self.cursors.reply(cx, namespace, None, Vec::new());
         };
         if record.options.time_series.is_some() {
             return Err(not_in_pipelines());
@@ -76,7 +76,7 @@ impl Coordinator {
         let mut batch = Vec::new();
         tail.fill(&self.client, cx, &size, Duration::ZERO, &mut batch).await?;
         let is_open = tail.scan.after.is_some() || size.documents_max == 0;
-        self.reply(cx, namespace, is_open.then(|| Cursor::Tail(Box::new(tail))), batch)
+        self.cursors.reply(cx, namespace, is_open.then(|| Cursor::Tail(Box::new(tail))), batch)
     }
 }
 

@@ -18,7 +18,7 @@ impl Router {
         token: String,
         facts: NodeFacts,
     ) -> BoxFuture<'_, Result<(NodeId, Arc<Catalog>)>> {
-        Box::pin(self.controller.join_node(token, facts))
+        Box::pin(self.controller.nodes.join_node(token, facts))
     }
 
     /// The same for a node with an invitation, whose secret has this hash. Fails with `Unauthorized` if the invitation is
@@ -31,7 +31,7 @@ impl Router {
         now_ms: i64,
     ) -> BoxFuture<'_, Result<(NodeId, Arc<Catalog>)>> {
         let secret_hash = bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes: secret_hash };
-        Box::pin(self.controller.add_node(Command::JoinInvited { token, facts, secret_hash, now_ms }))
+        Box::pin(self.controller.nodes.add_node(Command::JoinInvited { token, facts, secret_hash, now_ms }))
     }
 
     /// Adds a node in place of `former`, or of the node that has replaced it. The new node has the same name and no data.
@@ -43,12 +43,12 @@ impl Router {
         token: String,
         facts: NodeFacts,
     ) -> BoxFuture<'_, Result<(NodeId, Arc<Catalog>)>> {
-        Box::pin(self.controller.replace_node(former, token, facts))
+        Box::pin(self.controller.nodes.replace_node(former, token, facts))
     }
 
     /// Stores this node's facts in the catalog, if they have changed.
     pub fn renew_node(&self, facts: NodeFacts) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.renew_node(facts))
+        Box::pin(self.controller.nodes.renew_node(facts))
     }
 
     /// Fails with `InvalidOptions` if the cluster's name is not `wanted`.
@@ -69,12 +69,12 @@ impl Router {
     /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
     pub fn drain_node(&self, node: NodeId) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.drain_node(node))
+        Box::pin(self.controller.nodes.drain_node(node))
     }
 
     /// Cancels the drain of a node. Fails with `NodeNotFound`.
     pub fn cancel_drain(&self, node: NodeId) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.controller.cancel_drain(node))
+        Box::pin(self.controller.nodes.cancel_drain(node))
     }
 
     /// Removes an empty or dead node from the cluster. On return, it belongs to no group and may be switched off.
@@ -82,16 +82,16 @@ impl Router {
     /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
     /// catalog.
     pub fn remove_node<'a>(&'a self, cx: &'a OperationContext, node: NodeId) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.controller.remove_node(cx, node))
+        Box::pin(self.controller.nodes.remove_node(cx, node))
     }
 
     /// The progress of a node's removal. Fails with `NodeNotFound` if the node never existed.
     pub fn node_progress(&self, node: NodeId) -> BoxFuture<'_, Result<NodeProgress>> {
-        Box::pin(self.controller.node_progress(node))
+        Box::pin(self.controller.nodes.node_progress(node))
     }
 
     /// What this node has copied for reshards since it started.
     pub fn copy_counts(&self) -> &CopyCounts {
-        self.controller.copy_counts()
+        self.controller.reshard_copies.counts()
     }
 }

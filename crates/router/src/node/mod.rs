@@ -76,8 +76,14 @@ impl Router {
             ShardClient::new(cluster.clone(), Arc::new(ShardService::new(cluster.clone(), client.clone())))
         });
         let shards = Arc::clone(client.service());
-        let controller = Controller::new(cluster.clone(), shards.clone(), client.clone(), describe);
-        let coordinator = Coordinator::new(cluster.clone(), shards.clone(), client, controller.clone());
+        let controller = Arc::new(Controller::new(&cluster, &shards, &client, &describe));
+        let coordinator = Coordinator::new(
+            cluster.clone(),
+            shards.clone(),
+            client,
+            controller.definitions.clone(),
+            &controller.status,
+        );
         Arc::new(Router { cluster, shards, controller, coordinator })
     }
 
@@ -89,7 +95,7 @@ impl Router {
 
     /// Balances the cluster while this node leads the catalog, until the task is dropped.
     pub fn keep_balanced(&self) -> BoxFuture<'static, ()> {
-        self.controller.clone().keep_balanced()
+        self.controller.balancer.clone().keep_balanced()
     }
 
     /// Deletes expired documents and old events of the shards that this node leads, until the task is dropped.
@@ -99,12 +105,12 @@ impl Router {
 
     /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.
     pub fn keep_scrubbed(&self) -> BoxFuture<'static, ()> {
-        self.controller.clone().keep_scrubbed()
+        self.controller.scrubber.clone().keep_scrubbed()
     }
 
     /// Says how large this node's disk is, of which the change logs may take a part.
     pub fn set_disk_size(&self, bytes: u64) {
-        self.controller.set_disk_size(bytes);
+        self.controller.change_logs.set_disk_size(bytes);
     }
 
     /// Sets how much memory a transaction keeps for a shard before the shard stages it. Tests make it small.
@@ -119,10 +125,8 @@ impl Router {
 
     /// Closes cursors that have been idle for too long, and forgets dropped shards. Call it about once a minute.
     pub fn expire_cursors(&self) {
-        self.coordinator.forget_dropped_shards();
         let now = self.cluster.clock.monotonic();
-        self.coordinator.cursors.registry().expire(now);
-        self.coordinator.transactions.expire(now);
+        self.coordinator.expire(now);
         self.shards.cursors().expire(now);
     }
 

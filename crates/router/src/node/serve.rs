@@ -9,6 +9,7 @@ use replica::bugs::Bug;
 
 use crate::Router;
 use crate::cluster::leadership::refused;
+use crate::controller::loads::loads_here;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 impl Router {
@@ -45,7 +46,12 @@ impl Router {
                 }
                 PeerRequest::HandOver { shard, to } => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };
-                    self.controller.hand_over_here(shard, to).await.map(PeerReply::Index).map_err(failed)
+                    self.controller
+                        .primaries
+                        .hand_over_here(shard, to)
+                        .await
+                        .map(PeerReply::Index)
+                        .map_err(failed)
                 }
                 PeerRequest::OpenReadTime(time) if self.cluster.has_bug(Bug::ReadTimeOpenedLate) => {
                     Ok(PeerReply::Opened(self.cluster.clock.now() < time))
@@ -56,10 +62,10 @@ impl Router {
                 }
                 PeerRequest::HoldTransaction(owner) => Ok(PeerReply::Running(self.cluster.hold_here(owner))),
                 PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
-                PeerRequest::Status => Ok(PeerReply::Status(self.controller.node_status().await)),
-                PeerRequest::Health => Ok(PeerReply::Health(self.controller.health_report().await)),
+                PeerRequest::Status => Ok(PeerReply::Status(self.controller.status.node_status().await)),
+                PeerRequest::Health => Ok(PeerReply::Health(self.controller.monitor.health_report().await)),
                 PeerRequest::Copies(request) => {
-                    Ok(PeerReply::Copies(Box::new(self.controller.serve_copies(request).await)))
+                    Ok(PeerReply::Copies(Box::new(self.controller.copies.serve(request).await)))
                 }
                 PeerRequest::Report(request) => {
                     Ok(PeerReply::Report(Box::new(self.shards.report(&request).await)))
@@ -70,12 +76,13 @@ impl Router {
                 PeerRequest::Compact(request) => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };
                     self.controller
+                        .compactor
                         .compact_here(request, &interrupt)
                         .await
                         .map(PeerReply::Freed)
                         .map_err(failed)
                 }
-                PeerRequest::Loads => Ok(PeerReply::Status(self.controller.loads_here().await)),
+                PeerRequest::Loads => Ok(PeerReply::Status(loads_here(&self.cluster).await)),
                 PeerRequest::ClientOperations(request) => {
                     Ok(PeerReply::Status(self.cluster.serve_client_operations(&request)))
                 }

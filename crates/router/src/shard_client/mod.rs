@@ -11,30 +11,26 @@ mod read_preference;
 pub(crate) mod settle;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::versions::Feature;
-use base::{Code, Error, InterruptReason, NodeId, Result, ShardId};
-use catalog::ShardPlacement;
+use base::{Code, Error, InterruptReason, LogIndex, MonoTime, NodeId, Result, ShardId};
+use catalog::{Catalog, ShardPlacement};
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 
-use crate::ShardHandle;
 use crate::cluster::Cluster;
 use crate::cluster::catalog::unanswered;
-use crate::cluster::resolve::Place;
+use crate::cluster::resolve::{Place, name_of};
 use crate::cluster::retry::graver;
-use crate::command::CursorId;
-use crate::command::ReadMode;
+use crate::command::{CursorId, ReadMode};
 use crate::peer::{
     Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
 };
 use crate::shard_service::ShardService;
 use crate::shard_service::unique::OtherShards;
-use base::{LogIndex, MonoTime};
-use parking_lot::Mutex;
-use std::sync::Arc;
-
-use crate::OperationContext;
+use crate::{OperationContext, ShardHandle};
 
 /// For how long a node that did not answer is the last choice when the node of a primary is unknown.
 const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
@@ -77,6 +73,15 @@ impl ShardClient {
     /// The last known node of a shard's primary. Only for shards without a replica on this node.
     pub(crate) fn known_primary(&self, shard: ShardId) -> Option<NodeId> {
         self.primaries.lock().get(&shard).copied()
+    }
+
+    /// The name of the node of a shard's primary, as far as this node knows. Otherwise the node of the first replica,
+    /// which is the preferred primary.
+    pub(crate) fn likely_primary(&self, catalog: &Catalog, placement: &ShardPlacement) -> String {
+        let here = self.cluster.host.shard(placement.shard).and_then(|replica| replica.leader_node());
+        let heard = || self.known_primary(placement.shard);
+        let first = || placement.replicas.first().map(|replica| replica.node);
+        here.or_else(heard).or_else(first).map_or_else(String::new, |node| name_of(catalog, node))
     }
 
     /// Forgets the node of a shard's primary, because the primary is no longer there.

@@ -11,7 +11,8 @@ use base::{LogIndex, MonoTime, ReplicaId, ShardId};
 use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
 
-use crate::controller::Controller;
+use super::HealthMonitor;
+use crate::controller::loads::replica_size;
 use crate::peer::{NodeReport, PrimaryReport};
 
 /// How far an up-to-date follower may be behind.
@@ -37,7 +38,7 @@ impl CommitMarks {
     }
 }
 
-impl Controller {
+impl HealthMonitor {
     /// The report of this node.
     pub(crate) fn health_report(&self) -> BoxFuture<'_, Box<NodeReport>> {
         Box::pin(async move {
@@ -49,15 +50,15 @@ impl Controller {
                 futures::future::join_all(led.iter().map(|replica| self.primary_report(replica))).await;
             for (replica, report) in led.iter().zip(reports) {
                 tokio::task::consume_budget().await;
-                let (documents, bytes) = self.size_of(replica).await.unwrap_or_default();
+                let (documents, bytes) = replica_size(&self.cluster, replica).await.unwrap_or_default();
                 primaries.extend(report.map(|report| PrimaryReport { documents, bytes, ..report }));
             }
             let receiving =
                 self.cluster.host.receiving().into_iter().map(|(shard, _, bytes)| (shard, bytes)).collect();
-            let disk_full_s = self.disk_full_for().map(|duration| duration.as_secs());
+            let disk_full_s = self.disk_space.disk_full_for().map(|duration| duration.as_secs());
             let mut process = (self.describe)();
-            process.extend(self.describe_copies());
-            let waiting = self.waiting_for_space();
+            process.extend(self.scrub.describe_copies());
+            let waiting = self.disk_space.waiting_for_space();
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);
             }
@@ -71,7 +72,7 @@ impl Controller {
             return None;
         }
         let (shard, now) = (replica.shard(), self.cluster.clock.monotonic());
-        let required = self.health_memory.lock().marks.required(shard, replica.commit_index().get(), now);
+        let required = self.memory.lock().marks.required(shard, replica.commit_index().get(), now);
         let (progress, membership) = (replica.progress().await, replica.membership());
         let node = |voter: &ReplicaId| membership.nodes.get(voter).copied();
         let is_current = |voter: &&ReplicaId| progress.get(voter).is_some_and(|matched| *matched >= required);
@@ -90,7 +91,7 @@ impl Controller {
             up_to_date: current().filter_map(node).collect(),
             documents: 0,
             bytes: 0,
-            acknowledged: self.may_ask_for_copies().then(|| current().filter_map(acknowledged).collect()),
+            acknowledged: self.copies.may_ask().then(|| current().filter_map(acknowledged).collect()),
         })
     }
 }

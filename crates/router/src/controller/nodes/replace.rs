@@ -13,11 +13,11 @@ use bson::{Bson, Document};
 use catalog::{Catalog, Command, NodeFacts, NodeRecord};
 use replica::bugs::Bug;
 
+use super::Nodes;
 use crate::cluster::survey::ANSWER_TIMEOUT;
-use crate::controller::Controller;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
-impl Controller {
+impl Nodes {
     /// See [`crate::Router::replace_node`].
     pub(crate) async fn replace_node(
         &self,
@@ -64,7 +64,7 @@ impl Controller {
     /// Fails unless all groups with a replica on the node work without it.
     async fn check_majorities(&self, catalog: &Catalog, without: NodeId) -> Result<()> {
         let others: Vec<_> = catalog.nodes().filter(|node| node.is_member() && node.id != without).collect();
-        let here = Box::pin(async { Ok(PeerReply::Status(self.node_status().await)) });
+        let here = Box::pin(async { Ok(PeerReply::Status(self.status.node_status().await)) });
         let replies = self.cluster.ask_nodes(&others, PeerRequest::Status, here).await;
         let mut groups = Groups::default();
         for reply in &replies {

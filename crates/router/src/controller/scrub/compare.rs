@@ -16,7 +16,7 @@ use replica::scrub::Digest;
 use replica::{ReplicaHandle, StateMachine};
 use storage::Fault;
 
-use crate::controller::Controller;
+use super::Scrubber;
 use crate::controller::copies::{digest_report, group_report};
 use crate::peer::{CopyReply, CopyRequest, DigestReport};
 
@@ -52,7 +52,7 @@ impl Digests {
     }
 }
 
-impl Controller {
+impl Scrubber {
     /// Checks all values of a replica, and compares them. `stops_early`: ends when there is nobody left to compare with.
     pub(super) async fn compare<M: StateMachine>(
         &self,
@@ -97,7 +97,7 @@ impl Controller {
     fn members_to_compare<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Vec<NodeId> {
         let own = self.cluster.node;
         let mut nodes = Vec::from_iter(replica.membership().nodes.values().copied());
-        nodes.retain(|node| *node != own && self.may_ask_for_copies());
+        nodes.retain(|node| *node != own && self.copies.may_ask());
         nodes.sort_by_key(|node| (*node < own, *node));
         nodes.dedup();
         nodes
@@ -139,7 +139,7 @@ impl Controller {
         }
         for (node, _) in digests.others.iter().filter(|(_, report)| report.digest.as_ref() != Some(right)) {
             // A node that misses this finds out in its next pass.
-            let _ = self.ask_copies(*node, CopyRequest::Suspect(shard), ANSWER_TIMEOUT).await;
+            let _ = self.copies.ask(*node, CopyRequest::Suspect(shard), ANSWER_TIMEOUT).await;
         }
         Comparison::Same
     }
@@ -159,7 +159,7 @@ impl Controller {
             let index = LogIndex(known.get().saturating_add(*lead));
             let ask = |node: NodeId| async move {
                 let request = CopyRequest::Digest { shard, index, start: start.clone() };
-                match self.ask_copies(node, request, ANSWER_TIMEOUT).await {
+                match self.copies.ask(node, request, ANSWER_TIMEOUT).await {
                     Ok(CopyReply::Digest(report)) => Some((node, report)),
                     _ => None,
                 }

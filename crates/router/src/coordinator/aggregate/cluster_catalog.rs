@@ -10,7 +10,7 @@ use catalog::{Catalog, CollectionRecord};
 use crate::OperationContext;
 use crate::cluster::resolve::name_of;
 use crate::command::CollectionInfo;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// The database whose catalog has all others too.
 const ADMIN: &str = "admin";
@@ -59,7 +59,7 @@ impl CollectionInfo {
     }
 }
 
-impl Coordinator {
+impl Reads {
     /// The rows of `$listClusterCatalog`, sorted by name. `shards` and `balancing` select optional fields.
     pub(super) async fn cluster_catalog_rows(
         &self,
@@ -70,14 +70,14 @@ impl Coordinator {
     ) -> Result<Vec<Document>> {
         let databases = match database {
             ADMIN => {
-                self.controller.list_databases(cx).await?.into_iter().map(|database| database.name).collect()
+                self.definitions.list_databases(cx).await?.into_iter().map(|database| database.name).collect()
             }
             _ => vec![database.to_owned()],
         };
         let catalog = self.cluster.catalog_now().await?;
         let mut rows = Vec::new();
         for database in databases {
-            for collection in self.controller.list_collections(cx, &database).await? {
+            for collection in self.definitions.list_collections(cx, &database).await? {
                 let namespace = Namespace { database: database.clone(), collection: collection.name.clone() };
                 let record = catalog.find(&namespace);
                 let mut row = doc! { "db": &database, "ns": namespace.full_name() };

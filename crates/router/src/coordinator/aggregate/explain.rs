@@ -6,9 +6,9 @@ use document::Collation;
 use document::pipeline::{Pipeline, RouterStage, Stage};
 
 use crate::command::AggregateCommand;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
-impl Coordinator {
+impl Reads {
     /// Checks what only the router can check. Returns the explanation of a pipeline that reads no documents, and `None` for
     /// all others.
     pub(crate) async fn explain_without_shards(

@@ -16,7 +16,7 @@ use super::open::PipelineScope;
 use super::other_collection::FoundDocuments;
 use super::stream::{RowStream, SLICE_ROWS};
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// A `$facet`.
 pub(crate) struct FacetStream {
@@ -32,7 +32,7 @@ impl FacetStream {
     }
 }
 
-impl Coordinator {
+impl Reads {
     pub(super) async fn pull_facet(
         &self,
         cx: &OperationContext,

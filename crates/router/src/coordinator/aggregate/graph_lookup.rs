@@ -16,7 +16,7 @@ use super::open::PipelineScope;
 use super::other_collection::{FoundDocuments, OtherCollection};
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// A running `$graphLookup`.
 pub(crate) struct GraphLookupStream {
@@ -61,7 +61,7 @@ impl Seen {
     }
 }
 
-impl Coordinator {
+impl Reads {
     pub(super) async fn pull_graph_lookup(
         &self,
         cx: &OperationContext,

@@ -20,7 +20,7 @@ use super::other_collection::{OtherCollection, too_many_documents};
 use super::random::is_random;
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 const FIRST_BATCH_ROWS: usize = 64;
 const BATCH_ROWS_MAX: usize = 4_096;
@@ -196,7 +196,7 @@ impl Batch {
     }
 }
 
-impl Coordinator {
+impl Reads {
     pub(super) async fn pull_join(
         &self,
         cx: &OperationContext,

@@ -13,7 +13,7 @@ use super::other_collection::FoundDocuments;
 use super::random::is_random;
 use super::stream::{Input, RowStream, SliceSize};
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// A running `$lookup`.
 pub(crate) struct LookupStream {
@@ -64,7 +64,7 @@ impl UnwoundRow {
     }
 }
 
-impl Coordinator {
+impl Reads {
     pub(super) async fn pull_lookup(
         &self,
         cx: &OperationContext,

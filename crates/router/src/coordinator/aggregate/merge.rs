@@ -22,7 +22,7 @@ use crate::command::{
     ReadPreference, ReadSource, ReadSpec, UpdateSpec, UpdateStatement, WriteCommand, WriteStatement,
 };
 use crate::context::read_time::ReadAt;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// The most rows that are written together.
 const ROWS_MAX: usize = 1_000;
@@ -64,7 +64,7 @@ struct Writes {
     bytes: usize,
 }
 
-impl Coordinator {
+impl Reads {
     /// Writes all rows of the input.
     pub(super) async fn run_merge(
         &self,
@@ -191,7 +191,7 @@ impl Coordinator {
         }
         let cx = &writing_context(cx);
         let command = WriteCommand { ordered: false, ..WriteCommand::new(into.clone(), writes.statements) };
-        let reply = self.write(cx, command).await?;
+        let reply = self.writes.write(cx, command).await?;
         let (mut otherwise, mut updates, mut refusals) = (writes.otherwise, Vec::new(), BTreeMap::new());
         for (position, error) in reply.write_errors {
             let Some(update) = otherwise.get_mut(position).and_then(Option::take) else { return Err(error) };
@@ -200,7 +200,7 @@ impl Coordinator {
         }
         if !updates.is_empty() {
             let command = WriteCommand { counts: true, ..WriteCommand::new(into.clone(), updates) };
-            let reply = self.write(cx, command).await?;
+            let reply = self.writes.write(cx, command).await?;
             for matched in reply.counts.iter().filter(|count| count.n > 0) {
                 refusals.remove(&matched.at);
             }

@@ -36,16 +36,15 @@ use bson::Document;
 use document::pipeline::{Row, Stage};
 use document::{DocBuf, EvalContext};
 
-use super::Coordinator;
-use super::changes::is_change_stream;
+use self::open::{PipelineInput, PipelineScope};
+use self::stream::{RowStream, SLICE_ROWS};
+use super::cursors::Cursor;
+use super::gather::{BatchSize, first_batch};
+use super::reads::Reads;
 use crate::OperationContext;
 use crate::cluster::collation::{check_views, use_collation_of_view, use_default};
 use crate::command::{AggregateCommand, CursorReply, ReadSpec, array_overhead};
 use crate::context::read_time::ReadAt;
-use crate::coordinator::cursors::{Cursor, first_batch};
-use crate::coordinator::gather::BatchSize;
-use open::{PipelineInput, PipelineScope};
-use stream::{RowStream, SLICE_ROWS};
 
 /// The rest of an aggregation.
 pub(crate) struct AggregateCursor {
@@ -58,7 +57,7 @@ pub(crate) struct AggregateCursor {
     at: ReadAt,
 }
 
-impl Coordinator {
+impl Reads {
     /// `aggregate`. A collection that does not exist has no documents.
     pub(crate) async fn aggregate(
         &self,
@@ -66,9 +65,6 @@ impl Coordinator {
         mut command: AggregateCommand,
     ) -> Result<CursorReply> {
         self.cluster.offload(cx).await;
-        if is_change_stream(&command.pipeline) {
-            return self.watch(cx, command).await;
-        }
         // The collation of the input applies to all collections of the pipeline.
         let AggregateCommand { namespace, pipeline, read, .. } = &mut command;
         match self.cluster.collection_for(cx, namespace).await? {
@@ -130,7 +126,7 @@ impl Coordinator {
         let size = first_batch(batch_size.filter(|_| !writes));
         let more = self.fill_aggregate(cx, &mut cursor, &size, &mut batch).await?;
         let cursor = more.then(|| Cursor::Aggregate(Box::new(cursor)));
-        self.reply(cx, namespace.to_owned(), cursor, batch)
+        self.cursors.reply(cx, namespace.to_owned(), cursor, batch)
     }
 
     /// Adds the next rows to `batch`. Returns whether there may be more.

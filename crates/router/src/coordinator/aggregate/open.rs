@@ -26,8 +26,8 @@ use crate::OperationContext;
 use crate::command::config_database::is_catalog_view;
 use crate::command::{AggregateCommand, ReadSpec, ScanCommand, ScanSize};
 use crate::context::plan_statistics::PlanStage;
-use crate::coordinator::Coordinator;
 use crate::coordinator::gather::Gather;
+use crate::coordinator::reads::Reads;
 use crate::shard_service::divide::divide;
 
 /// The collection of a pipeline on a whole database.
@@ -103,7 +103,7 @@ impl PipelineInput {
     }
 }
 
-impl Coordinator {
+impl Reads {
     /// Starts a pipeline. Fails like [`Pipeline::parse`], and if the first stage cannot create its rows.
     pub(super) fn open<'a>(
         &'a self,
@@ -150,7 +150,8 @@ impl Coordinator {
         };
         if is_catalog_view(&namespace) {
             let hint = read.and_then(|read| read.hint);
-            let rows = self.config_scan(cx, &namespace, hint).await?.into_iter().map(Row::Tree).collect();
+            let rows =
+                self.catalog_views.scan(cx, &namespace, hint).await?.into_iter().map(Row::Tree).collect();
             return after(RowStream::Rows(rows), parsed);
         }
         let Some(record) = self.cluster.collection_for(cx, &namespace).await? else {

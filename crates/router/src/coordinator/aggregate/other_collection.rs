@@ -23,7 +23,7 @@ use crate::cluster::resolve::sole_place;
 use crate::cluster::retry::is_stale;
 use crate::command::buckets::is_buckets;
 use crate::command::config_database::is_catalog_view;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 use crate::shard_service::undecided::Footprint;
 
 /// How long a read view for all rows waits for prepared transactions.
@@ -90,7 +90,7 @@ impl OtherCollection {
     }
 }
 
-impl Coordinator {
+impl Reads {
     /// Nothing, with the node's memory budget.
     pub(super) fn no_documents(&self) -> FoundDocuments {
         FoundDocuments { documents: Vec::new(), memory: self.cluster.memory.reservation() }

@@ -15,7 +15,7 @@ use crate::cluster::resolve::live_indexes;
 use crate::command::{
     CreateCommand, CreateIndexesCommand, RenameCommand, RenameTarget, WriteCommand, WriteStatement,
 };
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// The most rows that are written together.
 const ROWS_MAX: usize = 1_000;
@@ -52,7 +52,7 @@ fn time_series(given: &OutputTimeSeries) -> Result<TimeSeries> {
     })
 }
 
-impl Coordinator {
+impl Reads {
     /// Writes all rows of the input. Errors:
     ///
     /// - `CommandNotSupportedOnView` (166): the target is a view.
@@ -65,7 +65,7 @@ impl Coordinator {
         stream: &mut OutStream,
     ) -> Result<()> {
         let into = stream.into.clone();
-        let temporary = self.controller.new_output(&into.database);
+        let temporary = self.definitions.new_output(&into.database);
         let cx = &writing_context(cx);
         let written = match self.create_temporary(cx, &into, stream.time_series.as_ref(), &temporary).await {
             Ok(()) => self.write_temporary(cx, context, stream, &temporary).await,
@@ -75,14 +75,14 @@ impl Coordinator {
             Ok(()) => {
                 let (from, to) = (temporary.clone(), into.clone());
                 let command = RenameCommand { from, to, target: RenameTarget::Replace };
-                self.controller.rename_collection(cx, command).await
+                self.definitions.rename_collection(cx, command).await
             }
             Err(error) => Err(error),
         };
         if replaced.is_err() {
             // The operation may have been cancelled, and the collection must be dropped nevertheless.
             // It may never have been created.
-            let _ = self.controller.drop_collection(&OperationContext::default(), temporary).await;
+            let _ = self.definitions.drop_collection(&OperationContext::default(), temporary).await;
         } else {
             let name = into.full_name();
             self.cursors.registry().end_namespaces(|closed| closed == name);
@@ -110,7 +110,7 @@ impl Coordinator {
                 CollectionOptions { time_series: time_series.cloned(), ..CollectionOptions::default() }
             }
         };
-        self.controller.create(cx, CreateCommand { namespace: temporary.clone(), options }).await?;
+        self.definitions.create(cx, CreateCommand { namespace: temporary.clone(), options }).await?;
         let indexes: Vec<_> = record
             .iter()
             .flat_map(|record| live_indexes(record))
@@ -119,7 +119,7 @@ impl Coordinator {
             .collect();
         if !indexes.is_empty() {
             let command = CreateIndexesCommand { namespace: temporary.clone(), indexes };
-            self.controller.create_indexes(cx, command).await?;
+            self.definitions.create_indexes(cx, command).await?;
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Coordinator {
         into: &Namespace,
         statements: Vec<WriteStatement>,
     ) -> Result<()> {
-        let reply = self.write(cx, WriteCommand::new(into.clone(), statements)).await?;
+        let reply = self.writes.write(cx, WriteCommand::new(into.clone(), statements)).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 }

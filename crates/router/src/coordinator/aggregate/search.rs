@@ -15,9 +15,9 @@ use super::open::{PipelineInput, PipelineScope};
 use super::stream::RowStream;
 use crate::OperationContext;
 use crate::command::buckets::check_not_buckets;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
-impl Coordinator {
+impl Reads {
     /// The `$vectorSearch` for the shards. `None` if the collection has no search index with this name: like in MongoDB, the
     /// search finds nothing then.
     pub(super) async fn resolve_search(

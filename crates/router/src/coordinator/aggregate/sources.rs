@@ -8,10 +8,10 @@ use catalog::settings::QUERY_SETTINGS;
 use document::EvalContext;
 use document::pipeline::{Row, SessionUsers, Source, documents, value_key};
 
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 use crate::{ClientRequest, OperationContext};
 
-impl Coordinator {
+impl Reads {
     /// The rows of a source. `database` and `collection` are the input of its pipeline.
     pub(super) async fn source_rows(
         &self,
@@ -24,10 +24,10 @@ impl Coordinator {
             (Source::Documents(expression), _) => return documents(expression, context),
             (Source::Operations(options), _) => self.operation_rows(cx, options).await?,
             (Source::Sessions { local, users }, _) => self.session_rows(cx, *local, users).await?,
-            (Source::DataDistribution, _) => self.data_distribution(cx).await?,
+            (Source::DataDistribution, _) => self.statistics.data_distribution(cx).await?,
             (Source::QuerySettings { with_shapes }, _) => self.query_settings_rows(*with_shapes),
             (Source::CollectionStatistics(parts), Some(namespace)) => {
-                self.statistics_rows(cx, namespace, parts).await?
+                self.statistics.statistics_rows(cx, namespace, parts).await?
             }
             (Source::IndexStatistics, Some(namespace)) => self.index_rows(cx, namespace).await?,
             (Source::PlanCache, Some(namespace)) => self.plan_cache_rows(namespace).await?,
@@ -155,13 +155,7 @@ impl Coordinator {
     /// `$indexStats`. Nothing if the collection does not exist.
     async fn index_rows(&self, cx: &OperationContext, namespace: &Namespace) -> Result<Vec<Document>> {
         self.cluster.catalog_copy().check_no_view(namespace)?;
-        self.index_statistics_rows(cx, namespace).await
-    }
-
-    /// The address of this node for clients.
-    pub(crate) fn host_name(&self) -> String {
-        let catalog = self.cluster.catalog_copy();
-        catalog.node(self.cluster.node).map_or_else(String::new, |node| node.facts.listen.clone())
+        self.statistics.index_statistics_rows(cx, namespace).await
     }
 }
 

@@ -20,8 +20,8 @@ use super::merge::MergeStream;
 use super::out::OutStream;
 use super::union_with::UnionStream;
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
 use crate::coordinator::gather::{BatchSize, Gather};
+use crate::coordinator::reads::Reads;
 
 /// Number of rows that move through the stages together.
 pub(super) const SLICE_ROWS: usize = 256;
@@ -123,7 +123,7 @@ impl SliceSize {
     }
 }
 
-impl Coordinator {
+impl Reads {
     /// Adds the next rows of a stream to `out`: about `rows_max`, and fewer if they are large. Returns whether there may be
     /// more. Adds at least one row if it returns true.
     pub(super) fn pull<'a>(

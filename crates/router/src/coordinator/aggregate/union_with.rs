@@ -9,7 +9,7 @@ use document::pipeline::{Row, UnionWith};
 use super::open::{PipelineInput, PipelineScope};
 use super::stream::RowStream;
 use crate::OperationContext;
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
 /// A running `$unionWith`.
 pub(crate) struct UnionStream {
@@ -30,7 +30,7 @@ impl UnionStream {
     }
 }
 
-impl Coordinator {
+impl Reads {
     pub(super) async fn pull_union(
         &self,
         cx: &OperationContext,

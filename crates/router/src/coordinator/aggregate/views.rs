@@ -13,14 +13,14 @@ use query::execute::Distinct;
 
 use super::open::{PipelineInput, PipelineScope};
 use crate::OperationContext;
-use crate::command::buckets::{self, series_of};
+use crate::command::buckets::series_of;
 use crate::command::{
     AggregateCommand, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindCommand, ReadSpec,
-    Verbosity,
+    Verbosity, buckets,
 };
-use crate::coordinator::Coordinator;
+use crate::coordinator::reads::Reads;
 
-impl Coordinator {
+impl Reads {
     /// The collection under a view. `None` if there is no view with this name. Fails with `ViewDepthLimitExceeded` (165).
     ///
     /// The caller has made sure that this node's copy of the catalog is current.

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use query::change_log::{LogId, LogRead, LoggedEvent, history_lost};
 use replica::bugs::Bug;
 
-use super::Parts;
+use super::ChangeStreams;
 use super::change::{Change, Watched, What};
 use super::feed::{Reports, Subscription};
 use super::timeline::{CatalogCopy, Timeline};
@@ -34,7 +34,7 @@ const READS_MAX: usize = 4_096;
 
 /// See the module's comment.
 pub(super) struct Merge {
-    parts: Arc<Parts>,
+    streams: Arc<ChangeStreams>,
     subscription: Subscription,
     scope: Scope,
     /// `None` until the catalog is closed at the first position.
@@ -89,11 +89,11 @@ impl Step {
 
 impl Merge {
     /// A merge from a position on, which this node's clock must have reached.
-    pub(super) fn new(parts: Arc<Parts>, scope: Scope, from: EventPosition) -> Merge {
+    pub(super) fn new(streams: Arc<ChangeStreams>, scope: Scope, from: EventPosition) -> Merge {
         // The events of a record of the catalog are made together.
         let next = if from.shard == CATALOG_SHARD { EventPosition { number: 0, ..from } } else { from };
-        let subscription = parts.feed.subscribe();
-        Merge { parts, subscription, scope, timeline: None, next, ahead: BTreeMap::new(), is_behind: false }
+        let subscription = streams.feed.subscribe();
+        Merge { streams, subscription, scope, timeline: None, next, ahead: BTreeMap::new(), is_behind: false }
     }
 
     /// The bytes of what was read ahead.
@@ -103,15 +103,15 @@ impl Merge {
 
     /// The next events. Fails with `ChangeStreamHistoryLost` (286).
     pub(super) async fn step(&mut self, cx: &OperationContext) -> Result<Step> {
-        let parts = Arc::clone(&self.parts);
-        let replica = parts.cluster.catalog_replica();
+        let streams = Arc::clone(&self.streams);
+        let replica = streams.cluster.catalog_replica();
         let start = if self.timeline.is_none() { self.next.time } else { Timestamp::default() };
-        let Some(catalog) = parts.feed.reports().closed(CATALOG_SHARD) else {
+        let Some(catalog) = streams.feed.reports().closed(CATALOG_SHARD) else {
             return Ok(Step::waiting(start));
         };
-        let is_unchecked = parts.cluster.has_bug(Bug::CatalogNotClosed) && self.timeline.is_some();
+        let is_unchecked = streams.cluster.has_bug(Bug::CatalogNotClosed) && self.timeline.is_some();
         let mut until =
-            EventPosition::first_after(if is_unchecked { parts.cluster.clock.now() } else { catalog.time });
+            EventPosition::first_after(if is_unchecked { streams.cluster.clock.now() } else { catalog.time });
         if until < self.next || replica.applied_index() < catalog.applied && !is_unchecked {
             return Ok(Step::waiting(start.max(catalog.newest)));
         }
@@ -121,14 +121,15 @@ impl Merge {
                 timeline.follow(&CatalogCopy::read(replica.clone()).await?, self.next).map(|()| timeline)?
             }
             none => {
-                parts.cluster.offload(cx).await;
+                streams.cluster.offload(cx).await;
                 let copy = CatalogCopy::read(replica.clone()).await?;
                 none.insert(Timeline::begin(self.scope.clone(), self.next, &copy, &mut self.subscription)?)
             }
         };
         let record = timeline.next_record().filter(|record| *record < until);
         if record == Some(self.next) {
-            let kept = parts.cluster.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
+            let kept =
+                streams.cluster.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
             let (changes, next) =
                 timeline.pass(&CatalogCopy::read(replica).await?, &mut self.subscription)?;
             timeline.collections.extend(kept.into_iter().flatten());
@@ -138,7 +139,8 @@ impl Merge {
         }
         until = record.unwrap_or(until);
         let mut newest = catalog.newest;
-        let sources = sources(&parts, timeline, &parts.feed.reports(), (self.next, &mut until), &mut newest)?;
+        let sources =
+            sources(&streams, timeline, &streams.feed.reports(), (self.next, &mut until), &mut newest)?;
         if until <= self.next {
             return Ok(Step::waiting(newest));
         }
@@ -184,9 +186,10 @@ impl Merge {
                 read: LogRead { log, from, until, bytes_max, takes_first },
             });
         }
-        let parts = &self.parts;
-        let ask =
-            |(node, (shards, reads))| async move { (shards, ask(parts, cx, node, ShardReads(reads)).await) };
+        let streams = &self.streams;
+        let ask = |(node, (shards, reads))| async move {
+            (shards, ask(streams, cx, node, ShardReads(reads)).await)
+        };
         let mut have_answered = true;
         for (shards, pages) in join_all(by_node.into_iter().map(ask)).await {
             have_answered &= pages.len() == shards.len();
@@ -238,7 +241,7 @@ impl Merge {
 
 /// The logs to read from a position on. Lowers `until` to where all are closed, and raises `newest` to their last entry.
 fn sources(
-    parts: &Parts,
+    streams: &ChangeStreams,
     timeline: &Timeline,
     reports: &Reports<'_>,
     (from, until): (EventPosition, &mut EventPosition),
@@ -265,7 +268,7 @@ fn sources(
         }
     }
     for (shard, (collection, last)) in &timeline.ended {
-        let is_read = *last >= from.time && !parts.cluster.has_bug(Bug::EndedShardSkipped);
+        let is_read = *last >= from.time && !streams.cluster.has_bug(Bug::EndedShardSkipped);
         let Some(collection) = timeline.collections.get(collection).filter(|_| is_read) else { continue };
         let archive = timeline.catalog.archive().and_then(|archive| archive.shard_map.shards.first());
         let archive =
@@ -284,15 +287,15 @@ fn sources(
 
 /// The pages of a node. None if it does not answer.
 async fn ask(
-    parts: &Parts,
+    streams: &ChangeStreams,
     cx: &OperationContext,
     node: NodeId,
     reads: ShardReads,
 ) -> Vec<Result<query::change_log::LogPage, PeerFailure>> {
-    if node == parts.cluster.node {
-        return parts.shards.read_logs(cx, &reads).await.0;
+    if node == streams.cluster.node {
+        return streams.shards.read_logs(cx, &reads).await.0;
     }
-    match parts.cluster.ask_node_within(node, PeerRequest::ReadLogs(reads), READ_TIMEOUT).await {
+    match streams.cluster.ask_node_within(node, PeerRequest::ReadLogs(reads), READ_TIMEOUT).await {
         Ok(PeerReply::LogPages(LogPages(pages))) => pages,
         _ => Vec::new(),
     }

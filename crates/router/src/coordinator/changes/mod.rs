@@ -13,6 +13,7 @@ mod change;
 mod definitions;
 mod event;
 mod feed;
+mod lookup;
 mod merge;
 mod options;
 pub(super) mod raw;
@@ -29,42 +30,38 @@ use std::time::Duration;
 
 use base::id::CATALOG_SHARD;
 use base::{Code, Error, EventPosition, Result, ShardId, Timestamp};
-use bson::{Bson, Document, doc};
+use bson::{Document, doc};
+use catalog::Catalog;
 use catalog::log::LogHead;
-use catalog::{Catalog, CollectionState};
+use document::DocBuf;
 use document::pipeline::Pipeline;
-use document::{Collation, DocBuf};
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use query::change_log::history_lost;
 use replica::bugs::Bug;
 
-use self::change::{Change, SHARED_LOOKUP_BYTES_MAX, What};
 use self::feed::{Demand, Feed};
-pub(crate) use self::options::is_change_stream;
 use self::options::{Options, Start};
 use self::stream::Patience;
-pub(crate) use self::stream::Stream;
 use self::token::{Kind, Place};
 use self::window::Windows;
-use super::Coordinator;
-use super::cursors::{Cursor, first_batch};
-use super::gather::BatchSize;
+use super::gather::{BatchSize, first_batch};
 use crate::OperationContext;
 use crate::cluster::Cluster;
-use crate::command::{
-    AggregateCommand, ChangeMetrics, CursorReply, FindCommand, ReadSpec, Scope, StreamStatus,
-};
+use crate::command::{AggregateCommand, ChangeMetrics, CursorId, ReadSpec, Scope, StreamStatus, Watch};
 use crate::context::read_time::ReadAt;
 use crate::shard_service::ShardService;
+
+pub(super) use self::lookup::Finder;
+pub(crate) use self::options::is_change_stream;
+pub(crate) use self::stream::Stream;
 
 /// How long a `getMore` waits for events unless its client says so, as in MongoDB.
 const WAIT_DEFAULT: Duration = Duration::from_secs(1);
 /// How often an opening stream checks its deadline.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the streams of a node share.
-pub(super) struct Parts {
+/// Opens the change streams of this node's clients, and has what they share.
+pub(crate) struct ChangeStreams {
     cluster: Arc<Cluster>,
     shards: Arc<ShardService>,
     feed: Arc<Feed>,
@@ -72,31 +69,40 @@ pub(super) struct Parts {
     events_sent: AtomicU64,
 }
 
-impl Parts {
-    pub(super) fn new(cluster: Arc<Cluster>, shards: Arc<ShardService>) -> Arc<Parts> {
-        let feed = Arc::new(Feed::new(Arc::clone(&cluster), Arc::clone(&shards)));
-        Arc::new(Parts { cluster, shards, feed, windows: Windows::default(), events_sent: AtomicU64::new(0) })
-    }
+/// A new stream and its first events.
+pub(super) struct OpenedStream {
+    pub(super) namespace: String,
+    /// `None` if it has ended.
+    pub(super) rest: Option<Box<Stream>>,
+    pub(super) batch: Vec<DocBuf>,
+    pub(super) resume_token: DocBuf,
 }
 
-impl Coordinator {
+impl ChangeStreams {
+    pub(super) fn new(cluster: Arc<Cluster>, shards: Arc<ShardService>) -> ChangeStreams {
+        let feed = Arc::new(Feed::new(Arc::clone(&cluster), Arc::clone(&shards)));
+        ChangeStreams { cluster, shards, feed, windows: Windows::default(), events_sent: AtomicU64::new(0) }
+    }
+
     /// `aggregate` with `$changeStream`. Without a start, the stream has no write that was acknowledged before the call, and every
     /// write that begins after it.
-    pub(super) fn watch<'a>(
-        &'a self,
-        cx: &'a OperationContext,
+    pub(super) async fn watch(
+        self: &Arc<Self>,
+        finder: &dyn Finder,
+        cx: &OperationContext,
         command: AggregateCommand,
-    ) -> BoxFuture<'a, Result<CursorReply>> {
-        // Boxed, because a stream finds documents, and a find on a view aggregates.
-        Box::pin(async move { self.open_stream(cx, self.parse_stream(cx, &command)?, &command).await })
+    ) -> Result<OpenedStream> {
+        self.cluster.offload(cx).await;
+        self.open_stream(finder, cx, self.parse_stream(cx, &command)?, &command).boxed().await
     }
 
     /// See [`crate::BackupBackend::changes`].
-    pub(crate) async fn watch_everything(
-        &self,
+    pub(super) async fn watch_everything(
+        self: &Arc<Self>,
+        finder: &dyn Finder,
         cx: &OperationContext,
         after: Option<String>,
-    ) -> Result<CursorReply> {
+    ) -> Result<OpenedStream> {
         self.cluster.catalog_copy().check_backups()?;
         let start = after.as_deref().map(Place::parse).transpose()?;
         let start = start.map_or(Start::Now, |(place, history)| Start::After(place, history));
@@ -115,15 +121,16 @@ impl Coordinator {
             batch_size: Some(0),
         };
         let context = self.cluster.read_context(cx, None, &command.read);
-        self.open_stream(cx, (options, Vec::new(), context), &command).boxed().await
+        self.open_stream(finder, cx, (options, Vec::new(), context), &command).boxed().await
     }
 
     async fn open_stream(
-        &self,
+        self: &Arc<Self>,
+        finder: &dyn Finder,
         cx: &OperationContext,
         (options, stages, context): (Options, Vec<document::pipeline::Stage>, document::EvalContext),
         command: &AggregateCommand,
-    ) -> Result<CursorReply> {
+    ) -> Result<OpenedStream> {
         let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, &options.scope)).await;
         let (head, now) = prepared.map_err(|_| self.not_available(cx, &options.scope))??;
@@ -136,8 +143,7 @@ impl Coordinator {
             }
         };
         let is_new = matches!(options.start, Start::Now);
-        let mut stream =
-            Box::new(Stream::new(&self.changes, options, &stages, context, (reached, head.history)));
+        let mut stream = Box::new(Stream::new(self, options, &stages, context, (reached, head.history)));
         let (mut batch, mut more) = (Vec::new(), true);
         if !(is_new && self.cluster.has_bug(Bug::StartNotClosed)) {
             let (goal, until) = (EventPosition::first_after(now), self.cluster.clock.monotonic() + limit);
@@ -150,12 +156,10 @@ impl Coordinator {
                 }
             }
             let patience = Patience::AllBefore(goal, WAIT_DEFAULT.min(limit / 2));
-            more = stream.fill(self, cx, (&first_batch(command.batch_size), patience), &mut batch).await?;
+            more = stream.fill(finder, cx, (&first_batch(command.batch_size), patience), &mut batch).await?;
         }
-        let resume_token = Some(stream.token());
-        let reply =
-            self.reply(cx, command.namespace.to_string(), more.then_some(Cursor::Changes(stream)), batch)?;
-        Ok(CursorReply { resume_token, ..reply })
+        let (namespace, resume_token) = (command.namespace.to_string(), stream.token());
+        Ok(OpenedStream { namespace, rest: more.then_some(stream), batch, resume_token })
     }
 
     fn parse_stream(
@@ -186,11 +190,7 @@ impl Coordinator {
     }
 
     /// `explain` of a change stream.
-    pub(crate) fn explain_stream(
-        &self,
-        cx: &OperationContext,
-        command: &AggregateCommand,
-    ) -> Result<Document> {
+    pub(crate) fn explain(&self, cx: &OperationContext, command: &AggregateCommand) -> Result<Document> {
         self.parse_stream(cx, command)?;
         Ok(doc! { "stages": command.pipeline.clone() })
     }
@@ -203,8 +203,8 @@ impl Coordinator {
             Ok(()) => catalog.log_head().map(Ok),
             Err(error) => Some(Err(error)),
         };
-        let head = self.controller.await_catalog(cx, ready).await??;
-        let (feed, asked) = (&self.changes.feed, self.cluster.clock.tick());
+        let head = self.cluster.await_catalog(cx, ready).await??;
+        let (feed, asked) = (&self.feed, self.cluster.clock.tick());
         let _running = feed.subscribe();
         loop {
             let (mut changes, catalog) = (feed.changes(), self.cluster.catalog_copy());
@@ -231,8 +231,9 @@ impl Coordinator {
     }
 
     /// `getMore`. The client's time limit ends the wait, and not the operation. Returns whether there may be more events.
-    pub(super) async fn continue_stream(
+    pub(super) async fn resume(
         &self,
+        finder: &dyn Finder,
         cx: &OperationContext,
         stream: &mut Stream,
         size: &BatchSize,
@@ -241,75 +242,20 @@ impl Coordinator {
         let wait =
             cx.deadline.map_or(WAIT_DEFAULT, |deadline| deadline.since(self.cluster.clock.monotonic()));
         let cx = &OperationContext { deadline: None, ..cx.clone() };
-        stream.fill(self, cx, (size, Patience::AnyEvent(wait)), batch).await
+        stream.fill(finder, cx, (size, Patience::AnyEvent(wait)), batch).await
     }
 
-    /// The current version of an updated document, for `fullDocument: "updateLookup"`.
-    async fn current_version(&self, cx: &OperationContext, change: &Change) -> Result<Option<DocBuf>> {
-        let What::Document { collection, event, .. } = &change.what else { return Ok(None) };
-        let Some(key) =
-            event.key.as_ref().filter(|_| matches!(event.change, query::change_log::Change::Update { .. }))
-        else {
-            return Ok(None);
-        };
-        let mut own = None;
-        let find = async {
-            own = self.find_by_key(cx, collection.id, key).await?;
-            let is_small = own.as_ref().is_none_or(|found| found.bytes().len() <= SHARED_LOOKUP_BYTES_MAX);
-            // A copy, because the document may share a large block of the store.
-            let copy = |found: &DocBuf| DocBuf::from_validated(bytes::Bytes::copy_from_slice(found.bytes()));
-            Ok::<_, Error>(is_small.then(|| own.as_ref().map(copy)))
-        };
-        match change.looked_up.get_or_try_init(|| find).await? {
-            Some(shared) => Ok(shared.clone()),
-            None if own.is_some() => Ok(own),
-            None => self.find_by_key(cx, collection.id, key).await,
-        }
-    }
-
-    async fn find_by_key(
-        &self,
-        cx: &OperationContext,
-        collection: base::CollectionId,
-        key: &DocBuf,
-    ) -> Result<Option<DocBuf>> {
-        let equal = |(name, value): (String, Bson)| (name, Bson::Document(doc! { "$eq": value }));
-        let filter = DocBuf::encode(&key.to_document().into_iter().map(equal).collect())?;
-        let name = || {
-            let catalog = self.cluster.catalog_copy();
-            let record =
-                catalog.collection(collection).filter(|record| record.state == CollectionState::Active);
-            record.map(|record| record.namespace.clone())
-        };
-        while let Some(namespace) = name() {
-            let read = ReadSpec {
-                filter: Some(filter.clone()),
-                limit: Some(1),
-                collation: Some(Collation::default()),
-                ..ReadSpec::default()
-            };
-            let find = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
-            let cx = OperationContext { reads: crate::command::ReadPreference::default(), ..cx.clone() };
-            let found = self.find(&cx, find).await?.batch.pop();
-            // Another collection may have had the name meanwhile.
-            if name() == Some(namespace) {
-                return Ok(found);
-            }
-        }
-        Ok(None)
-    }
-
-    /// The change logs and the change streams of this node.
-    pub(crate) fn change_metrics(&self) -> ChangeMetrics {
+    /// Adds these open streams to the metrics of the change logs.
+    pub(crate) fn metrics(&self, open: Vec<(CursorId, Arc<Watch>)>, logs: ChangeMetrics) -> ChangeMetrics {
         let now_ms = self.cluster.clock.now().millis();
-        let status = |(cursor, watch): (_, Arc<crate::command::Watch>)| {
+        let status = |(cursor, watch): (_, Arc<Watch>)| {
             let lag_ms = u64::try_from(now_ms - watch.reached().millis()).unwrap_or(0);
             StreamStatus { cursor, scope: watch.scope.clone(), lag_ms }
         };
         ChangeMetrics {
-            events_sent: self.changes.events_sent.load(Ordering::Relaxed),
-            streams: self.cursors.registry().watches().into_iter().map(status).collect(),
-            ..self.controller.log_metrics()
+            events_sent: self.events_sent.load(Ordering::Relaxed),
+            streams: open.into_iter().map(status).collect(),
+            ..logs
         }
     }
 }

@@ -7,23 +7,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::HistoryId;
 use base::id::CATALOG_SHARD;
 use base::limits::DOCUMENT_BYTES_MAX;
-use base::{Code, Error, EventPosition, Reservation, Result, StepCounter};
+use base::{Code, Error, EventPosition, HistoryId, Reservation, Result, StepCounter};
 use document::pipeline::{Row, Runner, Stage};
 use document::{DocBuf, EvalContext, Value};
 use futures::future::try_join_all;
 
 use super::change::{Audience, Change, What};
+use super::lookup::{Finder, current_version};
 use super::options::{Image, Options, Shown, selection};
 use super::sieve::Sieve;
-use super::token::{self, Kind, Place};
+use super::token::{Kind, Place};
 use super::window::{Slot, Window};
-use super::{Parts, event, raw};
+use super::{ChangeStreams, event, raw, token};
 use crate::OperationContext;
 use crate::command::{Scope, Watch, array_overhead};
-use crate::coordinator::Coordinator;
 use crate::coordinator::gather::BatchSize;
 
 /// How many changes a stream takes from its window at a time, and how many if it looks their documents up.
@@ -34,7 +33,7 @@ const SERVED_BYTES_MAX: usize = 512 * 1024;
 
 /// See the module's comment.
 pub(crate) struct Stream {
-    parts: Arc<Parts>,
+    streams: Arc<ChangeStreams>,
     window: Arc<Window>,
     pub(crate) watch: Arc<Watch>,
     history: HistoryId,
@@ -73,7 +72,7 @@ pub(super) enum Patience {
 impl Stream {
     /// A stream whose client has everything up to a place.
     pub(super) fn new(
-        parts: &Arc<Parts>,
+        streams: &Arc<ChangeStreams>,
         options: Options,
         stages: &[Stage],
         context: EvalContext,
@@ -88,8 +87,8 @@ impl Stream {
             reached.position.next()
         };
         Stream {
-            parts: Arc::clone(parts),
-            window: parts.windows.choose(parts, &options.scope, None, next),
+            streams: Arc::clone(streams),
+            window: streams.windows.choose(streams, &options.scope, None, next),
             watch: Arc::new(Watch::new(options.scope, reached.position.time)),
             history,
             shown: options.shown,
@@ -104,7 +103,7 @@ impl Stream {
             next,
             reached,
             ready: VecDeque::new(),
-            memory: parts.cluster.memory.reservation(),
+            memory: streams.cluster.memory.reservation(),
             end: None,
             failure: None,
         }
@@ -132,7 +131,7 @@ impl Stream {
     /// Adds the next events to `batch`. Returns whether there may be more.
     pub(super) async fn fill(
         &mut self,
-        coordinator: &Coordinator,
+        finder: &dyn Finder,
         cx: &OperationContext,
         (size, patience): (&BatchSize, Patience),
         batch: &mut Vec<DocBuf>,
@@ -152,7 +151,7 @@ impl Stream {
             if self.failure.is_some() {
                 break;
             }
-            match self.take(coordinator, cx, &mut taken_bytes).await {
+            match self.take(finder, cx, &mut taken_bytes).await {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) => {
@@ -177,7 +176,7 @@ impl Stream {
             self.pass_examined(batch.is_empty() || self.watch.scope == Scope::Everything);
         }
         self.watch.reach(self.reached.position.time);
-        self.parts.events_sent.fetch_add(batch.len() as u64, Ordering::Relaxed);
+        self.streams.events_sent.fetch_add(batch.len() as u64, Ordering::Relaxed);
         self.memory.set(self.ready.iter().map(|(_, event)| event.bytes().len()).sum())?;
         Ok(self.end.is_none() || !self.ready.is_empty())
     }
@@ -209,7 +208,7 @@ impl Stream {
     /// Makes the events of the next changes in the window. Returns whether there were any.
     async fn take(
         &mut self,
-        coordinator: &Coordinator,
+        finder: &dyn Finder,
         cx: &OperationContext,
         taken_bytes: &mut usize,
     ) -> Result<bool> {
@@ -222,11 +221,14 @@ impl Stream {
         };
         *taken_bytes += changes.iter().map(|change| change.size_bytes()).sum::<usize>();
         if *taken_bytes > SERVED_BYTES_MAX || self.runner.is_some() && !changes.is_empty() {
-            self.parts.cluster.offload(cx).await;
+            self.streams.cluster.offload(cx).await;
         }
         let looked_up = match self.shown.after {
             Image::Lookup => {
-                try_join_all(changes.iter().map(|change| coordinator.current_version(cx, change))).await?
+                try_join_all(
+                    changes.iter().map(|change| current_version(&self.streams.cluster, finder, cx, change)),
+                )
+                .await?
             }
             _ => Vec::new(),
         };
@@ -253,7 +255,7 @@ impl Stream {
 
     fn choose_window(&mut self) {
         let window =
-            self.parts.windows.choose(&self.parts, self.window.scope(), Some(&self.window), self.next);
+            self.streams.windows.choose(&self.streams, self.window.scope(), Some(&self.window), self.next);
         if self.slot.is_none() || !Arc::ptr_eq(&window, &self.window) {
             self.slot = self.sieve.as_ref().and_then(|sieve| window.slot(&sieve.shape));
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::{EventPosition, MonoTime, Reservation, Result, Timestamp};
 use parking_lot::Mutex;
 
-use super::Parts;
+use super::ChangeStreams;
 use super::change::{Change, SIGNATURES_MAX};
 use super::feed::Demand;
 use super::merge::{Merge, Step};
@@ -43,7 +43,7 @@ pub(super) struct Slot {
 
 /// See the module's comment.
 pub(super) struct Window {
-    parts: Arc<Parts>,
+    streams: Arc<ChangeStreams>,
     scope: Scope,
     merge: tokio::sync::Mutex<Merge>,
     kept: Mutex<Kept>,
@@ -67,7 +67,7 @@ impl Windows {
     /// The window for a stream at a position: the most advanced one that has it, else its own, else a new one.
     pub(super) fn choose(
         &self,
-        parts: &Arc<Parts>,
+        streams: &Arc<ChangeStreams>,
         scope: &Scope,
         own: Option<&Arc<Window>>,
         position: EventPosition,
@@ -81,7 +81,7 @@ impl Windows {
         let best = having.max_by_key(|(range, _)| *range.end()).map(|(_, window)| window);
         best.or_else(|| own.filter(|own| *own.range().start() <= position).cloned()).unwrap_or_else(|| {
             all.retain(|_, windows| windows.iter().any(|window| window.strong_count() > 0));
-            let new = Arc::new(Window::new(parts, scope, position));
+            let new = Arc::new(Window::new(streams, scope, position));
             all.entry(scope.clone()).or_default().push(Arc::downgrade(&new));
             new
         })
@@ -89,15 +89,15 @@ impl Windows {
 }
 
 impl Window {
-    fn new(parts: &Arc<Parts>, scope: &Scope, position: EventPosition) -> Window {
+    fn new(streams: &Arc<ChangeStreams>, scope: &Scope, position: EventPosition) -> Window {
         // A client's position in the future must not advance any clock.
-        let from = position.min(EventPosition::first_at(parts.cluster.clock.tick()));
-        let merge = Merge::new(Arc::clone(parts), scope.clone(), from);
-        let (next, memory) = (merge.next, parts.cluster.memory.reservation());
+        let from = position.min(EventPosition::first_at(streams.cluster.clock.tick()));
+        let merge = Merge::new(Arc::clone(streams), scope.clone(), from);
+        let (next, memory) = (merge.next, streams.cluster.memory.reservation());
         let (changes, slots) = (VecDeque::new(), Default::default());
         let kept = Kept { from: next, next, changes, bytes: 0, memory, caught_up_at: None, slots };
         Window {
-            parts: Arc::clone(parts),
+            streams: Arc::clone(streams),
             scope: scope.clone(),
             merge: tokio::sync::Mutex::new(merge),
             kept: Mutex::new(kept),
@@ -175,7 +175,8 @@ impl Window {
         };
         self.pause(until).await;
         while !is_done() {
-            let (mut reports, catalog) = (self.parts.feed.changes(), self.parts.cluster.catalog_replica());
+            let (mut reports, catalog) =
+                (self.streams.feed.changes(), self.streams.cluster.catalog_replica());
             let applied = catalog.applied_index();
             let step = tokio::select! {
                 biased;
@@ -208,7 +209,7 @@ impl Window {
     }
 
     fn ask(&self, time: Timestamp) {
-        self.parts.feed.ask(Demand { time, ..Demand::default() });
+        self.streams.feed.ask(Demand { time, ..Demand::default() });
     }
 
     /// Resolves when the stream that drives has reached a goal.
@@ -216,7 +217,7 @@ impl Window {
         let Some(goal) = goal else { return std::future::pending().await };
         while self.kept.lock().next < goal {
             self.ask(last_time_before(goal));
-            self.parts.feed.wake();
+            self.streams.feed.wake();
             tokio::time::sleep(PAUSE_MIN).await;
         }
     }
@@ -226,7 +227,7 @@ impl Window {
         let streams = u32::try_from(Arc::strong_count(self)).unwrap_or(u32::MAX);
         let pause = PAUSE_PER_STREAM.saturating_mul(streams).min(PAUSE_MAX);
         let Some(since) = self.kept.lock().caught_up_at.filter(|_| pause >= PAUSE_MIN) else { return };
-        let left = pause.saturating_sub(self.parts.cluster.clock.monotonic().since(since));
+        let left = pause.saturating_sub(self.streams.cluster.clock.monotonic().since(since));
         if !left.is_zero() {
             tokio::time::sleep_until(until.min(tokio::time::Instant::now() + left)).await;
         }
@@ -249,7 +250,7 @@ impl Window {
         if !changes.is_empty() {
             kept.bytes += changes.iter().map(|change| change.size_bytes()).sum::<usize>();
             kept.changes.extend(changes);
-            kept.caught_up_at = wait.map(|_| self.parts.cluster.clock.monotonic());
+            kept.caught_up_at = wait.map(|_| self.streams.cluster.clock.monotonic());
             self.added.raise();
         }
         kept.memory.set(kept.bytes + merge.size_bytes())

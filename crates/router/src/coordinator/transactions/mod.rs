@@ -10,6 +10,7 @@
 mod large;
 mod own;
 mod registry;
+mod repeats;
 
 use std::sync::Arc;
 
@@ -22,21 +23,22 @@ use query::staged::Owner;
 use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
 use replica::bugs::Bug;
 
-use super::cursors::Cursors;
+use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
 use super::read_times::ReadTimes;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::{Attempts, aborts_transaction, ends_command, is_refusal, is_stale};
 use crate::command::{CursorId, ReadPreference};
-use crate::context::read_time::{ReadAt, ReadTime, TransactionStatement};
+use crate::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
 use crate::context::transaction::{Claims, WriteBuffer};
 use crate::peer::OperationReply;
 use crate::shard_client::settle::Found;
 use crate::shard_client::{ShardClient, unexpected};
+
 pub(super) use own::own_context;
 pub use registry::{OpenTransaction, TRANSACTION_LIFETIME, TransactionMetrics};
-use registry::{Phase, Running, TransactionRegistry};
+pub(super) use repeats::Repeats;
 
 /// Why a transaction is not known to be committed.
 pub(super) enum NotCommitted {
@@ -73,20 +75,20 @@ impl Chosen {
 pub(crate) struct Transactions {
     cluster: Arc<Cluster>,
     client: Arc<ShardClient>,
-    read_times: Arc<ReadTimes>,
+    read_times: ReadTimes,
     registry: Arc<TransactionRegistry>,
     claims: Arc<Claims>,
 }
 
 impl Transactions {
-    /// No transactions. Those to come close their cursors in `cursors` when they end.
+    /// No transactions. Those to come close their cursors with `close_cursor` when they end.
     pub(super) fn new(
         cluster: Arc<Cluster>,
         client: Arc<ShardClient>,
-        read_times: Arc<ReadTimes>,
-        cursors: Arc<Cursors>,
+        close_cursor: CloseCursor,
     ) -> Transactions {
-        let registry = Arc::new(TransactionRegistry::new(cursors, cluster.memory.reservation()));
+        let read_times = ReadTimes::new(Arc::clone(&cluster));
+        let registry = Arc::new(TransactionRegistry::new(close_cursor, cluster.memory.reservation()));
         let running = Arc::downgrade(&registry);
         assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
         let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
@@ -130,8 +132,31 @@ impl Transactions {
         self.registry.end_sessions(ended);
     }
 
+    /// The context of a read whose time is chosen, or of a statement in a transaction. Fails with `InvalidOptions` (72) for a
+    /// time in the future.
+    pub(crate) async fn at_read_time(&self, cx: &OperationContext) -> Result<Chosen> {
+        if let Cutoff::Wanted(_) = cx.reads.cutoff {
+            Box::pin(self.cluster.reach_wanted_time(cx)).await?;
+        }
+        let at = match &cx.at {
+            ReadAt::Transaction(statement) => {
+                let chosen = self.enter(cx, *statement).await?;
+                chosen.at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
+                return Ok(chosen);
+            }
+            ReadAt::Snapshot(None) => ReadAt::Time(self.read_times.choose(cx).await?),
+            ReadAt::Snapshot(Some(time)) => {
+                self.read_times.await_clock(*time).await;
+                ReadAt::Time(self.read_times.named_time(*time)?)
+            }
+            other => other.clone(),
+        };
+        at.time().into_iter().for_each(|time| cx.offload.note_cutoff(time));
+        Ok(Chosen { cx: OperationContext { at, ..cx.with_cutoff(Cutoff::None) }, running: None })
+    }
+
     /// The context of a statement in a transaction. Waits for the statement before it.
-    pub(super) async fn enter(
+    async fn enter(
         &self,
         cx: &OperationContext,
         TransactionStatement { number, starts }: TransactionStatement,

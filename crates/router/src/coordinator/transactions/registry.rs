@@ -16,7 +16,9 @@ use crate::OperationContext;
 use crate::cluster::large_transactions::RunningTransactions;
 use crate::command::CursorId;
 use crate::context::read_time::ReadTime;
-use crate::coordinator::cursors::Cursors;
+
+/// Closes a client's cursor, if it is open.
+pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
 
 /// How long a transaction may take. For a large one, how long it may pause.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
@@ -36,8 +38,8 @@ pub(super) struct TransactionRegistry {
     aborted: AtomicU64,
     conflicts: AtomicU64,
     timed_out: AtomicU64,
-    /// The cursors of this node's clients. Those of a transaction end with it.
-    cursors: Arc<Cursors>,
+    /// The cursors of a transaction end with it.
+    close_cursor: CloseCursor,
     /// The memory of `sessions`. It is changed under their lock.
     memory: Reservation,
 }
@@ -203,10 +205,19 @@ impl Drop for Running {
 }
 
 impl TransactionRegistry {
-    pub(super) fn new(cursors: Arc<Cursors>, memory: Reservation) -> TransactionRegistry {
+    pub(super) fn new(close_cursor: CloseCursor, memory: Reservation) -> TransactionRegistry {
         let [started, committed, aborted, conflicts, timed_out] = Default::default();
         let sessions = Mutex::default();
-        TransactionRegistry { sessions, started, committed, aborted, conflicts, timed_out, cursors, memory }
+        TransactionRegistry {
+            sessions,
+            started,
+            committed,
+            aborted,
+            conflicts,
+            timed_out,
+            close_cursor,
+            memory,
+        }
     }
 
     /// Marks a statement as running. Its transaction is aborted if the statement does not succeed.
@@ -354,7 +365,7 @@ impl TransactionRegistry {
         }
         known.phase = phase;
         for cursor in std::mem::take(&mut known.cursors) {
-            self.cursors.registry().kill(cursor);
+            (self.close_cursor)(cursor);
         }
     }
 
@@ -369,7 +380,7 @@ impl TransactionRegistry {
     pub(super) fn add_cursor(&self, session: SessionId, cursor: CursorId) {
         match self.sessions.lock().get_mut(&session) {
             Some(known) if matches!(known.phase, Phase::Open(_)) => known.cursors.push(cursor),
-            _ => _ = self.cursors.registry().kill(cursor),
+            _ => (self.close_cursor)(cursor),
         }
     }
 

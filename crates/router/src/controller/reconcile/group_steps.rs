@@ -9,7 +9,7 @@ use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, v
 use catalog::{Command, ReplicaPlacement};
 use replica::{MemberChange, ReplicaHandle, StateMachine};
 
-use super::Controller;
+use super::Reconciler;
 use crate::cluster::retry::is_stale;
 
 /// A learner that lacks at most this many entries has caught up. It receives the rest before its first vote matters.
@@ -17,16 +17,16 @@ const LAG_ENTRIES_MAX: u64 = 64;
 
 /// The replicas that are leaving a group, according to the catalog.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Leaving<'a> {
-    pub(crate) replicas: &'a [ReplicaPlacement],
+pub(super) struct Leaving<'a> {
+    pub(super) replicas: &'a [ReplicaPlacement],
     /// The number of cancelled moves of the group at that time.
-    pub(crate) cancels_seen: u32,
+    pub(super) cancels_seen: u32,
 }
 
-impl Controller {
+impl Reconciler {
     /// Takes the next step if possible, and reports replicas that have left to the catalog. Returns whether further
     /// steps are pending.
-    pub(crate) async fn step_group<M: StateMachine>(
+    pub(super) async fn step_group<M: StateMachine>(
         &self,
         wanted: &GroupWanted<'_>,
         leaving: Leaving<'_>,

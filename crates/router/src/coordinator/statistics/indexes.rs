@@ -4,12 +4,12 @@ use base::{Namespace, Result};
 use bson::{DateTime, Document, doc};
 use catalog::{Catalog, IndexSpec, IndexState};
 
-use super::Coordinator;
+use super::Statistics;
 use crate::OperationContext;
 use crate::cluster::resolve::counted_indexes;
 use crate::command::CollectionStats;
 
-impl Coordinator {
+impl Statistics {
     /// The rows of `$indexStats`: one for each index, or for a sharded collection one for each index and each node that
     /// has primaries of it. None if the collection does not exist.
     pub(crate) async fn index_statistics_rows(
@@ -23,7 +23,7 @@ impl Coordinator {
             Some(by_node) => by_node.into_iter().collect(),
             None => {
                 let first = record.shard_map.shards.first();
-                let node = first.map(|placement| self.likely_primary(&catalog, placement));
+                let node = first.map(|placement| self.client.likely_primary(&catalog, placement));
                 vec![(node.unwrap_or_default(), self.collection_stats(cx, namespace.clone()).await?)]
             }
         };

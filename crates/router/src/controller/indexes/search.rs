@@ -6,10 +6,10 @@ use base::{Code, Error, Namespace, Result};
 use bson::Bson;
 use catalog::{Command, SearchIndexRecord};
 
-use super::Controller;
+use super::Indexes;
 use crate::command::search_index::{SearchIndexChange, SearchIndexSelector};
 
-impl Controller {
+impl Indexes {
     /// Returns the search indexes that were created. Errors:
     ///
     /// - `NamespaceNotFound` (26), `IndexNotFound` (27).
@@ -32,13 +32,14 @@ impl Controller {
             _ => Vec::new(),
         };
         let record = self.cluster.existing_collection(namespace).await?;
-        self.change_seen_catalog(|catalog| {
-            let record = catalog.collection(record.id).unwrap_or(&record);
-            let indexes = changed(record.search_indexes.clone(), &change, &created)?;
-            let changes_seen = record.search_index_changes;
-            Ok(Command::ChangeSearchIndexes { collection: record.id, changes_seen, indexes })
-        })
-        .await?;
+        self.cluster
+            .change_seen_catalog(&|catalog| {
+                let record = catalog.collection(record.id).unwrap_or(&record);
+                let indexes = changed(record.search_indexes.clone(), &change, &created)?;
+                let changes_seen = record.search_index_changes;
+                Ok(Command::ChangeSearchIndexes { collection: record.id, changes_seen, indexes })
+            })
+            .await?;
         Ok(created)
     }
 

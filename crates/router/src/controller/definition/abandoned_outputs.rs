@@ -6,12 +6,12 @@
 use base::{Namespace, NodeId};
 use catalog::Catalog;
 
-use super::Controller;
+use super::Definitions;
 use crate::OperationContext;
 
 const PREFIX: &str = "tmp.agg_out.";
 
-impl Controller {
+impl Definitions {
     /// The name of a new temporary collection.
     pub(crate) fn new_output(&self, database: &str) -> Namespace {
         let (node, boot) = (self.cluster.node.get(), self.cluster.boot.0);
@@ -20,7 +20,7 @@ impl Controller {
     }
 
     /// Drops temporary collections that nobody writes any more.
-    pub(super) async fn drop_abandoned_outputs(&self, catalog: &Catalog) {
+    pub(in crate::controller) async fn drop_abandoned_outputs(&self, catalog: &Catalog) {
         let abandoned =
             catalog.active().filter(|record| self.is_abandoned(catalog, &record.namespace.collection));
         for record in abandoned {

@@ -6,12 +6,12 @@ use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use document::pipeline::CollectionStatistics;
 
-use super::Coordinator;
+use super::Statistics;
 use crate::command::CollectionStats;
 use crate::shard_service::statistics::number;
 use crate::{ClientRequest, OperationContext};
 
-impl Coordinator {
+impl Statistics {
     /// The rows of `$collStats`: one, or for a sharded collection one for each node that has primaries of it. Fails with
     /// `NamespaceNotFound` (26) and `CommandNotSupportedOnView` (166) if a part needs a collection.
     pub(crate) async fn statistics_rows(
@@ -73,7 +73,7 @@ impl Coordinator {
         if let Some(node) = node {
             row.insert("shard", node);
         }
-        row.insert("host", self.host_name());
+        row.insert("host", self.cluster.host_name());
         row.insert("localTime", bson::DateTime::from_millis(self.cluster.clock.wall_ms()));
         if let Some(latencies) = latencies {
             row.insert("latencyStats", latencies.clone());

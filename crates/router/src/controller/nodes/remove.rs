@@ -1,15 +1,13 @@
-//! Drains nodes, removes them from the cluster, and reports the progress. Changes users and roles.
+//! Drains nodes, removes them from the cluster, and reports the progress.
 //!
 //! `wire` calls it for administrators, on any node. Always holds: a request becomes an entry of the catalog, and the
 //! nodes do the rest (`reconcile`). Repeating a request has no further effect.
 
 use base::{Code, Error, NodeId, Result, ShardId};
-use catalog::{
-    Access, AccessChange, Catalog, Command, NodeRecord, NodeState, ReplicaPlacement, SettingChange,
-};
+use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
 use futures::{StreamExt, TryStreamExt};
 
-use super::Controller;
+use super::Nodes;
 use crate::OperationContext;
 
 /// Number of shards whose primaries are looked for concurrently.
@@ -30,27 +28,7 @@ pub struct NodeProgress {
     pub votes_in_catalog: bool,
 }
 
-impl Controller {
-    /// Changes users and roles. See [`crate::AccessBackend::change_access`].
-    pub(crate) async fn change_access(
-        &self,
-        change: &(dyn for<'a> Fn(&'a Access) -> Result<AccessChange> + Send + Sync),
-    ) -> Result<()> {
-        let changed = self.change_seen_catalog(|catalog| {
-            let access = catalog.access();
-            let change = Box::new(change(access)?);
-            Ok(Command::ChangeAccess { seen: access.version, change })
-        });
-        changed.await?;
-        self.cluster.catalog_now().await.map(drop)
-    }
-
-    /// Changes settings. See [`crate::ClusterBackend::change_settings`].
-    pub(crate) async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
-        self.cluster.change_catalog(Command::ChangeSettings { changes }).await?;
-        self.cluster.catalog_now().await.map(drop)
-    }
-
+impl Nodes {
     /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`
     /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
     pub(crate) async fn drain_node(&self, node: NodeId) -> Result<()> {
@@ -83,7 +61,7 @@ impl Controller {
             let leaving = catalog.cluster().leaving.iter();
             leaving.into_iter().all(|placed| placed.node != node).then_some(())
         };
-        self.await_catalog(cx, has_left).await
+        self.cluster.await_catalog(cx, has_left).await
     }
 
     /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
@@ -139,7 +117,7 @@ impl Controller {
     ) -> Result<()> {
         let held = catalog.replicas_on(dead.id).map(|(shard, _)| shard);
         let kept: Vec<ShardId> = held.filter(|shard| catalog.kept(*shard).is_some()).collect();
-        let check = async |shard: ShardId| match self.confirmed_primary(cx, shard).await {
+        let check = async |shard: ShardId| match self.primaries.confirmed_primary(cx, shard).await {
             Ok(_) => Ok(()),
             Err(error) if error.code == Code::SHARD_NOT_FOUND => Ok(()),
             Err(error) if error.code == Code::NOT_WRITABLE_PRIMARY => {

@@ -10,18 +10,19 @@ use base::{Code, Error, Result, ShardId};
 use bytes::Bytes;
 use query::evaluate::{Ballot, Fence};
 
-use super::spread::{merge, not_as_refused};
-use super::{Coordinator, together};
+use super::Seeker;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, place_of};
 use crate::cluster::retry::{aborts_transaction, ends_command, is_refusal};
 use crate::command::{Found, JointOutcome, JointWork, WriteCommand, WriteReply, WriteStatement};
+use crate::coordinator::together;
+use crate::coordinator::writes::reply::{merge, not_as_refused};
 use crate::shard_client::unexpected;
 use crate::shard_service::searched::{Equalities, Independent};
 
 /// Statements of a command that share their search.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(in crate::coordinator::writes) struct Batch {
     positions: Vec<usize>,
     known: Independent,
 }
@@ -41,9 +42,14 @@ struct Run {
     found: Vec<Found>,
 }
 
-impl Coordinator {
+impl Seeker {
     /// A batch with the statement at this position.
-    pub(super) fn begin_batch(&self, cx: &OperationContext, command: &WriteCommand, at: usize) -> Batch {
+    pub(in crate::coordinator::writes) fn begin_batch(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        at: usize,
+    ) -> Batch {
         let mut batch = Batch { positions: vec![at], ..Batch::default() };
         if let Some((equalities, bytes)) = self.equalities(cx, command, at) {
             batch.known.add(equalities, bytes);
@@ -52,7 +58,7 @@ impl Coordinator {
     }
 
     /// Adds a statement to a batch, and returns true, if it is independent of the others.
-    pub(super) fn add_to_batch(
+    pub(in crate::coordinator::writes) fn add_to_batch(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
@@ -87,7 +93,7 @@ impl Coordinator {
     }
 
     /// Executes a batch. Returns the positions of the statements that must be sought one by one, in ascending order.
-    pub(super) async fn seek_batch(
+    pub(in crate::coordinator::writes) async fn seek_batch(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use base::{Code, Error, Namespace, Result};
 use bson::Binary;
 use bson::spec::BinarySubtype;
-use catalog::{CollectionOptions, Command, ViewRecord};
+use catalog::{Catalog, CollectionOptions, Command, ViewRecord};
 
-use super::Controller;
+use super::Definitions;
 use crate::command::buckets::check_not_buckets;
 use crate::command::config_database::check_not_catalog_view;
 use crate::command::{CollectionInfo, CreateViewCommand, ViewChange, ViewDefinition};
 
-impl Controller {
+impl Definitions {
     /// `create` with `viewOn`. Succeeds if the same view exists. Fails with `NamespaceExists` (48) if the name is in use,
     /// with `GraphContainsCycle` (5) if the view would read itself, and with `ViewDepthLimitExceeded` (165).
     pub(crate) async fn create_view(&self, command: CreateViewCommand) -> Result<()> {
@@ -22,7 +22,7 @@ impl Controller {
         let bytes = self.cluster.random_uuid().to_vec();
         let uuid = Binary { subtype: BinarySubtype::Uuid, bytes };
         let view = ViewRecord { namespace, uuid, revision: 0, view_on, pipeline, collation };
-        let created = self.change_seen_catalog(|catalog| {
+        let command = |catalog: &Catalog| {
             let is_same = |existing: &&Arc<ViewRecord>| {
                 existing.view_on == view.view_on
                     && existing.pipeline == view.pipeline
@@ -31,14 +31,14 @@ impl Controller {
             let existing = catalog.view(&view.namespace).filter(is_same);
             let view = existing.map_or_else(|| view.clone(), |existing| existing.as_ref().clone());
             Ok(Command::PutView { view: Box::new(view), drops_seen: catalog.drops() })
-        });
-        created.await.map(drop)
+        };
+        self.cluster.change_seen_catalog(&command).await.map(drop)
     }
 
     /// `collMod` of a view. Fails with `NamespaceNotFound` (26) if there is none, and otherwise like
-    /// [`Controller::create_view`].
+    /// [`Definitions::create_view`].
     pub(crate) async fn change_view(&self, namespace: &Namespace, change: ViewChange) -> Result<()> {
-        let changed = self.change_seen_catalog(|catalog| {
+        let command = |catalog: &Catalog| {
             let existing = catalog.view(namespace).ok_or_else(|| {
                 Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}"))
             })?;
@@ -47,8 +47,8 @@ impl Controller {
             view.view_on = change.view_on.clone().unwrap_or(view.view_on);
             view.pipeline = change.pipeline.clone().unwrap_or(view.pipeline);
             Ok(Command::PutView { view: Box::new(view), drops_seen: catalog.drops() })
-        });
-        changed.await.map(drop)
+        };
+        self.cluster.change_seen_catalog(&command).await.map(drop)
     }
 
     /// `drop` of a view. Returns the number of its indexes, which is zero.

@@ -1,4 +1,5 @@
-//! Statements that move a document to another shard, each of which is executed as a transaction of its own.
+//! Statements that move a document to another shard. Outside of transactions, the shard refuses such a statement, which is then
+//! executed as a transaction of its own.
 //!
 //! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
 //! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
@@ -10,13 +11,15 @@ use document::DocBuf;
 use futures::future::BoxFuture;
 use query::transaction::RetriedOutcome;
 
-use super::Coordinator;
-use super::spread::{error_of, merge};
-use super::transactions::NotCommitted;
+use super::Writes;
+use super::reply::{error_of, merge};
+use super::route::Destinations;
+use super::statements::Sender;
 use crate::OperationContext;
 use crate::cluster::retry::{aborts_transaction, ends_command, is_stale};
 use crate::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
 use crate::context::read_time::ReadTime;
+use crate::coordinator::transactions::NotCommitted;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::unexpected;
 
@@ -30,7 +33,7 @@ fn is_transient(error: &Error) -> bool {
     aborts_transaction(error) || is_stale(error)
 }
 
-impl Coordinator {
+impl Writes {
     /// Executes the statements of a command that move documents to other shards, and what is left after them. `reply` is that of
     /// the first attempt, in which they have failed.
     pub(super) async fn write_with_moves(
@@ -51,7 +54,7 @@ impl Coordinator {
             }
             let rest: Vec<usize> = (at + 1..command.statements.len()).collect();
             if command.ordered && reply.write_errors.is_empty() && !rest.is_empty() {
-                merge(&mut reply, self.route_write(cx, command.part(&rest)).await?, &rest);
+                merge(&mut reply, self.execute_write(cx, command.part(&rest)).await?, &rest);
             }
         }
         reply.write_errors.sort_by_key(|(at, _)| *at);
@@ -86,7 +89,7 @@ impl Coordinator {
             let snapshot = self.transactions.snapshot_for_write(cx).await?;
             // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
             // document may have changed, so that it stays.
-            let plain = self.route(cx, namespace, false, None, operation.clone()).await;
+            let plain = self.execute(cx, namespace, false, None, operation.clone()).await;
             if !error_of(&plain).is_some_and(moves_document) {
                 return plain;
             }
@@ -101,14 +104,14 @@ impl Coordinator {
         }
     }
 
-    fn route_write<'a>(
+    fn execute_write<'a>(
         &'a self,
         cx: &'a OperationContext,
         command: WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
         let namespace = command.namespace.clone();
         Box::pin(async move {
-            match self.route(cx, &namespace, false, None, Operation::Write(command)).await? {
+            match self.execute(cx, &namespace, false, None, Operation::Write(command)).await? {
                 OperationReply::Write(reply) => Ok(reply),
                 other => Err(unexpected(&other)),
             }
@@ -128,7 +131,7 @@ impl Coordinator {
         let own = self.transactions.own_transaction(cx, snapshot);
         let writes = own.at.writes().expect("a transaction has writes");
         let executed = async {
-            let reply = self.route(&own, namespace, false, None, operation).await?;
+            let reply = self.execute(&own, namespace, false, None, operation).await?;
             self.insert_moved(&own, namespace).await?;
             Ok(reply)
         };
@@ -167,6 +170,30 @@ impl Coordinator {
         Ok(RetriedOutcome::Upserted(DocBuf::encode(&doc! { "_id": id })?, returned))
     }
 
+    /// Executes the statements of a transaction one by one, so that each finds the documents that earlier ones have moved.
+    pub(super) async fn run_with_moves(
+        &self,
+        sender: Sender<'_>,
+        destinations: Destinations<'_>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let Sender { cx, command, .. } = sender;
+        for at in destinations.positions {
+            let mut done = WriteReply::default();
+            sender.run_in_order(Destinations { positions: at..at + 1, ..destinations }, &mut done).await?;
+            match self.insert_moved(cx, &command.namespace).await {
+                Ok(()) => merge(reply, done, &[]),
+                Err(error) if ends_command(&error) => return Err(error),
+                Err(error) => reply.write_errors.push((at, error)),
+            }
+            if !reply.write_errors.is_empty() {
+                // The transaction is aborted.
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Inserts the documents that the last statement of a transaction has moved where they belong now.
     pub(super) async fn insert_moved(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
         let moved = cx.at.writes().map(|writes| writes.take_moved()).unwrap_or_default();
@@ -177,7 +204,7 @@ impl Coordinator {
         let command = WriteCommand::new(namespace.clone(), statements);
         // They were validated as updates, which a validator with the level `moderate` may allow.
         let cx = OperationContext { bypasses_validator: true, ..cx.clone() };
-        let reply = self.route_write(&cx, command).await?;
+        let reply = self.execute_write(&cx, command).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }
 }

@@ -11,18 +11,18 @@ use bson::{Bson, doc};
 use catalog::{CollectionRecord, Command, IndexOptions, IndexSpec};
 use document::DocBuf;
 
-use super::Controller;
-use super::definition::selected;
+use super::{Indexes, selected};
 use crate::OperationContext;
 use crate::cluster::resolve::all_places;
 use crate::command::{ChangeIndexCommand, ChangedIndex, IndexChange};
+use crate::controller::adoption::await_shards;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::unexpected;
 
 /// The code for `hidden` of a clustered index.
 const CANNOT_HIDE_CLUSTERED_INDEX: Code = Code(6_011_800);
 
-impl Controller {
+impl Indexes {
     /// Errors:
     ///
     /// - `NamespaceNotFound` (26), `IndexNotFound` (27).
@@ -61,7 +61,7 @@ impl Controller {
                 Err(error) if error.code == Code::WRITE_CONFLICT => continue,
                 changed => changed?,
             };
-            self.await_shards(cx, &record).await?;
+            await_shards(&self.client, cx, &record).await?;
             return Ok(ChangedIndex { before, after: options });
         }
     }

@@ -1,22 +1,59 @@
-//! Sizes of a collection by shard and by node, for `collStats`, `$collStats` and `$shardedDataDistribution`.
+//! Sizes of a collection by shard and by node, for `collStats`, `$collStats` and `$shardedDataDistribution`. Also `$indexStats`
+//! and `validate`.
 //!
 //! Always holds: each shard is counted once, by its primary.
 
-use std::collections::BTreeMap;
+mod collection;
+mod indexes;
 
-use base::{Namespace, NodeId, Result};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base::{Namespace, NodeId, Result, ShardId};
 use bson::{Bson, Document, doc};
 
-use super::Coordinator;
+use super::route::broadcast;
 use crate::OperationContext;
-use crate::cluster::resolve::all_places;
-use crate::cluster::resolve::name_of;
+use crate::cluster::Cluster;
+use crate::cluster::resolve::{all_places, name_of};
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::CollectionStats;
 use crate::peer::{Operation, OperationReply};
-use crate::shard_client::{Asked, unexpected};
+use crate::shard_client::{Asked, ShardClient, unexpected};
 
-impl Coordinator {
+/// Asks the shards of a collection about themselves.
+pub(crate) struct Statistics {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+}
+
+impl Statistics {
+    pub(super) fn new(cluster: &Arc<Cluster>, client: &Arc<ShardClient>) -> Statistics {
+        Statistics { cluster: Arc::clone(cluster), client: Arc::clone(client) }
+    }
+
+    /// `collStats`. All values are zero if the collection does not exist.
+    pub(crate) async fn collection_stats(
+        &self,
+        cx: &OperationContext,
+        namespace: Namespace,
+    ) -> Result<CollectionStats> {
+        let operation = Operation::CollectionStats(namespace.clone());
+        match broadcast(&self.client, cx, &namespace, operation, add_reply).await? {
+            OperationReply::CollectionStats(stats) => Ok(stats),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// `validate`: reads every document and every index entry. Fails with `NamespaceNotFound` (26).
+    pub(crate) async fn validate(&self, cx: &OperationContext, namespace: Namespace) -> Result<Document> {
+        let operation = Operation::Validate(namespace.clone());
+        match broadcast(&self.client, cx, &namespace, operation, add_reply).await? {
+            OperationReply::Document(document) => Ok(document),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// The statistics of a sharded collection by the names of the nodes that have its primaries. `None` if the
     /// collection is not sharded or does not exist.
     pub(crate) async fn statistics_by_node(
@@ -112,6 +149,32 @@ impl CollectionStats {
                 }
                 None => self.index_uses.push(part),
             }
+        }
+    }
+}
+
+fn add_reply(total: &mut OperationReply, shard: ShardId, part: OperationReply) -> Result<()> {
+    match (total, part) {
+        (OperationReply::CollectionStats(total), OperationReply::CollectionStats(part)) => total.add(part),
+        (OperationReply::Document(total), OperationReply::Document(part)) => {
+            add_validation(total, &part, shard)
+        }
+        (_, other) => return Err(unexpected(&other)),
+    }
+    Ok(())
+}
+
+/// Adds the result of `validate` for another shard.
+fn add_validation(total: &mut Document, part: &Document, shard: ShardId) {
+    for (name, value) in part {
+        match (total.get_mut(name), value) {
+            (Some(Bson::Int32(sum)), Bson::Int32(more)) if name != "nIndexes" => *sum += more,
+            (Some(Bson::Boolean(all)), Bson::Boolean(valid)) if name == "valid" => *all &= valid,
+            (Some(Bson::Array(all)), Bson::Array(more)) => {
+                all.extend(more.iter().map(|text| Bson::String(format!("{shard}: {text}"))));
+            }
+            (Some(Bson::Document(all)), Bson::Document(more)) => add_validation(all, more, shard),
+            _ => {}
         }
     }
 }

@@ -3,17 +3,18 @@
 //! An area whose router no longer runs its transaction is discarded. That covers aborts, time limits, lost routers and late statements
 //! alike. Committed areas are copied and discarded ones are removed, whether or not anybody waits for that.
 
+use std::sync::Arc;
+
 use query::evaluate::{AreaCommand, ShardCommand};
 use query::staged::{Area, Phase};
 
-use super::Controller;
-use super::transactions::UNSETTLED_MAX;
+use super::{Resolver, UNSETTLED_MAX};
 use crate::ShardHandle;
 
-impl Controller {
+impl Resolver {
     /// Does what the areas of a shard need, in the background, unless this is in progress. What fails is left to the next
     /// reconciliation.
-    pub(super) fn tend_areas(&self, replica: &ShardHandle) {
+    pub(in crate::controller) fn tend_areas(self: &Arc<Self>, replica: &ShardHandle) {
         let state = replica.state();
         // A read-only node would keep all changes in memory. Its reads see the committed areas.
         if state.staged.is_empty() || self.cluster.catalog_copy().cluster().is_read_only {
@@ -22,22 +23,22 @@ impl Controller {
         if state.staged.iter().any(Area::is_unprepared)
             && let Some(guard) = self.watching.begin(vec![replica.shard()])
         {
-            let (controller, replica) = (self.shared(), replica.clone());
+            let (resolver, replica) = (Arc::clone(self), replica.clone());
             self.cluster.spawner.spawn(Box::pin(async move {
                 let _guard = guard;
                 tokio::time::sleep(UNSETTLED_MAX).await;
                 let state = replica.state();
-                let checks = state.staged.iter().map(|area| controller.discard_if_abandoned(&replica, area));
+                let checks = state.staged.iter().map(|area| resolver.discard_if_abandoned(&replica, area));
                 futures::future::join_all(Vec::from_iter(checks)).await;
             }));
         }
         if state.staged.iter().any(has_ended)
             && let Some(guard) = self.advancing.begin(vec![replica.shard()])
         {
-            let (controller, replica) = (self.shared(), replica.clone());
+            let (resolver, replica) = (Arc::clone(self), replica.clone());
             self.cluster.spawner.spawn(Box::pin(async move {
                 let _guard = guard;
-                if let Err(error) = controller.shards.advance_areas(&replica, &has_ended).await {
+                if let Err(error) = resolver.shards.advance_areas(&replica, &has_ended).await {
                     tracing::debug!(%error, shard = %replica.shard(), "the area of a transaction is not removed yet");
                 }
             }));

@@ -7,13 +7,14 @@
 use base::{Code, Error, Result};
 use catalog::{Catalog, CollectionRecord, Command};
 
-use super::Controller;
+use super::Definitions;
 use crate::OperationContext;
 use crate::command::buckets::check_not_buckets;
 use crate::command::config_database::check_not_catalog_view;
 use crate::command::{RenameCommand, RenameTarget};
+use crate::controller::adoption::{await_reshard_end, await_shards};
 
-impl Controller {
+impl Definitions {
     /// Errors:
     ///
     /// - `NamespaceNotFound` (26): there is no collection `from`.
@@ -29,21 +30,21 @@ impl Controller {
         check_not_catalog_view(&command.to)?;
         check_not_buckets(&command.from)?;
         check_not_buckets(&command.to)?;
-        super::definition::check_system_name(&command.to)?;
+        super::check_system_name(&command.to)?;
         // The reply may be lost. The token lets the catalog recognise a repeated command.
         let token = (self.cluster.entropy.next_u64() >> 1).max(1);
         loop {
-            match self.change_seen_catalog(|catalog| rename(catalog, &command, token)).await {
+            match self.cluster.change_seen_catalog(&|catalog| rename(catalog, &command, token)).await {
                 Ok(_) => break,
                 Err(refusal) if refusal.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
                     let record = self.cluster.existing_collection(&command.from).await?;
-                    self.await_reshard_end(cx, record.id).await?;
+                    await_reshard_end(&self.cluster, cx, record.id).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
         if let Some(renamed) = self.cluster.catalog_now().await?.find(&command.to) {
-            self.await_shards(cx, renamed).await?;
+            await_shards(&self.client, cx, renamed).await?;
         }
         self.await_removals(cx, &command.to).await
     }

@@ -8,7 +8,10 @@
 //! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
 //! snapshot tells that nothing matches.
 
+mod batch;
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::versions::Feature;
 use base::{Code, Result};
@@ -17,16 +20,15 @@ use catalog::CollectionRecord;
 use futures::FutureExt;
 use query::evaluate::Ballot;
 
-use super::Coordinator;
+use super::reply::{error_of, merge};
 use crate::OperationContext;
-use crate::cluster::resolve::{Place, place_of, places_of_read, shard_key};
+use crate::cluster::Cluster;
+use crate::cluster::resolve::{Place, place_of, shard_key};
 use crate::cluster::retry::aborts_transaction;
-use crate::command::{
-    FindAndModifyCommand, Found, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement,
-};
-use crate::coordinator::spread::{error_of, merge};
+use crate::command::{Found, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
+use crate::coordinator::transactions::Transactions;
 use crate::peer::{Operation, OperationReply};
-use crate::shard_client::unexpected;
+use crate::shard_client::{ShardClient, unexpected};
 
 /// A document that several clients want is usually won within this many attempts.
 const ATTEMPTS_WITHOUT_PAUSE: usize = 8;
@@ -40,9 +42,31 @@ struct Best {
     found: Found,
 }
 
-impl Coordinator {
+/// Finds the shard that has the document of a statement, and executes it there.
+pub(super) struct Seeker {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    transactions: Arc<Transactions>,
+    /// The highest ballot round that this node has used.
+    ballots: AtomicU64,
+}
+
+impl Seeker {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        transactions: &Arc<Transactions>,
+    ) -> Seeker {
+        Seeker {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            transactions: Arc::clone(transactions),
+            ballots: AtomicU64::new(0),
+        }
+    }
+
     /// `update` or `delete` of one document.
-    pub(crate) async fn seek_statement(
+    pub(super) async fn seek_statement(
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
@@ -53,7 +77,7 @@ impl Coordinator {
         let alone = command.part(&[at]);
         let statement = alone.statements.first().expect("a statement of the command").clone();
         let statement = (command.statement_id(at), &statement);
-        match self.seek(cx, places, statement, Operation::Write(alone)).await? {
+        match self.seek(cx, places, statement, &Operation::Write(alone)).await? {
             OperationReply::Write(part) => {
                 merge(reply, part, &[at]);
                 Ok(())
@@ -62,30 +86,13 @@ impl Coordinator {
         }
     }
 
-    /// `findAndModify`.
-    pub(crate) async fn spread_find_and_modify(
-        &self,
-        cx: &OperationContext,
-        record: &Arc<CollectionRecord>,
-        command: FindAndModifyCommand,
-    ) -> Result<OperationReply> {
-        let target = command.statement.target().cloned().unwrap_or_default();
-        let mut places = places_of_read(record, &target)?;
-        if places.len() == 1 {
-            let place = places.remove(0);
-            return self.client.attempt(cx, &place, Operation::FindAndModify(command)).await;
-        }
-        let statement = command.statement.clone();
-        self.seek(cx, places, (0, &statement), Operation::FindAndModify(command)).await
-    }
-
     /// Searches all shards and executes the operation in one of them. Repeats this until it succeeds.
-    async fn seek(
+    pub(super) async fn seek(
         &self,
         cx: &OperationContext,
         places: Vec<Place>,
         (statement_id, statement): (i32, &WriteStatement),
-        operation: Operation,
+        operation: &Operation,
     ) -> Result<OperationReply> {
         let record = &places.first().expect("a collection has a shard").record;
         let target = statement.target().expect("the document of an insert determines its shard");
@@ -125,7 +132,7 @@ impl Coordinator {
             }
             if let Some(place) = executed {
                 // This shard recognises the retry and returns the recorded result.
-                return self.client.attempt(cx, &place, operation).await;
+                return self.client.attempt(cx, &place, operation.clone()).await;
             }
             if let Some(higher) = outranked {
                 ballot = self.next_ballot(Some(higher));
@@ -166,7 +173,7 @@ impl Coordinator {
 
     /// Counts an attempt, and pauses if several have failed. Two routers with the same command would otherwise outrank each other for
     /// as long as they keep in step.
-    pub(super) async fn begin_attempt(&self, cx: &OperationContext, attempts: &mut usize) -> Result<()> {
+    async fn begin_attempt(&self, cx: &OperationContext, attempts: &mut usize) -> Result<()> {
         *attempts += 1;
         for _ in 0..attempts.saturating_sub(ATTEMPTS_WITHOUT_PAUSE).min(PAUSES_MAX) {
             self.transactions.pause_after_conflict().await;
@@ -205,7 +212,7 @@ impl Coordinator {
 
     /// Inserts the document of an upsert after a multi-document update has matched nothing. `alone` is the command
     /// with only this statement, the one at `at`.
-    pub(crate) async fn upsert_somewhere(
+    pub(super) async fn upsert_somewhere(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
@@ -229,7 +236,7 @@ impl Coordinator {
 
     /// The shard and the `_id` of the document that a statement inserts if nothing matches. `None` if it inserts
     /// nothing.
-    pub(super) fn upsert_place(
+    fn upsert_place(
         &self,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
@@ -249,13 +256,13 @@ impl Coordinator {
     }
 
     /// A ballot that is higher than all earlier ones of this router, and higher than `higher`.
-    pub(super) fn next_ballot(&self, higher: Option<Ballot>) -> Ballot {
+    fn next_ballot(&self, higher: Option<Ballot>) -> Ballot {
         let now = u64::try_from(self.cluster.clock.now().millis()).unwrap_or_default();
         let above = higher.map_or(0, |higher| higher.round + 1);
-        let last = self.ballots.fetch_max(now.max(above), std::sync::atomic::Ordering::Relaxed);
+        let last = self.ballots.fetch_max(now.max(above), Ordering::Relaxed);
         let round = match last < now.max(above) {
             true => now.max(above),
-            false => self.ballots.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1,
+            false => self.ballots.fetch_add(1, Ordering::Relaxed) + 1,
         };
         Ballot { round, boot: self.cluster.boot }
     }

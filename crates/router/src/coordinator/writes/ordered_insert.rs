@@ -9,21 +9,22 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use base::versions::Feature;
 use base::{Code, Result, ShardId};
 use catalog::{CollectionRecord, CollectionState};
 use document::DocBuf;
 use query::transaction::RetriedOutcome;
 
-use super::Coordinator;
-use super::spread::merge;
-use super::transactions::{NotCommitted, own_context};
-use crate::OperationContext;
+use super::reply::merge;
+use super::route::Destinations;
+use super::statements::Sender;
+use crate::cluster::Cluster;
 use crate::cluster::resolve::{Place, place_of, shard_key};
 use crate::cluster::retry::is_stale;
 use crate::command::{WriteCommand, WriteReply, WriteStatement};
 use crate::context::read_time::ReadTime;
 use crate::context::transaction::WriteBuffer;
+use crate::coordinator::transactions::{NotCommitted, Transactions, own_context};
+use crate::shard_service::ShardService;
 
 /// Most documents of a run, and their bytes.
 const RUN_MAX: usize = 20_000;
@@ -44,23 +45,18 @@ enum Attempt {
     Refused,
 }
 
-impl Coordinator {
-    /// Whether an ordered command outside of transactions consists of inserts.
-    pub(super) fn may_insert_together(&self, cx: &OperationContext, command: &WriteCommand) -> bool {
-        command.statements.len() > 1
-            && command.statements.iter().all(|statement| inserted(statement).is_some())
-            && cx.at.writes().is_none()
-            && self.cluster.has(Feature::InsertsWithoutSnapshot)
-    }
+/// One attempt at an ordered command of inserts.
+pub(super) struct OrderedInsert<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) shards: &'a ShardService,
+    pub(super) transactions: &'a Transactions,
+    pub(super) sender: Sender<'a>,
+}
 
+impl OrderedInsert<'_> {
     /// Inserts the documents of an ordered command, up to the first that fails.
-    pub(super) async fn insert_in_order(
-        &self,
-        cx: &OperationContext,
-        routed: &Arc<CollectionRecord>,
-        command: &WriteCommand,
-        reply: &mut WriteReply,
-    ) -> Result<()> {
+    pub(super) async fn run(self, routed: &Arc<CollectionRecord>, reply: &mut WriteReply) -> Result<()> {
+        let Sender { cx, command, .. } = self.sender;
         let mut length_max = RUN_MAX.min(RUN_PER_SHARD_MAX * routed.shard_map.shards.len());
         let (mut start, mut length) = (0, length_max);
         while start < command.statements.len() && reply.write_errors.is_empty() {
@@ -69,7 +65,7 @@ impl Coordinator {
             let run = run_from(command, start, length);
             let attempt = match by_shard(&record, command, run.clone()) {
                 Some(parts) if parts.len() == 1 => None,
-                Some(parts) => Some(self.insert_together(cx, &record, command, parts).await?),
+                Some(parts) => Some(self.insert_together(&record, parts).await?),
                 None => Some(Attempt::Refused),
             };
             match attempt {
@@ -85,7 +81,10 @@ impl Coordinator {
                     continue;
                 }
                 // A single shard keeps the order itself. A short run that has failed is sent document by document.
-                _ => self.run_statements_in_order(cx, &record, command, run.clone(), reply).await?,
+                _ => {
+                    let destinations = Destinations { record: &record, command, positions: run.clone() };
+                    self.sender.run_in_order(destinations, reply).await?;
+                }
             }
             start = run.end;
         }
@@ -104,11 +103,10 @@ impl Coordinator {
     /// Inserts the documents at these positions of the command in one transaction.
     async fn insert_together(
         &self,
-        cx: &OperationContext,
         record: &CollectionRecord,
-        command: &WriteCommand,
         parts: Vec<(Place, Vec<usize>)>,
     ) -> Result<Attempt> {
+        let Sender { cx, command, .. } = self.sender;
         let mut positions: Vec<usize> = parts.iter().flat_map(|(_, part)| part).copied().collect();
         positions.sort_unstable();
         if positions.len() > SERVING_THREAD_MAX {
