@@ -7,7 +7,8 @@
 use bson::Bson;
 use bytes::Bytes;
 use document::filter::Filter;
-use document::pipeline::{Flow, Pipeline, Row, Runner, Stage};
+use document::pipeline::operator::{Apply, Input, Values};
+use document::pipeline::{Pipeline, Row, Stage};
 use document::update::Update;
 use document::{DocBuf, DocRef, EvalContext, Value, Variables, key, order, validate};
 
@@ -114,17 +115,12 @@ fn pipeline(data: &[u8]) {
 }
 
 fn run_pipeline(stages: &[Stage], rows: &[DocBuf]) -> base::Result<()> {
-    let mut runner = Runner::new(stages);
-    let mut out = Vec::new();
-    for row in rows {
-        if runner.push(Row::Raw(row.clone()), &context(), &mut out)? == Flow::Done {
-            break;
+    let leaf = Values::tree(Vec::from_iter(rows.iter().cloned().map(Row::Raw)));
+    let (mut root, mut cx) = (Input::new(stages.iter().fold(leaf, Apply::tree)), context());
+    while !root.is_done() {
+        for row in root.next_now(&mut cx, 16)?.into_rows() {
+            row.into_docbuf()?;
         }
-    }
-    runner.finish()?;
-    while runner.drain(16, &context(), &mut out)? {}
-    for row in out {
-        row.into_docbuf()?;
     }
     Ok(())
 }

@@ -246,9 +246,6 @@ pub struct Variables {
     pub memory: Reservation,
     /// The evaluation of constant calls while expressions are parsed.
     pub(crate) folding: Folding,
-    /// Whether the stages of pipelines stay in their order. Then nodes that never rearrange them divide them between the
-    /// shards and the router with the same result.
-    pub keeps_order: bool,
     /// The number of stages around the pipeline that is parsed with these variables.
     depth: usize,
 }
@@ -264,7 +261,7 @@ impl Default for Variables {
             steps,
             memory,
             folding: Folding::default(),
-            keeps_order: false,
+
             depth: 0,
         }
     }

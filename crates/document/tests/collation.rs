@@ -9,7 +9,7 @@ use bson::Bson;
 use document::collation::{SORT_KEYS, show_sort_text};
 use document::expression::Expression;
 use document::filter::Filter;
-use document::pipeline::{Flow, Pipeline, Row, Runner};
+use document::pipeline::{Pipeline, Row};
 use document::update::Update;
 use document::{Collation, DocBuf, DocRef, EvalContext, Value, Variables};
 
@@ -88,14 +88,10 @@ fn updated(document: &str, update: &str, variables: &Variables) -> Output {
 
 fn rows(pipeline: &str, documents: &[&str], variables: &Variables) -> Output {
     let Bson::Array(stages) = parse(pipeline)? else { return Err("a pipeline is an array".into()) };
-    let (mut runner, cx) = (Runner::new(&Pipeline::parse(&stages, variables)?.stages), cx(variables));
-    let mut out = Vec::new();
-    for text in documents {
-        if runner.push(Row::Raw(support::document(text)), &cx, &mut out)? == Flow::Done {
-            break;
-        }
-    }
-    runner.finish()?;
-    while runner.drain(usize::MAX, &cx, &mut out)? {}
-    Ok(lines(out.into_iter().map(|row| Bson::Document(row.into_tree()))))
+    let rows = Vec::from_iter(documents.iter().map(|text| Row::Raw(support::document(text))));
+    let out = support::results(
+        support::operators(&Pipeline::parse(&stages, variables)?.stages, rows),
+        cx(variables),
+    )?;
+    Ok(lines(out.into_iter().map(Bson::Document)))
 }

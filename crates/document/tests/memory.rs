@@ -4,7 +4,7 @@ use base::{Code, Interrupt, InterruptReason, MemoryBudget};
 use bson::{Bson, Document, bson, doc};
 use document::expression::Expression;
 use document::filter::Filter;
-use document::pipeline::{Pipeline, Row, Runner};
+use document::pipeline::{Pipeline, Row};
 use document::{DocRef, EvalContext, Value, Variables};
 
 use crate::support::context;
@@ -81,15 +81,13 @@ fn sorts_and_groups_hold_memory_until_they_end() {
         [doc! { "$group": { "_id": "$_id", "all": { "$push": "$$ROOT" } } }, doc! { "$sort": { "_id": -1 } }];
     for stage in stages {
         let budget = MemoryBudget::new(100 * MIB);
-        let cx = within(budget);
+        let mut cx = within(budget);
         let pipeline = Pipeline::parse(&[Bson::Document(stage)], &Variables::default()).expect("parses");
-        let mut runner = Runner::new(&pipeline.stages);
-        for number in 0..50 {
-            let row = Row::Tree(doc! { "_id": number, "text": "x".repeat(100_000) });
-            runner.push(row, &cx, &mut Vec::new()).expect("there is room");
-        }
+        let rows = (0..50).map(|number| Row::Tree(doc! { "_id": number, "text": "x".repeat(100_000) }));
+        let mut root = crate::support::operators(&pipeline.stages, rows);
+        while root.next_now(&mut cx, 1).expect("there is room").is_empty() {}
         assert!(budget.reserved() >= 4 * MIB);
-        drop((runner, cx));
+        drop((root, cx));
         assert_eq!(budget.reserved(), 0);
     }
 }

@@ -2,14 +2,16 @@
 //! and `split` the stages that run on the shards and on the router.
 
 use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::limits;
 use bson::{Bson, Document, doc};
-use document::pipeline::{Flow, Pipeline, RouterStage, Row, Runner, Stage, stage_names};
+use document::pipeline::{Pipeline, RouterStage, Row, Stage, legacy, stage_names};
 use document::{Collation, DocBuf, DocRef, Variables};
 use proptest::prelude::*;
 
-use crate::support::{self, any, context, parse, show};
+use crate::support::{self, any, context, operators, parse, results, show};
 
 #[test]
 fn pipelines_pass_their_scripts() {
@@ -26,13 +28,15 @@ fn pipelines_pass_their_scripts() {
                 Ok(String::new())
             }
             ("run", [text]) => {
-                let pipeline = Pipeline::parse(&stages(text)?, &variables)?;
+                let pipeline = legacy::arranged(Pipeline::parse(&stages(text)?, &variables)?, true);
                 let rows = run(&pipeline.stages, &documents)?;
                 let shown: Vec<_> = rows.into_iter().map(|row| show(&Bson::Document(row))).collect();
                 Ok(shown.join("\n"))
             }
             ("split", [text]) => {
-                let split = Pipeline::parse(&stages(text)?, &variables)?.split_for_shard();
+                let split = legacy::split(
+                    &legacy::arranged(Pipeline::parse(&stages(text)?, &variables)?, true).stages,
+                );
                 let merge = split.merge.map_or("as they come".to_owned(), |spec| {
                     format!("by {}", show(&Bson::Document(spec.to_document())))
                 });
@@ -70,22 +74,7 @@ fn run(stages: &[Stage], documents: &[Document]) -> base::Result<Vec<Document>> 
 }
 
 pub(crate) fn run_rows(stages: &[Stage], rows: Vec<Row>) -> base::Result<Vec<Document>> {
-    let mut runner = Runner::new(stages);
-    let mut out = Vec::new();
-    for row in rows {
-        if runner.push(row, &context(), &mut out)? == Flow::Done {
-            break;
-        }
-    }
-    runner.finish()?;
-    loop {
-        let before = out.len();
-        let more = runner.drain(2, &context(), &mut out)?;
-        assert!(out.len() <= before + 2, "drain gives no more than was asked for");
-        if !more {
-            return Ok(out.into_iter().map(Row::into_tree).collect());
-        }
-    }
+    results(operators(stages, rows), context())
 }
 
 /// A stage, usually with a valid argument.
@@ -113,22 +102,21 @@ fn any_stage() -> impl Strategy<Value = Document> {
 
 pub(crate) fn parsed(stages: Vec<Document>) -> Pipeline {
     let stages: Vec<Bson> = stages.into_iter().map(Bson::Document).collect();
-    Pipeline::parse(&stages, &Variables::default()).expect("a valid pipeline")
+    legacy::arranged(Pipeline::parse(&stages, &Variables::default()).expect("a valid pipeline"), true)
 }
 
-/// Adds rows of a megabyte until the runner fails. Returns the number of rows that it accepted.
+/// Rows of a megabyte.
+fn large_rows(count: i32) -> impl Iterator<Item = Row> + Send {
+    (0..count).map(|id| Row::Tree(doc! { "_id": id, "text": "x".repeat(1024 * 1024) }))
+}
+
+/// Adds large rows until a stage fails. Returns the number of rows that it accepted.
 fn rows_until_refused(stages: &[Stage]) -> (usize, base::Error) {
-    let mut runner = Runner::new(stages);
-    let text = "x".repeat(1024 * 1024);
-    let mut out = Vec::new();
-    for count in 0.. {
-        let row = Row::Tree(doc! { "_id": count, "text": text.as_str() });
-        if let Err(error) = runner.push(row, &context(), &mut out) {
-            return (usize::try_from(count).expect("counts up"), error);
-        }
-        assert!(count < 1_000, "the limit is not enforced");
-    }
-    unreachable!("the loop ends by returning")
+    let (mut root, mut cx) = (operators(stages, large_rows(1_000)), context());
+    // Each of these rows fills a batch.
+    (0..1_000)
+        .find_map(|count| Some((count, root.next_now(&mut cx, 1).err()?)))
+        .expect("the limit is enforced")
 }
 
 #[test]
@@ -143,7 +131,7 @@ fn a_sort_above_its_memory_limit_fails_with_code_292() {
 fn a_group_above_its_memory_limit_fails_with_code_292() {
     let group = doc! { "$group": { "_id": null, "all": { "$push": "$text" } } };
     let pipeline = parsed(vec![group]);
-    for stages in [pipeline.stages.clone(), pipeline.split_for_shard().shard] {
+    for stages in [pipeline.stages.clone(), legacy::split(&pipeline.stages).shard] {
         let (_, error) = rows_until_refused(&stages);
         assert_eq!(error.code.0, 292);
         assert!(error.message.contains("Exceeded memory limit for $group"), "{error}");
@@ -153,35 +141,23 @@ fn a_group_above_its_memory_limit_fails_with_code_292() {
 #[test]
 fn a_sort_followed_by_a_limit_holds_only_that_many_rows() {
     let pipeline = parsed(vec![doc! { "$sort": { "_id": -1 } }, doc! { "$limit": 3 }]);
-    let mut runner = Runner::new(&pipeline.stages);
-    let text = "x".repeat(1024 * 1024);
-    let mut out = Vec::new();
-    for id in 0..300 {
-        let flow = runner.push(Row::Tree(doc! { "_id": id, "text": text.as_str() }), &context(), &mut out);
-        assert_eq!(flow, Ok(Flow::More));
-    }
-    runner.finish().expect("finishes");
-    assert_eq!(runner.drain(10, &context(), &mut out), Ok(false));
-    let ids: Vec<_> = out.into_iter().map(|row| row.into_tree().get_i32("_id").expect("an id")).collect();
+    let out = results(operators(&pipeline.stages, large_rows(300)), context()).expect("they fit");
+    let ids: Vec<_> = out.iter().map(|row| row.get_i32("_id").expect("an id")).collect();
     assert_eq!(ids, [299, 298, 297]);
 }
 
 #[test]
 fn a_limit_ends_the_input_unless_it_follows_a_blocking_stage() {
-    let row = || Row::Tree(doc! { "_id": 1 });
-    let mut out = Vec::new();
-    let streaming = parsed(vec![doc! { "$match": {} }, doc! { "$limit": 2 }, doc! { "$count": "n" }]);
-    let mut runner = Runner::new(&streaming.stages);
-    assert_eq!(runner.push(row(), &context(), &mut out), Ok(Flow::More));
-    assert_eq!(runner.push(row(), &context(), &mut out), Ok(Flow::Done));
-    runner.finish().expect("finishes");
-    assert_eq!(runner.drain(10, &context(), &mut out), Ok(false));
-    assert_eq!(out.pop().map(Row::into_tree), Some(doc! { "n": 2 }));
-
-    let blocking = parsed(vec![doc! { "$sort": { "_id": 1 } }, doc! { "$limit": 1 }]);
-    let mut runner = Runner::new(&blocking.stages);
-    assert_eq!(runner.push(row(), &context(), &mut out), Ok(Flow::More));
-    assert_eq!(runner.push(row(), &context(), &mut out), Ok(Flow::More));
+    let run = |first: Document| {
+        let made = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&made);
+        let rows = large_rows(10).inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
+        let pipeline = parsed(vec![first, doc! { "$limit": 2 }, doc! { "$count": "n" }]);
+        assert_eq!(results(operators(&pipeline.stages, rows), context()), Ok(vec![doc! { "n": 2 }]));
+        made.load(Ordering::Relaxed)
+    };
+    assert_eq!(run(doc! { "$match": {} }), 3, "the leaf looks one row ahead");
+    assert_eq!(run(doc! { "$sort": { "_id": 1 } }), 10);
 }
 
 #[test]

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::{SpillArea, SpillFile, limits};
 use bson::{Document, doc};
-use document::pipeline::{Flow, Row, Runner};
+use document::pipeline::Row;
 
 use crate::pipeline::parsed;
-use crate::support::context;
+use crate::support::{context, operators, results};
 
 /// Files in memory. Counts all that were created and those that exist.
 #[derive(Clone, Debug, Default)]
@@ -57,20 +57,15 @@ fn run(stages: Vec<Document>) -> Vec<Document> {
     let spill: &'static Area = Box::leak(Box::new(area.clone()));
     let cx = context().with_spill(Some(spill));
     let pipeline = parsed(stages);
-    let mut runner = Runner::new(&pipeline.stages);
-    let (text, mut out) = ("x".repeat(1024 * 1024), Vec::new());
+    let text = "x".repeat(1024 * 1024);
     assert!(ROWS as usize * text.len() > 2 * limits::SORT_MEMORY_BYTES_MAX);
-    for number in 0..ROWS {
-        // Every value of `n` occurs once, in no simple order.
-        let row = doc! { "_id": number, "n": number * 7 % ROWS, "text": text.as_str() };
-        assert_eq!(runner.push(Row::Tree(row), &cx, &mut out), Ok(Flow::More));
-    }
-    runner.finish().expect("finishes");
-    while runner.drain(10, &cx, &mut out).expect("drains") {}
-    drop(runner);
+    // Every value of `n` occurs once, in no simple order.
+    let rows = (0..ROWS)
+        .map(move |number| Row::Tree(doc! { "_id": number, "n": number * 7 % ROWS, "text": text.as_str() }));
+    let out = results(operators(&pipeline.stages, rows), cx).expect("spills");
     assert!(area.created.load(Ordering::Relaxed) > 0, "the rows fit into memory");
     assert_eq!(area.existing.load(Ordering::Relaxed), 0, "files disappear with the stage");
-    out.into_iter().map(Row::into_tree).collect()
+    out
 }
 
 fn numbers(rows: &[Document], field: &str) -> Vec<i32> {

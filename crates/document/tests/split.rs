@@ -1,13 +1,13 @@
 //! Pipelines that are split between shards and the router give the same result as the whole pipeline.
 
 use bson::{Bson, Document, doc};
-use document::pipeline::{Pipeline, Row, Runner, Stage};
+use document::pipeline::{Pipeline, Row, Stage, legacy};
 use document::sort::SortSpec;
 use document::{DocBuf, validate};
 use proptest::prelude::*;
 
 use crate::pipeline::{parsed, run_rows};
-use crate::support::context;
+use crate::support::{context, operators, results};
 
 /// Numbers of all types that can be added in any order without rounding.
 fn number() -> impl Strategy<Value = Bson> {
@@ -142,7 +142,7 @@ fn merged(mut shards: Vec<Vec<Row>>, merge: Option<&SortSpec>) -> Vec<Row> {
 
 /// Runs the two parts of a pipeline.
 fn divided(pipeline: &Pipeline, shards: &[Vec<Document>]) -> base::Result<Vec<Document>> {
-    let split = pipeline.split_for_shard();
+    let split = legacy::split(&pipeline.stages);
     let parts = shards.iter().map(|rows| run_rows(&split.shard, sent(rows.clone())).map(sent));
     run_rows(&split.router, merged(parts.collect::<base::Result<_>>()?, split.merge.as_ref()))
 }
@@ -213,7 +213,7 @@ proptest! {
     #[test]
     fn an_invalid_partial_row_causes_an_error_and_no_panic(row in row(), parts in prop::collection::vec(value(), 0..4)) {
         let group = doc! { "_id": "$a", "sum": { "$sum": "$b" }, "avg": { "$avg": "$b" }, "last": { "$last": "$b" } };
-        let router = parsed(vec![doc! { "$group": group }]).split_for_shard().router;
+        let router = legacy::split(&parsed(vec![doc! { "$group": group }]).stages).router;
         for row in [row.clone(), doc! { "_id": 1, "p": parts }, doc! { "p": [row] }] {
             prop_assert!(run_rows(&router, sent(vec![row])).is_err());
         }
@@ -268,13 +268,9 @@ fn the_deviation_of_large_numbers_with_small_differences_is_precise_over_shards(
 #[test]
 fn merging_groups_above_the_memory_limit_fails_with_code_292() {
     let group = doc! { "_id": null, "all": { "$push": "$text" } };
-    let router = parsed(vec![doc! { "$group": group }]).split_for_shard().router;
+    let router = legacy::split(&parsed(vec![doc! { "$group": group }]).stages).router;
     assert!(matches!(router.as_slice(), [Stage::MergeGroups(_)]));
-    let mut runner = Runner::new(&router);
-    let text = "x".repeat(1024 * 1024);
-    let refused = (0..1_000).find_map(|_| {
-        let row = Row::Tree(doc! { "_id": null, "p": [[text.as_str()]] });
-        runner.push(row, &context(), &mut Vec::new()).err()
-    });
+    let rows = (0..1_000).map(|_| Row::Tree(doc! { "_id": null, "p": [["x".repeat(1024 * 1024)]] }));
+    let refused = results(operators(&router, rows), context()).err();
     assert_eq!(refused.map(|error| error.code.0), Some(292));
 }

@@ -6,7 +6,7 @@ use base::{Code, Interrupt, InterruptReason, Result};
 use bson::{Bson, Document, bson, doc};
 use document::expression::Expression;
 use document::filter::Filter;
-use document::pipeline::{Pipeline, Row, Runner};
+use document::pipeline::{Pipeline, Row};
 use document::update::Update;
 use document::{DocBuf, DocRef, EvalContext, Value, Variables};
 
@@ -123,7 +123,10 @@ fn unwinding_a_row_into_very_many_is_interrupted() {
     let stages: Vec<Bson> = stages.into_iter().map(Bson::Document).collect();
     let pipeline = Pipeline::parse(&stages, &Variables::default()).expect("parses");
     let row = Row::Tree(doc! { "a": numbers.clone(), "b": numbers });
-    gives_up("$unwind", Runner::new(&pipeline.stages).push(row, &limited(), &mut Vec::new()));
+    gives_up(
+        "$unwind",
+        crate::support::results(crate::support::operators(&pipeline.stages, [row]), limited()),
+    );
 }
 
 #[test]

@@ -14,12 +14,12 @@ use document::projection::Projection;
 use document::{Collation, DocBuf, Value};
 use query::Failure;
 use query::demand::Demand;
-use query::execute::{Distinct, FindExecutor, Progress, Ranked, Slice};
+use query::execute::{Distinct, Progress, ShardRead, Slice};
 use query::plan::{Access, plan};
 use query::read::{Hint, ReadRequest, ReadSpec};
 
 use crate::generator::Generator;
-use crate::shard::{Shard, describe, index_options, insert_op, request};
+use crate::shard::{Ranked, Shard, counted, describe, index_options, insert_op, pull, ranked, request};
 use crate::support::{context, document, show, tree};
 
 const QUERIES_DEFAULT: usize = 3_000;
@@ -163,10 +163,11 @@ impl<'c> Query<'c> {
         Ok(())
     }
 
-    fn start(&self, request: &ReadRequest) -> Result<Box<FindExecutor>, String> {
+    fn start(&self, request: &ReadRequest) -> Result<Box<ShardRead>, String> {
         let view = self.shard.view();
         let plan = plan(self.shard.state(), &view, request).map_err(|failure| format!("{failure:?}"))?;
-        Ok(FindExecutor::new(plan, Box::new(request.clone()), view))
+        let output = if request.demand == Demand::Number { counted() } else { ranked() };
+        Ok(ShardRead::new(plan, Box::new(request.clone()), output, view))
     }
 
     /// Reads in slices. With `restarts`, a new executor continues from the position after each full batch.
@@ -178,10 +179,10 @@ impl<'c> Query<'c> {
         let (mut executor, mut found, limit) = (self.start(&request)?, Vec::new(), request.limit);
         // A wrong position could repeat documents for ever. A read of distinct values rightly returns one for each of its elements.
         while !restarts || found.len() <= self.matches.len() {
-            match executor.next_ranked_batch(&slice, &mut found).map_err(|failure| format!("{failure:?}"))? {
+            match pull(&mut executor, &slice, &mut found).map_err(|failure| format!("{failure:?}"))? {
                 Progress::Done => break,
                 Progress::Full if restarts && limit != Some(found.len() as u64) => {
-                    (request.after, request.skip) = (executor.position(), 0);
+                    (request.after, request.skip) = (executor.position().expect("no stage blocks"), 0);
                     request.limit = limit.map(|limit| limit - found.len() as u64);
                     executor = self.start(&request)?;
                 }
@@ -230,18 +231,11 @@ impl<'c> Query<'c> {
     fn check_count(&self, request: &ReadRequest) -> Outcome {
         let mut executor =
             self.start(&ReadRequest { sort: None, demand: Demand::Number, ..request.clone() })?;
-        let (mut total, expected) = (0, self.page().count() as u64);
-        loop {
-            let (counted, progress) = executor.count_batch(13).map_err(|failure| format!("{failure:?}"))?;
-            total += counted;
-            if progress == Progress::Done {
-                return if total == expected {
-                    Ok(())
-                } else {
-                    Err(format!("{total} instead of {expected}"))
-                };
-            }
-        }
+        while executor.count(&Slice::examining(13)).map_err(|failure| format!("{failure:?}"))?
+            != Progress::Done
+        {}
+        let (total, expected) = (executor.counters().returned, self.page().count() as u64);
+        if total == expected { Ok(()) } else { Err(format!("{total} instead of {expected}")) }
     }
 
     fn check_distinct(&self) -> Outcome {

@@ -10,11 +10,11 @@ use bson::{Bson, Document, doc};
 use document::filter::Filter;
 use document::{DocRef, HashRange, ShardKey, Variables};
 use proptest::prelude::*;
-use query::execute::{HashScope, Progress, Ranked, Slice};
+use query::execute::{HashScope, Progress, Slice};
 use query::position::Position;
 
 use crate::properties::{can_sort, document, filter, key_pattern, numbered, shard_of};
-use crate::shard::{Options, Shard, describe, insert_op, request};
+use crate::shard::{Options, Ranked, Shard, describe, insert_op, pull, ranked, request};
 
 /// A read, and the content of the shard where it starts.
 #[derive(Clone, Debug)]
@@ -77,18 +77,18 @@ struct Part {
 fn part(shard: &Shard, filter: &Arc<Filter>, options: &Options, count: usize) -> base::Result<Part> {
     let plan = shard.plan(filter, options)?;
     let mut part = Part { plan: describe(&plan), ..Part::default() };
-    let mut executor = shard.start(plan, Arc::clone(filter), options);
+    let mut executor = shard.start(plan, Arc::clone(filter), options, ranked());
     while part.documents.len() < count && !part.is_done {
         let documents_max = count - part.documents.len();
         let slice = Slice { documents_max, bytes_max: 100, examined_max: 3 };
-        let progress = executor.next_ranked_batch(&slice, &mut part.documents).expect("runs");
+        let progress = pull(&mut executor, &slice, &mut part.documents).expect("runs");
         part.is_done = progress == Progress::Done;
         executor.release_view();
         if !executor.is_ready() {
             executor.resume(shard.view());
         }
     }
-    part.position = executor.position();
+    part.position = executor.position().expect("no stage blocks");
     Ok(part)
 }
 
@@ -193,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn a_count_continues_after_the_documents_or_entries_that_were_counted(
+    fn a_count_continues_after_the_documents_that_a_slice_has_returned(
         case in case(),
         examined in 1_u64..8,
     ) {
@@ -202,9 +202,10 @@ proptest! {
         let shard = shard_of(&case.documents, &case.patterns);
         let options = case.options(&Position::start(), None);
         let whole = shard.count(shard.plan(&filter, &options)?, Arc::clone(&filter), &options);
-        let mut first = shard.start(shard.plan(&filter, &options)?, Arc::clone(&filter), &options);
-        let (counted, _) = first.count_batch(examined).expect("runs");
-        let options = case.options(&first.position(), None);
+        let mut first = shard.start(shard.plan(&filter, &options)?, Arc::clone(&filter), &options, ranked());
+        pull(&mut first, &Slice::examining(examined), &mut Vec::new()).expect("runs");
+        let counted = first.counters().returned;
+        let options = case.options(&first.position().expect("no stage blocks"), None);
         let plan = shard.plan(&filter, &options)?;
         let described = describe(&plan);
         prop_assert_eq!(counted + shard.count(plan, filter, &options), whole, "{}", described);

@@ -101,8 +101,9 @@ fn trees_agree_with_the_scripts() {
             let (given, variables) =
                 (support::tree(&format!("{{stages: {pipeline}}}")), document::Variables::default());
             let given = given.get_array("stages")?;
-            let parsed = document::pipeline::Pipeline::parse_in_order(given, &variables)?;
-            let tree = query::tree::PlanTree::new(given, parsed, ReadSpec::default(), &variables)?;
+            let parsed = document::pipeline::Pipeline::parse(given, &variables)?;
+            let tree = query::tree::LogicalPlan::new(Some(Box::default()), given, parsed, None)
+                .optimized(&variables)?;
             Ok(tree.describe().join("\n  "))
         }
     });

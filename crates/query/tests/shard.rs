@@ -18,7 +18,7 @@ use query::evaluate::{
     Candidates, ConfigChange, Evaluator, ReturnDocument, ShardCommand, ShardReply, Statement,
     StatementResult, WriteContext, WriteOp, WriteRequest,
 };
-use query::execute::{Counters, FindExecutor, HashScope, Progress, Slice, ValidationReport, validate};
+use query::execute::{Counters, HashScope, Output, Progress, ShardRead, Slice, ValidationReport, validate};
 use query::plan::{Access, Plan, plan};
 use query::position::Position;
 use query::read::{Hint, IndexRange, ReadRequest, ReadSpec};
@@ -213,8 +213,14 @@ impl Shard {
     }
 
     /// Starts the execution of a plan.
-    pub(crate) fn start(&self, plan: Plan, filter: Arc<Filter>, options: &Options) -> Box<FindExecutor> {
-        FindExecutor::new(plan, Box::new(Shard::request(filter, options).expect("valid")), self.view())
+    pub(crate) fn start(
+        &self,
+        plan: Plan,
+        filter: Arc<Filter>,
+        options: &Options,
+        output: Output,
+    ) -> Box<ShardRead> {
+        ShardRead::new(plan, Box::new(Shard::request(filter, options).expect("valid")), output, self.view())
     }
 
     /// Executes a plan in small slices, and releases the view between them. Every second slice also pauses in the
@@ -225,20 +231,20 @@ impl Shard {
         filter: Arc<Filter>,
         options: &Options,
     ) -> (Vec<DocBuf>, Counters) {
-        let mut executor = self.start(plan, filter, options);
+        let mut executor = self.start(plan, filter, options, Output::default());
         let slice = Slice { documents_max: 2, bytes_max: 1_000, examined_max: 3 };
         let (mut documents, mut pauses) = (Vec::new(), false);
-        while executor.next_batch(&slice, &mut documents).expect("runs") != Progress::Done {
+        while pull(&mut executor, &slice, &mut documents).expect("runs") != Progress::Done {
             pauses = !pauses;
             if pauses {
-                executor.pause_after(10);
+                executor.pause_after(Some(10));
             }
             executor.release_view();
             if !executor.is_ready() {
                 executor.resume(self.view());
             }
         }
-        (documents, executor.counters())
+        (documents.into_iter().map(|found| found.document).collect(), executor.counters())
     }
 
     pub(crate) fn find(&self, filter: &Document, options: &Options) -> base::Result<Vec<Document>> {
@@ -250,13 +256,10 @@ impl Shard {
 
     /// Counts in small slices, and releases the view between them.
     pub(crate) fn count(&self, plan: Plan, filter: Arc<Filter>, options: &Options) -> u64 {
-        let mut executor = self.start(plan, filter, options);
-        let mut total = 0;
+        let mut executor = self.start(plan, filter, options, counted());
         loop {
-            let (counted, progress) = executor.count_batch(2).expect("runs");
-            total += counted;
-            if progress == Progress::Done {
-                return total;
+            if executor.count(&Slice::examining(2)).expect("runs") == Progress::Done {
+                return executor.counters().returned;
             }
             executor.release_view();
             executor.resume(self.view());
@@ -418,4 +421,33 @@ fn describe_index(access: &query::plan::IndexAccess) -> String {
     let fields: Vec<String> = fields.collect();
     let direction = if access.direction == Direction::Reverse { " backward" } else { "" };
     format!("{}{direction} {{{}}}", access.index.spec.name, fields.join(", "))
+}
+
+/// A result of a read, with copies of its keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Ranked {
+    pub(crate) document: DocBuf,
+    pub(crate) sort_key: Bytes,
+    pub(crate) document_key: Bytes,
+}
+
+pub(crate) fn ranked() -> Output {
+    Output { is_ranked: true, ..Output::default() }
+}
+
+pub(crate) fn counted() -> Output {
+    Output { is_counted: true, ..Output::default() }
+}
+
+/// Adds the results of a slice to `out`.
+pub(crate) fn pull(
+    read: &mut ShardRead,
+    slice: &Slice,
+    out: &mut Vec<Ranked>,
+) -> Result<Progress, query::Failure> {
+    read.pull(slice, &mut |found| {
+        let [sort_key, document_key] = [found.sort_key, found.document_key].map(Bytes::copy_from_slice);
+        out.push(Ranked { document: found.document, sort_key, document_key });
+        Ok(())
+    })
 }

@@ -1,19 +1,19 @@
-//! Aggregation pipelines: parsed once, run row by row.
+//! Aggregation pipelines: parsed once, run in batches.
 //!
 //! `router` runs them: its shard service the stages that each shard runs, and its coordinator those that need the rows of
 //! all shards. Each stage has its own file under `stage`, with one sorted table of names. `accumulator` has the
-//! accumulators of `$group`, and `runner` passes rows through the stages.
+//! accumulators of `$group`, and `operator` passes batches through the stages.
 //!
-//! Invariants: a pipeline without a blocking stage holds at most one row. Blocking stages count the memory of their
+//! Invariants: a pipeline without a blocking stage holds one batch for each stage. Blocking stages count the memory of their
 //! rows. Above the limit they use the disk, or fail with code 292 if the context has no place there. `$group` returns its groups in the order in which their keys
 //! first appeared.
 
 pub mod accumulator;
 mod needs;
-mod rearrange;
+mod halves;
+pub mod legacy;
 mod router_stage;
-mod runner;
-mod split;
+pub mod operator;
 pub mod stage;
 mod transfer;
 
@@ -28,8 +28,6 @@ pub use router_stage::{
     OutputTimeSeries, PipelineTarget, RankFusion, RouterStage, RowVariables, SessionUsers, Source,
     SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents, referenced_collections,
 };
-pub use runner::{Flow, Runner};
-pub use split::ShardSplit;
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
 use crate::context::Variables;
@@ -42,8 +40,15 @@ use crate::value::{DocRef, Value};
 pub struct Pipeline {
     /// The stages in order. A stage that stands for several others (`$sortByCount`) was already replaced by them.
     pub stages: Vec<Stage>,
-    /// For each stage, the position of the given one that it comes from. Empty if they were rearranged.
+    /// For each stage, the position of the given one that it comes from. Stages without one come last.
     pub origins: Vec<usize>,
+}
+
+/// Stages that no client has written.
+impl From<Vec<Stage>> for Pipeline {
+    fn from(stages: Vec<Stage>) -> Pipeline {
+        Pipeline { stages, origins: Vec::new() }
+    }
 }
 
 impl Pipeline {
@@ -51,12 +56,6 @@ impl Pipeline {
     ///
     /// Errors are MongoDB's, for example 40324 for an unknown stage.
     pub fn parse(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
-        let parsed = Pipeline::parse_in_order(stages, vars)?;
-        Ok(parsed.arranged(vars))
-    }
-
-    /// Like [`Pipeline::parse`], but every stage stays in its place.
-    pub fn parse_in_order(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         vars.folding.parse(|| {
             let pipeline = Pipeline::parse_unchecked(stages, vars)?;
             router_stage::check_positions(&pipeline.stages)?;
@@ -71,17 +70,7 @@ impl Pipeline {
         Ok(parsed)
     }
 
-    /// The pipeline as [`Pipeline::parse`] returns it, if it was parsed in order with these variables.
-    #[must_use]
-    pub fn arranged(mut self, vars: &Variables) -> Pipeline {
-        if !vars.keeps_order {
-            rearrange::filter_and_limit_early(&mut self.stages);
-        }
-        bound_sorts(&mut self.stages);
-        Pipeline { origins: Vec::new(), ..self }
-    }
-
-    /// Like [`Pipeline::parse_in_order`], without checking that stages are at positions where they are allowed.
+    /// Like [`Pipeline::parse`], without checking that stages are at positions where they are allowed.
     pub(crate) fn parse_unchecked(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         if stages.len() > limits::PIPELINE_STAGES_MAX {
             let message =
@@ -101,9 +90,10 @@ impl Pipeline {
         Ok(Pipeline { stages: parsed, origins })
     }
 
-    /// Divides the pipeline between the shards and the router.
-    pub fn split_for_shard(&self) -> ShardSplit {
-        split::split(&self.stages)
+    /// Removes the first stage, whose rows the caller provides.
+    pub fn remove_first(&mut self) -> Option<Stage> {
+        self.origins.drain(..self.origins.len().min(1));
+        self.stages.drain(..self.stages.len().min(1)).next()
     }
 
     /// Whether only the router can run the pipeline.
@@ -152,25 +142,4 @@ fn check_sorts(stages: &[Stage]) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Sets the limit of every sort that is followed by `$skip`s and a `$limit`.
-fn bound_sorts(stages: &mut [Stage]) {
-    for index in 0..stages.len() {
-        let (head, tail) = stages.split_at_mut(index + 1);
-        let Some(Stage::Sort { limit, .. }) = head.last_mut() else {
-            continue;
-        };
-        let mut skipped = 0_u64;
-        for stage in tail {
-            match stage {
-                Stage::Skip(count) => skipped = skipped.saturating_add(*count),
-                Stage::Limit(count) => {
-                    *limit = Some(skipped.saturating_add(*count));
-                    break;
-                }
-                _ => break,
-            }
-        }
-    }
 }

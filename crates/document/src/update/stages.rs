@@ -3,9 +3,10 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-use crate::batch::{Batch, Row};
+use crate::batch::Row;
 use crate::context::{EvalContext, Variables};
 use crate::pipeline::Pipeline;
+use crate::pipeline::operator::RowFunction;
 use crate::value::{ArrayRef, Value};
 
 /// The stages that an update may have, sorted by name. Each returns exactly one document for each document. `$fill` can only
@@ -39,13 +40,6 @@ fn not_allowed(stage: &str) -> Error {
 
 /// Computes the new document.
 pub(super) fn run(pipeline: &Pipeline, document: Document, cx: &EvalContext) -> Result<Document> {
-    cx.memory.set(0)?;
-    let mut batch = Batch::from(vec![Row::Tree(document)]);
-    for stage in &pipeline.stages {
-        let mut step = stage.step();
-        step.push(batch, cx)?;
-        batch = step.next(1, cx)?.unwrap_or_default();
-    }
-    let row = batch.into_rows().pop().expect("every stage of an update returns one row for each row");
-    Ok(row.into_tree())
+    let row = RowFunction::new(&pipeline.stages).apply(Row::Tree(document), cx)?;
+    Ok(row.expect("every stage of an update returns one row for each row").into_tree())
 }

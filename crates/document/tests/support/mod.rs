@@ -8,6 +8,8 @@ use std::error::Error;
 use std::path::Path;
 
 use bson::{Bson, Document};
+use document::pipeline::operator::{Apply, Input, Values};
+use document::pipeline::{Row, Stage};
 use document::{DocBuf, EvalContext};
 
 pub(crate) use json::{parse, show};
@@ -29,6 +31,23 @@ pub(crate) fn tree(text: &str) -> Document {
 pub(crate) fn context() -> EvalContext {
     let now = bson::DateTime::from_millis(1_700_000_000_000);
     EvalContext::new(now, base::Timestamp { seconds: 1_700_000_000, counter: 1 })
+}
+
+/// The operators of stages on these rows.
+pub(crate) fn operators(
+    stages: &[Stage],
+    rows: impl IntoIterator<Item = Row, IntoIter: Send + 'static>,
+) -> Input<EvalContext> {
+    Input::new(stages.iter().fold(Values::tree(rows), Apply::tree))
+}
+
+/// All results of operators, which are asked for a few at a time.
+pub(crate) fn results(mut root: Input<EvalContext>, mut cx: EvalContext) -> base::Result<Vec<Document>> {
+    let mut results = Vec::new();
+    while !root.is_done() {
+        results.extend(root.next_now(&mut cx, 5)?.into_rows().into_iter().map(Row::into_tree));
+    }
+    Ok(results)
 }
 
 /// Runs every script in `tests/scripts/<area>` with a new runner. A runner is a function from a command's name and its

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use base::limits::DOCUMENT_BYTES_MAX;
-use base::{Code, Error, Result};
+use base::{Code, Error, Reservation, Result};
 use bson::Bson;
 use document::memory::memory_bytes;
 use document::path::{Leaf, Path, walk};
@@ -16,10 +17,12 @@ use document::{DocRef, EvalContext, Value};
 /// The values that were collected so far.
 #[derive(Debug)]
 pub struct Distinct {
-    path: Path,
+    path: Arc<Path>,
     values: BTreeMap<Vec<u8>, Bson>,
     bytes: usize,
     memory_bytes: usize,
+    reserved: Option<Reservation>,
+    encoded: Vec<u8>,
 }
 
 /// Steps for adding a value.
@@ -28,13 +31,20 @@ const ADD_STEPS: usize = 4;
 impl Distinct {
     /// Collects the values at `path`.
     pub fn new(path: Path) -> Distinct {
-        Distinct { path, values: BTreeMap::new(), bytes: 0, memory_bytes: 0 }
+        Distinct {
+            path: Arc::new(path),
+            values: BTreeMap::new(),
+            bytes: 0,
+            memory_bytes: 0,
+            reserved: None,
+            encoded: Vec::new(),
+        }
     }
 
     /// Adds the values of a document. Fails with 17217 if all values together exceed the maximum size of a document, and if
-    /// the operation was cancelled.
+    /// the operation was cancelled or the node's memory is exhausted.
     pub fn add(&mut self, document: DocRef<'_>, cx: &EvalContext) -> Result<()> {
-        let parts = self.path.clone();
+        let parts = Arc::clone(&self.path);
         let mut outcome = Ok(());
         let _ = walk(document, parts.parts(), Leaf::Whole, None, &mut |value, _| {
             outcome = match value {
@@ -53,11 +63,6 @@ impl Distinct {
         self.check_size()
     }
 
-    /// Approximate memory of the values, in bytes.
-    pub fn memory_bytes(&self) -> usize {
-        self.memory_bytes
-    }
-
     fn check_size(&self) -> Result<()> {
         match self.bytes > DOCUMENT_BYTES_MAX {
             true => Err(Error::new(Code(17_217), "distinct too big, 16mb cap")),
@@ -72,13 +77,14 @@ impl Distinct {
 
     fn insert(&mut self, value: &Value<'_>, cx: &EvalContext) -> Result<()> {
         cx.step(ADD_STEPS)?;
-        let mut encoded = Vec::new();
-        cx.collation().encode(value, &mut encoded);
-        if !self.values.contains_key(&encoded) {
-            let value = value.to_bson();
+        self.encoded.clear();
+        cx.collation().encode(value, &mut self.encoded);
+        if !self.values.contains_key(&self.encoded) {
+            let (encoded, value) = (self.encoded.clone(), value.to_bson());
             self.bytes += encoded.len();
             self.memory_bytes += encoded.len() + size_of::<Vec<u8>>() + memory_bytes(&value);
             self.values.insert(encoded, value);
+            cx.reserve(&mut self.reserved, self.memory_bytes)?;
         }
         Ok(())
     }

@@ -1,116 +1,132 @@
-//! Gives a sort those documents of a search that may be among the best (`plan::search`).
+//! Leaves that give a top-k those documents of a search that may be among the best (`plan::search`).
+//!
+//! They end as soon as the sort's last key shows that no other document can win.
 
+use std::sync::Arc;
+
+use document::batch::Batch;
+use document::pipeline::Row;
+use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
 use document::{Value, key};
 
-use super::order::Stage;
-use super::source::Next;
-use super::{FindExecutor, Located, is_wanted};
+use super::context::ShardContext;
+use super::keys::RowKeys;
+use super::scan::Scan;
+use super::source::{Next, Source};
 use crate::Failure;
-use crate::plan::{Access, Candidates, Plan, Ranking, Widening};
+use crate::plan::{Access, Candidates, IndexAccess, Plan, Ranking, Widening};
 use crate::read::ReadRequest;
 
-/// The progress of a search.
-pub(super) enum Searching {
-    Widening(Widening),
-    /// Entries are read.
-    Gathering(Candidates),
-    /// Their documents are fetched.
-    Fetching(Candidates),
-}
-
-impl Searching {
-    /// `None` if the plan is no search.
-    #[inline]
-    pub(super) fn of(plan: &Plan, request: &ReadRequest) -> Option<Box<Searching>> {
-        let Access::Index(access) = &plan.access else { return None };
-        Some(Box::new(match Ranking::of(access, request)? {
-            Ranking::Widening(areas) => Searching::Widening(areas),
-            Ranking::BestFirst(candidates) => Searching::Gathering(candidates),
-        }))
+/// The leaf of a sort: the search that the plan makes of a scan, or else this scan.
+pub(super) fn leaf(scan: Scan, plan: &Plan, request: &ReadRequest) -> Tree<ShardContext> {
+    let Access::Index(access) = &plan.access else { return Box::new(scan) };
+    match Ranking::of(access, request) {
+        None => Box::new(scan),
+        Some(Ranking::Widening(areas)) => {
+            Box::new(WideningScan { scan, access: Arc::clone(access), areas, is_in_area: false })
+        }
+        Some(Ranking::BestFirst(candidates)) => {
+            Box::new(BestFirst { source: scan.source, candidates, is_gathering: true, unfinished: None })
+        }
     }
 }
 
-impl FindExecutor {
-    /// Continues the search. Returns whether it has ended.
-    pub(super) fn search(&mut self, stop_at: u64) -> Result<bool, Failure> {
-        while let Some(searching) = self.searching.take() {
-            let (next, is_paused) = match *searching {
-                Searching::Widening(mut areas) => match self.collect_scan(stop_at)? {
-                    true => (self.widen(&mut areas)?.then_some(Searching::Widening(areas)), false),
-                    false => (Some(Searching::Widening(areas)), true),
-                },
-                Searching::Gathering(mut candidates) => match self.gather(&mut candidates, stop_at)? {
-                    true => (Some(Searching::Fetching(candidates)), false),
-                    false => (Some(Searching::Gathering(candidates)), true),
-                },
-                Searching::Fetching(mut candidates) => match self.fetch_best(&mut candidates, stop_at)? {
-                    true => ((!candidates.has_all).then_some(Searching::Gathering(candidates)), false),
-                    false => (Some(Searching::Fetching(candidates)), true),
-                },
-            };
-            self.searching = next.map(Box::new);
-            if is_paused {
-                return Ok(false);
+/// Scans one area after the other, each wider than the last.
+struct WideningScan {
+    scan: Scan,
+    access: Arc<IndexAccess>,
+    areas: Widening,
+    is_in_area: bool,
+}
+
+impl Operator<ShardContext> for WideningScan {
+    fn next<'a>(&'a mut self, cx: &'a mut ShardContext, _: usize) -> NextBatch<'a, ShardContext> {
+        Box::pin(async move {
+            if !self.is_in_area {
+                let area = self.areas.next(
+                    &self.access,
+                    &cx.request,
+                    cx.counters.matched,
+                    cx.top.last_key.as_deref(),
+                )?;
+                let Some(ranges) = area else { return Ok((Batch::default(), Flow::Done)) };
+                self.scan.source.extend(&self.access, &ranges);
+            }
+            // Every document of an area is needed.
+            let (batch, flow) = self.scan.fill(cx, Batch::ROWS_MAX)?;
+            self.is_in_area = flow == Flow::More;
+            Ok((batch, Flow::More))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.scan.suspend();
+    }
+}
+
+/// Reads the bounds of scores from index entries, and then fetches documents in the order of these.
+struct BestFirst {
+    source: Source,
+    candidates: Candidates,
+    is_gathering: bool,
+    /// The key of the document whose filter has exceeded the step limit.
+    unfinished: Option<Vec<u8>>,
+}
+
+impl BestFirst {
+    fn gather(&mut self, cx: &mut ShardContext) -> Result<(), Failure> {
+        while self.is_gathering {
+            match self.source.next(cx)? {
+                Next::Entry => self.is_gathering = self.candidates.add(self.source.reached.entry())?,
+                Next::Paused => return Ok(()),
+                _ => (self.candidates.has_all, self.is_gathering) = (true, false),
             }
         }
-        Ok(true)
+        self.candidates.order();
+        Ok(())
     }
 
-    /// Adds the next ring to the scan. Returns false if none is needed.
-    fn widen(&mut self, areas: &mut Widening) -> Result<bool, Failure> {
-        let (Access::Index(access), Stage::Collecting(sorter)) = (&self.plan.access, &self.stage) else {
-            return Ok(false);
-        };
-        let ranges = areas.next(access, &self.request, self.counters.matched, sorter.last_key())?;
-        Ok(ranges.map(|ranges| self.source.extend(access, &ranges)).is_some())
-    }
-
-    /// This function and the next one return whether their phase has ended.
-    fn gather(&mut self, candidates: &mut Candidates, stop_at: u64) -> Result<bool, Failure> {
-        loop {
-            let has_room =
-                match self.source.next(&mut self.counters, stop_at, &self.request.context, &mut |_| true)? {
-                    Next::Found(reached) => {
-                        reached.entry().map_or(Ok(true), |entry| candidates.add(entry))?
-                    }
-                    Next::Paused => return Ok(false),
-                    Next::Done => {
-                        candidates.has_all = true;
-                        false
-                    }
-                };
-            if !has_room {
-                candidates.order();
-                return Ok(true);
-            }
-        }
-    }
-
-    fn fetch_best(&mut self, candidates: &mut Candidates, stop_at: u64) -> Result<bool, Failure> {
+    /// The key of the next document that can still win.
+    fn next_key(&mut self, cx: &ShardContext) -> Option<Vec<u8>> {
         let mut bound = Vec::new();
-        while let (Some(highest), Stage::Collecting(sorter)) = (candidates.highest(), &mut self.stage) {
-            bound.clear();
-            key::encode_descending(&Value::Double(highest), &mut bound);
-            if sorter.last_key().is_some_and(|last| *last < *bound) {
+        key::encode_descending(&Value::Double(self.candidates.highest()?), &mut bound);
+        if cx.top.excludes(&bound) { None } else { self.candidates.take() }
+    }
+
+    fn fill(&mut self, cx: &mut ShardContext, wanted: usize) -> Result<(Batch, Flow), Failure> {
+        if self.is_gathering {
+            self.gather(cx)?;
+        }
+        cx.keys.clear();
+        let mut batch = Batch::default();
+        while cx.has_room(&batch, wanted) {
+            let Some(key) = self.unfinished.take().or_else(|| self.next_key(cx)) else {
+                self.candidates.dismiss();
+                self.is_gathering = true;
+                return Ok((batch, Flow::done_if(self.candidates.has_all)));
+            };
+            let Some(document) = self.source.cursor.document(&key, cx)? else { continue };
+            let Some(matches) = cx.is_wanted(&document, false)? else {
+                self.unfinished = Some(key);
                 break;
-            }
-            if self.counters.examined() >= stop_at {
-                return Ok(false);
-            }
-            let Some(key) = candidates.take() else { break };
-            let Some(document) = self.source.document(&key)? else { continue };
-            self.counters.docs_examined += 1;
-            let matches = || is_wanted(&self.request, document.as_doc(), false);
-            let at_once = super::within_steps(&self.request.context, matches())?;
-            if at_once.map_or_else(matches, Ok)? {
-                self.counters.matched += 1;
-                sorter.push(Located { key: key.into(), document }, &self.request)?;
-            }
-            if at_once.is_none() {
-                return Ok(false);
+            };
+            cx.counters.docs_examined += 1;
+            if matches {
+                cx.counters.matched += 1;
+                cx.keys.push(RowKeys { document: &key, ..RowKeys::default() });
+                batch.push(Row::Raw(document));
             }
         }
-        candidates.dismiss();
-        Ok(true)
+        Ok((batch, Flow::More))
+    }
+}
+
+impl Operator<ShardContext> for BestFirst {
+    fn next<'a>(&'a mut self, cx: &'a mut ShardContext, wanted: usize) -> NextBatch<'a, ShardContext> {
+        Box::pin(std::future::ready(self.fill(cx, wanted)))
+    }
+
+    fn suspend(&mut self) {
+        self.source.suspend();
     }
 }

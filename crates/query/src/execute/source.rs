@@ -1,234 +1,213 @@
-//! The source of a read's documents: scans of documents or index entries, one leg after the other.
+//! Walks the keys of an access path, one leg after the other, for the operators that scan.
 //!
-//! A scan first reaches a document, and fetches it only if the executor asks for that. Always holds: between two calls, the
-//! last key that was read is remembered, so a scan can continue after it in another view. A document with several entries is
-//! returned once, at the first of them. This also holds if the scan continues after a mark of another scan.
+//! It first reaches a document, and fetches it only on request. Always holds: between two calls, it knows the last key that it has
+//! read, so it can continue in another view. A document with several entries is reached once, at the first of them.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
-use base::{Code, Reservation};
-use bytes::{Buf, Bytes};
-use document::{DocBuf, DocRef, EvalContext, RawDoc};
-use storage::{Cursor, Direction, KeyRange, View};
+use base::Reservation;
+use bytes::Buf;
+use document::pipeline::operator::Context;
+use document::{DocBuf, DocRef, RawDoc};
+use smallvec::SmallVec;
+use storage::{Chunk, Cursor, KeyRange};
 
-use super::Counters;
+use super::context::ShardContext;
+use super::keys::RowKeys;
 use super::leg::{Leg, LegKind, LegOrder, legs_of, push_legs};
 use crate::Failure;
 use crate::encoding::{self, IndexEntry};
-use crate::index::Cover;
 use crate::plan::{Access, IndexAccess, Jumps};
-use crate::position::Mark;
+use crate::position::{Mark, Place};
 use crate::read::ReadRequest;
 
 /// The memory of a key in a set, without its bytes: the slot in a table that may be half empty, and the allocation.
-const SEEN_KEY_BYTES: usize = 2 * size_of::<Box<[u8]>>() + 24;
+const SEEN_KEY_BYTES: usize = 2 * size_of::<SeenKey>() + 8;
 /// The entries of one value that a scan steps over before it seeks the next value.
 const STEPS_BEFORE_NEXT_VALUE: u32 = 3;
 
-/// A document, its key, and the mark where the scan found it.
-pub(super) struct Found {
-    pub(super) key: Bytes,
-    pub(super) document: DocBuf,
-    pub(super) mark: Mark,
-}
+/// Numbers and ObjectIds need no allocation.
+type SeenKey = SmallVec<[u8; 16]>;
 
-/// A document that the scan has reached.
-pub(super) struct Reached {
-    pub(super) mark: Mark,
-    target: Target,
-}
+/// A cursor on the view of a read, which is opened at its first use.
+#[derive(Default)]
+pub(super) struct LazyCursor(Option<Box<dyn Cursor>>);
 
-enum Target {
-    /// The mark is an index entry, which ends with this many bytes of the document's key. It has its payload if the read uses it.
-    Entry(usize, Bytes),
-    /// The mark is the key of this document.
-    Document(DocBuf),
-    /// The mark is a place of the document with this key.
-    Placed(Bytes),
-}
-
-/// The next result of a source.
-pub(super) enum Next<T> {
-    Found(T),
-    /// The maximum number of documents and entries was examined.
-    Paused,
-    Done,
-}
-
-/// Looks at each document of a scan of documents, in place. The scan passes over those for which it returns false.
-pub(super) type Sieve<'s> = &'s mut dyn FnMut(DocRef<'_>) -> bool;
-
-/// A running scan of an access path.
+/// See the module's comment.
 pub(super) struct Source {
-    view: Option<Arc<dyn View>>,
-    /// `None` until more than one key is read.
-    cursor: Option<Box<dyn Cursor>>,
+    pub(super) cursor: LazyCursor,
     legs: VecDeque<Leg>,
     /// Whether the cursor is in the first leg.
     is_sought: bool,
-    /// The last key of the first leg that was read.
-    last: Option<Bytes>,
-    memory: Reservation,
-    entries: Option<Box<EntryState>>,
-    repeats: Option<Box<Repeats>>,
-}
-
-/// What a scan of index entries keeps from one to the next.
-#[derive(Default)]
-struct EntryState {
+    pub(super) reached: Reached,
+    chunk: Chunk,
     jumps: Jumps,
     /// The fields with which the entries begin that are not needed any more, and how many of them were stepped over.
     passed: Option<(Vec<u8>, u32)>,
     text: Vec<u8>,
-    /// For each branch, how documents are made of its entries. Empty if no branch has the fields that the read needs.
-    covers: Vec<Option<Cover>>,
-    wants_payloads: bool,
+    pub(super) repeats: Repeats,
 }
 
-/// What a scan needs that may reach a document more than once.
-struct Repeats {
-    /// The keys of the documents that were reached, without their tag.
-    seen: HashSet<Box<[u8]>>,
+/// The keys at which a source is. Their buffers are used again.
+#[derive(Default)]
+pub(super) struct Reached {
+    pub(super) branch: u16,
+    /// The last key that the cursor has read.
+    key: Vec<u8>,
+    pub(super) document_key: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+/// What a source has reached.
+pub(super) enum Next {
+    /// An index entry within the bounds.
+    Entry,
+    /// A place in the order of a capped collection.
+    Place,
+    /// A document that it has looked up by its key.
+    Document(DocBuf),
+    /// A range of documents, for [`Source::read_documents`].
+    Documents {
+        through_index: bool,
+    },
+    /// The end of the slice.
+    Paused,
+    Done,
+}
+
+/// Recognises documents that a scan reaches more than once.
+pub(super) struct Repeats {
+    /// The keys of those that were reached, without their tag. `None` if the access path has each document once.
+    seen: Option<HashSet<SeenKey>>,
+    memory: Reservation,
     /// The earlier scan that this one continues: the access path of each branch up to that of its mark, and the mark.
     earlier: Option<(Vec<Arc<IndexAccess>>, Mark)>,
 }
 
-impl Reached {
-    /// The index entry at which the document was reached.
-    pub(super) fn entry(&self) -> Option<IndexEntry<'_>> {
-        match &self.target {
-            Target::Entry(id_bytes, payload) => {
-                Some(IndexEntry { payload, ..IndexEntry::of_key(&self.mark.key, *id_bytes) })
-            }
-            Target::Document(_) | Target::Placed(_) => None,
-        }
-    }
-}
-
-impl Source {
-    /// A scan of `access`, or of the part after the mark `after`.
-    pub(super) fn new(
-        access: &Access,
-        view: Arc<dyn View>,
-        after: Option<&Mark>,
-        request: &ReadRequest,
-    ) -> Source {
-        let mut legs = legs_of(access);
-        if let Some(mark) = after {
-            legs = legs.into_iter().filter_map(|leg| leg.behind(mark)).collect();
-        }
-        let scans = access.scans();
-        let repeats =
-            (matches!(access, Access::Union { .. }) || scans.iter().any(|scan| scan.repeats)).then(|| {
-                let until = |mark: &Mark| {
-                    (scans.iter().take(usize::from(mark.branch) + 1).cloned().collect(), mark.clone())
-                };
-                Box::new(Repeats { seen: HashSet::new(), earlier: after.map(until) })
-            });
-        // Scopes and an earlier scan ask for other fields.
-        let is_alone = request.scopes.is_empty() && (after.is_none() || repeats.is_none());
-        let covers = request.fields.as_ref().filter(|_| is_alone).map_or_else(Vec::new, |fields| {
-            let has_entries = |scan: &&Arc<IndexAccess>| scan.is_plain() && !scan.is_on_id();
-            scans.iter().map(|scan| Cover::new(&Some(scan).filter(has_entries)?.index.spec, fields)).collect()
-        });
-        let wants_payloads =
-            covers.iter().any(Option::is_some) || scans.iter().any(|scan| scan.search.is_some());
-        Source {
-            view: Some(view),
-            cursor: None,
-            legs,
-            is_sought: false,
-            last: None,
-            memory: request.context.memory.clone(),
-            entries: wants_payloads
-                .then(|| Box::new(EntryState { covers, wants_payloads, ..EntryState::default() })),
-            repeats,
-        }
-    }
-
-    /// Whether index entries are sufficient to find out which documents are left.
-    pub(super) fn knows_by_entries(&self) -> bool {
-        self.repeats.as_ref().is_none_or(|repeats| repeats.earlier.is_none())
-    }
-
-    /// Reaches the next document, unless `stop_at` entries and documents were examined.
-    pub(super) fn next(
-        &mut self,
-        counters: &mut Counters,
-        stop_at: u64,
-        cx: &EvalContext,
-        sieve: Sieve<'_>,
-    ) -> Result<Next<Reached>, Failure> {
-        loop {
-            if counters.examined() >= stop_at {
-                return Ok(Next::Paused);
-            }
-            let Some(leg) = self.legs.front() else { return Ok(Next::Done) };
-            let next = match leg.kind {
-                LegKind::Document { through_index } => self.single_document(counters, through_index)?,
-                LegKind::Documents { through_index } => {
-                    self.next_document(counters, stop_at, through_index, sieve)?
-                }
-                LegKind::Entries(_) => self.next_entry(counters, stop_at, cx)?,
-                LegKind::Places => self.next_place(counters)?,
-            };
-            match next {
-                Next::Done => self.end_leg(),
-                next => return Ok(next),
-            }
-        }
-    }
-
-    /// Fetches a document that was reached, or makes it of its entry. `None` if an earlier scan has returned it.
+impl LazyCursor {
     #[inline]
-    pub(super) fn fetch(
-        &mut self,
-        reached: Reached,
-        counters: &mut Counters,
-    ) -> Result<Option<Found>, Failure> {
-        let covered = self.entries.as_mut().and_then(|state| {
-            state.covers.get_mut(usize::from(reached.mark.branch))?.as_mut()?.document(reached.entry()?)
-        });
-        let (key, document) = match (reached.entry().map(|entry| entry.document_key()), reached.target) {
-            (_, Target::Document(document)) => (reached.mark.key.clone(), Some(document)),
-            (_, Target::Placed(key)) => (key.clone(), self.document(&key)?),
-            (key, Target::Entry(..)) if covered.is_some() => (key.unwrap_or_default().into(), covered),
-            (key, Target::Entry(..)) => {
-                let key = key.unwrap_or_default();
-                counters.docs_examined += 1;
-                let document = self.document(&key)?;
-                (key.into(), document)
-            }
-        };
-        let missing = || encoding::damaged(&reached.mark.key, "points to a document that is not there");
-        let document = document.ok_or_else(missing)?;
-        let found = Found { key, document, mark: reached.mark };
-        Ok((!self.repeats.as_ref().is_some_and(|repeats| repeats.gave_earlier(&found))).then_some(found))
+    fn open(&mut self, cx: &ShardContext) -> &mut dyn Cursor {
+        self.0.get_or_insert_with(|| Arc::clone(cx.view()).cursor()).as_mut()
+    }
+
+    pub(super) fn close(&mut self) {
+        self.0 = None;
     }
 
     /// The document with a key.
-    pub(super) fn document(&mut self, key: &[u8]) -> Result<Option<DocBuf>, Failure> {
-        let view = self.view.as_ref().expect("a running read has a view");
-        let cursor = self.cursor.get_or_insert_with(|| Arc::clone(view).cursor());
+    pub(super) fn document(&mut self, key: &[u8], cx: &ShardContext) -> Result<Option<DocBuf>, Failure> {
+        let cursor = self.open(cx);
         let Some(mut value) = cursor.get(key)? else { return Ok(None) };
         let header = value.len() - encoding::document_bytes(key, &value, cursor.checks_values())?.len();
         value.advance(header);
         Ok(Some(DocBuf::from_validated(value)))
     }
+}
+
+impl Reached {
+    /// The index entry, after [`Next::Entry`].
+    #[inline]
+    pub(super) fn entry(&self) -> IndexEntry<'_> {
+        IndexEntry {
+            payload: &self.payload,
+            ..IndexEntry::of_key(&self.key, self.document_key.len().saturating_sub(1))
+        }
+    }
+
+    #[inline]
+    pub(super) fn keys(&self) -> RowKeys<'_> {
+        RowKeys { document: &self.document_key, entry: &self.key, branch: self.branch, sort: &[] }
+    }
+}
+
+impl Source {
+    /// The keys of an access path after the position of a read.
+    pub(super) fn new(access: &Access, request: &ReadRequest) -> Source {
+        let mut legs = legs_of(access);
+        if let Place::Scan(place) = &request.after.0 {
+            legs = legs.into_iter().filter_map(|leg| leg.behind(&place.mark)).collect();
+        }
+        Source {
+            cursor: LazyCursor::default(),
+            legs,
+            is_sought: false,
+            reached: Reached::default(),
+            chunk: Chunk::default(),
+            jumps: Jumps::default(),
+            passed: None,
+            text: Vec::new(),
+            repeats: Repeats::new(access, request),
+        }
+    }
+
+    /// Reaches the next document.
+    #[inline]
+    pub(super) fn next(&mut self, cx: &mut ShardContext) -> Result<Next, Failure> {
+        while !cx.is_spent() {
+            let Some(leg) = self.legs.front() else { return Ok(Next::Done) };
+            self.reached.branch = leg.branch;
+            let next = match leg.kind {
+                LegKind::Document { through_index } => self.single_document(cx, through_index)?,
+                LegKind::Documents { through_index } => Some(Next::Documents { through_index }),
+                LegKind::Entries(_) => self.next_entry(cx)?,
+                LegKind::Places => self.next_place(cx)?,
+            };
+            if let Some(next) = next {
+                return Ok(next);
+            }
+        }
+        Ok(Next::Paused)
+    }
+
+    /// Lends up to `documents_max` documents of a range to `read`, with their BSON. That returns how many of them it has consumed, and
+    /// the others come again.
+    pub(super) fn read_documents(
+        &mut self,
+        cx: &mut ShardContext,
+        documents_max: usize,
+        read: impl FnOnce(&mut ShardContext, &mut Repeats, &Chunk, &[RawDoc<'_>]) -> Result<usize, Failure>,
+    ) -> Result<(), Failure> {
+        self.enter_leg(cx);
+        let cursor = self.cursor.open(cx);
+        let is_checked = cursor.checks_values();
+        cursor.next_chunk(documents_max, &mut self.chunk)?;
+        let pairs = &self.chunk;
+        let (Some(last), Some(leg)) =
+            (pairs.len().checked_sub(1).and_then(|last| pairs.get(last)), self.legs.front_mut())
+        else {
+            self.end_leg();
+            return Ok(());
+        };
+        let mut documents = Vec::with_capacity(pairs.len());
+        for pair in pairs.iter() {
+            documents.push(RawDoc::new(encoding::document_bytes(pair.key, pair.value, is_checked)?));
+        }
+        match pairs.get(read(cx, &mut self.repeats, pairs, &documents)?) {
+            Some(next) => {
+                leg.skip_to(next.key);
+                self.is_sought = false;
+            }
+            None => last.key.clone_into(&mut self.reached.key),
+        }
+        Ok(())
+    }
+
+    /// Fetches the document of the entry or the place that was reached.
+    pub(super) fn fetch(&mut self, cx: &ShardContext) -> Result<DocBuf, Failure> {
+        let missing = || encoding::damaged(&self.reached.key, "points to a document that is not there");
+        Ok(self.cursor.document(&self.reached.document_key, cx)?.ok_or_else(missing)?)
+    }
 
     /// Passes over the next entries, as long as they begin with these fields.
     pub(super) fn pass(&mut self, fields: Vec<u8>) {
-        self.entries.get_or_insert_default().passed = Some((fields, 0));
+        self.passed = Some((fields, 0));
     }
 
-    /// Replaces the ends of the first leg, before it is read.
-    pub(super) fn restrict(&mut self, start: Option<&Bytes>, end: Option<&Bytes>) {
-        if let Some(Leg { range, .. }) = self.legs.front_mut() {
-            *range = KeyRange {
-                start: start.unwrap_or(&range.start).clone(),
-                end: end.or(range.end.as_ref()).cloned(),
-            };
+    /// Replaces the range of the first leg, before it is read.
+    pub(super) fn restrict(&mut self, range: KeyRange) {
+        if let Some(leg) = self.legs.front_mut() {
+            leg.range = range;
         }
     }
 
@@ -237,8 +216,9 @@ impl Source {
         push_legs(0, access, ranges, &mut self.legs);
     }
 
-    /// Ends the part of the scan whose documents follow the last one of this branch in the order of the sort.
-    pub(super) fn end_ordered(&mut self, branch: u16) {
+    /// Ends the part of the scan whose documents follow the last one in the order of the sort.
+    pub(super) fn end_ordered(&mut self) {
+        let branch = self.reached.branch;
         let order =
             |legs: &VecDeque<Leg>| legs.front().filter(|leg| leg.branch == branch).map(|leg| leg.order);
         if order(&self.legs) == Some(LegOrder::Leg) {
@@ -249,41 +229,25 @@ impl Source {
         }
     }
 
-    pub(super) fn release_view(&mut self) {
-        (self.view, self.cursor, self.is_sought) = (None, None, false);
-    }
-
-    pub(super) fn view(&self) -> Option<&Arc<dyn View>> {
-        self.view.as_ref()
-    }
-
-    /// The key of the last place in the insertion order of a capped collection.
-    pub(super) fn newest_place(&self) -> Result<Option<Bytes>, Failure> {
-        let Some(view) = &self.view else { return Ok(None) };
-        let newest = view.scan(encoding::order_range(), Direction::Reverse).next().transpose()?;
-        Ok(newest.map(|(key, _)| key))
-    }
-
-    /// Continues after the last key in another view.
-    pub(super) fn resume(&mut self, view: Arc<dyn View>) {
-        self.release_view();
-        self.view = Some(view);
-        if let (Some(last), Some(leg)) = (self.last.take(), self.legs.front_mut()) {
-            leg.skip_past(&last);
+    /// Releases the view. The next call continues after the last key.
+    pub(super) fn suspend(&mut self) {
+        if let (true, Some(leg)) = (std::mem::take(&mut self.is_sought), self.legs.front_mut()) {
+            leg.skip_past(&self.reached.key);
         }
+        self.cursor.close();
+        self.chunk.clear();
     }
 
     fn end_leg(&mut self) {
         self.legs.pop_front();
-        (self.is_sought, self.last) = (false, None);
+        self.is_sought = false;
     }
 
     /// Puts the cursor into the first leg.
     #[inline]
-    fn enter_leg(&mut self) {
+    fn enter_leg(&mut self, cx: &ShardContext) {
         if let (false, Some(leg)) = (self.is_sought, self.legs.front()) {
-            let view = self.view.as_ref().expect("a running read has a view");
-            let cursor = self.cursor.get_or_insert_with(|| Arc::clone(view).cursor());
+            let cursor = self.cursor.open(cx);
             match &leg.kind {
                 LegKind::Entries(scan) if scan.is_of_one_key() && scan.is_plain() => {
                     cursor.seek_one(leg.range.clone(), leg.direction);
@@ -294,157 +258,142 @@ impl Source {
         }
     }
 
-    /// Here and in the next functions, `Done` is the end of the first leg.
+    /// This function and the next two return `None` if they have only made progress.
     fn single_document(
         &mut self,
-        counters: &mut Counters,
+        cx: &mut ShardContext,
         through_index: bool,
-    ) -> Result<Next<Reached>, Failure> {
-        let Some(leg) = self.legs.front() else { return Ok(Next::Done) };
-        let mark = Mark { branch: leg.branch, key: leg.range.start.clone() };
-        let document = match (&self.view, self.legs.len()) {
-            (Some(view), 1) => {
-                let stored = view.get(&mark.key)?.map(|value| encoding::decode_document(&mark.key, &value));
-                stored.transpose()?.map(|stored| stored.document)
-            }
-            _ => self.document(&mark.key)?,
+    ) -> Result<Option<Next>, Failure> {
+        let Some(Leg { range: KeyRange { start: key, .. }, .. }) = self.legs.pop_front() else {
+            return Ok(None);
         };
-        let Some(document) = document else { return Ok(Next::Done) };
-        if !is_new(&mut self.repeats, &self.memory, mark.key.get(1..).unwrap_or_default())? {
-            return Ok(Next::Done);
+        let document = match self.legs.is_empty() {
+            true => stored_document(cx.view().as_ref(), &key)?,
+            false => self.cursor.document(&key, cx)?,
+        };
+        let Some(document) = document else { return Ok(None) };
+        if !self.repeats.is_new(key.get(1..).unwrap_or_default())? {
+            return Ok(None);
         }
-        self.end_leg();
-        counters.count_document(through_index);
-        Ok(Next::Found(Reached { mark, target: Target::Document(document) }))
+        cx.counters.count_documents(1, through_index);
+        self.reached.key.clear();
+        key[..].clone_into(&mut self.reached.document_key);
+        Ok(Some(Next::Document(document)))
     }
 
-    fn next_document(
-        &mut self,
-        counters: &mut Counters,
-        stop_at: u64,
-        through_index: bool,
-        sieve: Sieve<'_>,
-    ) -> Result<Next<Reached>, Failure> {
-        self.enter_leg();
-        let (Some(cursor), Some(leg)) = (&mut self.cursor, self.legs.front()) else { return Ok(Next::Done) };
+    fn next_place(&mut self, cx: &mut ShardContext) -> Result<Option<Next>, Failure> {
+        self.enter_leg(cx);
+        let Some(pair) = self.cursor.open(cx).next()? else {
+            self.end_leg();
+            return Ok(None);
+        };
+        encoding::decode_record(pair.key, pair.value)?.clone_into(&mut self.reached.document_key);
+        pair.key.clone_into(&mut self.reached.key);
+        cx.counters.docs_examined += 1;
+        Ok(Some(Next::Place))
+    }
+
+    #[inline]
+    fn next_entry(&mut self, cx: &mut ShardContext) -> Result<Option<Next>, Failure> {
+        self.enter_leg(cx);
+        let Some(leg) = self.legs.front_mut() else { return Ok(None) };
+        let LegKind::Entries(access) = &leg.kind else { return Ok(None) };
+        let (cursor, reached) = (self.cursor.open(cx), &mut self.reached);
         let is_checked = cursor.checks_values();
-        while let Some(pair) = cursor.next()? {
-            let document = encoding::document_bytes(pair.key, pair.value, is_checked)?;
-            counters.count_document(through_index);
-            if is_new(&mut self.repeats, &self.memory, pair.key.get(1..).unwrap_or_default())?
-                && sieve(DocRef::Raw(RawDoc::new(document)))
-            {
-                let mark = Mark { branch: leg.branch, key: self.last.insert(pair.shared_key()).clone() };
-                let target = Target::Document(DocBuf::from_validated(pair.shared(document)));
-                return Ok(Next::Found(Reached { mark, target }));
-            }
-            if counters.examined() >= stop_at {
-                self.last = Some(pair.shared_key());
-                return Ok(Next::Paused);
-            }
-        }
-        Ok(Next::Done)
-    }
-
-    fn next_place(&mut self, counters: &mut Counters) -> Result<Next<Reached>, Failure> {
-        self.enter_leg();
-        let Some(cursor) = &mut self.cursor else { return Ok(Next::Done) };
-        let Some(pair) = cursor.next()? else { return Ok(Next::Done) };
-        let target = Target::Placed(pair.shared(encoding::decode_record(pair.key, pair.value)?));
-        counters.docs_examined += 1;
-        Ok(Next::Found(Reached {
-            mark: Mark { branch: 0, key: self.last.insert(pair.shared_key()).clone() },
-            target,
-        }))
-    }
-
-    fn next_entry(
-        &mut self,
-        counters: &mut Counters,
-        stop_at: u64,
-        cx: &EvalContext,
-    ) -> Result<Next<Reached>, Failure> {
-        self.enter_leg();
-        let (Some(cursor), Some(leg)) = (&mut self.cursor, self.legs.front_mut()) else {
-            return Ok(Next::Done);
-        };
-        let LegKind::Entries(access) = &leg.kind else { return Ok(Next::Done) };
-        let (state, is_checked) = (self.entries.get_or_insert_default(), cursor.checks_values());
         while let Some(pair) = cursor.next()? {
             let entry = match is_checked {
                 true => encoding::split_index_entry(pair.key, pair.value)?,
                 false => encoding::decode_index_entry(pair.key, pair.value)?,
             };
-            counters.keys_examined += 1;
-            let rest = if let Some((passed, steps)) = &mut state.passed
+            cx.counters.keys_examined += 1;
+            let rest = if let Some((passed, steps)) = &mut self.passed
                 && entry.fields.starts_with(passed)
             {
                 *steps += 1;
                 (*steps >= STEPS_BEFORE_NEXT_VALUE).then(|| access.after_fields(passed, &leg.range))
             } else if let Some(rejection) = access.rejection(entry.fields) {
-                state.jumps.after(access, &rejection, &leg.range)
+                self.jumps.after(access, &rejection, &leg.range)
             } else {
-                match access.matches_patterns(entry.fields, &mut state.text, cx) {
-                    // The entry is read again when the scan continues without a limit.
-                    Err(error) if error.code == Code::STEP_LIMIT_EXCEEDED => {
-                        cx.steps.set_limit(None);
-                        counters.keys_examined -= 1;
-                        leg.skip_to(pair.key);
-                        (self.is_sought, self.last) = (false, None);
-                        return Ok(Next::Paused);
-                    }
-                    Err(error) => return Err(error.into()),
-                    Ok(true) if is_new(&mut self.repeats, &self.memory, entry.id)? => {
-                        let mark =
-                            Mark { branch: leg.branch, key: self.last.insert(pair.shared_key()).clone() };
-                        let payload =
-                            if state.wants_payloads { pair.shared(entry.payload) } else { Bytes::new() };
-                        return Ok(Next::Found(Reached {
-                            mark,
-                            target: Target::Entry(entry.id.len(), payload),
-                        }));
-                    }
-                    Ok(_) => None,
+                let Some(matches) =
+                    cx.within_steps(access.matches_patterns(entry.fields, &mut self.text, cx.eval()))?
+                else {
+                    cx.counters.keys_examined -= 1;
+                    leg.skip_to(pair.key);
+                    self.is_sought = false;
+                    return Ok(None);
+                };
+                if matches && self.repeats.is_new(entry.id)? {
+                    replace(&mut reached.key, pair.key);
+                    replace(&mut reached.payload, entry.payload);
+                    replace(&mut reached.document_key, &[encoding::TAG_DOCUMENT]);
+                    reached.document_key.extend_from_slice(entry.id);
+                    return Ok(Some(Next::Entry));
                 }
+                None
             };
-            let is_paused = counters.examined() >= stop_at;
-            match rest {
-                Some(rest) => {
-                    cursor.seek(rest.clone(), leg.direction);
-                    (leg.range, self.last) = (rest, None);
-                }
-                None if is_paused => self.last = Some(pair.shared_key()),
-                None => {}
+            if let Some(rest) = rest {
+                (leg.range, self.is_sought) = (rest, false);
+                return Ok(None);
             }
-            if is_paused {
-                return Ok(Next::Paused);
+            if cx.is_spent() {
+                replace(&mut reached.key, pair.key);
+                return Ok(None);
             }
         }
-        Ok(Next::Done)
+        self.end_leg();
+        Ok(None)
     }
 }
 
-/// Whether the document was not reached before. Remembers it if the scan may reach it again. Fails with
-/// `ExceededMemoryLimit` (146).
 #[inline]
-fn is_new(repeats: &mut Option<Box<Repeats>>, memory: &Reservation, id: &[u8]) -> base::Result<bool> {
-    let Some(repeats) = repeats else { return Ok(true) };
-    // A copy, because a key of the store may keep its whole block in memory.
-    let is_new = repeats.seen.insert(id.into());
-    if is_new {
-        memory.grow(SEEN_KEY_BYTES + id.len())?;
-    }
-    Ok(is_new)
+fn replace(buffer: &mut Vec<u8>, bytes: &[u8]) {
+    buffer.clear();
+    buffer.extend_from_slice(bytes);
+}
+
+/// The document with a key. For a single one, this is cheaper than a cursor.
+pub(super) fn stored_document(view: &dyn storage::View, key: &[u8]) -> Result<Option<DocBuf>, Failure> {
+    let stored = view.get(key)?.map(|value| encoding::decode_document(key, &value));
+    Ok(stored.transpose()?.map(|stored| stored.document))
 }
 
 impl Repeats {
-    /// Whether the earlier scan has returned the document. If the document has not changed since, it has the same
-    /// entries as then.
-    fn gave_earlier(&self, found: &Found) -> bool {
+    fn new(access: &Access, request: &ReadRequest) -> Repeats {
+        let earlier = match &request.after.0 {
+            Place::Scan(place) if Repeats::are_possible(access) => {
+                let branches = access.scans().iter().take(usize::from(place.mark.branch) + 1);
+                Some((branches.cloned().collect(), place.mark.clone()))
+            }
+            _ => None,
+        };
+        Repeats {
+            seen: Repeats::are_possible(access).then(HashSet::new),
+            memory: request.context.memory.clone(),
+            earlier,
+        }
+    }
+
+    pub(super) fn are_possible(access: &Access) -> bool {
+        matches!(access, Access::Union { .. }) || access.scans().iter().any(|scan| scan.repeats)
+    }
+
+    /// Whether this scan has not reached the document before. Fails with `ExceededMemoryLimit` (146).
+    #[inline]
+    pub(super) fn is_new(&mut self, id: &[u8]) -> base::Result<bool> {
+        let Some(seen) = &mut self.seen else { return Ok(true) };
+        let is_new = seen.insert(SeenKey::from_slice(id));
+        if is_new {
+            self.memory.grow(SEEN_KEY_BYTES + id.len())?;
+        }
+        Ok(is_new)
+    }
+
+    /// Whether the earlier scan has returned the document. If the document has not changed since, it has the same entries as then.
+    #[inline]
+    pub(super) fn came_earlier(&self, key: &[u8], document: DocRef<'_>) -> bool {
         let Some((accesses, mark)) = &self.earlier else { return false };
         (0..=u16::MAX).zip(accesses).any(|(branch, access)| {
-            let until = (branch == mark.branch).then_some(&mark.key[..]);
-            access.visits(&found.key, found.document.as_doc(), until)
+            access.visits(key, document, (branch == mark.branch).then_some(&mark.key[..]))
         })
     }
 }

@@ -1,92 +1,52 @@
-//! The plan of an aggregation: what the shards read, which stages they run, how their rows are merged, and what is left for the
-//! router.
+//! The logical plan of a `find`, a `count`, a `distinct` or an `aggregate`, and the rules that rewrite it.
 //!
-//! The router alone makes it, in three steps:
+//! A plan begins with all of its stages at the router, above an [`Exchange`] that brings it the documents of a collection. The [`RULES`]
+//! first reorder the stages, so that as few rows as possible pass through each. Then they push work below the exchange: into the read of
+//! each shard, and into stages that the shards run. The router makes operators of what is above the exchange, and each shard of what is
+//! below. A shard decides only how it reaches its documents (`plan`), so a new rule needs no agreement between the nodes.
 //!
-//! 1. The [`rules`] rewrite the list of stages, in their order, so that as few rows as possible pass through each stage.
-//! 2. `divide` turns the first stages into the read of each shard, and gives the shards what else they can do on their own.
-//! 3. The router sends each shard the read and the [`StageSpec`]s of its part. The shard decides only how it reaches its documents
-//!    (`plan`), so a new rule needs no agreement between the nodes.
-//!
-//! A `find`, a `count`, a `distinct` and the search of a write are such a read without stages. Always holds: the plan has the
-//! result of the stages in the order in which the client wrote them.
+//! Always holds: after each rule, the plan has the result of the stages in the order in which the client wrote them.
 
-mod divide;
-mod operator;
 mod part;
-pub mod rules;
-
-use std::fmt::Write;
-use std::sync::Arc;
+mod node;
+mod logical;
+mod reorder;
+mod pushdown;
+pub mod legacy;
 
 use base::Result;
-use bson::Bson;
 use document::Variables;
-use document::display::show_document;
-use document::filter::Filter;
-use document::pipeline::{Pipeline, Stage};
 
-pub use operator::Operator;
+pub use logical::{Exchange, LogicalPlan, Merge, Summary};
 pub use part::{ShardStages, StageSpec};
 
-use crate::read::ReadSpec;
+/// Rewrites a plan. The variables are those with which its stages were parsed.
+type Rule = fn(&mut LogicalPlan<'_>, &Variables) -> Result<()>;
 
-/// See the module's comment.
-#[derive(Debug)]
-pub struct PlanTree {
-    /// The read of each shard. Its skip and its limit apply to the rows of all shards together.
-    pub read: ReadSpec,
-    /// The condition that all documents of the read meet, by which the router chooses the shards.
-    pub filter: Arc<Filter>,
-    /// The stages that each shard applies to the documents of its read.
-    pub shard: Vec<StageSpec>,
-    /// How the router combines the rows of the shards.
-    pub merge: Merge,
-    /// Whether the shards send the metadata of each row, because a stage of the router reads it.
-    pub is_annotated: bool,
-    /// The stages that the router applies to the merged rows.
-    pub router: Vec<Stage>,
-}
+/// The rules, in the order in which they are applied.
+const RULES: [Rule; 14] = [
+    reorder::filter_early,
+    reorder::keep_last_sort,
+    reorder::limit_early,
+    reorder::sort_early,
+    reorder::bound_sorts,
+    pushdown::filter_into_read,
+    pushdown::sort_into_read,
+    pushdown::limit_into_read,
+    pushdown::declare_demand,
+    pushdown::split_blocking_stage,
+    pushdown::map_on_shards,
+    pushdown::send_metadata,
+    pushdown::summarize_on_shards,
+    pushdown::merge_in_order,
+];
 
-/// How the router combines the rows of the shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Merge {
-    /// In any order.
-    Any,
-    /// In the order of the read.
-    Sorted,
-    /// The last stage of a shard needs all of its documents. So its rows count only if all of them arrive.
-    Complete,
-}
-
-impl PlanTree {
-    /// Plans a pipeline on a collection. `parsed` is from [`Pipeline::parse_in_order`] of `given`, with these variables. `read` has
-    /// the options of the command.
-    pub fn new(given: &[Bson], parsed: Pipeline, read: ReadSpec, variables: &Variables) -> Result<PlanTree> {
-        let mut operators = operator::of_pipeline(given, parsed);
-        for (_, rule) in rules::RULES {
-            rule(&mut operators, variables)?;
+impl LogicalPlan<'_> {
+    /// The plan after all rules.
+    pub fn optimized(mut self, variables: &Variables) -> Result<Self> {
+        for rule in RULES {
+            rule(&mut self, variables)?;
         }
-        divide::divide(operators, read, variables)
-    }
-
-    /// The plan as text, one line for each step from the read to the result.
-    pub fn describe(&self) -> Vec<String> {
-        let ReadSpec { filter, sort, skip, limit, demand, .. } = &self.read;
-        let mut read = "shards: read".to_owned();
-        for (name, part) in [("filter", filter), ("sort", sort)] {
-            let _ = part.as_ref().map(|part| write!(read, " {name} {}", show_document(part.as_doc())));
-        }
-        let _ = (*skip > 0).then(|| write!(read, " skip {skip}"));
-        let _ = limit.map(|limit| write!(read, " limit {limit}"));
-        let _ = demand.as_ref().map(|demand| write!(read, " for {demand:?}"));
-        let merge = match self.merge {
-            Merge::Any => "merge: in any order",
-            Merge::Sorted => "merge: in the order of the read",
-            Merge::Complete => "merge: complete results",
-        };
-        let shard = self.shard.iter().map(|stage| format!("shards: {stage}"));
-        let router = self.router.iter().map(|stage| format!("router: {}", stage.name()));
-        std::iter::once(read).chain(shard).chain([merge.to_owned()]).chain(router).collect()
+        Ok(self)
     }
 }

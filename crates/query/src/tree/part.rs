@@ -44,7 +44,7 @@ pub(super) enum Role {
 }
 
 /// The parsed stages of a shard.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ShardStages {
     /// Each handles single documents, except perhaps the last one.
     pub stages: Vec<Stage>,

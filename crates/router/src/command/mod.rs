@@ -10,7 +10,6 @@ pub(crate) mod search_index;
 mod seek;
 pub(crate) mod watch;
 
-use base::versions::{ClusterVersion, Feature};
 use base::{Error, Namespace, Reservation, Result, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
@@ -267,6 +266,27 @@ pub struct ScanCommand {
     pub others: Option<Vec<(base::ShardId, base::Epoch)>>,
 }
 
+impl ScanCommand {
+    /// The scan of one whole shard for a read without stages. The sender sets its size.
+    pub(crate) fn new(namespace: Namespace, read: Box<ReadSpec>) -> ScanCommand {
+        ScanCommand {
+            namespace,
+            read,
+            pipeline: Vec::new(),
+            ranked: false,
+            after: None,
+            scopes: Vec::new(),
+            size: ScanSize { documents_max: 0, bytes_max: base::limits::BATCH_BYTES_MAX as u64 },
+            keep: false,
+            tail_wait_ms: None,
+            annotated: false,
+            rearranged: false,
+            stages: None,
+            others: None,
+        }
+    }
+}
+
 /// The limits of one batch of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
@@ -436,16 +456,6 @@ impl ExplainCommand {
             ExplainCommand::Aggregate(_) => None,
             ExplainCommand::Count(command) => Some(&command.read),
             ExplainCommand::Write { statement, .. } => statement.target(),
-        }
-    }
-
-    /// The command for a cluster of this version. Older nodes explain only the read in it.
-    pub(crate) fn for_version(self, version: ClusterVersion) -> ExplainCommand {
-        let is_newer = matches!(self, ExplainCommand::Count(_) | ExplainCommand::Write { .. });
-        let only_read = self.read().filter(|_| is_newer && !version.has(Feature::AccessControl)).cloned();
-        match only_read {
-            Some(read) => ExplainCommand::Read { namespace: self.namespace().clone(), read },
-            None => self,
         }
     }
 }

@@ -8,22 +8,19 @@ use std::sync::Arc;
 use base::{Reservation, Result, Timestamp};
 use document::DocBuf;
 
-use super::aggregate::AggregateCursor;
 use super::changes::{OpenedStream, Stream};
-use super::gather::{BatchSize, Gather};
-use super::tail::Tail;
+
+use super::reads::{QueryCursor, Tail};
 use super::transactions::Transactions;
 use crate::OperationContext;
 use crate::cluster::Cluster;
-use crate::command::{CursorId, CursorReply, FindCommand, GetMoreCommand, ScanCommand, ScanSize};
+use crate::command::{CursorId, CursorReply, GetMoreCommand};
 use crate::cursor::{OpenCursor, Registry};
 
 /// The rest of a client's result.
 pub(crate) enum Cursor {
-    /// Of a find.
-    Find(Box<Gather>),
-    /// Of an aggregation.
-    Aggregate(Box<AggregateCursor>),
+    /// Of a find or an aggregation.
+    Query(Box<QueryCursor>),
     /// Of a find that continues with documents that are inserted later.
     Tail(Box<Tail>),
     /// A change stream.
@@ -96,8 +93,7 @@ impl Cursors {
     }
 
     /// Registers the rest of an operation's result.
-    fn open(&self, cx: &OperationContext, namespace: String, mut cursor: Cursor) -> Result<CursorId> {
-        cursor.detach();
+    fn open(&self, cx: &OperationContext, namespace: String, cursor: Cursor) -> Result<CursorId> {
         let watch =
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
         let (connection, session, user) = (cx.connection, cx.session, cx.user);
@@ -176,39 +172,8 @@ impl Cursor {
     /// The time of the snapshot that it reads.
     pub(super) fn read_time(&self) -> Option<Timestamp> {
         match self {
-            Cursor::Find(gather) => gather.read_time(),
-            Cursor::Aggregate(aggregate) => aggregate.read_time(),
+            Cursor::Query(query) => query.read_time(),
             Cursor::Tail(_) | Cursor::Changes(_) => None,
         }
     }
-
-    /// Prepares the cursor for being open between requests.
-    fn detach(&mut self) {
-        match self {
-            Cursor::Find(gather) => gather.detach(),
-            Cursor::Aggregate(aggregate) => aggregate.detach(),
-            Cursor::Tail(tail) => tail.detach(),
-            Cursor::Changes(_) => {}
-        }
-    }
-}
-
-/// The scan that each shard executes for a find, and whether the client wants only the first batch.
-pub(crate) fn scan_of(command: FindCommand, size: &BatchSize) -> (ScanCommand, bool) {
-    let scan = ScanCommand {
-        namespace: command.namespace,
-        read: command.read,
-        pipeline: Vec::new(),
-        ranked: false,
-        after: None,
-        scopes: Vec::new(),
-        size: ScanSize { documents_max: size.documents_max as u64, bytes_max: size.bytes_max as u64 },
-        keep: !command.single_batch,
-        tail_wait_ms: None,
-        annotated: false,
-        rearranged: false,
-        stages: None,
-        others: None,
-    };
-    (scan, command.single_batch)
 }

@@ -5,8 +5,8 @@ use document::DocBuf;
 use futures::FutureExt;
 
 use super::Coordinator;
+use super::batch_size::{BatchSize, next_batch};
 use super::cursors::Cursor;
-use super::gather::{BatchSize, next_batch};
 use crate::OperationContext;
 use crate::command::{CursorReply, GetMoreCommand};
 use crate::context::read_time::Cutoff;
@@ -43,15 +43,11 @@ impl Coordinator {
         batch: &mut Vec<DocBuf>,
     ) -> Result<bool> {
         match cursor {
-            Cursor::Find(gather) => {
-                gather.begin_request();
-                gather.fill(cx, size, batch).await
-            }
-            Cursor::Aggregate(aggregate) => self.reads.fill_aggregate(cx, aggregate, size, batch).await,
+            Cursor::Query(query) => query.resume(&self.reads, cx, size, batch).await,
             // There may always be more, except after the collection was dropped.
             Cursor::Tail(tail) => tail.resume(&self.client, cx, size, batch).boxed().await.map(|()| true),
             Cursor::Changes(stream) => {
-                self.changes.resume(&*self.reads, cx, stream, size, batch).boxed().await
+                self.changes.resume(&self.reads, cx, stream, size, batch).boxed().await
             }
         }
     }

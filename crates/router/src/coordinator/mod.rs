@@ -20,7 +20,7 @@
 // Ways to ask shards.
 mod route;
 mod together;
-mod gather;
+mod batch_size;
 
 mod read_times;
 pub(crate) mod transactions;
@@ -32,10 +32,6 @@ pub(crate) mod changes;
 
 mod cursors;
 mod reads;
-pub(crate) mod aggregate;
-mod chunk_read;
-mod explain;
-mod tail;
 
 mod backup;
 mod get_more;
@@ -142,7 +138,7 @@ impl Coordinator {
         if !is_change_stream(&command.pipeline) {
             return self.reads.aggregate(cx, command).await;
         }
-        self.cursors.reply_with_stream(cx, self.changes.watch(&*self.reads, cx, command).boxed().await?)
+        self.cursors.reply_with_stream(cx, self.changes.watch(&self.reads, cx, command).boxed().await?)
     }
 
     /// See [`crate::BackupBackend::changes`].
@@ -151,6 +147,6 @@ impl Coordinator {
         cx: &OperationContext,
         after: Option<String>,
     ) -> Result<CursorReply> {
-        self.cursors.reply_with_stream(cx, self.changes.watch_everything(&*self.reads, cx, after).await?)
+        self.cursors.reply_with_stream(cx, self.changes.watch_everything(&self.reads, cx, after).await?)
     }
 }

@@ -5,18 +5,19 @@ use bson::{Bson, Document, doc};
 use document::DocBuf;
 use document::pipeline::Pipeline;
 use query::demand::Demand;
-use query::execute::{Counters, FindExecutor, Progress, Slice};
+use query::execute::{Counters, Found, Output, ShardRead, Slice};
 use query::explain::{EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, unusable_indexes};
-use query::plan::{Access, Plan, has_index_filter};
+use query::plan::{Access, Plan, has_index_filter, plan};
 use query::read::ReadRequest;
-use query::tree::{PlanTree, ShardStages};
+use query::tree::{LogicalPlan, ShardStages};
 
 use super::ShardService;
+use super::members::Members;
+use super::scan::choose_key;
 use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, sole_place};
 use crate::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
-use crate::shard_service::divide::choose_key;
 
 /// The size that the explanation of a shard may have, however many shards there are.
 const SHARD_BYTES_MIN: usize = 16 * 1024;
@@ -62,15 +63,17 @@ impl ShardService {
         verbosity: Verbosity,
     ) -> Result<Document> {
         let variables = self.cluster.read_context(cx, place, &command.read).variables;
-        let pipeline = Pipeline::parse_in_order(&command.pipeline, &variables)?;
-        let tree = PlanTree::new(&command.pipeline, pipeline, command.read.clone(), &variables)?;
-        let mut read = tree.read.clone();
+        let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
+        let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
+            .optimized(&variables)?;
+        let exchange = tree.exchange.as_ref().expect("the plan has a read");
+        let mut read = exchange.read.clone();
         if place.is_some_and(|place| sole_place(&place.record).is_none()) {
             // The documents to skip may be in any shard.
             (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
         }
         let mut request = self.cluster.parse_read(cx, place, &read)?;
-        let mut part = ShardStages::parse(&tree.shard, &variables)?;
+        let mut part = ShardStages::parse(&exchange.stages, &variables)?;
         choose_key(&mut part.stages, place)?;
         part.direct(&mut request);
         let target = (place, &command.namespace);
@@ -109,15 +112,16 @@ impl ShardService {
             Some(place) => self
                 .view(cx, place, Footprint::Read(&request))
                 .await?
-                .map(|(view, state)| (place.shard, view, state)),
+                .map(|(view, state)| (Members::new(place, None), view, state)),
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
-        let (executor, unusable) = match shard {
-            Some((shard, view, state)) => {
-                let executor = self.executor(shard, view, &state, request.clone())?;
-                let unusable = unusable_indexes(&state, &request, executor.plan());
-                (Some((shard, executor)), unusable)
+        let (running, unusable) = match shard {
+            Some((members, view, state)) => {
+                let plan = self.step_of(&members, plan(&state, &view, &request))?;
+                let unusable = unusable_indexes(&state, &request, &plan);
+                let output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
+                (Some((members, ShardRead::new(plan, request.clone(), output, view))), unusable)
             }
             None => (None, Vec::new()),
         };
@@ -139,7 +143,7 @@ impl ShardService {
             }
             stats
         };
-        let Some((shard, mut executor)) = executor else {
+        let Some((members, mut running)) = running else {
             let plan = Plan::of(Access::Nothing, false);
             let mut reply = explanation(&plan);
             if verbosity > Verbosity::QueryPlanner {
@@ -148,14 +152,13 @@ impl ShardService {
             return Ok(reply);
         };
         let started = self.cluster.clock.monotonic();
-        let mut reply = explanation(executor.plan());
+        let mut reply = explanation(running.plan());
         if verbosity > Verbosity::QueryPlanner {
-            let bytes =
-                self.run_to_end(cx, shard, &mut executor, request.demand == Demand::Number, observe).await?;
+            let bytes = self.run_to_end(cx, &members, &mut running, observe).await?;
             let elapsed = self.cluster.clock.monotonic().since(started);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-            let counters = executor.counters();
-            reply.insert("executionStats", execution(executor.plan(), &counters, elapsed_ms));
+            let counters = running.counters();
+            reply.insert("executionStats", execution(running.plan(), &counters, elapsed_ms));
             let rows = i64::try_from(counters.returned).unwrap_or(i64::MAX);
             reply.insert("psdb", doc! { "rows": rows, "bytes": bytes });
         }
@@ -166,28 +169,26 @@ impl ShardService {
     async fn run_to_end(
         &self,
         cx: &OperationContext,
-        shard: base::ShardId,
-        executor: &mut FindExecutor,
-        only_counts: bool,
+        members: &Members,
+        read: &mut ShardRead,
         observe: Observe<'_>,
     ) -> Result<i64> {
-        let mut documents = Vec::new();
         let mut bytes = 0;
-        loop {
-            let outcome = match only_counts {
-                true => executor.count_batch(Slice::EXAMINED_DEFAULT).map(|(_, progress)| progress),
-                false => executor.next_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut documents),
+        let mut take = |found: Found<'_>| {
+            bytes += found.document.bytes().len() as i64;
+            observe(&found.document)
+        };
+        let mut run_slice = |read: &mut ShardRead| {
+            let progress = match read.request().demand {
+                Demand::Number => read.count(&Slice::DEFAULT),
+                _ => read.pull(&Slice::DEFAULT, &mut take),
             };
-            let progress = self.cluster.step(shard, outcome)?;
-            for document in documents.drain(..) {
-                observe(&document)?;
-                bytes += document.bytes().len() as i64;
-            }
-            if progress == Progress::Done {
-                return Ok(bytes);
-            }
-            self.cluster.yield_and_check_deadline(cx).await?;
-        }
+            // The node's metrics leave out what is only explained.
+            read.take_examined();
+            progress
+        };
+        self.drive(cx, members, read, &mut run_slice).await?;
+        Ok(bytes)
     }
 }
 

@@ -8,7 +8,7 @@ use base::{Code, Error, Result};
 use document::filter::has_regex;
 use futures::future::try_join_all;
 use query::evaluate::{Ballot, Fence, Probe, ProbeReply, ShardCommand, ShardReply};
-use query::execute::{Progress, Slice};
+use query::execute::Output;
 
 use super::ShardService;
 use super::members::Members;
@@ -113,21 +113,13 @@ impl ShardService {
                 .map(|(_, target)| Ok(*self.cluster.parse_read(cx, Some(&first), target)?))
                 .collect()
         };
-        let (view, state) =
+        let view =
             self.view_of(cx, members, Footprint::Reads(&parse)).await?.ok_or_else(|| gone(&members.first))?;
-        let (mut matches, mut found, memory) = (Vec::new(), Vec::new(), self.cluster.memory.reservation());
+        let (mut matches, memory) = (Vec::new(), self.cluster.memory.reservation());
         for (_, target) in targets {
             let request = self.cluster.parse_read(cx, Some(&members.first), target)?;
-            let mut executor = self.start_on(cx, members, Arc::clone(&view), &state, request)?;
-            let key = loop {
-                let outcome =
-                    executor.next_located_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut found);
-                self.counters.count_slice(cx, &mut executor);
-                if self.step_of(members, outcome)? == Progress::Done || !found.is_empty() {
-                    break found.drain(..).next().map(|located| located.key);
-                }
-                self.cluster.yield_and_check_deadline(cx).await?;
-            };
+            let mut read = self.start_on(cx, members, &view, request, Output::default())?;
+            let key = self.first_keys(cx, members, &mut read).await?.map(|(_, key)| key);
             memory.grow(size_of::<Match>() + key.as_ref().map_or(0, |key| key.len()))?;
             if memory.used() > REQUEST_BYTES_MAX {
                 return Err(Error::new(

@@ -20,7 +20,7 @@ use crate::OperationContext;
 use crate::cluster::resolve::Place;
 
 /// See the module's comment.
-pub(super) struct Members {
+pub(crate) struct Members {
     pub(super) first: Place,
     /// The others, in the order of their hashes.
     pub(super) others: Vec<(ShardId, Epoch)>,
@@ -53,7 +53,7 @@ impl Unions {
 }
 
 impl Members {
-    pub(super) fn new(first: &Place, others: Option<&[(ShardId, Epoch)]>) -> Members {
+    pub(crate) fn new(first: &Place, others: Option<&[(ShardId, Epoch)]>) -> Members {
         let others = others.unwrap_or_default().to_vec();
         Members { first: first.clone(), others, replicas: Vec::new(), applied: Vec::new() }
     }

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use query::evaluate::{Outcome, StatementResult, WriteOp};
-use query::execute::FindExecutor;
+
 use query::plan::{Access, Plan};
 
 use crate::OperationContext;
@@ -48,11 +48,6 @@ impl QueryCounters {
         }
     }
 
-    /// Counts what a read has examined in its last slice.
-    pub(crate) fn count_slice(&self, cx: &OperationContext, executor: &mut FindExecutor) {
-        self.count_examined(cx, executor.take_examined());
-    }
-
     /// Counts a statement that has looked up `keys` documents by `_id`. Shards only report those that matched.
     pub(super) fn count_lookups(&self, cx: &OperationContext, keys: u64, result: &StatementResult) {
         let documents = match result.outcome {
@@ -69,7 +64,8 @@ impl QueryCounters {
         self.write_conflicts.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn count_examined(&self, cx: &OperationContext, (keys, documents): (u64, u64)) {
+    /// Counts index entries and documents.
+    pub(super) fn count_examined(&self, cx: &OperationContext, (keys, documents): (u64, u64)) {
         cx.offload.record(|plans| plans.add_examined(keys, documents));
         self.keys_examined.fetch_add(keys, Ordering::Relaxed);
         self.docs_examined.fetch_add(documents, Ordering::Relaxed);

@@ -8,44 +8,30 @@ use std::sync::Arc;
 use base::{Code, Error, Result};
 use futures::future::try_join_all;
 use query::Failure;
-use query::execute::Slice;
+use query::execute::{Progress, ShardRead, Slice};
 use tokio::sync::oneshot;
 
 use super::ShardService;
-use super::members::Members;
+
 use super::scan::ScanCursor;
 use crate::OperationContext;
 use crate::cluster::Cluster;
-use crate::command::ScanReply;
 
 /// Fewer documents are grouped sooner than other threads have woken up.
-const DOCUMENTS_MIN: u64 = 30_000;
+pub(super) const DOCUMENTS_MIN: u64 = 30_000;
 /// Each piece may have a state for each group, which the router must merge.
 const PIECES_MAX: usize = 8;
 
-/// Starts the same scan again.
-type NewPiece<'a> = &'a (dyn Fn(Members) -> Result<Option<Box<ScanCursor>>> + Sync);
-
 impl ShardService {
-    /// Groups all documents of a scan that has not begun, if other cores can take a part of them. Otherwise does nothing.
-    pub(super) async fn group_in_parallel(
-        &self,
-        cx: &OperationContext,
-        scan: &mut ScanCursor,
-        new_piece: NewPiece<'_>,
-    ) -> Result<()> {
-        let pieces = PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads());
-        let keys = match pieces {
-            1 => Vec::new(),
-            _ => self.step_of(&scan.members, scan.executor.dividing_keys(pieces, DOCUMENTS_MIN))?,
-        };
-        let Some(first_end) = keys.first() else { return Ok(()) };
-        scan.executor.restrict(None, Some(first_end));
-        let mut grouped = Vec::with_capacity(keys.len());
-        for (position, start) in keys.iter().enumerate() {
-            let members = Members::new(&scan.members.first, Some(&scan.members.others));
-            let mut piece = new_piece(members)?.expect("a scan with a view has a plan");
-            piece.executor.restrict(Some(start), keys.get(position + 1));
+    /// The number of pieces that can run at once now.
+    pub(super) fn idle_pieces(&self) -> usize {
+        PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads())
+    }
+
+    /// Groups the documents of all pieces of a scan, the later ones on other cores.
+    pub(super) async fn group_in_parallel(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
+        let mut grouped = Vec::with_capacity(scan.pieces.len());
+        for mut piece in scan.pieces.drain(..) {
             let ((mut done, told), cluster, cx) = (oneshot::channel(), Arc::clone(&self.cluster), cx.clone());
             self.cluster.spawn_query(Box::pin(async move {
                 tokio::select! {
@@ -56,22 +42,19 @@ impl ShardService {
             }));
             grouped.push(told);
         }
-        let outcome = group(&self.cluster, cx, scan).await;
-        self.counters.count_slice(cx, &mut scan.executor);
-        self.step_of(&scan.members, outcome)?;
+        self.drive(cx, &scan.members, &mut scan.read, &mut |read| read.prefetch(&Slice::DEFAULT)).await?;
         let panicked = |_| Error::new(Code::INTERNAL_ERROR, "a part of the query has panicked");
         for (mut piece, outcome) in try_join_all(grouped).await.map_err(panicked)? {
-            self.counters.count_slice(cx, &mut piece.executor);
+            self.counters.count_examined(cx, piece.take_examined());
             self.step_of(&scan.members, outcome)?;
-            scan.pieces.extend(piece.into_output());
+            scan.pieces.push_back(piece);
         }
         Ok(())
     }
 }
 
-async fn group(cluster: &Cluster, cx: &OperationContext, scan: &mut ScanCursor) -> Result<(), Failure> {
-    while !scan.is_grouped() {
-        scan.advance(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut ScanReply::default())?;
+async fn group(cluster: &Cluster, cx: &OperationContext, piece: &mut ShardRead) -> Result<(), Failure> {
+    while piece.prefetch(&Slice::DEFAULT)? == Progress::Paused {
         cluster.yield_and_check_deadline(cx).await?;
     }
     Ok(())

@@ -49,7 +49,7 @@ impl ShardService {
                 None => now.since(scan.view_since) >= age_min,
             };
             if is_released {
-                released.extend(scan.executor.release_view());
+                released.extend(scan.read.release_view());
             }
         });
         // Only now, because other operations need the registry's lock.

@@ -5,7 +5,7 @@ use bson::Bson;
 use document::filter::Node;
 use document::path::Path;
 use query::demand::Demand;
-use query::execute::{Distinct, Progress, Slice, collection_count};
+use query::execute::{Distinct, Found, Output, Slice, collection_count};
 
 use super::ShardService;
 use super::members::Members;
@@ -37,28 +37,20 @@ impl ShardService {
             self.cluster.parse_read(cx, members.as_ref().map(|members| &members.first), &command.read)?;
         request.demand = Demand::Number;
         let Some(members) = members else { return Ok(0) };
-        let Some((view, state)) = self.view_of(cx, members, Footprint::Read(&request)).await? else {
+        let Some(view) = self.view_of(cx, members, Footprint::Read(&request)).await? else {
             return Ok(0);
         };
         if matches!(request.filter.root(), Node::True) && request.hint.is_none() {
             cx.offload.record(|plans| plans.add_stage(PlanStage::StoredCount));
-            let all = self.step_of(members, collection_count(view.as_ref()))?.documents;
+            let all = self.step_of(members, collection_count(view.0.as_ref()))?.documents;
             let rest = all.saturating_sub(request.skip);
             return Ok(request.limit.map_or(rest, |limit| rest.min(limit)));
         }
         request.need_only(None, Some([].into()));
-        let mut executor = self.start_on(cx, members, view, &state, request)?;
-        let mut total = 0;
-        loop {
-            let outcome = executor.count_batch(Slice::EXAMINED_DEFAULT);
-            self.counters.count_slice(cx, &mut executor);
-            let (counted, progress) = self.step_of(members, outcome)?;
-            total += counted;
-            if progress == Progress::Done {
-                return Ok(total);
-            }
-            self.cluster.yield_and_check_deadline(cx).await?;
-        }
+        let mut read =
+            self.start_on(cx, members, &view, request, Output { is_counted: true, ..Output::default() })?;
+        self.drive(cx, members, &mut read, &mut |read| read.count(&Slice::DEFAULT)).await?;
+        Ok(read.counters().returned)
     }
 
     /// `distinct` on this node's replica.
@@ -86,23 +78,10 @@ impl ShardService {
         let mut distinct = Distinct::new(path);
         let Some(members) = members else { return Ok(Vec::new()) };
         let context = request.context.clone();
-        let memory = self.cluster.memory.reservation();
-        let Some((view, state)) = self.view_of(cx, members, Footprint::Read(&request)).await? else {
-            return Ok(Vec::new());
-        };
-        let mut executor = self.start_on(cx, members, view, &state, request)?;
-        let mut documents = Vec::new();
-        loop {
-            let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
-            let outcome = executor.next_batch(&slice, &mut documents);
-            self.counters.count_slice(cx, &mut executor);
-            let progress = self.step_of(members, outcome)?;
-            documents.drain(..).try_for_each(|document| distinct.add(document.as_doc(), &context))?;
-            memory.set(distinct.memory_bytes())?;
-            if progress == Progress::Done {
-                return Ok(distinct.into_values());
-            }
-            self.cluster.yield_and_check_deadline(cx).await?;
+        if let Some(mut read) = self.start_read(cx, members, request, Output::default()).await? {
+            let mut take = |found: Found<'_>| distinct.add(found.document.as_doc(), &context);
+            self.drain(cx, members, &mut read, &mut take).await?;
         }
+        Ok(distinct.into_values())
     }
 }

@@ -4,42 +4,38 @@
 //! node or its cursor is lost, the read continues elsewhere after that position.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
-use document::pipeline::{Pipeline, Runner, Stage};
+use bytes::Bytes;
+use document::DocBuf;
+use document::pipeline::{Pipeline, Stage};
 use document::projection::Projection;
 use futures::FutureExt;
-use query::Failure;
-use query::demand::Demand;
-use query::execute::{FindExecutor, Progress, Slice};
+use query::execute::{Output, Progress, ShardRead, Shown, Slice, point_read};
 use query::plan::Access;
 use query::position::Position;
 use query::read::ReadRequest;
 use query::state::ShardState;
-use query::tree::ShardStages;
+use query::tree::{ShardStages, legacy};
 use replica::ReadView;
 
 use super::ShardService;
 use super::members::Members;
-use super::output::Output;
+use super::parallel::DOCUMENTS_MIN;
 use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::cursor::OpenCursor;
-use crate::shard_service::divide::{choose_key, divide_on_shard};
 
 /// The rest of a scan.
 pub(crate) struct ScanCursor {
     pub(super) members: Members,
-    pub(super) executor: Box<FindExecutor>,
-    /// `None` if the documents are returned as they are found.
-    output: Option<Box<Output>>,
+    pub(super) read: Box<ShardRead>,
     /// The pieces that have grouped later documents on other cores. Their results follow those of this one.
-    pub(super) pieces: VecDeque<Box<Output>>,
+    pub(super) pieces: VecDeque<Box<ShardRead>>,
     ranked: bool,
     pub(super) view_since: MonoTime,
     source: ReadSource,
@@ -47,12 +43,11 @@ pub(crate) struct ScanCursor {
     pub(super) read_time: Option<Timestamp>,
 }
 
-/// The read of a scan, and what becomes of its documents.
-struct ParsedScan {
-    request: Box<ReadRequest>,
-    projection: Option<Projection>,
-    part: ShardStages,
-    is_annotated: bool,
+/// A scan that was planned.
+pub(super) enum Started {
+    /// Its whole result: that of a point read, or nothing because the collection does not exist.
+    Complete(Vec<DocBuf>),
+    Scan(Box<ScanCursor>),
 }
 
 impl ShardService {
@@ -66,7 +61,12 @@ impl ShardService {
         if let (Some(wait_ms), Some(place)) = (command.tail_wait_ms, place) {
             return self.tail_here(cx, place, command, Duration::from_millis(wait_ms)).boxed().await;
         }
-        let Some(mut scan) = self.start_scan(cx, place, command).await? else { return Ok(nothing()) };
+        let mut scan = match self.start_scan(cx, place, command).await? {
+            Started::Complete(documents) => {
+                return Ok(ScanReply { documents, is_done: true, ..ScanReply::default() });
+            }
+            Started::Scan(scan) => scan,
+        };
         let mut reply = ScanReply::default();
         reply.is_done = !self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if command.keep && !reply.is_done {
@@ -89,49 +89,43 @@ impl ShardService {
         Ok(reply)
     }
 
-    /// Starts a scan. `None` if the collection does not exist.
+    /// Opens the view of a scan, and plans it.
     pub(super) async fn start_scan(
         &self,
         cx: &OperationContext,
         place: Option<&Place>,
         command: &ScanCommand,
-    ) -> Result<Option<Box<ScanCursor>>> {
+    ) -> Result<Started> {
         if !command.pipeline.is_empty() || command.stages.is_some() {
             self.cluster.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
         let mut members = place.map(|place| Members::new(place, command.others.as_deref()));
-        let parse = || Ok(vec![*self.parse_scan(cx, place, command)?.request]);
+        let parse = || Ok(vec![*self.parse_scan(cx, place, command)?.0]);
         let view = match &mut members {
             Some(members) => self.view_of(cx, members, Footprint::Reads(&parse)).await?,
             None => None,
         };
-        let for_pieces = view.as_ref().filter(|_| command.stages.is_some()).cloned();
         // What was parsed never waits for anything, so that the callers' futures stay small.
-        let Some(mut scan) = self.plan_scan(cx, place, command, members.zip(view), view_since)? else {
-            return Ok(None);
-        };
-        if command.after.is_some() {
-            self.check_position(&scan)?;
+        let mut started = self.plan_scan(cx, place, command, members.zip(view), view_since)?;
+        if let Started::Scan(scan) = &mut started {
+            if command.after.is_some() {
+                self.check_position(scan)?;
+            }
+            if !scan.pieces.is_empty() {
+                self.group_in_parallel(cx, scan).boxed().await?;
+            }
         }
-        if scan.computes() {
-            // Only the executor can pause in the middle of a document. Stages and projections cannot.
-            self.cluster.offload(cx).await;
-        }
-        if let Some(view) = for_pieces.filter(|_| scan.groups_documents()) {
-            let piece =
-                |members| self.plan_scan(cx, place, command, Some((members, view.clone())), view_since);
-            self.group_in_parallel(cx, &mut scan, &piece).boxed().await?;
-        }
-        Ok(Some(scan))
+        Ok(started)
     }
 
+    /// The read of a scan, and what becomes of its documents.
     fn parse_scan(
         &self,
         cx: &OperationContext,
         place: Option<&Place>,
         command: &ScanCommand,
-    ) -> Result<ParsedScan> {
+    ) -> Result<(Box<ReadRequest>, Output)> {
         let mut request = self.cluster.parse_read(cx, place, &command.read)?;
         if let Some(after) = &command.after {
             request.after = Position::decode(after)?;
@@ -149,20 +143,20 @@ impl ShardService {
             choose_key(&mut part.stages, place)?;
             part.direct(&mut request);
         } else if !command.pipeline.is_empty() {
-            request.context.variables.keeps_order = !command.rearranged;
-            let stages_given = Pipeline::parse(&command.pipeline, &request.context.variables)?;
-            let divided = divide_on_shard(stages_given, place)?;
-            is_annotated = command.annotated || divided.is_annotated();
-            (request.filter, request.sort, part.stages) = (divided.filter, divided.sort, divided.shard);
-            request.limit = smaller(request.limit, divided.limit);
+            let mut parsed = Pipeline::parse(&command.pipeline, &request.context.variables)?;
+            choose_key(&mut parsed.stages, place)?;
+            (part, is_annotated) = legacy::shard_part(parsed, command.rearranged, &mut request);
+            is_annotated |= command.annotated;
         }
         if projection.is_some() && !command.read.return_key {
             request.need_only(projection.as_ref(), None);
         }
-        Ok(ParsedScan { request, projection, part, is_annotated })
+        let shown =
+            Shown { projection, index_key: command.read.return_key, record_id: command.read.show_record_id };
+        Ok((request, Output { shown, part, is_annotated, is_ranked: command.ranked, is_counted: false }))
     }
 
-    /// Parses a scan and plans it on a read view of its shard. `None` without a view, if it is valid.
+    /// Parses a scan and plans it on a read view of its shard. Without a view, it is only checked.
     fn plan_scan(
         &self,
         cx: &OperationContext,
@@ -170,48 +164,28 @@ impl ShardService {
         command: &ScanCommand,
         shard: Option<(Members, ReadView<ShardState>)>,
         view_since: MonoTime,
-    ) -> Result<Option<Box<ScanCursor>>> {
-        let ParsedScan { request, projection, mut part, is_annotated } =
-            self.parse_scan(cx, place, command)?;
-        let Some((members, (view, state))) = shard else { return Ok(None) };
-        let is_search = request.filter.is_search();
-        let transforms = projection.is_some()
-            || command.read.return_key
-            || command.read.show_record_id
-            || !part.stages.is_empty()
-            || is_annotated;
-        let counts = request.demand == Demand::Number && part.is_blocking();
-        let mut output = (transforms || is_search || command.ranked).then(|| Output {
-            is_search,
-            filter: Arc::clone(&request.filter).for_recheck(),
-            projection,
-            returns_key: command.read.return_key,
-            shows_record_id: command.read.show_record_id,
-            stages: None,
-            groups: part.is_blocking(),
-            counted: None,
-            is_grouped: false,
-            is_annotated,
-            context: request.context.clone(),
-        });
-        let executor = self.start_on(cx, &members, view, &state, request)?;
-        if let Some(output) = output.as_mut().filter(|_| !part.stages.is_empty()) {
-            if let (Access::Sample { population: all, .. }, [Stage::PartialSample { population, .. }]) =
-                (&executor.plan().access, &mut part.stages[..])
-            {
-                *population = Some(*all);
-            }
-            if counts {
-                let stored = self.step_of(&members, executor.stored_count())?;
-                output.counted = Some(stored.map_or((0, Progress::Paused), |all| (all, Progress::Done)));
-            }
-            output.stages = Some(Runner::new(&part.stages));
+    ) -> Result<Started> {
+        let (request, output) = self.parse_scan(cx, place, command)?;
+        let Some((members, view)) = shard else { return Ok(Started::Complete(Vec::new())) };
+        let (plan, view) = (self.plan_on(cx, &members, &view, &request)?, view.0);
+        // A client whose batch is full expects a cursor.
+        if command.size.documents_max > 1
+            && command.tail_wait_ms.is_none()
+            && let Some(found) =
+                self.step_of(&members, point_read(&plan, &request, &output, view.as_ref()))?
+        {
+            self.counters.count_examined(cx, (found.len() as u64, found.len() as u64));
+            return Ok(Started::Complete(found));
         }
-        Ok(Some(Box::new(ScanCursor {
+        let parts = if output.part.is_blocking() { self.idle_pieces() } else { 1 };
+        let mut pieces = self.step_of(
+            &members,
+            ShardRead::partitioned((&plan, &request, &output), &view, parts, DOCUMENTS_MIN),
+        )?;
+        Ok(Started::Scan(Box::new(ScanCursor {
             members,
-            pieces: VecDeque::new(),
-            executor,
-            output: output.map(Box::new),
+            read: pieces.pop_front().unwrap_or_else(|| ShardRead::new(plan, request, output, view)),
+            pieces,
             ranked: command.ranked,
             view_since,
             source: cx.source,
@@ -230,10 +204,9 @@ impl ShardService {
         let mut open = self.cursors.take(cursor, namespace, cx)?;
         let scan = &mut open.cursor;
         let mut reply = ScanReply::default();
-        if scan.computes() {
-            self.cluster.offload(cx).await;
+        for read in scan.pieces.iter_mut().chain([&mut scan.read]) {
+            read.set_steps(StepCounter::new(cx.interrupt.clone()));
         }
-        scan.work_for(cx, self.cluster.steps_allowed(cx));
         let more = match self.renew_view(cx, scan).await {
             Ok(()) => self.fill(cx, scan, size, &mut reply).await,
             Err(error) => Err(error),
@@ -252,25 +225,23 @@ impl ShardService {
         self.check_replicas(&scan.members)?;
         if let Some(time) = scan.read_time {
             // The view is the only one at this time. It ends when the store needs the space.
-            return match (scan.is_grouped() || scan.executor.is_ready())
-                && self.cluster.host.renew_read_time(time)
-            {
+            return match scan.read.is_ready() && self.cluster.host.renew_read_time(time) {
                 true => Ok(()),
                 false => Err(self.cluster.not_kept(time, "the node no longer keeps it")),
             };
         }
         let now = self.cluster.clock.monotonic();
         // Only a new view shows whether inserts have overtaken the scan of a capped collection.
-        let is_capped = matches!(scan.executor.plan().access, Access::Collection { by_insertion: true, .. });
+        let is_capped = matches!(scan.read.plan().access, Access::Collection { by_insertion: true, .. });
         if is_capped || now.since(scan.view_since) >= Duration::from_millis(READ_VIEW_AGE_MS_MAX) {
-            scan.executor.release_view();
+            scan.read.release_view();
         }
-        if !scan.is_grouped() && !scan.executor.is_ready() {
+        if !scan.read.is_ready() {
             let cx = &OperationContext { source: scan.source, ..cx.clone() };
-            let request = Box::new(scan.executor.request().clone());
+            let request = Box::new(scan.read.request().clone());
             let view = self.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
             let (view, _) = view.ok_or_else(|| dropped(&scan.members.first))?;
-            scan.executor.resume(view);
+            scan.read.resume(view);
             scan.view_since = now;
             self.check_position(scan)?;
         }
@@ -279,7 +250,7 @@ impl ShardService {
 
     /// Fails with `CappedPositionLost` (136) if a capped collection has removed the document after which the scan continues.
     fn check_position(&self, scan: &ScanCursor) -> Result<()> {
-        if self.step_of(&scan.members, scan.executor.has_lost_position())? {
+        if self.step_of(&scan.members, scan.read.has_lost_position())? {
             let message = "CollectionScan died due to position in capped collection being deleted";
             return Err(Error::new(base::Code::CAPPED_POSITION_LOST, message));
         }
@@ -294,102 +265,52 @@ impl ShardService {
         size: ScanSize,
         reply: &mut ScanReply,
     ) -> Result<bool> {
+        if scan.read.computes() {
+            self.cluster.offload(cx).await;
+        }
+        scan.read.pause_after(self.cluster.steps_allowed(cx));
         let documents_max = usize::try_from(size.documents_max).unwrap_or(usize::MAX);
         let bytes_max = usize::try_from(size.bytes_max).unwrap_or(usize::MAX);
-        let mut bytes = 0;
-        let more = loop {
+        let (mut bytes, ranked) = (0, scan.ranked);
+        let mut run_slice = |read: &mut ShardRead| {
+            let given = reply.documents.len();
             let slice = Slice {
-                documents_max: documents_max.saturating_sub(reply.documents.len()),
-                bytes_max: bytes_max.saturating_sub(bytes + array_overhead(reply.documents.len())),
-                examined_max: Slice::EXAMINED_DEFAULT,
+                documents_max: documents_max.saturating_sub(given),
+                bytes_max: bytes_max.saturating_sub(bytes + array_overhead(given)),
+                ..Slice::DEFAULT
             };
-            if slice.documents_max == 0 || (slice.bytes_max == 0 && !reply.documents.is_empty()) {
+            if slice.bytes_max == 0 && given > 0 {
+                return Ok(Progress::Full);
+            }
+            read.pull(&slice, &mut |found| {
+                bytes += found.document.bytes().len();
+                reply.documents.push(found.document);
+                reply.sort_keys.extend(ranked.then(|| Bytes::copy_from_slice(found.sort_key)));
+                Ok(())
+            })
+        };
+        let more = loop {
+            if self.drive(cx, &scan.members, &mut scan.read, &mut run_slice).await? == Progress::Full {
                 break true;
             }
-            let given = reply.documents.len();
-            let outcome = scan.advance(&slice, reply);
-            self.counters.count_slice(cx, &mut scan.executor);
-            let progress = self.step_of(&scan.members, outcome)?;
-            bytes += reply.documents.iter().skip(given).map(|document| document.bytes().len()).sum::<usize>();
-            match progress {
-                Progress::Done => break false,
-                Progress::Full if !reply.documents.is_empty() => break true,
-                Progress::Full | Progress::Paused => self.cluster.yield_and_check_deadline(cx).await?,
-            }
+            let Some(piece) = scan.pieces.pop_front() else { break false };
+            scan.read = piece;
         };
         reply.others_applied =
             Some(std::mem::take(&mut scan.members.applied)).filter(|applied| !applied.is_empty());
-        if more && !scan.output.as_ref().is_some_and(|output| output.groups) {
-            reply.position = scan.executor.position().encode();
+        if more && let Some(position) = scan.read.position() {
+            reply.position = position.encode();
         }
         Ok(more)
     }
 }
 
-impl ScanCursor {
-    /// The read of the documents.
-    pub(super) fn executor(&self) -> &FindExecutor {
-        &self.executor
+/// Lets a leading `$geoNear` find its field among the indexes of the collection.
+pub(super) fn choose_key(stages: &mut [Stage], place: Option<&Place>) -> Result<()> {
+    match (stages.first_mut(), place) {
+        (Some(Stage::GeoNear(stage)), Some(place)) => stage.choose_key(&place.location_fields()),
+        _ => Ok(()),
     }
-
-    /// Whether processing a single document may take long.
-    fn computes(&self) -> bool {
-        self.output.as_ref().is_some_and(|output| output.computes())
-    }
-
-    /// Whether its stages have no result before they have read the fields of all documents.
-    fn groups_documents(&self) -> bool {
-        self.output.as_ref().is_some_and(|output| output.groups && output.counted.is_none())
-    }
-
-    /// The stages of a scan that has grouped all its documents.
-    pub(super) fn into_output(self) -> Option<Box<Output>> {
-        self.output
-    }
-
-    /// Whether the read view is not needed any more.
-    pub(super) fn is_grouped(&self) -> bool {
-        self.output.as_ref().is_some_and(|output| output.is_grouped)
-    }
-
-    /// Continues for another operation: the one that requests the next batch.
-    fn work_for(&mut self, cx: &OperationContext, steps_max: Option<u64>) {
-        let steps = StepCounter::new(cx.interrupt.clone());
-        for output in self.output.iter_mut().chain(&mut self.pieces) {
-            output.context.steps = steps.clone();
-        }
-        steps.set_limit(steps_max);
-        self.executor.set_steps(steps);
-    }
-
-    /// Processes a slice of documents and adds the results to the reply, with the sort keys of the documents if
-    /// requested.
-    pub(super) fn advance(&mut self, slice: &Slice, reply: &mut ScanReply) -> Result<Progress, Failure> {
-        let Some(output) = &mut self.output else {
-            return self.executor.next_batch(slice, &mut reply.documents);
-        };
-        let mut out = Vec::new();
-        let mut progress = output.process(&mut self.executor, slice, self.ranked, &mut out)?;
-        if let Some(next) = self.pieces.pop_front_if(|_| progress == Progress::Done) {
-            (*output, progress) = (next, Progress::Paused);
-        }
-        for (document, sort_key) in out {
-            reply.documents.push(document);
-            if self.ranked {
-                reply.sort_keys.push(sort_key);
-            }
-        }
-        Ok(progress)
-    }
-}
-
-fn smaller(left: Option<u64>, right: Option<u64>) -> Option<u64> {
-    left.into_iter().chain(right).min()
-}
-
-/// The reply for a collection that does not exist.
-fn nothing() -> ScanReply {
-    ScanReply { is_done: true, ..ScanReply::default() }
 }
 
 fn dropped(place: &Place) -> Error {

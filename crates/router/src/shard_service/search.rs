@@ -8,9 +8,9 @@ use bytes::Bytes;
 use catalog::ShardPlacement;
 use futures::FutureExt;
 use query::Failure;
-use query::execute::{FindExecutor, Located, Progress, Slice};
+use query::execute::{Found, Output};
 use query::layered::{Changes, EmptyView, LayeredView};
-use query::plan::plan;
+
 use query::read::ReadRequest;
 use query::state::ShardState;
 use replica::ReadView;
@@ -38,55 +38,19 @@ impl ShardService {
         request: &ReadRequest,
     ) -> Result<Vec<Bytes>> {
         let Some(place) = context.place else { return Ok(Vec::new()) };
-        let Some(mut executor) = self.start_read(context.cx, place, Box::new(request.clone())).await? else {
-            return Ok(Vec::new());
-        };
-        let mut found = Vec::new();
-        let mut keys: Vec<Bytes> = Vec::new();
+        let mut members = Members::new(place, None);
+        let started = self.start_read(context.cx, &mut members, Box::new(request.clone()), Output::default());
+        let Some(mut read) = started.await? else { return Ok(Vec::new()) };
+        let (mut buffer, mut lengths) = (Vec::new(), Vec::new());
         context.found.set(0)?;
-        loop {
-            let slice = Slice::examining(Slice::EXAMINED_DEFAULT);
-            let outcome = executor.next_located_batch(&slice, &mut found);
-            self.counters.count_slice(context.cx, &mut executor);
-            let progress = self.cluster.step(place.shard, outcome)?;
-            context.found.grow(found.iter().map(|located| size_of::<Bytes>() + located.key.len()).sum())?;
-            take_keys(&mut found, &mut keys);
-            if progress == Progress::Done {
-                return Ok(keys);
-            }
-            self.cluster.yield_and_check_deadline(context.cx).await?;
-        }
-    }
-
-    /// Plans a read and starts it on a new read view. `None` if the collection was dropped meanwhile.
-    pub(crate) async fn start_read(
-        &self,
-        cx: &OperationContext,
-        place: &Place,
-        request: Box<ReadRequest>,
-    ) -> Result<Option<Box<FindExecutor>>> {
-        let Some((view, state)) = self.view(cx, place, Footprint::Read(&request)).await? else {
-            return Ok(None);
+        let mut take = |found: Found<'_>| {
+            buffer.extend_from_slice(found.document_key);
+            lengths.push(found.document_key.len());
+            context.found.grow(size_of::<Bytes>() + found.document_key.len())
         };
-        self.start_on(cx, &Members::new(place, None), view, &state, request).map(Some)
-    }
-
-    /// Plans a client's read and starts it on a read view.
-    pub(super) fn start_on(
-        &self,
-        cx: &OperationContext,
-        members: &Members,
-        view: Arc<dyn View>,
-        state: &ShardState,
-        request: Box<ReadRequest>,
-    ) -> Result<Box<FindExecutor>> {
-        let executor = FindExecutor::new(self.step_of(members, plan(state, &view, &request))?, request, view);
-        self.index_uses.count(members.shards(), &executor.plan().access);
-        self.counters.count_plan(cx, executor.plan());
-        if let Some(steps) = self.cluster.steps_allowed(cx) {
-            executor.pause_after(steps);
-        }
-        Ok(executor)
+        self.drain(context.cx, &members, &mut read, &mut take).await?;
+        let mut buffer = Bytes::from(buffer.into_boxed_slice());
+        Ok(lengths.into_iter().map(|length| buffer.split_to(length)).collect())
     }
 
     /// A new read view of a shard, for the documents of a footprint. `None` if the collection was dropped meanwhile. Fails as stale if this node's
@@ -282,26 +246,6 @@ impl ShardService {
             tracing::debug!(shard = %placement.shard, %primary, ?failure, "could not request the commit index");
         }
     }
-
-    /// Plans a read on a view.
-    pub(crate) fn executor(
-        &self,
-        shard: base::ShardId,
-        view: Arc<dyn View>,
-        state: &ShardState,
-        request: Box<ReadRequest>,
-    ) -> Result<Box<FindExecutor>> {
-        let plan = self.cluster.step(shard, plan(state, &view, &request))?;
-        Ok(FindExecutor::new(plan, request, view))
-    }
-}
-
-/// Moves the keys of found documents to a list. A key of the store keeps its whole block in memory, so they get a buffer of their own.
-fn take_keys(found: &mut Vec<Located>, keys: &mut Vec<Bytes>) {
-    let mut buffer = Vec::with_capacity(found.iter().map(|located| located.key.len()).sum());
-    found.iter().for_each(|located| buffer.extend_from_slice(&located.key));
-    let mut buffer = Bytes::from(buffer);
-    keys.extend(found.drain(..).map(|located| buffer.split_to(located.key.len())));
 }
 
 /// Whether the read was routed by the collection's current name and options. A secondary may have adopted them later than

@@ -3,8 +3,10 @@
 
 use base::Result;
 use query::evaluate::ProbeReply;
+use query::execute::Output;
 
 use super::ShardService;
+use super::members::Members;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{ReadSpec, SeekCommand, SeekReply};
@@ -38,20 +40,11 @@ impl ShardService {
         target: &ReadSpec,
     ) -> Result<Option<(bytes::Bytes, bytes::Bytes)>> {
         let request = self.cluster.parse_read(cx, Some(place), target)?;
-        let Some(mut executor) = self.start_read(cx, place, request).await? else { return Ok(None) };
-        let mut found = Vec::new();
-        loop {
-            let slice = query::execute::Slice::examining(query::execute::Slice::EXAMINED_DEFAULT);
-            let outcome = executor.next_ranked_batch(&slice, &mut found);
-            self.counters.count_slice(cx, &mut executor);
-            let progress = self.cluster.step(place.shard, outcome)?;
-            if let Some(ranked) = found.pop() {
-                return Ok(Some((ranked.sort_key, ranked.document_key)));
-            }
-            if progress == query::execute::Progress::Done {
-                return Ok(None);
-            }
-            self.cluster.yield_and_check_deadline(cx).await?;
-        }
+        let (mut members, output) =
+            (Members::new(place, None), Output { is_ranked: true, ..Output::default() });
+        let Some(mut read) = self.start_read(cx, &mut members, request, output).await? else {
+            return Ok(None);
+        };
+        self.first_keys(cx, &members, &mut read).await
     }
 }

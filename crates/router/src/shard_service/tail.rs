@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::{Code, Error, Result};
 
 use super::ShardService;
+use super::scan::Started;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::command::{ScanCommand, ScanReply};
@@ -49,13 +50,13 @@ impl ShardService {
         place: &Place,
         command: &ScanCommand,
     ) -> Result<ScanReply> {
-        let started = self.start_scan(cx, Some(place), command).await?;
-        let gone = || Error::new(Code::STALE_CONFIG, "the collection was dropped meanwhile");
-        let mut scan = started.ok_or_else(gone)?;
+        let Started::Scan(mut scan) = self.start_scan(cx, Some(place), command).await? else {
+            return Err(Error::new(Code::STALE_CONFIG, "the collection was dropped meanwhile"));
+        };
         let mut reply = ScanReply::default();
         let more = self.fill(cx, &mut scan, command.size, &mut reply).await?;
         if !more {
-            let end = self.cluster.step(place.shard, scan.executor().end_of_insertions())?;
+            let end = self.cluster.step(place.shard, scan.read.end_of_insertions())?;
             reply.position =
                 end.map_or_else(|| command.after.clone().unwrap_or_default(), |end| end.encode());
         }

@@ -18,7 +18,8 @@ use query::Failure;
 use query::demand::Demand;
 use query::encoding::{TAG_DOCUMENT, decode_document};
 use query::evaluate::resolve_apart;
-use query::execute::{Progress, Slice};
+use query::execute::{Output, Progress, ShardRead, Slice};
+use query::plan::plan;
 use query::position::Position;
 use query::read::{IndexRange, ReadRequest};
 use query::staged::{Area, Layer, with_committed};
@@ -356,19 +357,18 @@ impl ShardService {
             similar: None,
             ..request.clone()
         };
-        let (mut found, mut slices) = (Vec::new(), 0);
+        let mut slices = 0;
         for (view, state) in [(view, state.as_ref()), (&after.0, &after.1)] {
-            let Ok(mut executor) = self.executor(place.shard, Arc::clone(view), state, Box::new(all.clone()))
-            else {
-                return Ok(true);
-            };
+            let Ok(plan) = self.cluster.step(place.shard, plan(state, view, &all)) else { return Ok(true) };
+            let mut read = ShardRead::new(plan, Box::new(all.clone()), Output::default(), Arc::clone(view));
             let mut progress = Progress::Paused;
             while progress != Progress::Done {
-                found.clear();
-                let outcome =
-                    executor.next_located_batch(&Slice::examining(Slice::EXAMINED_DEFAULT), &mut found);
+                let mut keys = Vec::new();
+                let outcome = read.pull(&Slice::DEFAULT, &mut |found| {
+                    keys.push(Bytes::copy_from_slice(found.document_key));
+                    Ok(())
+                });
                 let Ok(next) = self.cluster.step(place.shard, outcome) else { return Ok(true) };
-                let keys = Vec::from_iter(found.iter().map(|located| located.key.clone()));
                 if self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?
                     || !replica.state().prepared.contains(prepared)
                     || slices == SLICES_MAX

@@ -82,3 +82,31 @@ async fn a_scan_of_a_multikey_index_counts_the_keys_that_it_remembers() {
     node.router.kill_cursors(&node.cx, &Vec::from_iter(cursor), &|_| false).await.expect("closes it");
     assert_eq!(node.memory.reserved(), 0);
 }
+
+#[tokio::test]
+async fn an_unwound_join_streams_more_matches_than_fit_into_memory() {
+    let node = Node::new().await;
+    node.insert([doc! { "_id": 0 }, doc! { "_id": 1 }, doc! { "_id": 2 }]).await;
+    for id in 0..101 {
+        node.insert_into("others", [doc! { "_id": id, "k": 1, "text": "x".repeat(MIB) }]).await;
+    }
+    node.insert_into("others", [doc! { "_id": 101, "k": 2 }]).await;
+    let by_fields = doc! { "from": "others", "localField": "_id", "foreignField": "k", "as": "found" };
+    let mut with_stages = by_fields.clone();
+    with_stages.insert("pipeline", bson!([{ "$skip": 0 }]));
+    for lookup in [by_fields, with_stages] {
+        let unwind = doc! { "path": "$found", "includeArrayIndex": "at", "preserveNullAndEmptyArrays": true };
+        let group = doc! { "_id": "$_id", "last": { "$last": "$at" } };
+        let rows = node
+            .aggregate(vec![doc! { "$lookup": lookup }, doc! { "$unwind": unwind }, doc! { "$group": group }])
+            .await;
+        assert_eq!(
+            rows,
+            [
+                doc! { "_id": 0, "last": null },
+                doc! { "_id": 1, "last": 100_i64 },
+                doc! { "_id": 2, "last": 0_i64 }
+            ]
+        );
+    }
+}

@@ -3,7 +3,8 @@
 
 use bson::{Bson, Document, doc};
 use catalog::{IndexOptions, IndexSpec};
-use document::pipeline::{Pipeline, RouterStage, Row, Runner, Stage};
+use document::pipeline::operator::{Apply, Input, Values};
+use document::pipeline::{Pipeline, RouterStage, Row, Stage};
 use document::sort::SortDirection;
 use document::{Collation, DocBuf, DocRef, EvalContext, Random, Value, Variables};
 use router::command::{
@@ -195,11 +196,11 @@ fn evaluate(
     collation: &Collation,
 ) -> Vec<Document> {
     let variables = Variables::default().with_collation(collation.clone());
-    let cx =
+    let mut cx =
         EvalContext::new(bson::DateTime::MIN, base::Timestamp::default()).with_variables(variables.clone());
     let given: Vec<Bson> = pipeline.iter().cloned().map(Bson::Document).collect();
     let mut rows = documents.to_vec();
-    for stage in Pipeline::parse_in_order(&given, &variables).expect("valid").stages {
+    for stage in Pipeline::parse(&given, &variables).expect("valid").stages {
         if let Stage::Router(RouterStage::Lookup(lookup)) = &stage {
             for row in &mut rows {
                 let filter = lookup.fields.as_ref().expect("by fields").filter(DocRef::Tree(row), collation);
@@ -210,12 +211,11 @@ fn evaluate(
             }
             continue;
         }
-        let (mut runner, mut out) = (Runner::new(&[stage]), Vec::new());
-        for row in rows {
-            let _ = runner.push(Row::Tree(row), &cx, &mut out).expect("evaluates");
+        let (mut root, mut out) =
+            (Input::new(Apply::tree(Values::tree(rows.into_iter().map(Row::Tree)), &stage)), Vec::new());
+        while !root.is_done() {
+            out.extend(root.next_now(&mut cx, 1).expect("evaluates").into_rows());
         }
-        runner.finish().expect("ends");
-        while runner.drain(usize::MAX, &cx, &mut out).expect("evaluates") {}
         rows = out.into_iter().map(Row::into_tree).collect();
     }
     rows

@@ -260,6 +260,18 @@ impl Stage {
         }
     }
 
+    /// Whether the stage makes exactly one row of each row.
+    pub fn maps_rows(&self) -> bool {
+        use RouterStage::{GraphLookup, Lookup};
+        matches!(
+            self,
+            Stage::Project(_)
+                | Stage::AddFields(_)
+                | Stage::ReplaceRoot(_)
+                | Stage::Router(Lookup(_) | GraphLookup(_))
+        )
+    }
+
     /// Whether the stage writes its rows to a collection.
     pub(crate) fn writes(&self) -> bool {
         matches!(self, Stage::Router(stage) if stage.writes())

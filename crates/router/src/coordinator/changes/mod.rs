@@ -37,6 +37,7 @@ use document::DocBuf;
 use document::pipeline::Pipeline;
 use futures::FutureExt;
 use query::change_log::history_lost;
+use query::tree::LogicalPlan;
 use replica::bugs::Bug;
 
 use self::feed::{Demand, Feed};
@@ -44,7 +45,7 @@ use self::options::{Options, Start};
 use self::stream::Patience;
 use self::token::{Kind, Place};
 use self::window::Windows;
-use super::gather::{BatchSize, first_batch};
+use super::batch_size::{BatchSize, first_batch};
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::command::{AggregateCommand, ChangeMetrics, CursorId, ReadSpec, Scope, StreamStatus, Watch};
@@ -186,7 +187,10 @@ impl ChangeStreams {
                 "$match with $text is only allowed as the first pipeline stage",
             ));
         }
-        Ok((options, pipeline.stages, context))
+        let stages = LogicalPlan::new(None, &options.stages, pipeline, None)
+            .optimized(&context.variables)?
+            .into_stages();
+        Ok((options, stages, context))
     }
 
     /// `explain` of a change stream.

@@ -10,7 +10,8 @@ use std::time::Duration;
 use base::id::CATALOG_SHARD;
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, EventPosition, HistoryId, Reservation, Result, StepCounter};
-use document::pipeline::{Row, Runner, Stage};
+use document::pipeline::operator::RowFunction;
+use document::pipeline::{Row, Stage};
 use document::{DocBuf, EvalContext, Value};
 use futures::future::try_join_all;
 
@@ -23,7 +24,7 @@ use super::window::{Slot, Window};
 use super::{ChangeStreams, event, raw, token};
 use crate::OperationContext;
 use crate::command::{Scope, Watch, array_overhead};
-use crate::coordinator::gather::BatchSize;
+use crate::coordinator::batch_size::BatchSize;
 
 /// How many changes a stream takes from its window at a time, and how many if it looks their documents up.
 const SLICE_CHANGES: usize = 256;
@@ -39,9 +40,9 @@ pub(crate) struct Stream {
     history: HistoryId,
     shown: Shown,
     /// `None` if it has no stages.
-    runner: Option<Runner>,
+    stages: Option<RowFunction>,
     /// The [`selection`] of its stages, if it requires images.
-    selection: Option<Runner>,
+    selection: Option<RowFunction>,
     sieve: Option<Sieve>,
     /// That of the sieve's shape in `window`.
     slot: Option<Arc<Slot>>,
@@ -92,10 +93,10 @@ impl Stream {
             watch: Arc::new(Watch::new(options.scope, reached.position.time)),
             history,
             shown: options.shown,
-            runner: (!stages.is_empty()).then(|| Runner::new(stages)),
+            stages: (!stages.is_empty()).then(|| RowFunction::new(stages)),
             selection: [options.shown.after, options.shown.before]
                 .contains(&Image::Required)
-                .then(|| Runner::new(selection(stages))),
+                .then(|| RowFunction::new(selection(stages))),
             sieve: Sieve::of(stages, options.shown, context.collation()),
             slot: None,
             context,
@@ -220,7 +221,7 @@ impl Stream {
             }
         };
         *taken_bytes += changes.iter().map(|change| change.size_bytes()).sum::<usize>();
-        if *taken_bytes > SERVED_BYTES_MAX || self.runner.is_some() && !changes.is_empty() {
+        if *taken_bytes > SERVED_BYTES_MAX || self.stages.is_some() && !changes.is_empty() {
             self.streams.cluster.offload(cx).await;
         }
         let looked_up = match self.shown.after {
@@ -323,24 +324,17 @@ impl Stream {
     fn selects(&mut self, change: &Change) -> Result<bool> {
         let lacks_images = matches!(&change.what, What::Document { event, .. } if event.before.is_none());
         let Some(selection) = self.selection.as_mut().filter(|_| lacks_images) else { return Ok(true) };
-        let (shown, mut rows) =
-            (Shown { is_expanded: self.shown.is_expanded, ..Shown::default() }, Vec::new());
-        selection.push(
-            Row::Raw(event::of_change(change, self.history, shown, None)?),
-            &self.context,
-            &mut rows,
-        )?;
-        Ok(!rows.is_empty())
+        let shown = Shown { is_expanded: self.shown.is_expanded, ..Shown::default() };
+        let event = event::of_change(change, self.history, shown, None)?;
+        Ok(selection.apply(Row::Raw(event), &self.context)?.is_some())
     }
 
     /// Passes an event through the stages.
     fn add(&mut self, place: Place, event: DocBuf) -> Result<()> {
-        let row = match &mut self.runner {
+        let row = match &mut self.stages {
             None => Row::Raw(event),
-            Some(runner) => {
-                let mut rows = Vec::new();
-                runner.push(Row::Raw(event), &self.context, &mut rows)?;
-                let Some(row) = rows.pop() else { return Ok(()) };
+            Some(stages) => {
+                let Some(row) = stages.apply(Row::Raw(event), &self.context)? else { return Ok(()) };
                 check_token(&row, &token::of(place, self.history))?;
                 row.with_metadata(None)
             }

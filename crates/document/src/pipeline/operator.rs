@@ -1,0 +1,216 @@
+//! Physical operators: the tree that every read runs as, on a shard and at the router.
+//!
+//! This is the iterator model with batches. An operator pulls batches from its inputs, and a driver pulls from the root. `query` has the
+//! operators that read a shard, and `router` those that exchange rows with shards, join and write. [`Apply`] runs a stage at either place.
+//!
+//! Always holds:
+//! - One call does a bounded amount of work, so its batch may be empty. Whoever calls again yields in between, and checks the deadline.
+//! - A stage returns the rows before one that fails, and then the error, because a limit may never ask for that one.
+//! - An operator is not called again after an error or [`Flow::Done`].
+
+use std::pin::Pin;
+use std::task::{Poll, Waker};
+
+use base::{Error, Result};
+
+use super::stage::{Stage, Step};
+use crate::batch::{Batch, Row};
+use crate::context::EvalContext;
+
+/// A node of a running plan.
+pub trait Operator<C: Context>: Send {
+    /// The next batch. The operator need not find more than `wanted` rows, but may return more if it has them.
+    fn next<'a>(&'a mut self, cx: &'a mut C, wanted: usize) -> NextBatch<'a, C>;
+
+    /// Releases the read views and messages that this operator and its inputs refer to, because the next call may come much later.
+    fn suspend(&mut self);
+}
+
+/// What the operators of one tree share.
+pub trait Context: Send + 'static {
+    /// Why an operator fails.
+    type Error: From<Error> + Send;
+
+    /// The context of expressions, with the interrupt and the memory budget of the current operation.
+    fn eval(&self) -> &EvalContext;
+}
+
+/// An operator with its inputs.
+pub type Tree<C> = Box<dyn Operator<C>>;
+
+/// The result of [`Operator::next`].
+pub type NextBatch<'a, C> =
+    Pin<Box<dyn Future<Output = Result<(Batch, Flow), <C as Context>::Error>> + Send + 'a>>;
+
+/// Whether a batch is the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    /// More rows may follow.
+    More,
+    /// No rows follow.
+    Done,
+}
+
+impl Flow {
+    /// `Done` if the condition holds.
+    pub fn done_if(is_done: bool) -> Flow {
+        if is_done { Flow::Done } else { Flow::More }
+    }
+}
+
+/// The input of an operator. It is dropped with its last batch, which frees its memory and closes its cursors.
+pub struct Input<C: Context>(Option<Tree<C>>);
+
+impl<C: Context> Input<C> {
+    /// The rows of this tree.
+    pub fn new(tree: Tree<C>) -> Input<C> {
+        Input(Some(tree))
+    }
+
+    /// The next batch. Empty after the last one.
+    pub async fn next(&mut self, cx: &mut C, wanted: usize) -> Result<Batch, C::Error> {
+        let Some(tree) = &mut self.0 else { return Ok(Batch::default()) };
+        let (batch, flow) = tree.next(cx, wanted).await?;
+        if flow == Flow::Done {
+            self.close();
+        }
+        Ok(batch)
+    }
+
+    /// The same for a tree that never waits. Panics if it does: only the operators of the router may.
+    pub fn next_now(&mut self, cx: &mut C, wanted: usize) -> Result<Batch, C::Error> {
+        match std::pin::pin!(self.next(cx, wanted)).poll(&mut std::task::Context::from_waker(Waker::noop())) {
+            Poll::Ready(batch) => batch,
+            Poll::Pending => panic!("an operator outside of the router has waited"),
+        }
+    }
+
+    /// Whether it has returned its last batch.
+    pub fn is_done(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Ends the input, because its other rows are not needed.
+    pub fn close(&mut self) {
+        self.0 = None;
+    }
+
+    /// See [`Operator::suspend`].
+    pub fn suspend(&mut self) {
+        if let Some(tree) = &mut self.0 {
+            tree.suspend();
+        }
+    }
+}
+
+/// Rows that need no input.
+pub struct Values(std::iter::Peekable<Box<dyn Iterator<Item = Row> + Send>>);
+
+impl Values {
+    /// A tree that returns these rows.
+    pub fn tree<C: Context>(rows: impl IntoIterator<Item = Row, IntoIter: Send + 'static>) -> Tree<C> {
+        let rows: Box<dyn Iterator<Item = Row> + Send> = Box::new(rows.into_iter());
+        Box::new(Values(rows.peekable()))
+    }
+}
+
+impl<C: Context> Operator<C> for Values {
+    fn next<'a>(&'a mut self, _: &'a mut C, wanted: usize) -> NextBatch<'a, C> {
+        let mut batch = Batch::default();
+        while let Some(row) = self.0.next_if(|_| batch.len() < wanted && !batch.is_full()) {
+            batch.push(row);
+        }
+        Box::pin(std::future::ready(Ok((batch, Flow::done_if(self.0.peek().is_none())))))
+    }
+
+    fn suspend(&mut self) {}
+}
+
+/// Passes the rows of its input through a stage.
+pub struct Apply<C: Context> {
+    input: Input<C>,
+    step: Box<dyn Step>,
+    /// Whether the stage needs only as many rows as are wanted of it.
+    maps_rows: bool,
+    /// Whether the step knows that its input has ended.
+    has_ended: bool,
+}
+
+impl<C: Context> Apply<C> {
+    /// The tree with this stage on top. Panics for a [`Stage::Router`], which has an operator of its own.
+    pub fn tree(input: Tree<C>, stage: &Stage) -> Tree<C> {
+        let maps_rows = stage.maps_rows() || matches!(stage, Stage::GeoNear(_));
+        Box::new(Apply { input: Input::new(input), step: stage.step(), maps_rows, has_ended: false })
+    }
+
+    /// What the step can return without further input.
+    fn output(&mut self, cx: &EvalContext, wanted: usize) -> Result<Option<Batch>> {
+        if self.step.is_done() {
+            self.input.close();
+        }
+        let batch = self.step.next(wanted, cx)?;
+        if batch.is_some() || self.has_ended || !(self.input.is_done() || self.step.is_done()) {
+            return Ok(batch);
+        }
+        self.has_ended = true;
+        self.step.end_input(cx)?;
+        self.step.next(wanted, cx)
+    }
+}
+
+impl<C: Context> Operator<C> for Apply<C> {
+    fn next<'a>(&'a mut self, cx: &'a mut C, wanted: usize) -> NextBatch<'a, C> {
+        Box::pin(async move {
+            let mut output = self.output(cx.eval(), wanted)?;
+            if output.is_none() && !self.has_ended {
+                let batch =
+                    self.input.next(cx, if self.maps_rows { wanted } else { Batch::ROWS_MAX }).await?;
+                if !batch.is_empty() {
+                    self.step.push(batch, cx.eval())?;
+                }
+                output = self.output(cx.eval(), wanted)?;
+            }
+            let flow = Flow::done_if(output.is_none() && self.has_ended);
+            Ok((output.unwrap_or_default(), flow))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.input.suspend();
+    }
+}
+
+/// The context of a tree that has only [`Values`] and stages.
+impl Context for EvalContext {
+    type Error = Error;
+
+    fn eval(&self) -> &EvalContext {
+        self
+    }
+}
+
+/// Stages that make at most one row of each row, as a function of single rows: for updates and change events.
+pub struct RowFunction(Vec<Box<dyn Step>>);
+
+impl RowFunction {
+    /// The function that applies these stages in order.
+    pub fn new(stages: &[Stage]) -> RowFunction {
+        RowFunction(stages.iter().map(Stage::step).collect())
+    }
+
+    /// `None` if a stage drops the row.
+    pub fn apply(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
+        cx.memory.set(0)?;
+        let mut batch = Batch::from(vec![row]);
+        for step in &mut self.0 {
+            step.push(std::mem::take(&mut batch), cx)?;
+            while let Some(output) = step.next(1, cx)? {
+                batch = output;
+            }
+            if batch.is_empty() {
+                break;
+            }
+        }
+        Ok(batch.into_rows().pop())
+    }
+}

@@ -1,0 +1,178 @@
+//! Chooses the operators for a shard's plan. This is the only place that puts them together.
+
+use std::sync::Arc;
+
+use document::pipeline::Stage;
+use document::pipeline::operator::{Apply, Tree};
+use document::projection::Projection;
+use document::sort::SortSpec;
+use storage::KeyRange;
+
+use super::context::ShardContext;
+use super::count::StoredCount;
+use super::limit::Limit;
+use super::project::{Annotate, Project, Shown};
+use super::scan::{EntryOrders, Scan, Yield, is_exact};
+use super::search;
+use super::sort::{Fetch, Sort, SortOptions};
+use super::trial::Trial;
+use crate::demand::Demand;
+use crate::index::Cover;
+use crate::plan::{Access, IndexAccess, Plan};
+use crate::position::Place;
+use crate::read::ReadRequest;
+use crate::tree::ShardStages;
+
+/// What becomes of the documents of a read. By default, they are returned as they are.
+#[derive(Clone, Debug, Default)]
+pub struct Output {
+    /// The options of a find.
+    pub shown: Shown,
+    /// The shard's part of a pipeline.
+    pub part: ShardStages,
+    /// Whether rows are encoded with their metadata, for the router's stages.
+    pub is_annotated: bool,
+    /// Whether rows have their sort keys, by which the router merges them.
+    pub is_ranked: bool,
+    /// Whether the rows are only counted.
+    pub is_counted: bool,
+}
+
+impl Output {
+    /// Whether rows get the metadata of a search.
+    fn needs_metadata(&self, request: &ReadRequest) -> bool {
+        (self.is_annotated || self.shown.projection.is_some() || !self.part.stages.is_empty())
+            && request.filter.is_search()
+    }
+
+    /// Whether a single row may take long. Unlike a filter, such work cannot pause at a step limit.
+    pub(super) fn computes(&self, request: &ReadRequest) -> bool {
+        !self.part.stages.is_empty()
+            || self.needs_metadata(request)
+            || self.shown.projection.as_ref().is_some_and(Projection::computes)
+    }
+
+    pub(super) fn yields(&self, request: &ReadRequest) -> Yield {
+        match self.part.is_blocking() {
+            true if request.demand == Demand::Number => Yield::Nothing,
+            true => Yield::Fields,
+            false if self.is_counted => Yield::Nothing,
+            false => Yield::Documents,
+        }
+    }
+}
+
+/// The tree of a read. With a `partition`, it is a collection scan of this range.
+pub(super) fn compile(
+    plan: &Plan,
+    request: &ReadRequest,
+    mut output: Output,
+    partition: Option<KeyRange>,
+) -> Tree<ShardContext> {
+    let yields = output.yields(request);
+    let mut tree = match request.limit {
+        _ if yields == Yield::Nothing && output.part.is_blocking() && reads_all(plan, request) => {
+            Limit::tree(Box::new(StoredCount::default()), request.skip, request.limit)
+        }
+        Some(limit) if plan.is_tentative && !plan.sort_needed => {
+            let compile = move |plan: &Plan, request: &ReadRequest| documents(plan, request, yields, None);
+            Trial::tree(plan, request, limit.saturating_add(request.skip), Box::new(compile))
+        }
+        _ => documents(plan, request, yields, partition),
+    };
+    let (adds_metadata, ranks) =
+        (output.needs_metadata(request), output.is_ranked && request.sort.is_some() && !plan.sort_needed);
+    if adds_metadata || ranks {
+        tree = Annotate::tree(tree, request, adds_metadata, ranks);
+    }
+    if !output.shown.is_document() {
+        tree = Project::tree(tree, request, output.shown);
+    }
+    if let (Access::Sample { population: all, .. }, [Stage::PartialSample { population, .. }]) =
+        (&plan.access, &mut output.part.stages[..])
+    {
+        *population = Some(*all);
+    }
+    output.part.stages.iter().fold(tree, Apply::tree)
+}
+
+/// The documents of a read after its filter, sort, skip and limit.
+fn documents(
+    plan: &Plan,
+    request: &ReadRequest,
+    yields: Yield,
+    partition: Option<KeyRange>,
+) -> Tree<ShardContext> {
+    if let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed) {
+        return sorted(plan, request, sort);
+    }
+    let mut scan = Scan::new(plan, request, yields, request.skip, Vec::new());
+    if let Some(range) = partition {
+        scan.source.restrict(range);
+    }
+    Limit::tree(Box::new(scan), 0, request.limit)
+}
+
+fn sorted(plan: &Plan, request: &ReadRequest, sort: &Arc<SortSpec>) -> Tree<ShardContext> {
+    let orders = entry_orders(plan, request);
+    let is_of_ranks = matches!(orders[..], [Some(_)]) && is_exact(&plan.access, request);
+    let ends_early = plan
+        .access
+        .scans()
+        .iter()
+        .any(|scan| scan.provides_sort || scan.orders_ranges || scan.search.is_some());
+    let saves_fetches = !is_of_ranks && orders.iter().any(Option::is_some);
+    let keep = request.limit.map(|limit| limit.saturating_add(request.skip));
+    let options = SortOptions { keep, is_of_ranks, prunes_input: ends_early || saves_fetches };
+
+    let scan = Scan::new(plan, request, if is_of_ranks { Yield::Ranks } else { Yield::Documents }, 0, orders);
+    let best = Limit::tree(
+        Sort::tree(search::leaf(scan, plan, request), sort, request, options),
+        request.skip,
+        request.limit,
+    );
+    match is_of_ranks {
+        // The second sort only holds the winners, so that all come from one view and a cursor needs none.
+        true => Sort::tree(Fetch::tree(best), sort, request, SortOptions::default()),
+        false => best,
+    }
+}
+
+/// Empty unless the read is a top-k: without a limit, every document must be fetched anyway.
+fn entry_orders(plan: &Plan, request: &ReadRequest) -> EntryOrders {
+    let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed && request.limit.is_some()) else {
+        return Vec::new();
+    };
+    let order =
+        |scan: &Arc<IndexAccess>| Some((Arc::clone(scan), scan.entry_order(sort, request.collation())?));
+    plan.access.scans().iter().map(order).collect()
+}
+
+fn reads_all(plan: &Plan, request: &ReadRequest) -> bool {
+    matches!(plan.access, Access::Collection { .. })
+        && is_exact(&plan.access, request)
+        && request.after.0 == Place::Start
+}
+
+/// Whether index entries have all that a read with this plan needs. It still fetches a document whose entry does not give a value back.
+pub(crate) fn is_covered(plan: &Plan, request: &ReadRequest) -> bool {
+    if matches!(&plan.access, Access::Index(scan) if scan.is_exact && scan.distinct_field.is_none() && !scan.is_on_id())
+    {
+        if matches!(entry_orders(plan, request)[..], [Some(_)]) {
+            return false;
+        }
+        if !plan.sort_needed && request.demand == Demand::Number {
+            return true;
+        }
+    }
+    let (scans, Some(fields)) = (plan.access.scans(), &request.fields) else { return false };
+    !scans.is_empty()
+        && scans.iter().all(|scan| {
+            let mut key = scan.index.spec.key.iter().zip(&scan.index.multikey);
+            let needs_arrays = key.any(|((path, _), arrays)| !arrays.is_empty() && fields.contains(path));
+            scan.is_plain()
+                && !scan.is_on_id()
+                && !needs_arrays
+                && Cover::new(&scan.index.spec, fields).is_some()
+        })
+}

@@ -1,0 +1,182 @@
+//! Operators that make one row of each document: they add what is known about it, or apply the options of a find.
+
+use std::sync::Arc;
+
+use base::Result;
+use document::batch::Batch;
+use document::filter::Filter;
+use document::pipeline::Row;
+use document::pipeline::operator::{Context, Flow, Input, NextBatch, Operator, Tree};
+use document::projection::Projection;
+use document::{DocBuf, DocRef, Value};
+
+use super::context::{KeyedRows, ShardContext};
+use super::keys::RowKeys;
+use crate::plan::Access;
+use crate::read::ReadRequest;
+
+/// Gives rows the metadata of a search, and sort keys if an index has provided their order.
+pub(super) struct Annotate {
+    input: Input<ShardContext>,
+    rows: KeyedRows,
+    search: Option<Arc<Filter>>,
+    ranks: bool,
+}
+
+impl Annotate {
+    pub(super) fn tree(
+        input: Tree<ShardContext>,
+        request: &ReadRequest,
+        adds_metadata: bool,
+        ranks: bool,
+    ) -> Tree<ShardContext> {
+        let search = adds_metadata.then(|| Arc::clone(&request.filter).for_recheck());
+        Box::new(Annotate { input: Input::new(input), rows: KeyedRows::default(), search, ranks })
+    }
+}
+
+impl Operator<ShardContext> for Annotate {
+    fn next<'a>(&'a mut self, cx: &'a mut ShardContext, wanted: usize) -> NextBatch<'a, ShardContext> {
+        Box::pin(async move {
+            // The filter must not see that of the last row.
+            cx.eval().set_metadata(None);
+            self.rows.refill(&mut self.input, cx, wanted).await?;
+            let mut batch = Batch::default();
+            while let Some((row, keys)) = self.rows.pop() {
+                match cx.request.sort.as_ref().filter(|_| self.ranks && keys.sort.is_empty()) {
+                    Some(sort) => cx
+                        .keys
+                        .push(RowKeys { sort: &sort.key_by(row.as_doc(), cx.request.collation())?, ..keys }),
+                    None => cx.keys.push(keys),
+                }
+                let metadata = self.search.as_ref().map(|search| search.metadata(row.as_doc(), cx.eval()));
+                batch.push(row.with_metadata(metadata.transpose()?.flatten().as_ref()));
+            }
+            Ok((batch, Flow::done_if(self.input.is_done())))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.input.suspend();
+    }
+}
+
+/// What a find returns of a document.
+#[derive(Clone, Debug, Default)]
+pub struct Shown {
+    /// `None` for all fields.
+    pub projection: Option<Projection>,
+    /// Whether the fields of the index are returned instead (`returnKey`).
+    pub index_key: bool,
+    /// Whether it gets a field `$recordId`: a number that stays the same as long as the document exists.
+    pub record_id: bool,
+}
+
+impl Shown {
+    pub(super) fn is_document(&self) -> bool {
+        self.projection.is_none() && !self.index_key && !self.record_id
+    }
+}
+
+/// Applies a [`Shown`]. A small document may have a large result, so one batch may become several.
+pub(super) struct Project {
+    input: Input<ShardContext>,
+    rows: KeyedRows,
+    shown: Shown,
+    /// Finds the element of a positional projection.
+    filter: Arc<Filter>,
+    /// The fields of a projection that only includes whole top-level fields. A document of an index entry often has no others.
+    whole_fields: Option<Vec<String>>,
+}
+
+impl Project {
+    pub(super) fn tree(input: Tree<ShardContext>, request: &ReadRequest, shown: Shown) -> Tree<ShardContext> {
+        let filter = Arc::clone(&request.filter).for_recheck();
+        let whole_fields = whole_fields(request, &shown);
+        Box::new(Project {
+            input: Input::new(input),
+            rows: KeyedRows::default(),
+            shown,
+            filter,
+            whole_fields,
+        })
+    }
+
+    #[inline]
+    fn is_projected(&self, row: &Row) -> bool {
+        self.whole_fields
+            .as_ref()
+            .is_some_and(|kept| row.as_doc().iter().all(|(name, _)| kept.iter().any(|kept| kept == name)))
+    }
+
+    fn show(&self, row: &Row, key: &[u8], cx: &ShardContext) -> Result<DocBuf> {
+        let (document, eval) = (row.as_doc(), cx.eval());
+        let shown = match &self.shown.projection {
+            _ if self.shown.index_key => DocBuf::encode(&index_key(&cx.plan.access, key, document))?,
+            Some(projection) => {
+                eval.set_metadata(row.metadata());
+                let details = if projection.is_positional() {
+                    self.filter.matches_positional(document, eval)?
+                } else {
+                    None
+                };
+                projection.apply(document, details.as_ref(), eval)?
+            }
+            None => row.clone().into_docbuf()?,
+        };
+        if !self.shown.record_id {
+            return Ok(shown);
+        }
+        let mut shown = shown.to_document();
+        // MongoDB's record ids are positive.
+        shown.insert("$recordId", (document::key::hash(key) >> 1).cast_signed());
+        DocBuf::encode(&shown)
+    }
+}
+
+impl Operator<ShardContext> for Project {
+    fn next<'a>(&'a mut self, cx: &'a mut ShardContext, wanted: usize) -> NextBatch<'a, ShardContext> {
+        Box::pin(async move {
+            self.rows.refill(&mut self.input, cx, wanted).await?;
+            let mut batch = Batch::default();
+            while let Some((row, keys)) =
+                self.rows.peek().filter(|_| batch.len() < wanted && !batch.is_full() && !cx.is_paused)
+            {
+                if self.is_projected(row) {
+                    cx.keys.push(keys);
+                    self.rows.pop().into_iter().for_each(|(row, _)| batch.push(row));
+                    continue;
+                }
+                let Some(shown) = cx.within_steps(self.show(row, keys.document, cx))? else { break };
+                cx.keys.push(keys);
+                batch.push(Row::Raw(shown));
+                self.rows.pop();
+            }
+            Ok((batch, Flow::done_if(self.input.is_done() && self.rows.is_empty())))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.input.suspend();
+    }
+}
+
+fn whole_fields(request: &ReadRequest, shown: &Shown) -> Option<Vec<String>> {
+    let is_flag = |(name, value): (&str, Value<'_>)| {
+        !name.contains('.')
+            && matches!(value, Value::Int32(_) | Value::Int64(_) | Value::Double(_) | Value::Boolean(_))
+    };
+    let is_plain =
+        !shown.index_key && !shown.record_id && request.projection.as_ref()?.as_doc().iter().all(is_flag);
+    Some(shown.projection.as_ref().filter(|_| is_plain)?.included()?.map(str::to_owned).collect())
+}
+
+/// The fields of the index by which an access path finds a document. Empty if it uses no index.
+fn index_key(access: &Access, key: &[u8], document: DocRef<'_>) -> bson::Document {
+    let scan = match access {
+        Access::Index(scan) => Some(scan),
+        Access::Document { id, .. } => return bson::doc! { "_id": id.clone() },
+        other => other.scans().iter().find(|scan| scan.visits(key, document, None)),
+    };
+    scan.map(|scan| scan.index_key(key, document)).unwrap_or_default()
+}

@@ -1,0 +1,108 @@
+//! `$facet`: passes each row of its input to several pipelines, and returns one document with all results.
+//!
+//! The pipelines run concurrently, in one task. Each has a channel with room for one batch, so the input is never
+//! held as a whole, and a slow pipeline slows down the others.
+
+use std::sync::Arc;
+
+use base::{Code, Error, Result};
+use bson::Bson;
+use document::batch::Batch;
+use document::pipeline::operator::{Flow, Input, NextBatch, Operator, Tree};
+use document::pipeline::{Facet, Pipeline};
+use futures::future::{try_join, try_join_all};
+use query::tree::LogicalPlan;
+use tokio::sync::mpsc;
+
+use super::context::{RouterContext, Rows, only_row};
+use super::open::compile;
+use super::other_collection::FoundDocuments;
+use super::scope::Scope;
+
+/// See the module's comment.
+pub(super) struct Facets {
+    input: Input<RouterContext>,
+    scope: Arc<Scope>,
+    facet: Facet,
+}
+
+/// The leaf of one of the pipelines.
+struct SharedInput(mpsc::Receiver<Arc<Batch>>);
+
+impl Facets {
+    pub(super) fn tree(input: Tree<RouterContext>, scope: &Arc<Scope>, facet: Facet) -> Tree<RouterContext> {
+        Box::new(Facets { input: Input::new(input), scope: Arc::clone(scope), facet })
+    }
+}
+
+impl Operator<RouterContext> for Facets {
+    fn next<'a>(&'a mut self, cx: &'a mut RouterContext, _: usize) -> NextBatch<'a, RouterContext> {
+        Box::pin(async move {
+            let (mut senders, mut pipelines) = (Vec::new(), Vec::new());
+            for (_, pipeline) in &self.facet.pipelines {
+                let (sender, receiver) = mpsc::channel(1);
+                senders.push(sender);
+                pipelines.push(run(cx.clone(), &self.scope, &pipeline.stages, SharedInput(receiver)));
+            }
+            let ((), results) = try_join(feed(cx, &mut self.input, senders), try_join_all(pipelines)).await?;
+            let names = self.facet.pipelines.iter().map(|(name, _)| name.clone());
+            let results = results
+                .into_iter()
+                .map(|found| Bson::Array(found.documents.into_iter().map(Bson::Document).collect()));
+            Ok(only_row(names.zip(results).collect()))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.input.suspend();
+    }
+}
+
+impl Operator<RouterContext> for SharedInput {
+    fn next<'a>(&'a mut self, _: &'a mut RouterContext, _: usize) -> NextBatch<'a, RouterContext> {
+        Box::pin(async move {
+            Ok(self.0.recv().await.map_or_else(
+                || (Batch::default(), Flow::Done),
+                |batch| (Arc::unwrap_or_clone(batch), Flow::More),
+            ))
+        })
+    }
+
+    fn suspend(&mut self) {}
+}
+
+/// Sends all rows of the input to the pipelines that still need them.
+async fn feed(
+    cx: &mut RouterContext,
+    input: &mut Input<RouterContext>,
+    mut senders: Vec<mpsc::Sender<Arc<Batch>>>,
+) -> Result<()> {
+    while !input.is_done() && !senders.is_empty() {
+        let batch = Arc::new(cx.pull(input, Batch::ROWS_MAX).await?);
+        for sender in senders.iter().filter(|_| !batch.is_empty()) {
+            // A pipeline that has all its rows has closed its channel.
+            let _ = sender.send(Arc::clone(&batch)).await;
+        }
+        senders.retain(|sender| !sender.is_closed());
+    }
+    Ok(())
+}
+
+async fn run(
+    mut cx: RouterContext,
+    scope: &Arc<Scope>,
+    given: &[Bson],
+    input: SharedInput,
+) -> Result<FoundDocuments> {
+    let variables = cx.for_parsing(scope.variables());
+    let plan =
+        LogicalPlan::new(None, given, Pipeline::parse(given, &variables)?, None).optimized(&variables)?;
+    let (mut rows, mut found) = (Rows::new(compile(scope, Box::new(input), plan)?), FoundDocuments::new(&cx));
+    rows.for_each(&mut cx, &mut |row| found.add(row, &too_much_memory)).await?;
+    Ok(found)
+}
+
+fn too_much_memory(limit: usize) -> Error {
+    let message = format!("document constructed by $facet is larger than {limit} bytes");
+    Error::new(Code(4_031_700), message)
+}

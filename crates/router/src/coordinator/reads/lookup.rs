@@ -1,0 +1,138 @@
+//! A `$lookup` with a pipeline, which runs for each row. `join` has the one without.
+
+use std::sync::Arc;
+
+use base::Result;
+use bson::doc;
+use document::Variables;
+use document::batch::Batch;
+use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
+use document::pipeline::{Lookup, Row, Unwind};
+
+use super::context::{RouterContext, Rows};
+use super::open::{Query, open};
+use super::other_collection::{FoundDocuments, TOO_MANY_DOCUMENTS, too_many_documents};
+use super::random::is_random;
+use super::scope::Scope;
+use super::unwind::{Matches, Unwinder};
+
+/// See the module's comment.
+pub(super) struct NestedLoopJoin {
+    input: Rows,
+    inner: Inner,
+    unwinder: Option<Unwinder>,
+}
+
+/// The pipeline that finds the matches of a row.
+struct Inner {
+    scope: Arc<Scope>,
+    lookup: Lookup,
+    /// Whether its results may be the same for every row, and may fit into memory.
+    is_cacheable: bool,
+    cached: Option<FoundDocuments>,
+    /// The memory of the matches that are being unwound.
+    unwound: Option<base::Reservation>,
+}
+
+impl NestedLoopJoin {
+    pub(super) fn tree(
+        input: Tree<RouterContext>,
+        scope: &Arc<Scope>,
+        lookup: Lookup,
+        unwind: Option<Unwind>,
+    ) -> Tree<RouterContext> {
+        let inner = Inner {
+            scope: Arc::clone(scope),
+            is_cacheable: lookup.is_uncorrelated(),
+            lookup,
+            cached: None,
+            unwound: None,
+        };
+        Box::new(NestedLoopJoin { input: Rows::new(input), inner, unwinder: unwind.map(Unwinder::new) })
+    }
+}
+
+impl Operator<RouterContext> for NestedLoopJoin {
+    fn next<'a>(&'a mut self, cx: &'a mut RouterContext, wanted: usize) -> NextBatch<'a, RouterContext> {
+        Box::pin(async move {
+            let mut batch = Batch::default();
+            while batch.len() < wanted && !batch.is_full() {
+                if let Some(unwinder) = &mut self.unwinder
+                    && let Some(row) = unwinder.next(cx, &self.inner.lookup).await?
+                {
+                    batch.push(row);
+                    continue;
+                }
+                let Some(row) = self.input.next(cx).await? else { return Ok((batch, Flow::Done)) };
+                if let Some(unwinder) = &mut self.unwinder {
+                    let matches = self.inner.matches(cx, &row).await?;
+                    unwinder.begin(row, matches);
+                } else {
+                    let (found, mut row) = (self.inner.collect(cx, &row).await?, row.into_tree());
+                    self.inner.lookup.attach(&mut row, found.documents);
+                    batch.push(Row::Tree(row));
+                }
+            }
+            Ok((batch, Flow::More))
+        })
+    }
+
+    fn suspend(&mut self) {
+        self.unwinder.iter_mut().for_each(Unwinder::suspend);
+        self.input.suspend();
+    }
+}
+
+impl Inner {
+    /// The matches of a row, streamed unless other rows can share them.
+    async fn matches(&mut self, cx: &mut RouterContext, row: &Row) -> Result<Matches> {
+        self.unwound = None;
+        if self.is_cacheable {
+            match self.collect(cx, row).await {
+                Err(error) if error.code == TOO_MANY_DOCUMENTS => self.is_cacheable = false,
+                found => {
+                    let FoundDocuments { documents, memory } = found?;
+                    self.unwound = Some(memory);
+                    return Ok(Matches::Known(
+                        Vec::from_iter(documents.into_iter().map(Row::Tree)).into_iter(),
+                    ));
+                }
+            }
+        }
+        self.stream(cx, row).await.map(Matches::Streamed)
+    }
+
+    /// All matches of a row.
+    async fn collect(&mut self, cx: &mut RouterContext, row: &Row) -> Result<FoundDocuments> {
+        if let Some(cached) = &self.cached {
+            // A variable that cannot be computed is an error, even if nothing uses it.
+            self.lookup.variables.define(row.as_doc(), &mut Variables::default(), &cx.eval)?;
+            return cached.copy();
+        }
+        let (mut found, name) = (FoundDocuments::new(cx), self.lookup.from.as_deref().unwrap_or_default());
+        self.stream(cx, row)
+            .await?
+            .for_each(cx, &mut |row| found.add(row, &|limit| too_many_documents(name, limit)))
+            .await?;
+        self.is_cacheable = self.is_cacheable
+            && !is_random(&self.lookup, &self.scope, &cx.reads.cluster.catalog_for(&cx.operation))?;
+        if self.is_cacheable {
+            self.cached = Some(found.copy()?);
+        }
+        Ok(found)
+    }
+
+    async fn stream(&self, cx: &mut RouterContext, row: &Row) -> Result<Rows> {
+        let (lookup, mut variables) = (&self.lookup, self.scope.variables());
+        cx.eval.memory.set(0)?;
+        lookup.variables.define(row.as_doc(), &mut variables, &cx.eval)?;
+        let scope = Arc::new(self.scope.with_variables(variables)?);
+        let mut stages = lookup.pipeline.as_ref().map_or_else(Vec::new, |pipeline| pipeline.stages.clone());
+        if let Some(fields) = &lookup.fields {
+            // Documents that the pipeline creates itself are compared after that.
+            let position = usize::from(lookup.from.is_none()).min(stages.len());
+            stages.insert(position, doc! { "$match": fields.query(row.as_doc()) }.into());
+        }
+        open(cx, &scope, Query::of_stage(&scope, lookup.from.as_deref(), stages), None).await.map(Rows::new)
+    }
+}

@@ -1,0 +1,244 @@
+//! The queries of this node's clients. `find`, `count`, `distinct` and `aggregate` take one route:
+//!
+//! 1. `relation` finds what the name stands for. A read of a view becomes a pipeline.
+//! 2. `open` has the rules of `query::tree` rewrite the plan, and makes a tree of operators of it (`document::pipeline::operator`).
+//! 3. `cursor` pulls batches from the root, for the first reply and for each `getMore`.
+//!
+//! The leaves exchange rows with the shards (`gather`, `summary`), or create them (`sources`). Stages that need only their input have
+//! the same operator as on a shard. The others read further collections (`join`, `lookup`, `graph_lookup`, `union`), run several pipelines
+//! (`facet`), or write (`merge`, `out`). They open their own pipelines by the same route. Only a find by `_id` (`point`) and a tailable
+//! cursor (`tail`) have no tree at the router.
+//!
+//! Always holds: an operator that does not block holds one batch. What it holds beyond that is counted in the memory budget.
+
+mod context;
+mod scope;
+mod relation;
+
+// Leaves.
+mod gather;
+mod chunk_read;
+mod summary;
+mod cluster_catalog;
+mod search;
+mod sources;
+
+// Operators with an input.
+mod other_collection;
+mod random;
+mod unwind;
+mod join;
+mod lookup;
+mod graph_lookup;
+mod union;
+mod facet;
+mod merge;
+mod out;
+
+mod legacy;
+mod open;
+mod cursor;
+mod point;
+mod tail;
+mod explain;
+
+use std::sync::Arc;
+
+use base::{Namespace, Result};
+use bson::{Bson, Document};
+use document::Variables;
+use document::pipeline::Row;
+use document::pipeline::operator::{Tree, Values};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use query::tree::Summary;
+
+use self::context::{RouterContext, Rows};
+pub(super) use self::cursor::QueryCursor;
+use self::cursor::{Delivery, first_reply};
+use self::open::Query;
+use self::relation::Relation;
+use self::scope::Scope;
+pub(super) use self::tail::Tail;
+use super::advice::Advisor;
+use super::catalog_views::CatalogViews;
+use super::changes::Finder;
+use super::cursors::Cursors;
+use super::statistics::Statistics;
+use super::writes::Writes;
+use crate::OperationContext;
+use crate::cluster::Cluster;
+use crate::cluster::collation::check_views;
+use crate::command::config_database::is_catalog_view;
+use crate::command::{
+    AggregateCommand, CountCommand, CursorReply, DistinctCommand, ExplainCommand, FindCommand, ReadSpec,
+    ScanCommand, Tailable, Verbosity,
+};
+use crate::controller::Definitions;
+use crate::shard_client::ShardClient;
+use crate::shard_service::ShardService;
+
+/// Executes the reads and aggregations of this node's clients.
+pub(crate) struct Reads {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) shards: Arc<ShardService>,
+    pub(super) client: Arc<ShardClient>,
+    pub(super) definitions: Arc<Definitions>,
+    pub(super) writes: Arc<Writes>,
+    pub(super) statistics: Arc<Statistics>,
+    pub(super) advisor: Arc<Advisor>,
+    pub(super) catalog_views: Arc<CatalogViews>,
+    pub(super) cursors: Arc<Cursors>,
+}
+
+impl Reads {
+    /// `find`. A collection that does not exist has no documents.
+    pub(crate) fn find<'a>(
+        self: &'a Arc<Self>,
+        cx: &'a OperationContext,
+        command: FindCommand,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        if let Some(Tailable { waits }) = command.tailable.filter(|_| !is_catalog_view(&command.namespace)) {
+            return Box::pin(tail::find_tailable(self, cx, command, waits));
+        }
+        let FindCommand { namespace, read, batch_size, single_batch, .. } = command;
+        let mut scan = ScanCommand::new(namespace, read);
+        Box::pin(async move {
+            let relation = Relation::named(&self.cluster, cx, &scan.namespace).await?;
+            if let Relation::Collection(record) = &relation
+                && let Some(found) = point::find(self, cx, record, &mut scan, batch_size).await?
+            {
+                return self.cursors.reply(cx, scan.namespace.full_name(), None, found);
+            }
+            let query = Query { single_batch, ..Query::of_read(scan.namespace, scan.read) };
+            self.reply(cx, relation, query, batch_size).await
+        })
+    }
+
+    /// `aggregate`. A collection that does not exist has no documents.
+    pub(crate) async fn aggregate(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        command: AggregateCommand,
+    ) -> Result<CursorReply> {
+        let AggregateCommand { namespace, pipeline, read, batch_size } = command;
+        // A pipeline that writes has no results, and is executed whatever batch the client wants.
+        let last = pipeline.last().and_then(Bson::as_document);
+        let writes = last.is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"));
+        let relation = Relation::named(&self.cluster, cx, &namespace).await?;
+        let query = Query { pipeline: Some(pipeline), ..Query::of_read(namespace, Box::new(read)) };
+        self.reply(cx, relation, query, batch_size.filter(|_| !writes)).await
+    }
+
+    /// `count`. Without a filter, it reads one key for each shard, however large the collection is.
+    pub(crate) async fn count(self: &Arc<Self>, cx: &OperationContext, command: CountCommand) -> Result<u64> {
+        Ok(match self.summarize(cx, command.namespace, command.read, Summary::Count).await? {
+            Some(Bson::Int32(count)) => count.unsigned_abs().into(),
+            Some(Bson::Int64(count)) => count.unsigned_abs(),
+            _ => 0,
+        })
+    }
+
+    /// `distinct`, in BSON order. Fails with 17217 if the values exceed the size of a document.
+    pub(crate) async fn distinct(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        command: DistinctCommand,
+    ) -> Result<Vec<Bson>> {
+        Ok(
+            match self.summarize(cx, command.namespace, command.read, Summary::Distinct(command.key)).await? {
+                Some(Bson::Array(values)) => values,
+                _ => Vec::new(),
+            },
+        )
+    }
+
+    /// `explain`. The reply does not contain the command itself, which the caller adds.
+    pub(crate) async fn explain(
+        &self,
+        cx: &OperationContext,
+        command: ExplainCommand,
+        verbosity: Verbosity,
+    ) -> Result<Document> {
+        explain::explain(self, cx, command, verbosity).await
+    }
+
+    /// See [`crate::CursorBackend::cursor_over`].
+    pub(crate) async fn cursor_over(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        namespace: Namespace,
+        documents: Vec<Document>,
+        batch_size: Option<u64>,
+    ) -> Result<CursorReply> {
+        let cx = RouterContext::new(self, cx.clone(), self.cluster.eval_context(cx, Variables::default()));
+        let delivery = Delivery {
+            namespace: namespace.full_name(),
+            batch_size: batch_size.or(Some(u64::MAX)),
+            single_batch: false,
+            computes: true,
+        };
+        first_reply(cx, Values::tree(documents.into_iter().map(Row::Tree)), delivery).await
+    }
+
+    /// Runs a query up to its first batch. Boxed, so that the future of a point read stays small.
+    fn reply<'a>(
+        self: &'a Arc<Self>,
+        cx: &'a OperationContext,
+        relation: Relation,
+        query: Query,
+        batch_size: Option<u64>,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Box::pin(async move {
+            let (namespace, computes) = (query.namespace.full_name(), query.computes(&relation));
+            let delivery = Delivery { namespace, batch_size, single_batch: query.single_batch, computes };
+            let (cx, tree) = self.start(cx, relation, query).await?;
+            first_reply(cx, tree, delivery).await
+        })
+    }
+
+    /// Runs a query whose result is one value. `None` stands for that of no rows.
+    async fn summarize(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        namespace: Namespace,
+        read: ReadSpec,
+        summary: Summary,
+    ) -> Result<Option<Bson>> {
+        let relation = Relation::named(&self.cluster, cx, &namespace).await?;
+        let query = Query { summary: Some(summary), ..Query::of_read(namespace, Box::new(read)) };
+        let (mut cx, tree) = self.start(cx, relation, query).boxed().await?;
+        Ok(Rows::new(tree).next(&mut cx).await?.and_then(|row| row.into_tree().remove(summary::FIELD)))
+    }
+
+    /// The tree of a command, and its context.
+    async fn start(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        relation: Relation,
+        mut query: Query,
+    ) -> Result<(RouterContext, Tree<RouterContext>)> {
+        if query.computes(&relation) {
+            self.cluster.offload(cx).await;
+        }
+        // The collation of the input applies to all collections of the pipeline.
+        relation.fill_in_collation(&self.cluster, cx, &query.namespace, &mut query.read)?;
+        if let Some(pipeline) = &query.pipeline {
+            check_views(&self.cluster.catalog_for(cx), &query.namespace.database, pipeline, &query.read)?;
+        }
+        let scope = Arc::new(Scope::of_command(&query.namespace, &query.read));
+        let mut cx = RouterContext::new(self, cx.clone(), self.cluster.read_context(cx, None, &query.read));
+        let tree = open::open(&mut cx, &scope, query, Some(relation)).await?;
+        Ok((cx, tree))
+    }
+}
+
+impl Finder for Arc<Reads> {
+    fn find<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: FindCommand,
+    ) -> BoxFuture<'a, Result<CursorReply>> {
+        Reads::find(self, cx, command)
+    }
+}

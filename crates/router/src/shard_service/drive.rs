@@ -1,0 +1,112 @@
+//! Starts the operator tree of a read on a view, and drives it (`query::execute`).
+//!
+//! Always holds: after each slice, its work is counted, other operations have their turn, and the deadline is checked.
+
+use std::sync::Arc;
+
+use base::Result;
+use query::Failure;
+use query::execute::{Found, Output, Progress, ShardRead, Slice};
+use query::plan::{Plan, plan};
+use query::read::ReadRequest;
+use query::state::ShardState;
+use replica::ReadView;
+
+use super::ShardService;
+use super::members::Members;
+use super::undecided::Footprint;
+use crate::OperationContext;
+
+/// Runs one slice of a read.
+pub(super) type RunSlice<'a> = &'a mut (dyn FnMut(&mut ShardRead) -> Result<Progress, Failure> + Send);
+
+impl ShardService {
+    /// Starts a client's read on a new view. `None` if the collection was dropped meanwhile.
+    pub(super) async fn start_read(
+        &self,
+        cx: &OperationContext,
+        members: &mut Members,
+        request: Box<ReadRequest>,
+        output: Output,
+    ) -> Result<Option<Box<ShardRead>>> {
+        let view = self.view_of(cx, members, Footprint::Read(&request)).await?;
+        view.map(|view| self.start_on(cx, members, &view, request, output)).transpose()
+    }
+
+    /// Starts a client's read on this view.
+    pub(crate) fn start_on(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        view: &ReadView<ShardState>,
+        request: Box<ReadRequest>,
+        output: Output,
+    ) -> Result<Box<ShardRead>> {
+        let read =
+            ShardRead::new(self.plan_on(cx, members, view, &request)?, request, output, Arc::clone(&view.0));
+        read.pause_after(self.cluster.steps_allowed(cx));
+        Ok(read)
+    }
+
+    /// Chooses the access path of a client's read, and counts it.
+    pub(super) fn plan_on(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        (view, state): &ReadView<ShardState>,
+        request: &ReadRequest,
+    ) -> Result<Plan> {
+        let plan = self.step_of(members, plan(state, view, request))?;
+        self.index_uses.count(members.shards(), &plan.access);
+        self.counters.count_plan(cx, &plan);
+        Ok(plan)
+    }
+
+    /// Runs slices until one does not pause.
+    pub(super) async fn drive(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        read: &mut ShardRead,
+        slice: RunSlice<'_>,
+    ) -> Result<Progress> {
+        loop {
+            let outcome = slice(read);
+            self.counters.count_examined(cx, read.take_examined());
+            match self.step_of(members, outcome)? {
+                Progress::Paused => self.cluster.yield_and_check_deadline(cx).await?,
+                progress => return Ok(progress),
+            }
+        }
+    }
+
+    /// Passes all results of a read to `take`.
+    pub(crate) async fn drain(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        read: &mut ShardRead,
+        take: &mut (dyn FnMut(Found<'_>) -> Result<()> + Send),
+    ) -> Result<()> {
+        self.drive(cx, members, read, &mut |read| read.pull(&Slice::DEFAULT, take)).await.map(drop)
+    }
+
+    /// The sort key and the document key of the first result.
+    pub(super) async fn first_keys(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        read: &mut ShardRead,
+    ) -> Result<Option<(bytes::Bytes, bytes::Bytes)>> {
+        let mut keys = None;
+        let mut take = |found: Found<'_>| {
+            keys = Some((found.sort_key.to_vec().into(), found.document_key.to_vec().into()));
+            Ok(())
+        };
+        self.drive(cx, members, read, &mut |read| {
+            read.pull(&Slice { documents_max: 1, ..Slice::DEFAULT }, &mut take)
+        })
+        .await?;
+        Ok(keys)
+    }
+}
