@@ -513,8 +513,8 @@ mod tests {
     #[test]
     fn times_in_milliseconds_of_older_programs_are_converted() {
         let now = Timestamp { seconds: 1_700_000_000, counter: 7 };
-        assert_eq!(parse_time(now.to_u64()), now);
-        assert_eq!(parse_time(1_700_000_000_123), Timestamp::from_millis(1_700_000_000_123));
+        assert_eq!(legacy::parse_time(now.to_u64()), now);
+        assert_eq!(legacy::parse_time(1_700_000_000_123), Timestamp::from_millis(1_700_000_000_123));
     }
 
     #[test]
