@@ -1,4 +1,4 @@
-//! Twenty indexes that share their first field: the planner reads about as many entries as with two, and finds the best plan.
+//! Twenty indexes that share their first field: the planner reads about as many entries as with two, and its plan fetches the fewest documents.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,10 +37,10 @@ impl View for Counting {
     }
 }
 
-/// A shard with the indexes `{tenant, f0, at}` to `{tenant, f19, at}`. `f3` has 4 values, `f7` has 40, and the others are unique.
-fn shard() -> Shard {
+/// A shard with indexes `{tenant, f0, at}`, `{tenant, f1, at}` and so on. `f3` has 4 values, `f7` has 40, and the others are unique.
+fn shard(indexes: usize) -> Shard {
     let mut shard = Shard::new();
-    for field in 0..20 {
+    for field in 0..indexes {
         shard.create_index(&doc! { "tenant": 1, format!("f{field}"): 1, "at": 1 }, false).expect("built");
     }
     let document = |id: i32| {
@@ -67,16 +67,24 @@ fn planned(shard: &Shard, filter: &Document, sort: Option<Document>) -> (String,
 
 #[test]
 fn indexes_with_equal_bounds_are_not_each_counted() {
-    let shard = shard();
+    let shard = shard(20);
     for (filter, sort, best, entries_max) in [
         (doc! { "tenant": 1, "other": 1 }, None, "f0", 0),
         (doc! { "tenant": 1, "f3": 1, "other": 1 }, None, "f3", 250),
         (doc! { "tenant": 1, "f3": 1, "f7": 1 }, None, "f7", 100),
         (doc! { "tenant": 1, "other": 1 }, Some(doc! { "f19": -1 }), "f19", 800),
-        (doc! { "tenant": 1, "at": { "$gte": 100 } }, None, "f0", 1_200),
+        (doc! { "tenant": 1, "at": { "$gte": 100 } }, None, "f0", 800),
+        (doc! { "tenant": 1 }, Some(doc! { "at": -1 }), "f0", 0),
+        (doc! { "tenant": 1, "f3": { "$in": [0, 1] }, "f7": 1 }, Some(doc! { "at": -1 }), "f7", 100),
     ] {
         let (chosen, entries, rejected) = planned(&shard, &filter, sort);
         assert_eq!((chosen.as_str(), rejected), (best, 19), "{filter}");
         assert!(entries <= entries_max, "{filter}: {entries} entries");
     }
+}
+
+#[test]
+fn the_index_that_jumps_farthest_wins_among_a_few_with_equal_bounds() {
+    let filter = doc! { "tenant": 1, "at": 7 };
+    assert_eq!(planned(&shard(4), &filter, None).0, "f3");
 }

@@ -1,7 +1,7 @@
 //! Finds the indexes that are equivalent for a read, so that only one of them is planned and measured.
 //!
 //! Many indexes of a collection often begin with the same field, such as a tenant. Those that differ only in later fields, which the read
-//! does not mention, have the same bounds, order and documents. Always holds: the index that is kept is the one that the planner would
+//! cannot use, have the same bounds, order and documents. Always holds: the index that is kept is the one that the planner would
 //! prefer among them (`access::by_shape`).
 
 use std::collections::BTreeSet;
@@ -30,16 +30,18 @@ impl<'i> Related<'i> {
             indexes.iter().copied().filter(|index| is_related(index, conditions, sort)).collect();
         let mut equivalent = Vec::new();
         if distinct.len() > 1 {
-            let ordering = ordering_paths(conditions, sort);
-            let is_used = |path: &str| {
+            let sorted: Vec<String> =
+                sort.iter().flat_map(|sort| &sort.keys).map(|(path, _)| path.to_string()).collect();
+            let in_branches = if sort.is_some() { branch_paths(conditions) } else { BTreeSet::new() };
+            let is_filtered = |path: &str| {
                 conditions.mention(path)
                     || conditions.outer.is_some_and(|outer| outer.mention(path))
-                    || ordering.contains(path)
+                    || in_branches.contains(path)
             };
             let mut classes = Vec::new();
             distinct.sort_by_key(|index| (index.spec.key.len(), index.spec.id));
             distinct.retain(|index| {
-                let Some(class) = class(index, &is_used) else { return true };
+                let Some(class) = class(index, &is_filtered, &sorted) else { return true };
                 let first = classes.iter().find(|(other, _)| *other == class).map(|(_, first)| *first);
                 match first {
                     Some(first) => equivalent.push((first, index.spec.id)),
@@ -62,10 +64,17 @@ fn is_related(index: &ShardIndex, conditions: &Conditions<'_>, sort: Option<&Sor
         .any(|(path, kind)| !kind.is_plain() || conditions.mention(path) || path.split('.').next() == sorted)
 }
 
-/// Everything about an index that matters to a read of these paths. `None` if its unused fields matter too.
-fn class<'i>(index: &'i ShardIndex, is_used: &dyn Fn(&str) -> bool) -> Option<impl PartialEq + use<'i>> {
+/// Everything about an index that matters to a read that filters and sorts by these paths. `None` if its unused fields matter too.
+fn class<'i>(
+    index: &'i ShardIndex,
+    is_filtered: &dyn Fn(&str) -> bool,
+    sorted: &[String],
+) -> Option<impl PartialEq + use<'i>> {
     let (key, options) = (&index.spec.key, &index.spec.options);
-    let used = key.iter().rposition(|(path, _)| is_used(path))? + 1;
+    let filtered = key.iter().rposition(|(path, _)| is_filtered(path)).map_or(0, |last| last + 1);
+    // After a field that the read does not use, no field provides an order.
+    let ordering = key.iter().take_while(|(path, _)| is_filtered(path) || sorted.contains(path)).count();
+    let used = filtered.max(ordering);
     let (arrays, unused_arrays) = index.multikey.split_at_checked(used)?;
     let is_comparable = index.spec.is_plain()
         && index.spec.id != IndexId(0)
@@ -76,10 +85,9 @@ fn class<'i>(index: &'i ShardIndex, is_used: &dyn Fn(&str) -> bool) -> Option<im
     is_comparable.then(|| (&key[..used], arrays, is_unique, options.collation(), &options.partial_filter))
 }
 
-/// The paths of a sort, and those in each `$or`, which narrow an ordered scan (`branches`).
-fn ordering_paths(conditions: &Conditions<'_>, sort: Option<&SortSpec>) -> BTreeSet<String> {
-    let Some(sort) = sort else { return BTreeSet::new() };
-    let mut paths: BTreeSet<String> = sort.keys.iter().map(|(path, _)| path.to_string()).collect();
+/// The paths in each `$or`, which narrow an ordered scan (`branches`).
+fn branch_paths(conditions: &Conditions<'_>) -> BTreeSet<String> {
+    let mut paths = BTreeSet::new();
     let mut ors = conditions.ors.clone();
     while let Some(branches) = ors.pop() {
         for branch in branches.iter().map(|branch| Conditions::of_node(branch, &conditions.collation)) {

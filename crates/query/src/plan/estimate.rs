@@ -136,7 +136,7 @@ impl<'a> Probe<'a> {
 }
 
 /// A path that fetches the same documents as another one, its leader. It can only save entries, so the followers of a leader are
-/// together measured no further than one path.
+/// together measured about as far as it is.
 #[derive(Clone, Copy)]
 pub(super) struct Follower {
     /// The position of the leader.
@@ -168,15 +168,18 @@ pub(super) fn followers(paths: &[Access]) -> Vec<Option<Follower>> {
 pub(super) fn race(probes: &mut [Probe<'_>], followers: &[Option<Follower>], entries_max: u64) -> Result<()> {
     let mut visited = 0;
     while visited < entries_max {
-        let so_far = |(probe, follower): &(&mut Probe<'_>, &Option<Follower>)| {
-            let cost = probe.fetched + probe.entries / PROBED_PER_FETCH;
-            // Even the first turn of many followers must be earned.
-            let weighted =
-                |Follower { count, .. }| cost * count + (count - 1) * TURN_ENTRIES_MIN / PROBED_PER_FETCH;
-            (follower.filter(|_| !probe.is_complete).map_or(cost, weighted), probe.is_complete)
+        let may_continue = |(position, probe): &(usize, &Probe<'_>)| {
+            let has_budget = |Follower { leader, count }| {
+                (probe.entries + TURN_ENTRIES_MIN) * (count - 1) <= probes[leader].entries
+            };
+            probe.is_complete || followers[*position].is_none_or(has_budget)
         };
-        let next = probes.iter_mut().zip(followers).min_by_key(so_far);
-        let Some((probe, _)) = next.filter(|(probe, _)| !probe.is_complete) else { break };
+        let so_far = |(_, probe): &(usize, &Probe<'_>)| {
+            (probe.fetched + probe.entries / PROBED_PER_FETCH, probe.is_complete)
+        };
+        let next = probes.iter().enumerate().filter(may_continue).min_by_key(so_far);
+        let Some((position, _)) = next.filter(|(_, probe)| !probe.is_complete) else { break };
+        let probe = &mut probes[position];
         let turn = (probe.entries / 4).max(TURN_ENTRIES_MIN);
         probe.advance_to(probe.entries + turn)?;
         visited += turn;
