@@ -1,7 +1,6 @@
 //! Writes of documents, and the copies that a write concern waits for.
 
 use base::{Namespace, Result};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::Router;
@@ -40,12 +39,10 @@ impl WriteBackend for Router {
         cx: &'a OperationContext,
         command: WriteCommand,
     ) -> BoxFuture<'a, Result<WriteReply>> {
-        Box::pin(async move {
-            match cx.at {
-                ReadAt::Now => self.coordinator.writes.write(cx, command).await,
-                _ => self.coordinator.writes.write_in_transaction(cx, command).boxed().await,
-            }
-        })
+        match cx.at {
+            ReadAt::Now => Box::pin(self.coordinator.writes.write(cx, command)),
+            _ => Box::pin(self.coordinator.writes.write_in_transaction(cx, command)),
+        }
     }
 
     fn find_and_modify<'a>(
@@ -53,12 +50,10 @@ impl WriteBackend for Router {
         cx: &'a OperationContext,
         command: FindAndModifyCommand,
     ) -> BoxFuture<'a, Result<FindAndModifyReply>> {
-        Box::pin(async move {
-            match cx.at {
-                ReadAt::Now => self.coordinator.writes.find_and_modify(cx, command).await,
-                _ => self.coordinator.writes.find_and_modify_in_transaction(cx, command).boxed().await,
-            }
-        })
+        match cx.at {
+            ReadAt::Now => Box::pin(self.coordinator.writes.find_and_modify(cx, command)),
+            _ => Box::pin(self.coordinator.writes.find_and_modify_in_transaction(cx, command)),
+        }
     }
 
     fn await_copies<'a>(
@@ -67,7 +62,7 @@ impl WriteBackend for Router {
         namespace: &'a Namespace,
         copies: usize,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move { self.coordinator.writes.await_copies(cx, namespace, copies).await })
+        Box::pin(self.coordinator.writes.await_copies(cx, namespace, copies))
     }
 
     fn copies_max(&self) -> usize {

@@ -52,18 +52,33 @@ impl Cluster {
     }
 
     /// Waits until this node's copy of the catalog contains what `find` looks for.
-    pub(crate) async fn await_catalog<T>(
+    pub(crate) async fn await_catalog<T: Send>(
         &self,
         cx: &OperationContext,
-        find: impl Fn(&Catalog) -> Option<T>,
+        find: impl Fn(&Catalog) -> Option<T> + Sync,
     ) -> Result<T> {
+        let mut found = None;
+        let mut is_there = |catalog: &Catalog| {
+            found = find(catalog);
+            found.is_some()
+        };
+        self.await_condition(cx, &mut is_there).await?;
+        Ok(found.expect("the wait ends when it is found"))
+    }
+
+    /// Not generic, so that the loop is compiled once.
+    async fn await_condition(
+        &self,
+        cx: &OperationContext,
+        holds: &mut (dyn FnMut(&Catalog) -> bool + Send),
+    ) -> Result<()> {
         self.catalog_now().await?;
         self.unreconciled.notify_one();
         loop {
             let replica = self.catalog_replica();
             let applied = replica.applied_index();
-            if let Some(found) = find(&self.catalog_copy()) {
-                return Ok(found);
+            if holds(&self.catalog_copy()) {
+                return Ok(());
             }
             cx.check(self.clock.monotonic())?;
             // Look again whether or not the catalog has changed, and check the deadline.

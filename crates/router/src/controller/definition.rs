@@ -304,7 +304,7 @@ impl Definitions {
 }
 
 /// Fails with `InvalidNamespace` (73) for names of system collections that clients cannot create in MongoDB.
-pub(super) fn check_system_name(namespace: &Namespace) -> Result<()> {
+fn check_system_name(namespace: &Namespace) -> Result<()> {
     const ALLOWED: [&str; 7] = ["backup_users", "js", "keys", "roles", "sessions", "users", "version"];
     match namespace.collection.strip_prefix("system.") {
         Some(name) if !ALLOWED.contains(&name) => {

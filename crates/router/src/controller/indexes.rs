@@ -170,10 +170,7 @@ fn select(record: &CollectionRecord, selector: &IndexSelector) -> Result<Vec<Ind
 }
 
 /// The selected indexes. Fails with `IndexNotFound` (27).
-pub(super) fn selected<'r>(
-    record: &'r CollectionRecord,
-    selector: &IndexSelector,
-) -> Result<Vec<&'r IndexSpec>> {
+fn selected<'r>(record: &'r CollectionRecord, selector: &IndexSelector) -> Result<Vec<&'r IndexSpec>> {
     let not_found = |what: String| Error::new(Code::INDEX_NOT_FOUND, what);
     Ok(match selector {
         IndexSelector::All => live_indexes(record).filter(|spec| spec.id != IndexId(0)).collect(),

@@ -120,7 +120,7 @@ impl Reconciler {
     }
 
     /// Does the same for one collection, so that other collections cannot make it fail.
-    pub(crate) async fn reconcile_one(&self, collection: CollectionId) -> Result<()> {
+    pub(super) async fn reconcile_one(&self, collection: CollectionId) -> Result<()> {
         let _one_at_a_time = self.reconciling.lock().await;
         let catalog = self.cluster.catalog_copy();
         match catalog.collection(collection) {
