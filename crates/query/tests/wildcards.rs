@@ -72,3 +72,9 @@ fn invalid_projections_have_mongodb_codes() {
     assert_eq!(code(doc! { "a": 1, "b": 0 }), 31254);
     assert_eq!(code(doc! { "a": 1, "a.b": 0 }), 31249);
 }
+
+#[test]
+fn the_error_of_a_hashed_field_precedes_that_of_a_wildcard() {
+    let key = key_pattern(DocRef::Tree(&doc! { "a": "hashed", "b.$**": 1 })).expect("valid");
+    assert_eq!(IndexSpec::new(key, true).check(DocRef::Tree(&doc! {})).expect_err("unique").code.0, 16764);
+}

@@ -1,6 +1,6 @@
 //! Parses key patterns and the options of their kinds, and checks which keys and options can be combined.
 //!
-//! Always holds: errors have MongoDB's codes.
+//! Always holds: errors have MongoDB's codes. If a key breaks the rules of two kinds, the later one in [`ALL`] reports it.
 
 use base::limits::INDEX_FIELDS_MAX;
 use base::{Code, Error, Result};
@@ -31,7 +31,7 @@ pub fn key_pattern(key: DocRef<'_>) -> Result<Vec<KeyField>> {
     if pattern.is_empty() {
         return Err(cannot("Index keys cannot be an empty object."));
     }
-    ALL.iter().try_for_each(|kind| kind.check_pattern(&pattern))?;
+    ALL.iter().rev().try_for_each(|kind| kind.check_pattern(&pattern))?;
     Ok(pattern)
 }
 
@@ -73,7 +73,7 @@ impl IndexSpec<()> {
         if options.expire_after_s.is_some() && self.key.len() > 1 {
             return Err(cannot("TTL indexes are single-field indexes, compound indexes do not support TTL"));
         }
-        ALL.iter().try_for_each(|kind| kind.check_options(self, source))
+        ALL.iter().rev().try_for_each(|kind| kind.check_options(self, source))
     }
 }
 
