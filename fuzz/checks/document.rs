@@ -116,7 +116,7 @@ fn pipeline(data: &[u8]) {
 
 fn run_pipeline(stages: &[Stage], rows: &[DocBuf]) -> base::Result<()> {
     let leaf = Values::tree(Vec::from_iter(rows.iter().cloned().map(Row::Raw)));
-    let (mut root, mut cx) = (Input::new(stages.iter().fold(leaf, Apply::tree)), context());
+    let (mut root, mut cx) = (Input::new(Apply::tree(leaf, stages)), context());
     while !root.is_done() {
         for row in root.next_now(&mut cx, 16)?.into_rows() {
             row.into_docbuf()?;

@@ -1,13 +1,14 @@
 //! Physical operators: the tree that every read runs as, on a shard and at the router.
 //!
 //! This is the iterator model with batches. An operator pulls batches from its inputs, and a driver pulls from the root. `query` has the
-//! operators that read a shard, and `router` those that exchange rows with shards, join and write. [`Apply`] runs a stage at either place.
+//! operators that read a shard, and `router` those that exchange rows with shards, join and write. [`Apply`] runs stages at either place.
 //!
 //! Always holds:
 //! - One call does a bounded amount of work, so its batch may be empty. Whoever calls again yields in between, and checks the deadline.
 //! - A stage returns the rows before one that fails, and then the error, because a limit may never ask for that one.
 //! - An operator is not called again after an error or [`Flow::Done`].
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Poll, Waker};
 
@@ -126,52 +127,82 @@ impl<C: Context> Operator<C> for Values {
     fn suspend(&mut self) {}
 }
 
-/// Passes the rows of its input through a stage.
+/// Passes the rows of its input through consecutive stages. They share one operator, so that a long pipeline needs no deep stack.
 pub struct Apply<C: Context> {
     input: Input<C>,
-    step: Box<dyn Step>,
-    /// Whether the stage needs only as many rows as are wanted of it.
-    maps_rows: bool,
-    /// Whether the step knows that its input has ended.
+    /// The steps that may still return rows.
+    steps: VecDeque<Box<dyn Step>>,
+    /// How many of the last steps need only as many rows as are wanted of them.
+    mapping: usize,
+    /// Whether the first step knows that its input has ended.
     has_ended: bool,
 }
 
 impl<C: Context> Apply<C> {
-    /// The tree with this stage on top. Panics for a [`Stage::Router`], which has an operator of its own.
-    pub fn tree(input: Tree<C>, stage: &Stage) -> Tree<C> {
-        let maps_rows = stage.maps_rows() || matches!(stage, Stage::GeoNear(_));
-        Box::new(Apply { input: Input::new(input), step: stage.step(), maps_rows, has_ended: false })
+    /// The tree with these stages on top. Panics for a [`Stage::Router`], which has an operator of its own.
+    pub fn tree(input: Tree<C>, stages: &[Stage]) -> Tree<C> {
+        if stages.is_empty() {
+            return input;
+        }
+        let mapping = stages
+            .iter()
+            .rev()
+            .take_while(|stage| stage.maps_rows() || matches!(stage, Stage::GeoNear(_)))
+            .count();
+        Box::new(Apply {
+            input: Input::new(input),
+            steps: stages.iter().map(Stage::step).collect(),
+            mapping,
+            has_ended: false,
+        })
     }
 
-    /// What the step can return without further input.
-    fn output(&mut self, cx: &EvalContext, wanted: usize) -> Result<Option<Batch>> {
-        if self.step.is_done() {
-            self.input.close();
+    /// The number of rows that the steps from this one on should get.
+    fn wanted_by(&self, step: usize, wanted: usize) -> usize {
+        if self.steps.len() - step <= self.mapping { wanted } else { Batch::ROWS_MAX }
+    }
+
+    /// Takes a batch from the last step that has one, and passes it on as far as it gets. `None` if the first step needs input.
+    fn advance(&mut self, cx: &EvalContext, wanted: usize) -> Result<Option<Batch>> {
+        let (mut at, mut has_passed_on) = (self.steps.len().saturating_sub(1), false);
+        while at < self.steps.len() {
+            let wanted = self.wanted_by(at + 1, wanted);
+            if let Some(batch) = self.steps[at].next(wanted, cx)? {
+                (at, has_passed_on) = (at + 1, true);
+                let Some(next) = self.steps.get_mut(at) else { return Ok(Some(batch)) };
+                next.push(batch, cx)?;
+            } else if at == 0 && self.has_ended {
+                self.steps.pop_front();
+                self.has_ended = false;
+            } else if self.steps[at].is_done() || (at == 0 && self.input.is_done()) {
+                self.input.close();
+                self.steps.drain(..at);
+                (at, self.has_ended) = (0, true);
+                self.steps[at].end_input(cx)?;
+            } else if has_passed_on {
+                break;
+            } else if at == 0 {
+                return Ok(None);
+            } else {
+                at -= 1;
+            }
         }
-        let batch = self.step.next(wanted, cx)?;
-        if batch.is_some() || self.has_ended || !(self.input.is_done() || self.step.is_done()) {
-            return Ok(batch);
-        }
-        self.has_ended = true;
-        self.step.end_input(cx)?;
-        self.step.next(wanted, cx)
+        Ok(Some(Batch::default()))
     }
 }
 
 impl<C: Context> Operator<C> for Apply<C> {
     fn next<'a>(&'a mut self, cx: &'a mut C, wanted: usize) -> NextBatch<'a, C> {
         Box::pin(async move {
-            let mut output = self.output(cx.eval(), wanted)?;
-            if output.is_none() && !self.has_ended {
-                let batch =
-                    self.input.next(cx, if self.maps_rows { wanted } else { Batch::ROWS_MAX }).await?;
-                if !batch.is_empty() {
-                    self.step.push(batch, cx.eval())?;
+            let mut output = self.advance(cx.eval(), wanted)?;
+            if output.is_none() {
+                let batch = self.input.next(cx, self.wanted_by(0, wanted)).await?;
+                if let Some(first) = self.steps.front_mut().filter(|_| !batch.is_empty()) {
+                    first.push(batch, cx.eval())?;
                 }
-                output = self.output(cx.eval(), wanted)?;
+                output = self.advance(cx.eval(), wanted)?;
             }
-            let flow = Flow::done_if(output.is_none() && self.has_ended);
-            Ok((output.unwrap_or_default(), flow))
+            Ok((output.unwrap_or_default(), Flow::done_if(self.steps.is_empty())))
         })
     }
 

@@ -38,7 +38,7 @@ pub(crate) fn operators(
     stages: &[Stage],
     rows: impl IntoIterator<Item = Row, IntoIter: Send + 'static>,
 ) -> Input<EvalContext> {
-    Input::new(stages.iter().fold(Values::tree(rows), Apply::tree))
+    Input::new(Apply::tree(Values::tree(rows), stages))
 }
 
 /// All results of operators, which are asked for a few at a time.

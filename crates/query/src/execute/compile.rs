@@ -93,7 +93,7 @@ pub(super) fn compile(
     {
         *population = Some(*all);
     }
-    output.part.stages.iter().fold(tree, Apply::tree)
+    Apply::tree(tree, &output.part.stages)
 }
 
 /// The documents of a read after its filter, sort, skip and limit.

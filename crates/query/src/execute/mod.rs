@@ -12,7 +12,7 @@
 //! | `Limit` | what the skip and the limit leave |
 //! | `Trial` | the result of a tentative plan, or of the rival that has turned out to be cheaper |
 //! | `Annotate` | the rows with their metadata, and the sort keys by which the router merges them |
-//! | `Project`, `Apply` | the projection of a find, or the results of a stage |
+//! | `Project`, `Apply` | the projection of a find, or the results of stages |
 //!
 //! Always holds: no operator waits. Between two batches, a read can change to a newer view, and another read can continue from its
 //! position. Each document is returned at most once. Only a [`point_read`] has no tree.

@@ -170,6 +170,28 @@ async fn a_union_has_the_rows_of_both_pipelines() {
     assert_eq!(rows.last(), Some(&doc! { "_id": 9 }));
 }
 
+#[test]
+fn long_nested_pipelines_fit_the_stack_of_a_query_thread() {
+    let thread = std::thread::Builder::new().stack_size(base::limits::STACK_BYTES);
+    thread.spawn(run_long_nested_pipelines).expect("starts").join().expect("passes");
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn run_long_nested_pipelines() {
+    let node = Node::new().await;
+    node.insert([doc! { "_id": 1 }]).await;
+    let nested = |stage: Document| {
+        (0..3).fold(Vec::new(), |inner: Vec<Document>, _| {
+            let union = doc! { "$unionWith": { "coll": things().collection, "pipeline": inner } };
+            [vec![union], vec![stage.clone(); 999]].concat()
+        })
+    };
+    assert_eq!(node.aggregate(nested(doc! { "$set": { "a": 1 } })).await.len(), 4);
+    let joins =
+        nested(doc! { "$lookup": { "from": "none", "localField": "a", "foreignField": "a", "as": "b" } });
+    assert_eq!(node.try_aggregate(things(), joins).await.map_err(|error| error.code.0), Err(232));
+}
+
 #[tokio::test]
 async fn a_facet_passes_all_rows_to_each_pipeline() {
     let node = Node::new().await;

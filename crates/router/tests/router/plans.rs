@@ -212,7 +212,7 @@ fn evaluate(
             continue;
         }
         let (mut root, mut out) =
-            (Input::new(Apply::tree(Values::tree(rows.into_iter().map(Row::Tree)), &stage)), Vec::new());
+            (Input::new(Apply::tree(Values::tree(rows.into_iter().map(Row::Tree)), &[stage])), Vec::new());
         while !root.is_done() {
             out.extend(root.next_now(&mut cx, 1).expect("evaluates").into_rows());
         }

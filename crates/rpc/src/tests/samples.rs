@@ -176,8 +176,9 @@ pub(super) fn scan() -> ScanCommand {
 fn shard_part() -> Vec<query::tree::StageSpec> {
     let part = |given: Vec<Bson>| {
         let variables = document::Variables::default();
-        let parsed = document::pipeline::Pipeline::parse_in_order(&given, &variables).expect("valid");
-        query::tree::PlanTree::new(&given, parsed, ReadSpec::default(), &variables).expect("planned").shard
+        let parsed = document::pipeline::Pipeline::parse(&given, &variables).expect("valid");
+        let plan = query::tree::LogicalPlan::new(Some(Box::default()), &given, parsed, None);
+        plan.optimized(&variables).expect("planned").exchange.expect("it has a read").stages
     };
     let top = [doc! { "$set": { "b": "$a" } }, doc! { "$sort": { "b": 1 } }, doc! { "$limit": 3 }];
     [part(top.map(Bson::from).into()), part(vec![doc! { "$sortByCount": "$a" }.into()])].concat()

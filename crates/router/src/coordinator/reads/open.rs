@@ -285,12 +285,15 @@ pub(super) fn compile(
     mut tree: Tree<RouterContext>,
     mut plan: LogicalPlan<'_>,
 ) -> Result<Tree<RouterContext>> {
+    let scope = &match plan.stages().filter(|stage| matches!(stage, Stage::Router(_))).count() {
+        0 => Arc::clone(scope),
+        stages => Arc::new(scope.below(stages)?),
+    };
     let (summary, mut stages) = (plan.summary.take(), VecDeque::from(plan.into_stages()));
-    while let Some(stage) = stages.pop_front() {
-        let Stage::Router(stage) = stage else {
-            tree = Apply::tree(tree, &stage);
-            continue;
-        };
+    loop {
+        let simple = stages.iter().take_while(|stage| !matches!(stage, Stage::Router(_))).count();
+        tree = Apply::tree(tree, &Vec::from_iter(stages.drain(..simple)));
+        let Some(Stage::Router(stage)) = stages.pop_front() else { break };
         tree = match stage {
             // These come only first, where they are the leaf.
             RouterStage::Source(_) | RouterStage::RankFusion(_) => tree,

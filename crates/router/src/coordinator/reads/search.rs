@@ -49,10 +49,7 @@ pub(super) async fn fuse(
         fusion_input: Some(number),
         ..Query::of_read(query.namespace.clone(), query.read.clone())
     });
-    Ok(fusion
-        .combining_stages()?
-        .iter()
-        .fold(Union::tree(Values::tree([]), scope, inputs.collect()), Apply::tree))
+    Ok(Apply::tree(Union::tree(Values::tree([]), scope, inputs.collect()), &fusion.combining_stages()?))
 }
 
 /// `$listSearchIndexes`. Nothing if the collection does not exist.

@@ -33,7 +33,7 @@ fn result(value: Bson) -> (Batch, Flow) {
 /// The summary of rows that have reached the router.
 pub(super) fn of_rows(input: Tree<RouterContext>, summary: Summary) -> Result<Tree<RouterContext>> {
     Ok(match summary {
-        Summary::Count => Apply::tree(input, &Stage::Count(FIELD.to_owned())),
+        Summary::Count => Apply::tree(input, &[Stage::Count(FIELD.to_owned())]),
         Summary::Distinct(key) => {
             Box::new(DistinctValues { input: Input::new(input), path: Path::parse_bounded(&key)? })
         }
