@@ -96,6 +96,14 @@ impl Chunk {
         self.value_bytes += pair.value.len();
     }
 
+    /// Adds a pair from the block of the last one.
+    #[inline]
+    pub(crate) fn push_neighbour(&mut self, key: Range<usize>, value: Range<usize>) {
+        let owner = self.owners.len() - 1;
+        self.value_bytes += value.len();
+        self.pairs.push([(owner, key), (owner, value)]);
+    }
+
     #[inline]
     fn place(&mut self, owner: &Bytes, part: &[u8]) -> (usize, Range<usize>) {
         if !self.owners.last().is_some_and(|last| std::ptr::eq(&last[..], &owner[..])) {
@@ -135,6 +143,10 @@ pub trait Cursor: Send {
 
     /// The value of a key that probably exists. Does not move the cursor.
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>>;
+
+    /// Announces that the current pair and the next ones each lead to a [`Cursor::get`], as index entries do. `target` appends the key
+    /// that a pair leads to. It is only a hint, and changes no result.
+    fn prefetch(&mut self, _target: &dyn Fn(Pair<'_>, &mut Vec<u8>)) {}
 
     /// Whether every value has passed a checksum since it was read from the disk.
     fn checks_values(&self) -> bool;

@@ -33,6 +33,7 @@ mod memtable;
 mod merge;
 mod output;
 mod policy;
+mod prefetch;
 mod run_cursor;
 mod runs;
 mod salvage;

@@ -80,12 +80,11 @@ impl Block {
 
     /// The positions of the keys in a range.
     pub(super) fn within(&self, range: &KeyRange) -> Range<usize> {
-        let is_below = |position: usize, bound: &[u8]| self.key(position).is_some_and(|key| key < bound);
-        let start = if is_below(0, &range.start) { self.below(&range.start) } else { 0 };
+        let start = if self.is_below(0, &range.start) { self.below(&range.start) } else { 0 };
         let end = match &range.end {
             // A lookup of one key mostly finds nothing in a run.
-            Some(end) if !is_below(start, end) => start,
-            Some(end) if !is_below(self.count.saturating_sub(1), end) => self.below(end),
+            Some(end) if !self.is_below(start, end) => start,
+            Some(end) if !self.is_below(self.count.saturating_sub(1), end) => self.below(end),
             _ => self.count,
         };
         start..end
@@ -96,12 +95,22 @@ impl Block {
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.key(middle).is_some_and(|found| found < key) {
+            match self.is_below(middle, key) {
                 true => low = middle + 1,
                 false => high = middle,
             }
         }
         low
+    }
+
+    /// Whether the key at a position is below `key`. Their first bytes mostly decide, without a call.
+    #[inline]
+    pub(super) fn is_below(&self, position: usize, key: &[u8]) -> bool {
+        let head = |key: &[u8]| key.first_chunk().copied().map(u64::from_be_bytes);
+        self.key(position).is_some_and(|found| match (head(found), head(key)) {
+            (Some(found), Some(key)) if found != key => found < key,
+            _ => found < key,
+        })
     }
 
     /// The entry at a position; `None` after the last one.
@@ -117,13 +126,24 @@ impl Block {
 
     /// The value of a key, which is `None` for a tombstone. `None` if the block has no entry of the key.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let (found, value) = self.ranges(self.below(key))?;
+        self.get_at(self.below(key), key)
+    }
+
+    /// The same if the key can only be at this position.
+    pub(super) fn get_at(&self, position: usize, key: &[u8]) -> Option<Option<Bytes>> {
+        let (found, value) = self.ranges(position)?;
         (self.bytes.get(found)? == key).then(|| value.map(|value| self.bytes.slice(value)))
     }
 
     #[inline]
     pub(super) fn key(&self, position: usize) -> Option<&[u8]> {
         self.bytes.get(self.key_range(position)?)
+    }
+
+    /// The first byte of the entry at a position.
+    #[inline]
+    pub(super) fn first_byte(&self, position: usize) -> Option<&u8> {
+        self.bytes.get((self.offset(position)? & !TOMBSTONE) as usize)
     }
 
     #[inline]
@@ -140,7 +160,7 @@ impl Block {
     }
 
     /// Where the key and the value at a position are in [`Block::bytes`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn ranges(&self, position: usize) -> Option<(Range<usize>, Option<Range<usize>>)> {
         let key = self.key_range(position)?;
         let end = self.offset(position + 1).map_or(self.offsets, |next| (next & !TOMBSTONE) as usize);

@@ -131,6 +131,12 @@ impl TableFile {
         Place { file: self.number, offset }
     }
 
+    /// The plain bytes of a block, if the cache has them.
+    #[inline]
+    pub(super) fn cached(&self, extent: Extent) -> Option<Bytes> {
+        self.files.blocks.get(&self.place(extent.offset))
+    }
+
     /// The plain bytes of a block. `keep` says whether they go to the cache.
     pub(super) fn read(&self, extent: Extent, keep: bool) -> Result<Bytes> {
         let place = self.place(extent.offset);

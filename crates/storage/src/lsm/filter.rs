@@ -7,7 +7,7 @@ const PROBES: u32 = 6;
 const LINE_BYTES: usize = 64;
 
 /// The hash of a key. It is part of the format.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct KeyHash(u64);
 
 impl KeyHash {
@@ -37,6 +37,12 @@ pub(super) fn build(keys: &[KeyHash]) -> Vec<u8> {
 
 pub(super) fn may_contain(filter: &[u8], key: KeyHash) -> bool {
     key.bits(filter.len()).all(|(byte, mask)| filter.get(byte).is_none_or(|byte| byte & mask != 0))
+}
+
+/// A byte of the line that has the bits of a key.
+#[inline]
+pub(super) fn first_byte(filter: &[u8], key: KeyHash) -> Option<&u8> {
+    filter.get(key.bits(filter.len()).next()?.0)
 }
 
 #[cfg(test)]

@@ -16,13 +16,15 @@ const TABLES_MAX: usize = 16;
 pub(super) struct RunLookup {
     /// By the position of the table in the run, modulo [`TABLES_MAX`].
     tables: Vec<Kept>,
+    /// The lookups that have found their key, in a row, each in another block than the one before.
+    pub(super) jumps: usize,
 }
 
 #[derive(Default)]
-struct Kept {
+pub(super) struct Kept {
     table: Option<usize>,
-    filter: Option<Bytes>,
-    index: Option<Block>,
+    pub(super) filter: Option<Bytes>,
+    pub(super) index: Option<Block>,
     block: Option<(usize, Block)>,
 }
 
@@ -43,11 +45,28 @@ impl RunLookup {
         if kept.table != Some(position) {
             *kept = Kept { table: Some(position), ..Kept::default() };
         }
-        kept.get(table, key, hash)
+        if let Some(block) = kept.block_of(key) {
+            self.jumps = 0;
+            return Ok(block.get(key));
+        }
+        kept.get(table, key, hash).inspect(|found| self.jumps += usize::from(found.is_some()))
+    }
+
+    /// What earlier lookups have kept of the table at a position of the run.
+    pub(super) fn kept(&self, position: usize) -> Option<&Kept> {
+        self.tables.get(position % TABLES_MAX).filter(|kept| kept.table == Some(position))
     }
 }
 
 impl Kept {
+    /// The last block, if it is the one for this key.
+    #[inline]
+    fn block_of(&self, key: &[u8]) -> Option<&Block> {
+        let (index, (position, block)) = (self.index.as_ref()?, self.block.as_ref()?);
+        let is_after_previous = position.checked_sub(1).is_none_or(|previous| index.is_below(previous, key));
+        (is_after_previous && !index.is_below(*position, key)).then_some(block)
+    }
+
     fn get(&mut self, table: &Table, key: &[u8], hash: Option<KeyHash>) -> Result<Option<Option<Bytes>>> {
         if let Some(hash) = hash {
             let filter = match &mut self.filter {
@@ -63,10 +82,7 @@ impl Kept {
             none => none.insert(table.index(true)?),
         };
         let position = index.below(key);
-        let (_, block) = match &mut self.block {
-            Some(kept) if kept.0 == position => kept,
-            other => other.insert((position, table.data(index, position, true)?)),
-        };
+        let (_, block) = self.block.insert((position, table.data(index, position, true)?));
         Ok(block.get(key))
     }
 }

@@ -10,7 +10,7 @@ use super::block::Entry;
 use super::memtable::{Memtable, MemtableCursor, Sequence};
 use super::run_cursor::RunCursor;
 use super::table::{Run, Table};
-use crate::{Direction, KeyRange, Pair, Result};
+use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The entries of several sources in a range, tombstones included. It must not be used after a fault.
 pub(super) struct Merge {
@@ -138,6 +138,28 @@ impl Merge {
                 value.as_ref().map(|value| Pair { key, value, key_owner: key, value_owner: value })
             }
             Source::Run(cursor) => cursor.pair(),
+        }
+    }
+
+    /// Adds the rest of the current block to a chunk that ends with the current entry, if no other source has a key in between.
+    #[inline]
+    pub(super) fn extend(&mut self, pairs_max: usize, chunk: &mut Chunk) {
+        let (Some(current), Direction::Forward) = (self.current, self.direction) else { return };
+        let Source::Run(cursor) = &self.sources[current] else { return };
+        let is_alone = self
+            .heads
+            .last()
+            .is_none_or(|other| cursor.last_key_in_block() < Some(self.sources[*other].key()));
+        if let (true, Source::Run(cursor)) = (is_alone, &mut self.sources[current]) {
+            cursor.extend(pairs_max, chunk);
+        }
+    }
+
+    /// Pairs that will probably follow soon, each once: see [`RunCursor::look_ahead`].
+    pub(super) fn look_ahead(&mut self, count: usize) -> Option<impl Iterator<Item = Pair<'_>>> {
+        match &mut self.sources[self.current?] {
+            Source::Memtable(_) => None,
+            Source::Run(cursor) => cursor.look_ahead(self.direction, count),
         }
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::block::{Block, Entry};
 use super::table::{Run, Table};
-use crate::{Direction, KeyRange, Pair, Result};
+use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
 pub(super) struct RunCursor {
@@ -23,6 +23,8 @@ pub(super) struct RunCursor {
     /// Where the block has the current entry.
     key: Range<usize>,
     value: Option<Range<usize>>,
+    /// The entries of the block that [`RunCursor::look_ahead`] has returned last.
+    seen_ahead: Range<usize>,
 }
 
 /// Which block has the entries after those that are left.
@@ -46,6 +48,7 @@ impl RunCursor {
             entries: 0..0,
             key: 0..0,
             value: None,
+            seen_ahead: 0..0,
         }
     }
 
@@ -84,6 +87,50 @@ impl RunCursor {
         Some(Pair { key: self.key(), value, key_owner: owner, value_owner: owner })
     }
 
+    /// The key of the last entry that is left of the block, in a forward scan.
+    pub(super) fn last_key_in_block(&self) -> Option<&[u8]> {
+        self.block.key(self.entries.clone().next_back()?)
+    }
+
+    /// Steps forward through the block up to a tombstone, and adds the entries to a chunk that ends with the current one.
+    #[inline]
+    pub(super) fn extend(&mut self, pairs_max: usize, chunk: &mut Chunk) {
+        while chunk.has_room(pairs_max)
+            && !self.entries.is_empty()
+            && let Some((key, Some(value))) = self.block.ranges(self.entries.start)
+        {
+            self.entries.start += 1;
+            (self.key, self.value) = (key.clone(), Some(value.clone()));
+            chunk.push_neighbour(key, value);
+        }
+    }
+
+    /// Up to `count` next pairs of the block, or none if the last call has returned the next one already.
+    pub(super) fn look_ahead(
+        &mut self,
+        direction: Direction,
+        count: usize,
+    ) -> Option<impl Iterator<Item = Pair<'_>>> {
+        let (Range { start, end }, count) = (self.entries.clone(), count.min(self.entries.len()));
+        let (next, ahead) = match direction {
+            Direction::Forward => (start, start..start + count),
+            Direction::Reverse => (end.checked_sub(1)?, end - count..end),
+        };
+        if self.seen_ahead.contains(&next) {
+            return None;
+        }
+        self.seen_ahead = ahead.clone();
+        let (block, owner) = (&self.block, self.block.bytes());
+        Some(ahead.filter_map(move |position| {
+            Some(Pair {
+                key: block.key(position)?,
+                value: block.value(position)?,
+                key_owner: owner,
+                value_owner: owner,
+            })
+        }))
+    }
+
     pub(super) fn entry(&self) -> Entry {
         let bytes = self.block.bytes();
         (bytes.slice(self.key.clone()), self.value.clone().map(|value| bytes.slice(value)))
@@ -107,7 +154,7 @@ impl RunCursor {
         };
         if self.position != Some(position) {
             self.block = table.data(&self.index, position, self.keep)?;
-            self.position = Some(position);
+            (self.position, self.seen_ahead) = (Some(position), 0..0);
         }
         self.entries = self.block.within(range);
         let has_more = match direction {

@@ -10,11 +10,14 @@ use super::keyspace::{Current, Keyspace};
 use super::live;
 use super::lookup::RunLookup;
 use super::merge::Merge;
+use super::prefetch::{GROUP_KEYS, Prefetched};
 use super::sample::Population;
-use crate::{Cursor, Direction, KeyRange, Pair, Result, Scan, View};
+use crate::{Chunk, Cursor, Direction, KeyRange, Pair, Result, Scan, View};
 
 /// A cursor looks up this many keys like its view. Most need no more, and so allocate nothing for it.
 const PLAIN_LOOKUPS: u8 = 3;
+/// After so many lookups in different blocks, prefetching pays off.
+const JUMPS_MIN: usize = 4;
 
 pub(super) struct LsmView {
     keyspace: Arc<Keyspace>,
@@ -28,6 +31,7 @@ struct LsmCursor {
     plain_lookups: u8,
     /// One for each run.
     lookups: Vec<RunLookup>,
+    prefetched: Prefetched,
 }
 
 impl LsmView {
@@ -88,7 +92,13 @@ impl View for LsmView {
     }
 
     fn cursor(self: Arc<Self>) -> Box<dyn Cursor> {
-        Box::new(LsmCursor { view: self, merge: None, plain_lookups: 0, lookups: Vec::new() })
+        Box::new(LsmCursor {
+            view: self,
+            merge: None,
+            plain_lookups: 0,
+            lookups: Vec::new(),
+            prefetched: Prefetched::default(),
+        })
     }
 
     fn sample(
@@ -116,6 +126,17 @@ impl Cursor for LsmCursor {
         Ok(merge.pair())
     }
 
+    fn next_chunk(&mut self, pairs_max: usize, chunk: &mut Chunk) -> Result<()> {
+        chunk.clear();
+        while chunk.has_room(pairs_max)
+            && let Some(pair) = self.next()?
+        {
+            chunk.push(pair);
+            self.merge.iter_mut().for_each(|merge| merge.extend(pairs_max, chunk));
+        }
+        Ok(())
+    }
+
     fn current(&self) -> Option<Pair<'_>> {
         self.merge.as_ref()?.pair()
     }
@@ -129,6 +150,9 @@ impl Cursor for LsmCursor {
             return Ok(value);
         }
         let (runs, hash) = (&self.view.current.version.layers, KeyHash::of(key));
+        if let Some(value) = self.prefetched.take(key, hash) {
+            return Ok(value);
+        }
         self.lookups.resize_with(runs.len(), RunLookup::default);
         for (number, (run, lookup)) in runs.iter().zip(&mut self.lookups).enumerate() {
             let hash = (number + 1 < runs.len()).then_some(hash);
@@ -137,6 +161,23 @@ impl Cursor for LsmCursor {
             }
         }
         Ok(None)
+    }
+
+    fn prefetch(&mut self, target: &dyn Fn(Pair<'_>, &mut Vec<u8>)) {
+        if self.lookups.iter().map(|lookup| lookup.jumps).sum::<usize>() < JUMPS_MIN {
+            return;
+        }
+        let Some(pairs) = self.merge.as_mut().and_then(|merge| merge.look_ahead(GROUP_KEYS)) else { return };
+        let mut bytes = Vec::new();
+        let ranges: Vec<_> = pairs
+            .map(|pair| {
+                let start = bytes.len();
+                target(pair, &mut bytes);
+                start..bytes.len()
+            })
+            .collect();
+        let keys: Vec<_> = ranges.into_iter().map(|range| &bytes[range]).collect();
+        self.prefetched.add(&keys, &self.view.current.version.layers, &self.lookups);
     }
 
     fn checks_values(&self) -> bool {

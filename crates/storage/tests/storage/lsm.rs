@@ -86,12 +86,28 @@ fn compare(view: Arc<dyn View>, model: &Map, choose: &mut impl FnMut(u64) -> u64
             expected.reverse();
         }
         cursor.seek(range.clone(), direction);
-        for expected in expected.into_iter().map(Some).chain([None]).take(choose(600) as usize) {
+        for expected in expected.iter().copied().map(Some).chain([None]).take(choose(600) as usize) {
             let found =
                 cursor.next().expect("readable").map(|pair| (pair.shared_key(), pair.shared(pair.value)));
             assert_eq!(found.as_ref().map(|(key, value)| (key, value)), expected, "{range:?}, {direction:?}");
             let single = key(choose(index + 1), choose);
             assert_eq!(cursor.get(&single), Ok(model.get(&single).cloned()));
+            // Each key leads to itself, so older versions and deleted keys are prefetched too.
+            cursor.prefetch(&|pair, key| key.extend_from_slice(pair.key));
+            if let Some((key, value)) = found {
+                assert_eq!(cursor.get(&key), Ok(Some(value)));
+            }
+        }
+        cursor.seek(range, direction);
+        let (mut chunk, pairs_max) = (storage::Chunk::default(), 1 + choose(40) as usize);
+        for expected in expected.chunks(pairs_max).chain([&[][..]]).take(8) {
+            cursor.next_chunk(pairs_max, &mut chunk).expect("readable");
+            assert!(
+                chunk
+                    .iter()
+                    .map(|pair| (pair.key, pair.value))
+                    .eq(expected.iter().map(|(key, value)| (&key[..], &value[..])))
+            );
         }
     }
 }
