@@ -521,7 +521,7 @@ impl<'a> RawFields<'a> {
     }
 
     /// The next field without decoding its value.
-    #[inline]
+    #[inline(always)]
     pub fn next_element(&mut self) -> Option<RawElement<'a>> {
         let (&tag, rest) = self.rest.split_first()?;
         if tag == 0 {

@@ -5,8 +5,7 @@
 //! hold (Hida, Li and Bailey, 2001). As in MongoDB, the result is the first one alone, so 1e100 + 1 - 1e100 is 0. A shard
 //! can send a partial sum as a value, with its types and both doubles, to be merged with others.
 
-use bson::spec::BinarySubtype;
-use bson::{Binary, Bson};
+use bson::Bson;
 
 use super::{Decimal, Numeric};
 use crate::value::Value;
@@ -98,44 +97,47 @@ impl Summation {
         self.widest = self.widest.max(other.widest);
     }
 
-    /// The sum as a value for `from_bson`: the widest type, the integers, the doubles with their compensation and
+    /// Lends the elements of the array for `from_value`: the widest type, the integers, the doubles with their compensation and
     /// uncompensated, and the decimals.
-    pub fn to_bson(&self) -> Bson {
-        let integers =
-            Binary { subtype: BinarySubtype::Generic, bytes: self.integers.to_le_bytes().to_vec() };
-        Bson::Array(vec![
-            Bson::Int32(self.widest as i32),
-            Bson::Binary(integers),
-            Bson::Double(self.doubles),
-            Bson::Double(self.compensation),
-            Bson::Double(self.plain),
-            Bson::Decimal128(self.decimals.to_bson()),
+    pub(crate) fn with_parts<T>(&self, take: impl FnOnce([Value<'_>; 6]) -> T) -> T {
+        take([
+            Value::Int32(self.widest as i32),
+            Value::Binary { subtype: 0, bytes: &self.integers.to_le_bytes() },
+            Value::Double(self.doubles),
+            Value::Double(self.compensation),
+            Value::Double(self.plain),
+            Value::Decimal128(self.decimals.to_bson()),
         ])
     }
 
+    /// The sum as a value for `from_value`.
+    pub fn to_bson(&self) -> Bson {
+        self.with_parts(|parts| parts.iter().map(Value::to_bson).collect())
+    }
+
     /// Decodes a value from `to_bson`; `None` for any other value.
-    pub fn from_bson(value: &Bson) -> Option<Summation> {
-        let parts = value.as_array()?.as_slice();
+    pub fn from_value(value: &Value<'_>) -> Option<Summation> {
+        let mut parts = value.as_array()?.iter();
         let [
-            Bson::Int32(widest),
-            Bson::Binary(integers),
-            Bson::Double(doubles),
-            Bson::Double(compensation),
-            Bson::Double(plain),
-            decimals @ Bson::Decimal128(_),
-        ] = parts
+            Some(Value::Int32(widest)),
+            Some(Value::Binary { bytes: integers, .. }),
+            Some(Value::Double(doubles)),
+            Some(Value::Double(compensation)),
+            Some(Value::Double(plain)),
+            Some(Value::Decimal128(decimals)),
+            None,
+        ] = std::array::from_fn(|_| parts.next())
         else {
             return None;
         };
         let kinds = [Widest::Int32, Widest::Int64, Widest::Double, Widest::Decimal];
-        let Some(Numeric::Decimal(decimals)) = Numeric::of(&Value::from(decimals)) else { return None };
         Some(Summation {
-            integers: i128::from_le_bytes(integers.bytes.as_slice().try_into().ok()?),
-            doubles: *doubles,
-            compensation: *compensation,
-            plain: *plain,
-            decimals,
-            widest: kinds.into_iter().find(|kind| *kind as i32 == *widest)?,
+            integers: i128::from_le_bytes(integers.try_into().ok()?),
+            doubles,
+            compensation,
+            plain,
+            decimals: Decimal::new(decimals),
+            widest: kinds.into_iter().find(|kind| *kind as i32 == widest)?,
         })
     }
 

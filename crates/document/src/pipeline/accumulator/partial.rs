@@ -12,6 +12,7 @@ use bson::{Binary, Bson};
 use super::{AccumulatorState, Input, insert};
 use crate::number::summation::Summation;
 use crate::number::variance::Variance;
+use crate::value::{DocWriter, Value};
 
 impl AccumulatorState {
     /// The state as a value for `merge_partial`.
@@ -43,31 +44,61 @@ impl AccumulatorState {
         }
     }
 
+    /// Writes what `into_partial` returns, for the most common states. Returns false for others.
+    pub(crate) fn write_partial(&self, writer: &mut DocWriter, name: &[u8]) -> bool {
+        let write_sum = |writer: &mut DocWriter, name: &[u8], sum: &Summation| {
+            sum.with_parts(|parts| writer.array(name, parts.into_iter()))
+        };
+        match self {
+            AccumulatorState::Sum(sum) => write_sum(writer, name, sum),
+            AccumulatorState::Avg { sum, count } => writer.nested(name, true, |writer| {
+                write_sum(writer, b"0", sum);
+                writer.field("1", &Value::Int64(count.cast_signed()));
+            }),
+            AccumulatorState::Extreme { best: value, .. }
+            | AccumulatorState::First(value)
+            | AccumulatorState::Last(value) => writer.array(name, value.iter().map(Value::from)),
+            _ => return false,
+        }
+        true
+    }
+
     /// Merges the state of later rows into this one. Returns the growth in bytes. Fails with `InternalError` (1) when
     /// the value is not a state of the same accumulator.
-    pub(crate) fn merge_partial(&mut self, partial: Bson) -> Result<usize> {
+    pub(crate) fn merge_partial(&mut self, partial: Value<'_>) -> Result<usize> {
         match (self, partial) {
-            (AccumulatorState::Count(count), Bson::Int64(more)) => *count = count.saturating_add(more),
+            (AccumulatorState::Count(count), Value::Int64(more)) => *count = count.saturating_add(more),
             (AccumulatorState::Sum(sum), partial) => sum.merge(&summation(&partial)?),
-            (AccumulatorState::Avg { sum, count }, Bson::Array(parts)) => {
-                let [partial, Bson::Int64(more)] = parts.as_slice() else { return Err(invalid_partial()) };
-                sum.merge(&summation(partial)?);
+            (AccumulatorState::Avg { sum, count }, Value::Array(parts)) => {
+                let mut parts = parts.iter();
+                let (Some(partial), Some(Value::Int64(more)), None) =
+                    (parts.next(), parts.next(), parts.next())
+                else {
+                    return Err(invalid_partial());
+                };
+                sum.merge(&summation(&partial)?);
                 *count = count.saturating_add(more.cast_unsigned());
-            }
-            (AccumulatorState::StdDev(variance), partial) => {
-                variance.merge(&Variance::from_partial(&partial).ok_or_else(invalid_partial)?)
             }
             (
                 state @ (AccumulatorState::Extreme { .. }
                 | AccumulatorState::First(_)
                 | AccumulatorState::Last(_)),
-                Bson::Array(mut values),
+                Value::Array(values),
             ) => {
-                let value = values.pop();
-                if !values.is_empty() {
-                    return Err(invalid_partial());
-                }
-                return value.map_or(Ok(0), |value| state.add(Some(value)));
+                let mut values = values.iter();
+                let (value, None) = (values.next(), values.next()) else { return Err(invalid_partial()) };
+                return value.map_or(Ok(0), |value| state.add(Some(value.to_bson())));
+            }
+            (state, partial) => return state.merge_owned(partial.to_bson()),
+        }
+        Ok(0)
+    }
+
+    /// The same for the states that need a copy.
+    fn merge_owned(&mut self, partial: Bson) -> Result<usize> {
+        match (self, partial) {
+            (AccumulatorState::StdDev(variance), partial) => {
+                variance.merge(&Variance::from_partial(&partial).ok_or_else(invalid_partial)?)
             }
             (state @ AccumulatorState::Push(_), Bson::Array(values)) => {
                 return values.into_iter().map(|value| state.add(Some(value))).sum();
@@ -120,8 +151,8 @@ fn key_to_bson(bytes: Vec<u8>) -> Bson {
     Bson::Binary(Binary { subtype: BinarySubtype::Generic, bytes })
 }
 
-fn summation(partial: &Bson) -> Result<Summation> {
-    Summation::from_bson(partial).ok_or_else(invalid_partial)
+fn summation(partial: &Value<'_>) -> Result<Summation> {
+    Summation::from_value(partial).ok_or_else(invalid_partial)
 }
 
 /// The error for a row that is not a valid state of a shard.

@@ -1,7 +1,7 @@
 //! Runs a `$group`: hash aggregation of batches.
 //!
-//! A first pass finds the group of each row. It also feeds the fields that can fail or grow, so that errors and spills happen
-//! at the same rows as without batches. Each other field then takes its whole column.
+//! A first pass finds the group of each row. It also feeds the fields that can fail or grow, so that errors come in the
+//! order of the rows, and no batch overshoots the memory limit. Each other field then takes its whole column.
 //!
 //! Shards group their own rows: each returns a row `{_id: key, p: [state, ...]}` for each key. The router merges the
 //! states of each key into one group.
@@ -11,6 +11,7 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::{Code, Error, Reservation, Result, limits};
@@ -28,7 +29,7 @@ use crate::expression::{Evaluated, Expression, Operand};
 use crate::memory::memory_bytes;
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, GroupsAccumulator};
-use crate::value::{DocRef, Value};
+use crate::value::{ArrayRef, DocRef, DocWriter, ElementNames, Value};
 
 /// The field of a partial row that holds a state for each field of the group.
 const STATES_FIELD: &str = "p";
@@ -172,36 +173,39 @@ impl Groups {
                 _ => by_row.push(field),
             }
         }
-        let (held, mut numbers) = (cx.memory.used(), Vec::with_capacity(batch.len()));
-        for row in 0..batch.len() {
-            let written = LazyCell::new(|| batch.row(row));
-            let document = || {
-                cx.set_metadata(written.metadata());
-                written.as_doc()
-            };
-            let input = InputRow { number: row, document: &document, cx };
-            let number = match self.find_by_columns(keys, row, cx.collation()) {
-                Some(number) => number,
-                None => self.find_or_begin(&group, keys, &input)?,
-            };
-            numbers.push(number);
-            for &field in &by_row {
-                let state = self.accumulators[field].state(number);
-                self.memory_bytes +=
-                    input.add_to(state, &group.fields[field], &arguments[field], &self.ids[number])?;
-            }
-            if self.is_full() || row + 1 == batch.len() {
-                for &(field, column) in &by_column {
-                    self.memory_bytes +=
-                        self.accumulators[field].update(column, row + 1 - numbers.len(), &numbers)?;
+        let (held, mut start) = (cx.memory.used(), 0);
+        // Only a spill ends a round before the end of the batch.
+        while start < batch.len() {
+            let mut numbers = Vec::with_capacity(batch.len());
+            for (row, known) in (start..).zip(self.find_all(keys, start..batch.len(), cx.collation())) {
+                if let (Some(number), []) = (known, &by_row[..]) {
+                    numbers.push(number);
+                    continue;
                 }
-                numbers.clear();
+                let written = LazyCell::new(|| batch.row(row));
+                let document = || {
+                    cx.set_metadata(written.metadata());
+                    written.as_doc()
+                };
+                let input = InputRow { number: row, document: &document, cx };
+                let number = known.map_or_else(|| self.find_or_begin(&group, keys, &input), Ok)?;
+                numbers.push(number);
+                for &field in &by_row {
+                    let state = self.accumulators[field].state(number);
+                    self.memory_bytes +=
+                        input.add_to(state, &group.fields[field], &arguments[field], &self.ids[number])?;
+                }
+                cx.memory.set(held)?;
+                if self.is_full() {
+                    break;
+                }
                 self.account(cx)?;
             }
-            if cx.memory.used() != held {
-                cx.memory.set(held)?;
-                cx.reserve(&mut self.reserved, self.memory_bytes)?;
+            for &(field, column) in &by_column {
+                self.memory_bytes += self.accumulators[field].update(column, start, &numbers)?;
             }
+            start += numbers.len();
+            self.account(cx)?;
         }
         Ok(())
     }
@@ -215,27 +219,32 @@ impl Groups {
         }
     }
 
-    /// The number of a row's group, if the group exists and the columns have its key.
-    #[inline]
-    fn find_by_columns(
+    /// The number of each row's group, if the group exists and the columns have its key. All keys are encoded before the first is
+    /// looked up, so that the cache misses of a large table overlap.
+    fn find_all(
         &mut self,
         keys: &[Evaluated<'_>],
-        row: usize,
+        rows: Range<usize>,
         collation: &Collation,
-    ) -> Option<usize> {
-        if self.group.id.as_constant().is_some() {
-            return self.ids.len().checked_sub(1);
+    ) -> Vec<Option<usize>> {
+        if self.ids.is_empty() || self.group.id.as_constant().is_some() {
+            return vec![self.ids.len().checked_sub(1); rows.len()];
         }
         self.encoded.clear();
-        for key in keys {
-            let Evaluated::Column(column) = key else { return None };
-            let mut value = column.get(row).known()?;
-            if let Some(buckets) = &self.group.buckets {
-                value = Some(buckets.key_of(value.unwrap_or(Value::Null), collation).ok()?.into());
+        let encode_row = |row| {
+            let start = Some(self.encoded.len()).filter(|start| *start < Batch::BYTES_MAX)?;
+            for key in keys {
+                let Evaluated::Column(column) = key else { return None };
+                let mut value = column.get(row).known()?;
+                if let Some(buckets) = &self.group.buckets {
+                    value = Some(buckets.key_of(value.unwrap_or(Value::Null), collation).ok()?.into());
+                }
+                encode(&mut self.encoded, value.as_ref(), keys.len(), collation);
             }
-            encode(&mut self.encoded, value.as_ref(), keys.len(), collation);
-        }
-        self.find()
+            Some(start..self.encoded.len())
+        };
+        let encoded: Vec<_> = rows.map(encode_row).collect();
+        encoded.into_iter().map(|key| self.index.get(&self.encoded[key?]).copied()).collect()
     }
 
     /// The number of the group whose key is in `encoded`.
@@ -304,10 +313,10 @@ impl Groups {
 
     /// Merges a row of partial states from a shard.
     fn add_partial(&mut self, row: Row, cx: &EvalContext) -> Result<()> {
-        let (id, partials) = self.read_partial(row)?;
+        let (id, partials) = self.read_partial(&row)?;
         self.encoded.clear();
-        encode(&mut self.encoded, Some(&Value::from(&id)), 1, cx.collation());
-        let number = self.find().unwrap_or_else(|| self.begin(id, cx.collation()));
+        encode(&mut self.encoded, Some(&id), 1, cx.collation());
+        let number = self.find().unwrap_or_else(|| self.begin(id.to_bson(), cx.collation()));
         self.memory_bytes +=
             merge(self.accumulators.iter_mut().map(|accumulator| accumulator.state(number)), partials)?;
         self.account(cx)
@@ -345,10 +354,9 @@ impl Groups {
     }
 
     /// The key and the states of a partial row.
-    fn read_partial(&self, row: Row) -> Result<(Bson, Vec<Bson>)> {
-        let field = |name: &str| row.as_doc().get(name).map(|value| value.to_bson());
-        match (field("_id"), field(STATES_FIELD)) {
-            (Some(id), Some(Bson::Array(partials))) if partials.len() == self.group.fields.len() => {
+    fn read_partial<'r>(&self, row: &'r Row) -> Result<(Value<'r>, ArrayRef<'r>)> {
+        match (row.as_doc().get("_id"), row.as_doc().get(STATES_FIELD)) {
+            (Some(id), Some(Value::Array(partials))) if partials.len() == self.group.fields.len() => {
                 Ok((id, partials))
             }
             _ => Err(invalid_partial()),
@@ -389,7 +397,7 @@ impl Groups {
             None => sorter.next_row()?,
         };
         let Some((key, row)) = first else { return Ok(None) };
-        let (id, partials) = self.read_partial(row)?;
+        let (id, partials) = self.read_partial(&row)?;
         let mut states: Vec<_> =
             self.group.fields.iter().map(|field| field.accumulator.start(cx.collation())).collect();
         self.memory_bytes = merge(&mut states, partials)?;
@@ -398,18 +406,28 @@ impl Groups {
                 self.next_spilled = Some((next_key, row));
                 break;
             }
-            self.memory_bytes += merge(&mut states, self.read_partial(row)?.1)?;
+            self.memory_bytes += merge(&mut states, self.read_partial(&row)?.1)?;
             check_group("$group", self.memory_bytes)?;
             cx.reserve(&mut self.reserved, self.memory_bytes)?;
         }
         self.spilled = Some(sorter);
-        Ok(Some(GroupState { id, states }))
+        Ok(Some(GroupState { id: id.to_bson(), states }))
     }
 }
 
 impl GroupState {
     /// The row `{_id: key, p: [state, ...]}`.
     fn into_partial(self) -> Row {
+        let (mut writer, mut names, mut is_whole) =
+            (DocWriter::with_capacity(32 + 96 * self.states.len()), ElementNames::default(), true);
+        writer.field("_id", &Value::from(&self.id));
+        writer.nested(STATES_FIELD.as_bytes(), true, |writer| {
+            is_whole = self.states.iter().all(|state| state.write_partial(writer, names.next_name()));
+        });
+        if let Some(written) = writer.finish().filter(|_| is_whole) {
+            return Row::Raw(written);
+        }
+
         let states = self.states.into_iter().map(AccumulatorState::into_partial).collect();
         Row::of_fields([("_id", self.id), (STATES_FIELD, Bson::Array(states))])
     }
@@ -427,9 +445,9 @@ fn encode(key: &mut Vec<u8>, value: Option<&Value<'_>>, values: usize, collation
 /// Adds partial states to those of a group. Returns the growth in bytes.
 fn merge<'s>(
     states: impl IntoIterator<Item = &'s mut AccumulatorState>,
-    partials: Vec<Bson>,
+    partials: ArrayRef<'_>,
 ) -> Result<usize> {
-    partials.into_iter().zip(states).map(|(partial, state)| state.merge_partial(partial)).sum()
+    partials.iter().zip(states).map(|(partial, state)| state.merge_partial(partial)).sum()
 }
 
 impl GroupStep {

@@ -10,9 +10,18 @@ use crate::external_sort::{ExternalSort, SortItem, read_part, write_part};
 
 /// A row with its sort key.
 struct Entry {
+    /// The first bytes of the key. They decide most comparisons, without a miss of the CPU's cache.
+    head: u128,
     key: Vec<u8>,
     arrival: u64,
     row: Row,
+}
+
+impl Entry {
+    fn new(key: Vec<u8>, arrival: u64, row: Row) -> Entry {
+        let head = u128::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)));
+        Entry { head, key, arrival, row }
+    }
 }
 
 impl PartialEq for Entry {
@@ -31,7 +40,10 @@ impl PartialOrd for Entry {
 
 impl Ord for Entry {
     fn cmp(&self, other: &Entry) -> std::cmp::Ordering {
-        self.key.cmp(&other.key).then(self.arrival.cmp(&other.arrival))
+        self.head
+            .cmp(&other.head)
+            .then_with(|| self.key.cmp(&other.key))
+            .then(self.arrival.cmp(&other.arrival))
     }
 }
 
@@ -49,7 +61,7 @@ impl SortItem for Entry {
     fn read(record: &[u8]) -> Option<Entry> {
         let (key, rest) = read_part(record)?;
         let (arrival, row) = rest.split_first_chunk()?;
-        Some(Entry { key: key.to_vec(), arrival: u64::from_le_bytes(*arrival), row: Row::from_record(row) })
+        Some(Entry::new(key.to_vec(), u64::from_le_bytes(*arrival), Row::from_record(row)))
     }
 }
 
@@ -67,7 +79,7 @@ impl Sorter {
 
     /// Adds a row. Fails with code 292 if the rows exceed the memory limit and the context has no spill area.
     pub(super) fn add(&mut self, key: Vec<u8>, row: Row, cx: &EvalContext) -> Result<()> {
-        let entry = Entry { key, arrival: self.arrivals, row };
+        let entry = Entry::new(key, self.arrivals, row);
         self.arrivals += 1;
         self.entries.add(entry, cx)
     }
