@@ -251,6 +251,12 @@ impl Cursor for UnionCursor {
         }
     }
 
+    fn prefetch(&mut self, target: &dyn Fn(Pair<'_>, &mut Vec<u8>)) {
+        if let Some((_, member)) = self.heap.first() {
+            self.cursors[*member].prefetch(target);
+        }
+    }
+
     fn checks_values(&self) -> bool {
         self.checks_values
     }

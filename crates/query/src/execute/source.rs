@@ -42,6 +42,8 @@ pub(super) struct Source {
     is_sought: bool,
     pub(super) reached: Reached,
     chunk: Chunk,
+    /// The number of examined entries at the last fetch, and how many fetches in a row have followed closely on each other.
+    fetches: (u64, u64),
     jumps: Jumps,
     /// The fields with which the entries begin that are not needed any more, and how many of them were stepped over.
     passed: Option<(Vec<u8>, u32)>,
@@ -134,6 +136,7 @@ impl Source {
             is_sought: false,
             reached: Reached::default(),
             chunk: Chunk::default(),
+            fetches: (0, 0),
             jumps: Jumps::default(),
             passed: None,
             text: Vec::new(),
@@ -195,8 +198,27 @@ impl Source {
 
     /// Fetches the document of the entry or the place that was reached.
     pub(super) fn fetch(&mut self, cx: &ShardContext) -> Result<DocBuf, Failure> {
+        self.prefetch(cx);
         let missing = || encoding::damaged(&self.reached.key, "points to a document that is not there");
         Ok(self.cursor.document(&self.reached.document_key, cx)?.ok_or_else(missing)?)
+    }
+
+    /// Lets the store look up the documents of the next entries together, once the scan fetches for most of its entries.
+    #[inline]
+    fn prefetch(&mut self, cx: &ShardContext) {
+        /// More than a usual page has, so that little is prefetched in vain.
+        const FETCHES_MIN: u64 = 25;
+        let (examined, (before, fetches)) = (cx.counters.keys_examined, self.fetches);
+        self.fetches =
+            (examined, if matches!(examined.saturating_sub(before), 1..=3) { fetches + 1 } else { 0 });
+        if self.fetches.1 > FETCHES_MIN {
+            self.cursor.open(cx).prefetch(&|pair, key| {
+                key.push(encoding::TAG_DOCUMENT);
+                key.extend_from_slice(
+                    encoding::split_index_entry(pair.key, pair.value).map_or(&[], |entry| entry.id),
+                );
+            });
+        }
     }
 
     /// Passes over the next entries, as long as they begin with these fields.
