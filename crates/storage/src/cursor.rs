@@ -9,6 +9,24 @@ use bytes::Bytes;
 
 use crate::{Direction, KeyRange, Result};
 
+const CACHE_LINE_BYTES: usize = 64;
+/// A reader probably skips most of a longer value.
+pub(crate) const WARMED_VALUE_BYTES_MAX: usize = 1024;
+
+/// Brings bytes into the CPU's cache. Read in order and all at once, they come several times faster than when a query meets them.
+#[inline]
+pub(crate) fn warm(bytes: &[u8]) {
+    let (lines, rest) = bytes.as_chunks::<CACHE_LINE_BYTES>();
+    let ends = rest.first().unwrap_or(&0) ^ bytes.last().unwrap_or(&0);
+    std::hint::black_box(lines.iter().fold(ends, |all, line| all ^ line[0]));
+}
+
+/// The same for the start of a value.
+#[inline]
+pub(crate) fn warm_value(value: &[u8]) {
+    warm(&value[..value.len().min(WARMED_VALUE_BYTES_MAX)]);
+}
+
 /// A key and its value, lent by a [`Cursor`].
 #[derive(Clone, Copy)]
 pub struct Pair<'a> {
@@ -91,6 +109,7 @@ impl Chunk {
 
     #[inline]
     pub(crate) fn push(&mut self, pair: Pair<'_>) {
+        warm_value(pair.value);
         let places = [self.place(pair.key_owner, pair.key), self.place(pair.value_owner, pair.value)];
         self.pairs.push(places);
         self.value_bytes += pair.value.len();

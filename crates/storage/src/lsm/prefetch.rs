@@ -14,6 +14,7 @@ use super::block::Block;
 use super::filter::{self, KeyHash};
 use super::lookup::{Kept, RunLookup};
 use super::table::{Run, Table};
+use crate::cursor::warm_value;
 
 /// The keys that are looked up together.
 pub(super) const GROUP_KEYS: usize = 32;
@@ -21,9 +22,6 @@ pub(super) const GROUP_KEYS: usize = 32;
 const ENTRIES_MAX: usize = 4 * GROUP_KEYS;
 /// Larger blocks are not held.
 const BLOCK_BYTES_MAX: usize = 24 << 10;
-const CACHE_LINE_BYTES: usize = 64;
-/// The lines at the start of a value that are brought into the CPU's cache.
-const VALUE_LINES: usize = 12;
 
 /// Entries that were found ahead of time: the hash of the key, the block, and the position there.
 #[derive(Default)]
@@ -52,18 +50,28 @@ impl Prefetched {
         let probes: Vec<_> =
             probes.iter().filter_map(|probe| Some((probe, probe.kept.index.as_ref()?))).collect();
         let positions = search(&probes.iter().map(|(probe, index)| (*index, probe.key)).collect::<Vec<_>>());
-        let cached = probes.iter().zip(positions).filter_map(|((probe, index), position)| {
-            let bytes = probe.table.file.cached(probe.table.extent(index, position).ok()?)?;
-            (bytes.len() <= BLOCK_BYTES_MAX).then_some((probe, bytes))
-        });
-        let cached: Vec<_> = cached.collect();
+        let extents = probes
+            .iter()
+            .zip(positions)
+            .map(|((probe, index), position)| Some((probe, probe.table.extent(index, position).ok()?)));
+        let mut cached = Vec::with_capacity(keys.len());
+        for (probe, extent) in extents.collect::<Vec<_>>().into_iter().flatten() {
+            cached.extend(
+                probe
+                    .table
+                    .file
+                    .cached(extent)
+                    .filter(|bytes| bytes.len() <= BLOCK_BYTES_MAX)
+                    .map(|bytes| (probe, bytes)),
+            );
+        }
         touch(cached.iter().filter_map(|(_, bytes)| bytes.last()));
         let blocks: Vec<_> =
             cached.into_iter().filter_map(|(probe, bytes)| Some((probe, Block::new(bytes)?))).collect();
         let positions = search(&blocks.iter().map(|(probe, block)| (block, probe.key)).collect::<Vec<_>>());
         let values =
             blocks.iter().zip(&positions).filter_map(|((_, block), position)| block.value(*position));
-        touch(values.flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES).take(VALUE_LINES)));
+        values.for_each(warm_value);
         self.0.extend(
             blocks.into_iter().zip(positions).map(|((probe, block), position)| (probe.hash, block, position)),
         );

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::block::{Block, Entry};
 use super::table::{Run, Table};
+use crate::cursor::{WARMED_VALUE_BYTES_MAX, warm};
 use crate::{Chunk, Direction, KeyRange, Pair, Result};
 
 /// The range and the direction are those of its caller, and stay the same until [`RunCursor::restart`].
@@ -143,7 +144,8 @@ impl RunCursor {
 
     /// Enters the next block that may have keys in the range. Returns false if there is none.
     fn enter_block(&mut self, range: &KeyRange, direction: Direction) -> Result<bool> {
-        let position = match std::mem::replace(&mut self.reach, Reach::None) {
+        let reach = std::mem::replace(&mut self.reach, Reach::None);
+        let position = match reach {
             Reach::First => self.first_block(range, direction)?,
             Reach::Next => self.next_block(range, direction)?,
             Reach::None => None,
@@ -155,6 +157,10 @@ impl RunCursor {
         if self.position != Some(position) {
             self.block = table.data(&self.index, position, self.keep)?;
             (self.position, self.seen_ahead) = (Some(position), 0..0);
+        }
+        // A scan that has left one block will probably read all of the next.
+        if reach == Reach::Next && self.block.bytes().len() <= 2 * WARMED_VALUE_BYTES_MAX * self.block.len() {
+            warm(self.block.bytes());
         }
         self.entries = self.block.within(range);
         let has_more = match direction {

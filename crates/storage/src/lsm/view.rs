@@ -12,6 +12,7 @@ use super::lookup::RunLookup;
 use super::merge::Merge;
 use super::prefetch::{GROUP_KEYS, Prefetched};
 use super::sample::Population;
+use crate::cursor::warm_value;
 use crate::{Chunk, Cursor, Direction, KeyRange, Pair, Result, Scan, View};
 
 /// A cursor looks up this many keys like its view. Most need no more, and so allocate nothing for it.
@@ -157,7 +158,7 @@ impl Cursor for LsmCursor {
         for (number, (run, lookup)) in runs.iter().zip(&mut self.lookups).enumerate() {
             let hash = (number + 1 < runs.len()).then_some(hash);
             if let Some(value) = lookup.get(run, key, hash).map_err(|fault| self.view.keyspace.note(fault))? {
-                return Ok(value);
+                return Ok(value.inspect(|value| warm_value(value)));
             }
         }
         Ok(None)
@@ -168,7 +169,7 @@ impl Cursor for LsmCursor {
             return;
         }
         let Some(pairs) = self.merge.as_mut().and_then(|merge| merge.look_ahead(GROUP_KEYS)) else { return };
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(32 * GROUP_KEYS);
         let ranges: Vec<_> = pairs
             .map(|pair| {
                 let start = bytes.len();
