@@ -16,7 +16,7 @@ use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{Batch, COLUMN_ROWS_MIN, Column, Paths};
+use crate::batch::{Batch, COLUMN_ROWS_MIN, Column, Paths, Vector};
 use crate::collation::Collation;
 use crate::display::show_value;
 use crate::key_values::{self, Others};
@@ -220,22 +220,29 @@ impl SortSpec {
         let extracted = batch.columns(paths);
         let columns: Vec<_> = self.keys.iter().map(|(path, _)| extracted.column(path.parts())).collect();
         let mut key = Vec::new();
-        selected.retain(|row| {
-            self.is_above(&columns, *row as usize, last_key, collation, &mut key) != Some(true)
-        });
+        let mut above_at = |row| self.above_at(&columns, row, last_key, collation, &mut key);
+        // With more fields, each row must be checked for parallel arrays.
+        let first = columns.first().zip(self.keys.first()).filter(|_| columns.len() <= 2);
+        match first.map(|(column, (_, direction))| (column.vector(), (column, *direction))) {
+            Some((Vector::Int32(values), field)) => drop_above(&mut selected, values, field, &mut above_at),
+            Some((Vector::Int64(values) | Vector::Date(values), field)) => {
+                drop_above(&mut selected, values, field, &mut above_at)
+            }
+            Some((Vector::Double(values), field)) => drop_above(&mut selected, values, field, &mut above_at),
+            _ => selected.retain(|row| above_at(*row as usize).is_none()),
+        }
         selected
     }
 
-    /// Whether the key of a row is above another. It is encoded only as far as they are equal. `None` if arrays matter.
-    #[inline]
-    fn is_above(
+    /// The field that puts the key of a row above another key. `None` if it is not above, or if arrays matter.
+    fn above_at(
         &self,
         columns: &[Column<'_>],
         row: usize,
         mut other: &[u8],
         collation: &Collation,
         key: &mut Vec<u8>,
-    ) -> Option<bool> {
+    ) -> Option<usize> {
         let scalar = |field: usize| {
             columns[field].get(row).known().filter(|value| !matches!(value, Some(Value::Array(_))))
         };
@@ -248,11 +255,11 @@ impl SortSpec {
                 Ordering::Less => break,
                 // Two later fields with arrays may fail.
                 Ordering::Greater => {
-                    return (field + 2..columns.len()).all(|later| scalar(later).is_some()).then_some(true);
+                    return (field + 2..columns.len()).all(|later| scalar(later).is_some()).then_some(field);
                 }
             }
         }
-        Some(false)
+        None
     }
 
     /// The specification as a document.
@@ -261,6 +268,31 @@ impl SortSpec {
             |(path, direction): &(Path, SortDirection)| (path.to_string(), Bson::Int32(direction.to_i32()));
         self.keys.iter().map(field).collect()
     }
+}
+
+/// Drops the rows for which `above_at` finds a field. Once the first field has dropped a value, all from that on need no key.
+fn drop_above<T: Copy + PartialOrd>(
+    rows: &mut Vec<u32>,
+    values: &[T],
+    (column, direction): (&Column<'_>, SortDirection),
+    above_at: &mut dyn FnMut(usize) -> Option<usize>,
+) {
+    let mut dropped: Option<T> = None;
+    rows.retain(|row| {
+        let row = *row as usize;
+        let value = Some(values[row]).filter(|_| !column.is_odd(row));
+        let follows = |(value, dropped)| {
+            if direction == SortDirection::Ascending { value >= dropped } else { value <= dropped }
+        };
+        if value.zip(dropped).is_some_and(follows) {
+            return false;
+        }
+        let field = above_at(row);
+        if field == Some(0) {
+            dropped = value.or(dropped);
+        }
+        field.is_none()
+    });
 }
 
 fn parallel_arrays(_: Error) -> Error {

@@ -176,7 +176,7 @@ impl<'a> Column<'a> {
             && !self.has_deferred()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, row: usize) -> Cell<'a> {
         Cell::Value(match (self.slots.get(row).unwrap_or(&Slot::Vector), &self.vector) {
             (Slot::Vector, Vector::Int32(values)) => Value::Int32(values[row]),
@@ -194,6 +194,21 @@ impl<'a> Column<'a> {
             (Slot::Deferred, _) => return Cell::Deferred,
             (Slot::Other(index), _) => self.others[*index as usize],
         })
+    }
+
+    /// For each row, an earlier one with the same string, or itself: a dictionary that may miss repeats. `None` for other types.
+    pub(crate) fn repeats(&self) -> Option<Vec<usize>> {
+        let Vector::String(texts) = &self.vector else { return None };
+        let mut known = [None::<usize>; 256];
+        let earlier = |(row, text): (usize, &&[u8])| {
+            let hash = text.first().zip(text.last()).map_or(0, |(first, last)| first.wrapping_mul(29) ^ last);
+            match &mut known[usize::from(hash ^ text.len() as u8)] {
+                _ if self.is_odd(row) => row,
+                Some(earlier) if texts[*earlier] == *text => *earlier,
+                slot => *slot.insert(row),
+            }
+        };
+        Some(texts.iter().enumerate().map(earlier).collect())
     }
 
     pub(crate) fn set(&mut self, row: usize, cell: Cell<'a>) {

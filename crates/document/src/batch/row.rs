@@ -67,9 +67,10 @@ impl Row {
     ///
     /// Errors: `BSONObjectTooLarge` (10334) past the size of an internal document.
     pub fn into_docbuf(self) -> Result<DocBuf> {
-        let bytes = match self.with_metadata(None) {
+        let bytes = match self {
             Row::Raw(bytes) => bytes,
-            row => DocBuf::encode(&row.into_tree())?,
+            Row::Tree(tree) => DocBuf::encode(&tree)?,
+            Row::Annotated(annotated) => return annotated.row.into_docbuf(),
         };
         let (size, limit) = (bytes.bytes().len(), limits::DOCUMENT_INTERNAL_BYTES_MAX);
         if size > limit {

@@ -110,10 +110,11 @@ impl UnwoundRow {
 }
 
 impl UnwoundBuilder {
-    pub(crate) fn new(path: Arc<Path>) -> UnwoundBuilder {
+    /// With room for the rows of so many documents.
+    pub(crate) fn new(path: Arc<Path>, documents: usize) -> UnwoundBuilder {
         UnwoundBuilder {
-            documents: Vec::new(),
-            unwound: Unwound { path, rows: Vec::new() },
+            documents: Vec::with_capacity(documents),
+            unwound: Unwound { path, rows: Vec::with_capacity(Batch::ROWS_MAX.min(4 * documents)) },
             written_bytes: 0,
         }
     }

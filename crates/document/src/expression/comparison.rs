@@ -38,19 +38,31 @@ pub(crate) fn lte<'a>(call: &Call<'a>) -> Outcome<'a> {
 }
 
 fn compare_arguments(call: &Call<'_>) -> Result<Ordering> {
+    if let Some(b) = call.in_place(1)
+        && let Some(a) = call.in_place(0)
+    {
+        call.step(1)?;
+        [a, b].iter().flatten().try_for_each(|value| call.context().read(value))?;
+        return Ok(compare_values(a, b, call.context().collation()));
+    }
     Ok(compare(&call.get(0)?, &call.get(1)?, call.context().collation()))
 }
 
 /// BSON order by the collation, with missing values below all others but MinKey.
 pub(crate) fn compare(a: &Option<Operand<'_>>, b: &Option<Operand<'_>>, collation: &Collation) -> Ordering {
+    compare_values(a.as_ref().map(Operand::value), b.as_ref().map(Operand::value), collation)
+}
+
+#[inline]
+pub(super) fn compare_values(a: Option<Value<'_>>, b: Option<Value<'_>>, collation: &Collation) -> Ordering {
     match (a, b) {
-        (Some(a), Some(b)) => collation.compare(&a.value(), &b.value()),
+        (Some(a), Some(b)) => collation.compare(&a, &b),
         (None, None) => Ordering::Equal,
         (Some(present), None) => compare_with_missing(present),
         (None, Some(present)) => compare_with_missing(present).reverse(),
     }
 }
 
-fn compare_with_missing(present: &Operand<'_>) -> Ordering {
-    if matches!(present.value(), Value::MinKey) { Ordering::Less } else { Ordering::Greater }
+fn compare_with_missing(present: Value<'_>) -> Ordering {
+    if matches!(present, Value::MinKey) { Ordering::Less } else { Ordering::Greater }
 }

@@ -103,8 +103,8 @@ fn format_date(format: &str, millis: i64, timezone: &TimeZone) -> Result<String>
 
 /// Appends a number that is not negative and has at most `width` digits, with leading zeros.
 fn push_digits(out: &mut String, number: i64, width: usize) {
-    let digits = [1000, 100, 10, 1].map(|unit| char::from(b'0' + (number / unit % 10) as u8));
-    out.extend(&digits[digits.len() - width..]);
+    let digits = [number / 1000, number / 100, number / 10, number];
+    out.extend(digits[digits.len() - width..].iter().map(|digit| char::from(b'0' + (digit % 10) as u8)));
 }
 
 fn checked_year(year: i64) -> Result<i64> {

@@ -134,9 +134,12 @@ pub(super) fn compare<'a>(
             .and_then(|(a, b)| pairs(&a, &b, |a, b| a.partial_cmp(&b).map(accepts))),
     };
     complete(flags.map(Vector::Boolean), &[left, right], &|row| {
-        boolean(left.get(row).known().zip(right.get(row).known()).map(|(a, b)| {
-            accepts(comparison::compare(&a.map(Operand::Borrowed), &b.map(Operand::Borrowed), collation))
-        }))
+        boolean(
+            left.get(row)
+                .known()
+                .zip(right.get(row).known())
+                .map(|(a, b)| accepts(comparison::compare_values(a, b, collation))),
+        )
     })
 }
 

@@ -379,6 +379,16 @@ impl<'a> Call<'a> {
         Ok(operand)
     }
 
+    /// The value of an argument that is a constant or a top-level field, and so needs no evaluation. It may be missing.
+    #[inline]
+    fn in_place(&self, index: usize) -> Option<Option<Value<'a>>> {
+        match &self.arguments.get(index)?.as_ref()?.node {
+            ExpressionNode::Constant(value) => Some(value.as_ref().map(Value::from)),
+            ExpressionNode::Field(path) if path.parts().len() == 1 => Some(self.scope.root.get(path.first())),
+            _ => None,
+        }
+    }
+
     fn evaluate(&self, index: usize) -> Result<Option<Operand<'a>>> {
         match self.arguments.get(index) {
             Some(Some(argument)) => argument.eval(&self.scope),

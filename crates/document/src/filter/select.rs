@@ -334,6 +334,11 @@ fn compare(
             each(values.iter().copied(), comparison, bound.timestamp_millis())
         }
         (Vector::Boolean(values), Bson::Boolean(bound)) => each(values.iter(), comparison, bound),
+        (Vector::String(values), Bson::String(bound))
+            if cx.collation().is_simple() && comparison == Comparison::Eq =>
+        {
+            values.iter().map(|value| *value == bound.as_bytes()).collect()
+        }
         (Vector::String(values), Bson::String(bound)) if cx.collation().is_simple() => {
             each(values.iter().copied(), comparison, bound.as_bytes())
         }

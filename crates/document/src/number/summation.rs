@@ -48,7 +48,7 @@ impl Default for Summation {
 
 impl Summation {
     /// Adds one number.
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, number: Numeric) {
         let kind = match number {
             Numeric::Int32(number) => {
@@ -177,7 +177,7 @@ impl Summation {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn add_integer(&mut self, number: i128) {
         self.integers = self.integers.saturating_add(number);
         if let Ok(small) = i32::try_from(number) {
@@ -192,6 +192,7 @@ impl Summation {
         self.add_double(rounded);
     }
 
+    #[inline]
     fn add_double(&mut self, number: f64) {
         self.plain += number;
         let (number, lost) = exact_sum(number, self.compensation);

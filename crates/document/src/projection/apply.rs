@@ -24,7 +24,8 @@ pub(super) fn transform(fields: &Fields, mode: Mode, doc: DocRef<'_>, cx: &EvalC
     Ok(out)
 }
 
-fn stays(node: Option<&FieldAction>, mode: Mode) -> bool {
+#[inline]
+pub(super) fn stays(node: Option<&FieldAction>, mode: Mode) -> bool {
     match node {
         Some(FieldAction::Keep) => true,
         Some(_) => false,

@@ -56,15 +56,30 @@ pub(super) fn write(
         cx.hold(writer.size_bytes() - before)
     };
     let mut elements = raw.iter();
-    while let Some(element) = elements.next_element() {
-        let position = fields.position(element.name);
-        match position.and_then(|position| fields.entries.get(position)) {
+    // Neighbours that stay are copied together: these bytes begin at the first of them.
+    let mut staying = elements.rest();
+    loop {
+        let (left, element) = (elements.rest().len(), elements.next_element());
+        let position = element.and_then(|element| fields.position(element.name));
+        let entry = position.map(|position| &fields.entries[position]);
+        if element.is_some() && super::apply::stays(entry.map(|(_, action)| action), mode) {
+            continue;
+        }
+        if staying.len() > left {
+            writer.elements(&staying[..staying.len() - left]);
+        }
+        staying = elements.rest();
+        match (element, entry) {
+            (None, _) => break,
             // Where other fields stay, a computed one replaces an existing one in its place.
-            Some((name, FieldAction::Computed(_))) if mode == Mode::Exclusion => {
+            (_, Some((name, FieldAction::Computed(_)))) if mode == Mode::Exclusion => {
                 let value = position.and_then(|position| computed.get_mut(position)?.take());
                 add(&mut writer, name, value.flatten())?;
             }
-            entry => copy(&mut writer, entry.map(|(_, action)| action), mode, &element),
+            (Some(element), Some((_, FieldAction::Fields(inner)))) => {
+                copy_below(&mut writer, inner, mode, &element)
+            }
+            _ => {}
         }
     }
     for ((name, _), value) in fields.entries.iter().zip(computed) {
@@ -107,11 +122,20 @@ fn copy_below(writer: &mut DocWriter, fields: &Fields, mode: Mode, element: &Raw
 }
 
 impl Fields {
-    #[inline]
+    #[inline(always)]
     fn position(&self, name: &[u8]) -> Option<usize> {
+        if self.signatures & signature(name) == 0 {
+            return None;
+        }
         match self.entries.len() <= LINEAR_NAMES_MAX {
             true => self.entries.iter().position(|(known, _)| known.as_bytes() == name),
             false => self.index.get(std::str::from_utf8(name).ok()?).copied(),
         }
     }
+}
+
+/// One of 64 bits, by the length and the first letter of a name.
+#[inline]
+pub(super) fn signature(name: &[u8]) -> u64 {
+    1 << ((name.first().copied().map_or(0, usize::from) ^ name.len() << 3) % 64)
 }

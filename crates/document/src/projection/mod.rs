@@ -53,6 +53,8 @@ struct Fields {
     entries: Vec<(String, FieldAction)>,
     /// The position of each name in `entries`.
     index: BTreeMap<String, usize>,
+    /// The signatures of all names. They reject most other names without a comparison.
+    signatures: u64,
     /// Whether a field below is computed.
     computes: bool,
 }
@@ -252,6 +254,7 @@ impl Fields {
     fn push(&mut self, name: &str, node: FieldAction) {
         let previous = self.index.insert(name.to_owned(), self.entries.len());
         assert!(previous.is_none(), "a projected field is added once");
+        self.signatures |= bytes::signature(name.as_bytes());
         self.entries.push((name.to_owned(), node));
     }
 }

@@ -44,6 +44,12 @@ impl DocWriter {
         self.bytes.extend_from_slice(element.value);
     }
 
+    /// Adds consecutive fields of another document as they are.
+    #[inline]
+    pub(crate) fn elements(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
     /// Adds a field.
     pub fn field(&mut self, name: &str, value: &Value<'_>) {
         self.is_spoiled |= name.as_bytes().contains(&0);

@@ -104,9 +104,10 @@ impl Project {
 
     #[inline]
     fn is_projected(&self, row: &Row) -> bool {
-        self.whole_fields
-            .as_ref()
-            .is_some_and(|kept| row.as_doc().iter().all(|(name, _)| kept.iter().any(|kept| kept == name)))
+        let (Some(kept), DocRef::Raw(raw)) = (&self.whole_fields, row.as_doc()) else { return false };
+        let mut fields = raw.iter();
+        std::iter::from_fn(|| fields.next_element())
+            .all(|field| kept.iter().any(|kept| kept.as_bytes() == field.name))
     }
 
     fn show(&self, row: &Row, key: &[u8], cx: &ShardContext) -> Result<DocBuf> {

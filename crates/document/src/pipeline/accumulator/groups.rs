@@ -12,6 +12,9 @@ use super::{Accumulator, AccumulatorState};
 use crate::batch::{Column, Vector};
 use crate::number::Numeric;
 
+/// More states do not stay in the CPU's cache from one batch to the next.
+const CACHED_STATES_MAX: usize = 1024;
+
 /// A state for each group, by its number.
 #[derive(Default)]
 pub(crate) struct GroupsAccumulator {
@@ -50,6 +53,11 @@ impl GroupsAccumulator {
 
     /// Adds the rows of a column from `first` on, each to its group. Returns the growth in bytes.
     pub(crate) fn update(&mut self, column: &Column<'_>, first: usize, groups: &[usize]) -> Result<usize> {
+        if self.states.len() > CACHED_STATES_MAX {
+            // In this short loop, the cache misses overlap.
+            let states = groups.iter().map(|group| &self.states[*group]);
+            std::hint::black_box(states.filter(|state| state.needs_input()).count());
+        }
         match column.vector() {
             Vector::Int32(values) => {
                 self.each(column, first, groups, |state, row| add_number(state, Numeric::Int32(values[row])))

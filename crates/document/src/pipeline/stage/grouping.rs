@@ -25,7 +25,7 @@ use super::{Part, Step};
 use crate::batch::{Batch, Row};
 use crate::collation::Collation;
 use crate::context::EvalContext;
-use crate::expression::{Evaluated, Expression, Operand};
+use crate::expression::{Evaluated, Expression, Operand, Program};
 use crate::memory::memory_bytes;
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, GroupsAccumulator};
@@ -123,6 +123,15 @@ impl GroupField {
 }
 
 impl Group {
+    /// Whether it usually needs only columns, so that unwound rows are not written out for it.
+    pub fn reads_columns(&self) -> bool {
+        let sorts = |field: &GroupField| {
+            matches!(field.accumulator, Accumulator::Top { .. } | Accumulator::Bottom { .. })
+        };
+        !self.fields.iter().any(sorts)
+            && self.expressions().into_iter().all(|expression| Program::of(expression).is_some())
+    }
+
     /// Whether the result depends only on the number of rows.
     fn only_counts(&self) -> bool {
         self.id.as_constant().is_some() && self.fields.iter().all(|field| field.addend().is_some())
@@ -231,7 +240,14 @@ impl Groups {
             return vec![self.ids.len().checked_sub(1); rows.len()];
         }
         self.encoded.clear();
-        let encode_row = |row| {
+        let repeats = match keys {
+            [Evaluated::Column(column)] if rows.start == 0 => column.repeats().unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        let encode_row = |row: usize| {
+            if repeats.get(row).is_some_and(|earlier| *earlier != row) {
+                return None;
+            }
             let start = Some(self.encoded.len()).filter(|start| *start < Batch::BYTES_MAX)?;
             for key in keys {
                 let Evaluated::Column(column) = key else { return None };
@@ -244,7 +260,10 @@ impl Groups {
             Some(start..self.encoded.len())
         };
         let encoded: Vec<_> = rows.map(encode_row).collect();
-        encoded.into_iter().map(|key| self.index.get(&self.encoded[key?]).copied()).collect()
+        let mut numbers: Vec<_> =
+            encoded.into_iter().map(|key| self.index.get(&self.encoded[key?]).copied()).collect();
+        repeats.into_iter().enumerate().for_each(|(row, earlier)| numbers[row] = numbers[earlier]);
+        numbers
     }
 
     /// The number of the group whose key is in `encoded`.

@@ -103,6 +103,10 @@ impl Input {
         Ok(())
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
     #[inline]
     pub(super) fn pop(&mut self) -> Option<Row> {
         if self.rows.as_slice().is_empty() {

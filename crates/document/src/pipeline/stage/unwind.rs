@@ -195,7 +195,7 @@ impl Step for UnwindStep {
     }
 
     fn next(&mut self, _: usize, cx: &EvalContext) -> Result<Option<Batch>> {
-        let mut out = UnwoundBuilder::new(Arc::clone(&self.path));
+        let mut out = UnwoundBuilder::new(Arc::clone(&self.path), self.input.len());
         while !out.is_full() {
             self.unfinished = match self.unfinished.take() {
                 Some(elements) => self.advance(elements, cx, &mut out)?,
