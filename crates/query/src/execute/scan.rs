@@ -165,7 +165,13 @@ impl Scan {
                     self.offer(cx, document)?;
                 }
                 Next::Document(document) => self.offer(cx, document)?,
-                Next::Documents { through_index } => self.take_chunk(cx, wanted, through_index)?,
+                Next::Documents { through_index } => {
+                    self.take_chunk(cx, wanted, through_index)?;
+                    // To fill the batch up would take ever shorter chunks.
+                    if self.rows.len >= Batch::ROWS_MAX / 4 {
+                        break;
+                    }
+                }
                 Next::Paused => break,
                 Next::Done => return Ok((self.rows.take(), Flow::Done)),
             }
@@ -246,12 +252,16 @@ impl Scan {
             let bytes: usize = documents.iter().map(|document| document.bytes().len()).sum();
             let failure = select(cx, (documents, bytes), all_match, selected).err();
             let decided = failure.as_ref().map_or(documents.len(), |failure| failure.row);
-            let (mut matches, mut consumed) = (selected.iter().peekable(), 0);
-            for (pair, document) in pairs.iter().zip(documents).take(decided) {
-                let is_match = matches.next_if(|row| **row as usize == consumed).is_some();
-                (consumed, *misses) = (consumed + 1, *misses + 1);
+            if rows.len == 0 && rows.yields != Yield::Nothing {
+                rows.batch = Batch::with_capacity(selected.len());
+            }
+            let mut consumed = 0;
+            for &row in selected.iter() {
+                let (row, document) = (row as usize, &documents[row as usize]);
+                let Some(pair) = pairs.get(row) else { break };
+                repeats.pass_over(pairs, consumed..row)?;
+                (consumed, *misses) = (row + 1, *misses + row + 1 - consumed);
                 if repeats.is_new(pair.key.get(1..).unwrap_or_default())?
-                    && is_match
                     && cx.request.scopes.iter().all(|scope| scope.contains(DocRef::Raw(*document)))
                     && !repeats.came_earlier(pair.key, DocRef::Raw(*document))
                 {
@@ -264,6 +274,8 @@ impl Scan {
                     }
                 }
             }
+            repeats.pass_over(pairs, consumed..decided)?;
+            (consumed, *misses) = (decided, *misses + decided - consumed);
             // The filter never applies to a document outside of the scopes.
             let is_outside = |document: &RawDoc<'_>| {
                 cx.request.scopes.iter().any(|scope| !scope.contains(DocRef::Raw(*document)))

@@ -4,6 +4,7 @@
 //! read, so it can continue in another view. A document with several entries is reached once, at the first of them.
 
 use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use base::Reservation;
@@ -408,6 +409,17 @@ impl Repeats {
             self.memory.grow(SEEN_KEY_BYTES + id.len())?;
         }
         Ok(is_new)
+    }
+
+    /// Notes documents of a chunk that do not match, so that no other branch fetches them.
+    #[inline]
+    pub(super) fn pass_over(&mut self, chunk: &Chunk, positions: Range<usize>) -> base::Result<()> {
+        if self.seen.is_some() {
+            for pair in positions.filter_map(|position| chunk.get(position)) {
+                self.is_new(pair.key.get(1..).unwrap_or_default())?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the earlier scan has returned the document. If the document has not changed since, it has the same entries as then.
