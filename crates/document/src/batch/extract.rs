@@ -2,7 +2,8 @@
 //!
 //! The place of a field depends on the lengths of all fields before it, so the walk through one document is a chain of loads that
 //! wait for each other. The documents are therefore walked in lockstep: the first field of each, then the second of each. Their
-//! loads and cache misses overlap. Neighbours mostly have the same field at the same position, so one comparison with the previous
+//! loads overlap, provided that the documents are in the CPU's cache, as the store's cursors leave them.
+//! Neighbours mostly have the same field at the same position, so one comparison with the previous
 //! header takes the place of the search for the end of the name, and for the name among those that are wanted.
 //!
 //! Invariants: of fields with equal names, the first counts. A path that leads through an array is deferred, because filters,

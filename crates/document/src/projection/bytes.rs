@@ -137,5 +137,5 @@ impl Fields {
 /// One of 64 bits, by the length and the first letter of a name.
 #[inline]
 pub(super) fn signature(name: &[u8]) -> u64 {
-    1 << ((name.first().copied().map_or(0, usize::from) ^ name.len() << 3) % 64)
+    1 << ((name.first().copied().map_or(0, usize::from) ^ (name.len() << 3)) % 64)
 }

@@ -105,10 +105,8 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     };
     let Some(shared) = shared.spec(role)? else { return Ok(()) };
     for (position, node) in nodes[..local].iter().enumerate() {
-        // Each of its rows is a copy of the document, unless a group reads them in place.
-        let is_read_in_place =
-            matches!(&nodes[position + 1].stage, Stage::Group(group) if group.reads_columns());
-        if matches!(&node.stage, Stage::Unwind(unwind) if !is_read_in_place || unwind.index_field.is_some()) {
+        // Each of its rows may become a copy of the document.
+        if matches!(node.stage, Stage::Unwind(_)) {
             exchange.stages.extend(prune(&nodes[position..], variables)?);
         }
         exchange.stages.extend(node.spec(Role::Whole)?);

@@ -25,7 +25,7 @@ use super::{Part, Step};
 use crate::batch::{Batch, Row};
 use crate::collation::Collation;
 use crate::context::EvalContext;
-use crate::expression::{Evaluated, Expression, Operand, Program};
+use crate::expression::{Evaluated, Expression, Operand};
 use crate::memory::memory_bytes;
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, GroupsAccumulator};
@@ -123,15 +123,6 @@ impl GroupField {
 }
 
 impl Group {
-    /// Whether it usually needs only columns, so that unwound rows are not written out for it.
-    pub fn reads_columns(&self) -> bool {
-        let sorts = |field: &GroupField| {
-            matches!(field.accumulator, Accumulator::Top { .. } | Accumulator::Bottom { .. })
-        };
-        !self.fields.iter().any(sorts)
-            && self.expressions().into_iter().all(|expression| Program::of(expression).is_some())
-    }
-
     /// Whether the result depends only on the number of rows.
     fn only_counts(&self) -> bool {
         self.id.as_constant().is_some() && self.fields.iter().all(|field| field.addend().is_some())
