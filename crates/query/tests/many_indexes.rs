@@ -88,3 +88,26 @@ fn the_index_that_jumps_farthest_wins_among_a_few_with_equal_bounds() {
     let filter = doc! { "tenant": 1, "at": 7 };
     assert_eq!(planned(&shard(4), &filter, None).0, "f3");
 }
+
+#[test]
+fn a_page_is_not_sorted_because_of_a_guess() {
+    let mut shard = Shard::new();
+    shard.create_index(&doc! { "tenant": 1, "at": -1 }, false).expect("built");
+    for field in ["state", "priority", "agent", "team", "channel", "topic", "language", "rating", "brand"] {
+        for time in ["at", "changed"] {
+            shard.create_index(&doc! { "tenant": 1, field: 1, time: -1 }, false).expect("built");
+        }
+    }
+    let document = |id: i32| {
+        insert_op(
+            &doc! { "_id": id, "tenant": 1, "at": id, "state": id % 5, "priority": id % 4, "agent": id % 3 },
+        )
+    };
+    shard.write(request((0..DOCUMENTS).map(document).collect()));
+    let filter = doc! { "tenant": 1, "state": { "$in": [0, 1] }, "agent": 0, "priority": { "$lte": 2 } };
+    let filter = Arc::new(Filter::parse(DocRef::Tree(&filter), &Variables::default()).expect("valid"));
+    let options = Options { sort: Some(doc! { "at": -1 }), limit: Some(20), ..Options::default() };
+    let plan = plan(shard.state(), &shard.view(), &Shard::request(filter, &options).expect("valid"))
+        .expect("planned");
+    assert_eq!((plan.access.scans()[0].index.spec.key[1].0.as_str(), plan.sort_needed), ("agent", false));
+}

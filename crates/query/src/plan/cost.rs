@@ -133,14 +133,30 @@ impl Goal<'_> {
             paths.insert(0, collection_scan(self.state, Direction::Forward));
         }
         let estimates = self.estimates(&paths, documents)?;
-        // A guess does not justify a wide path.
-        let is_fit = |(path, (_, is_counted)): &(&Access, &(f64, bool))| *is_counted || !is_wide(path);
+        // A guess does not justify a wide path, nor one that looks worse than another.
+        let is_fit = |(path, (_, is_counted)): &(&Access, &(f64, bool))| {
+            *is_counted || !(is_wide(path) || self.is_dominated(path, &paths))
+        };
         let fewest = estimates.iter().map(|(fetches, _)| *fetches).fold(f64::INFINITY, f64::min);
         let costs = (0..).zip(paths.iter().zip(&estimates)).filter(|(_, pair)| is_fit(pair));
         let costs =
             costs.map(|(position, (path, (fetches, _)))| (position, self.cost(path, *fetches, fewest)));
         let best = costs.min_by(|(_, a), (_, b)| a.total_cmp(b)).map_or(0, |(position, _)| position);
         Ok(self.plan_with(best, paths))
+    }
+
+    /// Whether another path returns a page in its order, and has bounds on more fields, or on as many while this one must sort. The
+    /// probes of a page are short, so among many paths their counts tell only which had a turn.
+    fn is_dominated(&self, path: &Access, paths: &[Access]) -> bool {
+        let Access::Index(scan) = path else { return false };
+        let shape = |scan: &IndexAccess| (scan.point_fields(), scan.bounded_fields(), scan.provides_sort);
+        let is_better = |other: &IndexAccess| {
+            other.provides_sort
+                && other.bounded_fields() >= scan.bounded_fields()
+                && shape(other) > shape(scan)
+        };
+        self.limit.is_some_and(|limit| limit <= TENTATIVE_LIMIT_MAX)
+            && paths.iter().any(|other| matches!(other, Access::Index(other) if is_better(other)))
     }
 
     /// For each path: the documents that it fetches if it runs to its end, and whether they were counted.
