@@ -138,16 +138,18 @@ impl Project {
 impl Operator<ShardContext> for Project {
     fn next<'a>(&'a mut self, cx: &'a mut ShardContext, wanted: usize) -> NextBatch<'a, ShardContext> {
         Box::pin(async move {
-            self.rows.refill(&mut self.input, cx, wanted).await?;
+            if self.rows.is_empty() {
+                let batch = self.input.next(cx, wanted).await?;
+                if (0..batch.len()).all(|row| self.is_projected(&batch.row(row))) {
+                    return Ok((batch, Flow::done_if(self.input.is_done())));
+                }
+                self.rows.replace(batch, cx);
+            }
+            cx.keys.clear();
             let mut batch = Batch::default();
             while let Some((row, keys)) =
                 self.rows.peek().filter(|_| batch.len() < wanted && !batch.is_full() && !cx.is_paused)
             {
-                if self.is_projected(row) {
-                    cx.keys.push(keys);
-                    self.rows.pop().into_iter().for_each(|(row, _)| batch.push(row));
-                    continue;
-                }
                 let Some(shown) = cx.within_steps(self.show(row, keys.document, cx))? else { break };
                 cx.keys.push(keys);
                 batch.push(Row::Raw(shown));
