@@ -33,7 +33,7 @@ type Outcome = Result<(), String>;
 fn indexes_change_no_answer() {
     let wanted =
         std::env::var("PSDB_QUERIES").map_or(QUERIES_DEFAULT, |count| count.parse().expect("a number"));
-    let (mut seed, mut compared, mut failures) = (crate::seed::seed(), 0, Vec::new());
+    let (mut seed, mut compared, mut failures) = (crate::support::seed::seed(), 0, Vec::new());
     while compared < wanted && failures.len() < FAILURES_MAX {
         let generator = Generator::new(seed);
         let collection = Collection::new(&generator);

@@ -13,8 +13,6 @@ mod positions;
 mod properties;
 mod requests;
 mod scripts;
-#[path = "../../document/tests/support/seed.rs"]
-mod seed;
 mod shard;
 mod transactions;
 mod wildcards;
