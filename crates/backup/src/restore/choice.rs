@@ -6,7 +6,7 @@ use base::stream_place::{Kind, Place};
 use job::{Progress, Selection};
 
 use super::Options;
-use crate::inventory::Inventory;
+use crate::damage::Findings;
 use crate::manifest::moment_of;
 use crate::periods::date;
 use crate::replay::Contents;
@@ -118,11 +118,8 @@ pub(super) async fn contents<'r>(
         )));
     }
     contents.check_views()?;
-    let mut inventory = Inventory::new(&repository.files, &repository.manifest, false);
-    inventory.check_bases().await?;
-    let (found, known) = (inventory.finish().await?.damage, &repository.manifest.checks.damage);
     for range in contents.collections.iter().filter_map(|stored| stored.base).flat_map(|base| &base.ranges) {
-        if found.contains_key(&range.file.name) || known.contains_key(&range.file.name) {
+        if repository.manifest.checks.damage.contains_key(&range.file.name) {
             repository.files.read_stored(&range.file).await?;
         }
     }
@@ -154,18 +151,24 @@ pub(super) fn check_exclusions(
     Ok(())
 }
 
-/// Adds to the error of a damaged file what can be restored instead.
-pub(super) async fn advise(repository: &Repository, selection: &Selection, error: Error) -> Error {
-    let mut findings = crate::damage::Findings::default();
-    findings.add("", &error);
-    let Ok(mut manifest) = repository.checked_manifest().await else { return error };
-    if findings.confirm(&repository.files, &manifest).await.is_err() {
-        return error;
-    }
+/// Notes the damage that a restore has met. Unless another generation has the moment, fails with what can be restored instead.
+pub(super) async fn avoid_damage(
+    repository: &mut Repository,
+    options: &Options,
+    error: &Error,
+) -> Result<()> {
+    let (Repository { files, manifest, .. }, mut findings) = (repository, Findings::default());
+    findings.add("", error);
+    findings.confirm(files, manifest).await.map_err(|_| error.clone())?;
+    let before = manifest.choose(options.wanted, &options.selection).ok();
     manifest.apply(&findings);
-    let Some(period) = manifest.newest_period(selection) else { return error };
+    let after = manifest.choose(options.wanted, &options.selection).ok();
+    if before.zip(after).is_some_and(|(before, after)| after.generation < before.generation) {
+        return Ok(());
+    }
+    let period = manifest.newest_period(&options.selection).ok_or_else(|| error.clone())?;
     let until = date(manifest.dates_of(&period).1);
-    Error::Mismatch(format!(
+    Err(Error::Mismatch(format!(
         "{error}. The newest moment whose files are all there is {until}, which --at can choose"
-    ))
+    )))
 }

@@ -83,24 +83,28 @@ pub struct Restored {
 
 /// Restores a backup, or continues to.
 pub async fn restore(
-    repository: &Repository,
+    mut repository: Repository,
     client: &Client,
     options: &Options,
     progress: &Progress,
 ) -> Result<Summary> {
     repository.flaws.iter().for_each(|flaw| progress.say(format!("{flaw}; the restore does not need it")));
     let renaming = Renaming::new(&options.selection, options.new_name.as_deref())?;
-    let mut journal = Journal::open(client, repository, options).await?;
-    match run(repository, client, (options, &renaming), &mut journal, progress).await {
+    // Where two generations have the moment, the choice between them needs this.
+    repository.manifest = repository.checked_manifest().await?;
+    loop {
+        let mut journal = Journal::open(client, &repository, options).await?;
+        let error = match run(&repository, client, (options, &renaming), &mut journal, progress).await {
+            Err(error @ (Error::Missing(_) | Error::Damaged { .. })) if journal.verified.is_none() => error,
+            restored => return restored,
+        };
         // The next restore must not continue this moment, and its temporary collections are of no use.
-        Err(error @ (Error::Missing(_) | Error::Damaged { .. })) if journal.verified.is_none() => {
-            if let Err(error) = journal.discard().await {
-                progress
-                    .say(format!("its temporary collections stay until a restore with --restart: {error}"));
-            }
-            Err(choice::advise(repository, &options.selection, error).await)
+        if let Err(other) = journal.discard().await {
+            progress.say(format!("its temporary collections stay until a restore with --restart: {other}"));
+            return Err(error);
         }
-        restored => restored,
+        choice::avoid_damage(&mut repository, options, &error).await?;
+        progress.say(format!("{error}; another generation has the same moment"));
     }
 }
 

@@ -290,6 +290,6 @@ async fn run_restore(arguments: Restore, progress: &Progress) -> Result<(), Fail
     };
     let repository = open(&arguments.common, progress).await?;
     let summary =
-        shown(progress, restore::restore(&repository, &client, &options, progress).boxed_local()).await?;
+        shown(progress, restore::restore(repository, &client, &options, progress).boxed_local()).await?;
     report::restored(&summary, arguments.common.json)
 }
