@@ -6,6 +6,7 @@ PSDB_TRIALS is the number of trials, and PSDB_SEED repeats a campaign. Damage ad
 import json
 import os
 import random
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 from processes import Backup, Cluster, seconds
@@ -99,6 +100,7 @@ def test_damage_is_reported_and_never_restored(processes):
         for cluster in (history.cluster, history.target):
             cluster.client.close()
             cluster.kill(0)
+            shutil.rmtree(cluster.data(0))
 
     print(f"PSDB_SEED={seed}")
     with ThreadPoolExecutor(BACKUPS_AT_A_TIME) as threads:
