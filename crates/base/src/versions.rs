@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(11));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(12));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,24 @@ pub enum Feature {
     FullNodes,
     /// The replication factor can be changed, and the number of the catalog's voters follows it.
     ReplicationChanges,
+    /// A directory names the shards that may have a key of a unique index.
+    KeyDirectory,
+    /// A collection can keep `_id` unique over all shards under any shard key.
+    UniqueIds,
+    /// A Raft entry can have the difference between two versions of a value.
+    Deltas,
+    /// Primaries lock documents for open transactions.
+    TransactionLocks,
+    /// Primaries keep what a router has sent them of an open transaction.
+    CachedTransactions,
+    /// Runs of the updates and deletes of an ordered write are committed together.
+    OrderedRuns,
+    /// A search for the document of a write skips those that other writes are about to change.
+    SeekClaims,
+    /// The primaries of a collection can be kept together.
+    GatheredPrimaries,
+    /// Nodes report their statistics of query shapes.
+    QueryShapes,
 }
 
 impl Feature {
@@ -109,6 +127,15 @@ impl Feature {
             | Feature::ComparedClocks
             | Feature::FullNodes
             | Feature::ReplicationChanges => 11,
+            Feature::KeyDirectory
+            | Feature::UniqueIds
+            | Feature::Deltas
+            | Feature::TransactionLocks
+            | Feature::CachedTransactions
+            | Feature::OrderedRuns
+            | Feature::SeekClaims
+            | Feature::GatheredPrimaries
+            | Feature::QueryShapes => 12,
         })
     }
 }
