@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench import usage
-from tests.faults.cluster import await_complete, primary_of
+from tests.faults.cluster import REPLICAS_MAX, await_complete, primary_of
 from tests.harness import (
     Client,
     Cluster,
@@ -41,7 +41,8 @@ class Deployment:
 
     def __init__(self, servers: Sequence[Server], client: Client) -> None:
         refuse_debug_build(servers[0], client)
-        self.client, self.pids = client, [server.process.pid for server in servers]
+        self.servers, self.client = servers, client
+        self.pids = [server.process.pid for server in servers]
         # Only PSDB has.
         self.has_shards = isinstance(servers[0], Node)
         # Of the servers that accept writes.
@@ -57,7 +58,7 @@ class Deployment:
 
     def await_replicas(self) -> None:
         if self.has_shards:
-            await_complete(self.client, len(self.pids))
+            await_complete(self.client, min(len(self.pids), REPLICAS_MAX))
 
     def primary_uri(self, namespace: str) -> str:
         """Of the node that leads the collection's first shard."""
