@@ -27,6 +27,8 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.next() };
 /// What the last release without change logs supports.
 const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.since().previous() };
+/// What the previous release supports.
+const PREVIOUS: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
 const INTRODUCE_AGAIN_DELAY: Duration = Duration::from_millis(200);
 
@@ -36,7 +38,7 @@ pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Proces
     match world.options.kind() {
         // The caller has already created its catalog.
         Kind::Large(_) => {}
-        Kind::Cluster | Kind::Scenario => {
+        Kind::Cluster | Kind::Keys | Kind::Scenario => {
             process.watch_peers();
             begin(world, &process, node);
         }
@@ -124,9 +126,17 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
     router
 }
 
-/// A quarter of the clusters of each kind have the previous version, until their first node is upgraded.
+/// What the first node supports until it is upgraded, in the clusters that begin with an older version.
+pub(crate) fn older_versions(world: &World) -> Option<Versions> {
+    let seed = world.options.seed;
+    match world.options.kind() {
+        Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
+        _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
+    }
+}
+
 fn founding(world: &World) -> Command {
-    let versions = if (world.options.seed / 20).is_multiple_of(4) { OLDER } else { SUPPORTED };
+    let versions = older_versions(world).unwrap_or(SUPPORTED);
     let node = NodeFacts { versions, ..facts(FIRST_NODE.get()) };
     Command::Found { name: "sim".to_owned(), replication_factor: 3, node }
 }

@@ -14,6 +14,7 @@ mod drain;
 mod faults;
 mod invariants;
 mod journals;
+pub(crate) mod keys;
 mod nodes;
 mod quiet;
 pub(crate) mod scenario;
@@ -34,7 +35,7 @@ pub(crate) use check::catalog as catalog_of_leader;
 
 /// Runs a cluster from its creation to the checks at the end.
 pub(crate) async fn run(world: &Arc<World>) {
-    nodes::form(world).await;
+    nodes::form(world, &[2, 3, 3, 3, 3, 3, 4]).await;
     if world.chance(50) {
         faults::shorten_dead_timeout(world).await;
     }
@@ -49,7 +50,8 @@ pub(crate) async fn run(world: &Arc<World>) {
             async move { client.run().await }
         };
         let clients = futures::future::join_all(clients(world).map(run));
-        futures::join!(clients, shards::change_shards(world), shards::interfere(world));
+        let choices = shards::ReshardChoices::usual(world);
+        futures::join!(clients, shards::change_shards(world, &choices), shards::interfere(world));
     };
     let faulting = run_faults(world, |world| Box::pin(faults::inject(world)));
     let all = async {

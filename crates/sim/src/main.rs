@@ -26,8 +26,8 @@ struct Arguments {
     /// Run the seeds that failed in the past (`crates/sim/seeds/failed.txt`).
     #[arg(long, conflicts_with_all = ["seed", "seeds", "bug"])]
     known: bool,
-    /// Use this kind of run for all seeds: Raft groups, a whole cluster, or a scenario. By default, every fifth seed runs a
-    /// cluster, and every twentieth a scenario.
+    /// Use this kind of run for all seeds: Raft groups, a whole cluster, one with operations by a unique key, or a scenario.
+    /// Of twenty seeds, three run a cluster by default, one runs keys, and one a scenario.
     #[arg(long, value_enum)]
     kind: Option<KindArgument>,
     /// Simulate a large cluster with this number of nodes, and the loss of the node with the most primaries.
@@ -64,6 +64,7 @@ struct Arguments {
 enum KindArgument {
     Groups,
     Cluster,
+    Keys,
     Scenario,
 }
 
@@ -254,6 +255,7 @@ fn kind(arguments: &Arguments) -> Option<Kind> {
         arguments.kind.map(|kind| match kind {
             KindArgument::Groups => Kind::Groups,
             KindArgument::Cluster => Kind::Cluster,
+            KindArgument::Keys => Kind::Keys,
             KindArgument::Scenario => Kind::Scenario,
         })
     })

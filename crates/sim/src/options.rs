@@ -9,6 +9,8 @@ pub enum Kind {
     Groups,
     /// A whole cluster: nodes join, the catalog places replicas, and clients use routers.
     Cluster,
+    /// A whole cluster whose clients know documents only by a unique key.
+    Keys,
     /// A whole cluster without random faults, in which one arranged history of transactions happens.
     Scenario,
     /// A large cluster that loses the node with the most primaries. Seeds never select it.
@@ -49,6 +51,8 @@ pub struct Options {
 
 /// One of this many seeds runs a whole cluster, which takes longer.
 const CLUSTER_SEED_EVERY: u64 = 5;
+/// One of this many whole clusters runs operations by a unique key.
+const KEYS_CLUSTER_EVERY: u64 = 4;
 /// One of this many seeds runs a scenario. It has no divisor in common with their number, so that each gets its turn.
 const SCENARIO_SEED_EVERY: u64 = 20;
 
@@ -79,6 +83,9 @@ pub(crate) const STREAM_BUGS: [Bug; 20] = [
 /// The bugs that only the scenarios of prepared and staged writes find.
 pub(crate) const AREA_BUGS: [Bug; 2] = [Bug::OldVersionNotMet, Bug::CommittedAreaNotRead];
 
+/// The bugs that random operations by a unique key find.
+const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
+
 impl Options {
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
@@ -93,11 +100,13 @@ impl Options {
                 _ if bug.is_of_scenarios() || STREAM_BUGS.contains(&bug) || AREA_BUGS.contains(&bug) => {
                     Kind::Scenario
                 }
+                _ if KEY_BUGS.contains(&bug) => Kind::Keys,
                 _ if bug.is_of_clusters() => Kind::Cluster,
                 _ => Kind::Groups,
             };
         }
         let said = match self.seed.is_multiple_of(CLUSTER_SEED_EVERY) {
+            true if self.seed / CLUSTER_SEED_EVERY % KEYS_CLUSTER_EVERY == 2 => Kind::Keys,
             true => Kind::Cluster,
             false if self.seed % SCENARIO_SEED_EVERY == 1 => Kind::Scenario,
             false => Kind::Groups,

@@ -48,6 +48,7 @@ async fn simulate(options: Options) -> Report {
         match options.kind() {
             Kind::Groups => groups_run::run(&world).await,
             Kind::Cluster => cluster::run(&world).await,
+            Kind::Keys => cluster::keys::run(&world).await,
             Kind::Scenario => cluster::scenario::run(&world).await,
             Kind::Large(size) => large::run(&world, size).await,
         }

@@ -22,6 +22,7 @@ use super::client::THINGS;
 use super::shards;
 use crate::boot::NEWER;
 use crate::groups::{self, Member};
+use crate::options::Kind;
 use crate::rpc::call_router;
 use crate::world::World;
 use crate::{check, faults};
@@ -263,7 +264,8 @@ async fn check_collection(world: &Arc<World>, record: &CollectionRecord) {
             copies[at].append(&mut documents);
         }
     }
-    for documents in copies.iter().filter(|_| record.namespace.collection == THINGS) {
+    let is_in_history = record.namespace.collection == THINGS && world.options.kind() == Kind::Cluster;
+    for documents in copies.iter().filter(|_| is_in_history) {
         check::check_documents(&mut world.history.lock(), documents);
     }
 }

@@ -4,6 +4,7 @@
 //! Retryable writes carry a session and a transaction number. Multi-document updates do not, so they are sent only
 //! once, and the outcome is unknown if there is no answer. The answers are recorded in the history.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -52,7 +53,7 @@ pub(super) struct Client {
     /// The transaction to which this client has last sent a statement.
     pub(super) begun: i64,
     /// Longest pause between two operations, in milliseconds.
-    pause_ms: u64,
+    pub(super) pause_ms: u64,
     /// Timeout of a request, in milliseconds.
     pub(super) timeout_ms: u64,
     /// The node whose router the client uses.
@@ -87,12 +88,17 @@ impl Write {
     async fn send(self, router: &Router, cx: &OperationContext) -> Result<Written> {
         let (reply, value) = match self {
             Write::Write(command) => (router.write(cx, command).await?, None),
-            Write::Modify(command) => {
-                let FindAndModifyReply { value, n, updated_existing, .. } =
-                    router.find_and_modify(cx, command).await?;
-                let n_modified = u64::from(updated_existing == Some(true));
-                (WriteReply { n, n_modified, ..WriteReply::default() }, value)
-            }
+            Write::Modify(command) => match router.find_and_modify(cx, command).await {
+                Ok(FindAndModifyReply { value, n, updated_existing, upserted, .. }) => {
+                    let n_modified = u64::from(updated_existing == Some(true));
+                    let upserted = Vec::from_iter(upserted.map(|id| (0, id)));
+                    (WriteReply { n, n_modified, upserted, ..WriteReply::default() }, value)
+                }
+                Err(error) if error.code == Code::DUPLICATE_KEY => {
+                    (WriteReply { write_errors: vec![(0, error)], ..WriteReply::default() }, None)
+                }
+                Err(error) => return Err(error),
+            },
         };
         Ok(Written { reply, value: value.map(|value| value.to_document()) })
     }
@@ -103,7 +109,18 @@ impl Write {
 pub(super) struct Written {
     pub(super) reply: WriteReply,
     /// The document, if the write returns it.
-    value: Option<Document>,
+    pub(super) value: Option<Document>,
+}
+
+impl Written {
+    /// Whether this is the right answer to a retry of a write that has succeeded.
+    pub(super) fn repeats(&self, first: &Written) -> bool {
+        let outcome =
+            |reply: &WriteReply| (reply.n, reply.n_modified, BTreeMap::from_iter(reply.upserted.clone()));
+        outcome(&self.reply) == outcome(&first.reply)
+            && self.reply.write_errors.is_empty()
+            && self.value == first.value
+    }
 }
 
 fn shared_names() -> impl Iterator<Item = String> {
@@ -117,11 +134,11 @@ pub(super) fn many_names() -> impl Iterator<Item = String> {
     (0..MANY).map(|at| format!("many-{at}"))
 }
 
-pub(super) fn namespace(collection: &str) -> Namespace {
+pub(crate) fn namespace(collection: &str) -> Namespace {
     Namespace::new("shop", collection).expect("a valid name")
 }
 
-pub(super) fn encode(document: &Document) -> DocBuf {
+pub(crate) fn encode(document: &Document) -> DocBuf {
     DocBuf::encode(document).expect("small")
 }
 
@@ -141,8 +158,8 @@ impl Client {
         }
     }
 
-    /// Creates the collection, its indexes, and the shared documents.
-    pub(super) async fn set_up(&mut self) {
+    /// Creates the quiet collection. The caller creates the shared one.
+    pub(super) async fn create_quiet_collection(&mut self) {
         {
             let mut history = self.world.history.lock();
             for name in [THINGS, QUIET] {
@@ -152,6 +169,11 @@ impl Client {
         }
         let (Written { reply, .. }, _) = self.write(insert(QUIET, &doc! { "_id": "first" })).await;
         self.expect_one(&reply, "insert into the quiet collection");
+    }
+
+    /// Creates the collection, its indexes, and the shared documents.
+    pub(super) async fn set_up(&mut self) {
+        self.create_quiet_collection().await;
         self.create_index(THINGS, "tag", false).await;
         self.create_index(THINGS, "seat", self.layout.unique_seats).await;
         let shared = shared_names().map(|name| (name, 0)).chain(many_names().map(|name| (name, MANY_TAG)));
@@ -334,8 +356,7 @@ impl Client {
     async fn delete(&mut self) {
         let Some(id) = self.own.pop() else { return };
         let invoked = self.now();
-        let target = ReadSpec { limit: Some(1), ..ReadSpec::matching(encode(&self.filter(&id))) };
-        let command = WriteCommand::new(namespace(THINGS), vec![WriteStatement::Delete(Box::new(target))]);
+        let command = WriteCommand::new(namespace(THINGS), vec![delete_statement(self.filter(&id))]);
         let (Written { reply, .. }, _) = self.write(Write::Write(command)).await;
         self.expect_one(&reply, &format!("delete {id}"));
         let mut history = self.world.history.lock();
@@ -442,7 +463,7 @@ impl Client {
         self.expect_one(&reply, &format!("insert into {name} without its index"));
     }
 
-    async fn create_index(&mut self, collection: &str, field: &str, unique: bool) {
+    pub(super) async fn create_index(&mut self, collection: &str, field: &str, unique: bool) {
         let index = IndexSpec::new(vec![(field.to_owned(), SortDirection::Ascending)], unique);
         let command = CreateIndexesCommand { namespace: namespace(collection), indexes: vec![index] };
         self.until_done(&format!("indexes {field} of {collection}"), move |router| {
@@ -470,7 +491,11 @@ impl Client {
     }
 
     /// Repeats an idempotent request until it succeeds.
-    async fn until_done(&mut self, what: &str, ask: impl Fn(Arc<Router>) -> BoxFuture<'static, Result<()>>) {
+    pub(super) async fn until_done(
+        &mut self,
+        what: &str,
+        ask: impl Fn(Arc<Router>) -> BoxFuture<'static, Result<()>>,
+    ) {
         loop {
             let done = call_router(&self.world, self.node, TIMEOUT_MS_MAX, &ask).await;
             self.world.trace(&format!(
@@ -497,16 +522,15 @@ impl Client {
         self.world.trace(&format!("client {} is answered {}", self.number, self.txn));
         let reply = &written.reply;
         if self.world.chance(10) && reply.write_errors.is_empty() {
-            let (Written { reply: again, value }, _) = self.send(&write).await;
-            let is_same = (again.n, again.n_modified) == (reply.n, reply.n_modified);
-            if !is_same || !again.write_errors.is_empty() || value != written.value {
+            let (again, _) = self.send(&write).await;
+            if !again.repeats(&written) {
                 self.world.violation(format!("{written:?} was answered {again:?} when it was retried"));
             }
         }
         (written, sent)
     }
 
-    async fn send(&mut self, write: &Write) -> (Written, u64) {
+    pub(super) async fn send(&mut self, write: &Write) -> (Written, u64) {
         let cx = OperationContext {
             session: Some(SessionId([self.number; 16])),
             txn_number: Some(self.txn),
@@ -553,13 +577,17 @@ impl Client {
         }
     }
 
-    async fn find_once(
+    pub(super) async fn find_once(
         &self,
         collection: &str,
         filter: Document,
         mode: ReadMode,
     ) -> std::result::Result<Vec<Document>, CallFailure> {
-        let command = FindCommand::new(namespace(collection), ReadSpec::matching(encode(&filter)));
+        let read = ReadSpec::matching(encode(&filter));
+        let command = FindCommand {
+            batch_size: filter.is_empty().then_some(u64::MAX),
+            ..FindCommand::new(namespace(collection), read)
+        };
         let reads = ReadPreference { mode, ..ReadPreference::default() };
         let cx = OperationContext { reads, ..OperationContext::default() };
         let find = |router: Arc<Router>| -> BoxFuture<'static, _> {
@@ -638,7 +666,7 @@ fn insert(collection: &str, document: &Document) -> Write {
     Write::Write(WriteCommand::new(namespace(collection), vec![WriteStatement::Insert(encode(document))]))
 }
 
-pub(super) fn update_statement(filter: Document, change: Document, is_multi: bool) -> WriteStatement {
+pub(crate) fn update_statement(filter: Document, change: Document, is_multi: bool) -> WriteStatement {
     let target = ReadSpec { limit: (!is_multi).then_some(1), ..ReadSpec::matching(encode(&filter)) };
     WriteStatement::Update(Box::new(UpdateStatement {
         target,
@@ -647,4 +675,16 @@ pub(super) fn update_statement(filter: Document, change: Document, is_multi: boo
         array_filters: vec![],
         constants: None,
     }))
+}
+
+pub(crate) fn upsert_statement(filter: Document, change: Document) -> WriteStatement {
+    let mut statement = update_statement(filter, change, false);
+    if let WriteStatement::Update(update) = &mut statement {
+        update.upsert = true;
+    }
+    statement
+}
+
+pub(crate) fn delete_statement(filter: Document) -> WriteStatement {
+    WriteStatement::Delete(Box::new(ReadSpec { limit: Some(1), ..ReadSpec::matching(encode(&filter)) }))
 }

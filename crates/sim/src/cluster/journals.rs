@@ -8,12 +8,12 @@ use std::sync::Arc;
 use adya::{Opts, Workload};
 use bson::doc;
 use futures::future::BoxFuture;
-use router::command::{FindCommand, ReadSpec, WriteCommand, WriteStatement};
+use router::command::{FindCommand, ReadSpec, WriteCommand};
 use router::read_time::ReadAt;
 use router::{OperationContext, ReadBackend, Router};
 use serde_json::{Value, json};
 
-use super::client::{Client, THINGS, Write, encode, namespace, update_statement};
+use super::client::{Client, THINGS, Write, encode, namespace, update_statement, upsert_statement};
 use super::transactions::Ended;
 use crate::history::History;
 use crate::request::list_items;
@@ -95,11 +95,7 @@ impl Client {
     /// Upserts a moving document without its shard key. That must find it, and not insert another one.
     pub(super) async fn upsert_mover(&mut self) {
         let name = self.pick(MOVER);
-        let mut statement =
-            update_statement(self.filter(&name), doc! { "$set": { "seen": self.txn } }, false);
-        if let WriteStatement::Update(update) = &mut statement {
-            update.upsert = true;
-        }
+        let statement = upsert_statement(self.filter(&name), doc! { "$set": { "seen": self.txn } });
         let command = WriteCommand::new(namespace(THINGS), vec![statement]);
         let (written, _) = self.write(Write::Write(command)).await;
         self.expect_one(&written.reply, &format!("upsert {name}"));

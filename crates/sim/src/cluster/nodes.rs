@@ -16,12 +16,11 @@ use crate::world::World;
 /// Timeout of a request to join, in milliseconds.
 const JOIN_TIMEOUT_MS: u64 = 10_000;
 
-/// Creates the cluster and adds the first nodes: usually as many as each shard has replicas.
-pub(super) async fn form(world: &Arc<World>) {
+/// Creates the cluster and adds the first nodes, until it has one of these sizes.
+pub(super) async fn form(world: &Arc<World>, sizes: &[u32]) {
     world.add_member(FIRST_NODE, FIRST_NODE.get());
     faults::start(world, FIRST_NODE).await;
-    let others = world.pick(&[1, 2, 2, 2, 2, 2, 3]);
-    for machine in 2..2 + others {
+    for machine in 2..=world.pick(sizes) {
         join_with(world, machine, facts(machine)).await;
     }
 }

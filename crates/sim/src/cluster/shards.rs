@@ -3,6 +3,7 @@
 //! Invariants: both work until the faults are over. At the end, no reshard is paused. They only get errors that are
 //! possible when several administrators work at the same time.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,8 +18,6 @@ use super::client::{THINGS, namespace};
 use crate::rpc::{CallFailure, call_router};
 use crate::world::World;
 
-/// Largest number of shards in a request.
-const SHARDS_MAX: u64 = 4;
 /// Most commands with short pauses. Each shard lists all its ancestors, so hundreds of reshards would take minutes to simulate.
 const QUICK_COMMANDS_MAX: u64 = 25;
 /// Timeout of a command, in milliseconds: longer than a router retries.
@@ -29,6 +28,18 @@ const TIMEOUT_MS: u64 = 40_000;
 pub(super) struct Layout {
     /// Whether an index keeps seats unique.
     pub(super) unique_seats: bool,
+}
+
+/// How the shared collection is resharded in a run.
+pub(super) struct ReshardChoices {
+    /// The shard keys. Likelier ones occur several times.
+    pub(super) keys: Vec<Document>,
+    /// The numbers of shards in a request.
+    pub(super) shards: RangeInclusive<u32>,
+    /// One of these is the longest pause between two commands.
+    pub(super) pauses_ms: [u64; 3],
+    /// So many commands are sent even if the faults are over.
+    pub(super) commands_min: u64,
 }
 
 /// A command that changes the shards of a collection.
@@ -46,24 +57,33 @@ impl Layout {
     }
 }
 
-fn random_key(world: &World) -> Document {
-    match world.choose(7) {
-        0..=1 => doc! { "_id": "hashed" },
-        2 => doc! { "seat": 1 },
-        3..=4 => doc! { "alias": "hashed" },
-        _ => doc! { "tag": 1, "seat": 1 },
+impl ReshardChoices {
+    /// For the documents of [`Client::set_up`](super::client::Client::set_up).
+    pub(super) fn usual(world: &World) -> ReshardChoices {
+        let keys = [
+            vec![doc! { "_id": "hashed" }; 2],
+            vec![doc! { "seat": 1 }],
+            vec![doc! { "alias": "hashed" }; 2],
+            vec![doc! { "tag": 1, "seat": 1 }; 2],
+        ];
+        ReshardChoices {
+            keys: keys.concat(),
+            shards: 1..=4,
+            pauses_ms: [100, 1_000, 4_000],
+            commands_min: world.options.operations / 5,
+        }
     }
 }
 
-/// Changes the shards of the shared collection until the faults are over, and at least a few times.
-pub(super) async fn change_shards(world: &Arc<World>) {
-    let pause_ms = world.pick(&[100, 1_000, 4_000]);
+/// Changes the shards of the shared collection until the faults are over.
+pub(super) async fn change_shards(world: &Arc<World>, choices: &ReshardChoices) {
+    let pause_ms = world.pick(&choices.pauses_ms);
     for done in 0.. {
-        if done >= world.options.operations / 5 && !world.is_faulting.load(Ordering::SeqCst) {
+        if done >= choices.commands_min && !world.is_faulting.load(Ordering::SeqCst) {
             return;
         }
         world.pause(if done < QUICK_COMMANDS_MAX { pause_ms } else { 4_000 }).await;
-        let command = random_command(world);
+        let command = random_command(world, choices);
         let wait_ms = world.pick(&[50, 1_000, 20_000]);
         run_command(world, world.pick(&world.members()), THINGS, command, wait_ms).await;
     }
@@ -95,10 +115,11 @@ pub(super) async fn reshard_with_timeout(world: &Arc<World>, node: NodeId, colle
     run_command(world, node, collection, ReshardCommand::Shard(request), wait_ms).await;
 }
 
-fn random_command(world: &World) -> ReshardCommand {
+fn random_command(world: &World, choices: &ReshardChoices) -> ReshardCommand {
     let request = || {
-        let shards = u32::try_from(1 + world.choose(SHARDS_MAX)).expect("a few");
-        ShardRequest { namespace: namespace(THINGS), key: random_key(world), shards: Some(shards) }
+        let shards = world.pick(&Vec::from_iter(choices.shards.clone()));
+        let key = world.pick(&Vec::from_iter(&choices.keys)).clone();
+        ShardRequest { namespace: namespace(THINGS), key, shards: Some(shards) }
     };
     let hash = || world.choose(u64::MAX);
     match world.choose(8) {

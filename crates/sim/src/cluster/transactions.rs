@@ -99,7 +99,7 @@ impl Client {
         self.begun == number
     }
 
-    fn transaction(&mut self, number: i64, starts: bool) -> OperationContext {
+    pub(super) fn transaction(&mut self, number: i64, starts: bool) -> OperationContext {
         self.begun = number;
         OperationContext {
             session: Some(SessionId([self.number | 0x80; 16])),
@@ -156,14 +156,14 @@ impl Client {
     }
 
     /// After the error of a statement, the transaction is over.
-    async fn after_statement(&mut self, failure: CallFailure) {
+    pub(super) async fn after_statement(&mut self, failure: CallFailure) {
         match &failure {
             CallFailure::Refused(error) if aborts_transaction(error) => {}
             failure => self.wait_after(failure).await,
         }
     }
 
-    async fn abort(&mut self, number: i64) {
+    pub(super) async fn abort(&mut self, number: i64) {
         let cx = self.transaction(number, false);
         let abort = |router: Arc<Router>| -> BoxFuture<'static, _> {
             Box::pin(async move { router.abort_transaction(&cx, None).await })

@@ -114,7 +114,7 @@ impl Process {
             store: store.clone(),
             log: log.clone(),
             fsync_ms: match world.options.kind() {
-                Kind::Groups | Kind::Cluster | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
+                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
                 Kind::Large(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
@@ -131,7 +131,7 @@ impl Process {
         world.ledger.lock().read_disk(&log)?;
         environment.start();
         let compaction = match world.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Scenario => CompactionPolicy {
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => CompactionPolicy {
                 entries_max: 3 + world.choose(40),
                 flush_interval_ms: 5 + world.choose(400),
                 upkeep_interval_ms: 20 + world.choose(400),
@@ -140,7 +140,7 @@ impl Process {
             Kind::Large(_) => CompactionPolicy::default(),
         };
         let witness = match world.options.kind() {
-            Kind::Cluster | Kind::Scenario => {
+            Kind::Cluster | Kind::Keys | Kind::Scenario => {
                 let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
