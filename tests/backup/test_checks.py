@@ -63,6 +63,18 @@ def test_rare_and_equal_ids_are_restored(source, target, backup):
     assert shop.spread.count_documents({}) > 8 and target.state("shop") == source.state("shop")
 
 
+def test_ids_stay_unique_after_a_restore(source, target, backup):
+    source.client.admin.command("shardCollection", "shop.posts", key={"user": 1}, numInitialChunks=3)
+    source.client.shop.posts.insert_one({"_id": 1})
+    backup.ok("create", source)
+    source.client.admin.command("reshardCollection", "shop.posts", key={"user": 1}, uniqueIds=True)
+    backup.ok("create", source)
+    backup.ok("restore", target)
+    with contextlib.suppress(pymongo.errors.BulkWriteError):
+        target.client.shop.posts.insert_many([{"_id": 1, "user": n} for n in range(20)], ordered=False)
+    assert target.client.shop.posts.count_documents({}) == 1
+
+
 def test_what_root_writes_belongs_to_the_owner_of_the_backup(processes, source):
     source.client.shop.orders.insert_one({})
     backup, elsewhere = Backup(processes, processes.directory / "owned"), processes.directory / "elsewhere"

@@ -76,6 +76,8 @@ pub(crate) struct Collection {
     pub(crate) indexes: Vec<Document>,
     /// Empty unless a client has sharded it.
     pub(crate) shard_key: Document,
+    /// The option `uniqueIds` of `shardCollection`.
+    pub(crate) keeps_ids_unique: bool,
     pub(crate) is_logged: bool,
     /// These two are only known among the definitions.
     pub(crate) shards: Option<i64>,
@@ -234,6 +236,7 @@ impl<'r> Fields<'r> {
                 options: decoded(all.get("options")?)?,
                 indexes: all.get_array("indexes").ok()?.iter().map(decoded).collect::<Option<_>>()?,
                 shard_key: all.get_document("shardKey").ok()?.clone(),
+                keeps_ids_unique: all.get_bool("uniqueIds").unwrap_or(false),
                 is_logged: all.get_bool("logged").ok()?,
                 shards: self.long("shards"),
                 documents: self.long("documents").and_then(|count| count.try_into().ok()),

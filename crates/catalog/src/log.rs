@@ -96,6 +96,9 @@ pub struct Definition {
     pub indexes: Vec<IndexSpec>,
     /// See [`CollectionRecord::key_pattern`].
     pub key_pattern: Document,
+    /// See [`CollectionRecord::has_unique_ids`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unique_ids: bool,
     /// Whether all its writes have events.
     pub is_logged: bool,
 }
@@ -118,6 +121,7 @@ impl Definition {
             options: CollectionOptions { index_filters: None, ..record.options.clone() },
             indexes: record.indexes.iter().filter(is_shown).map(|(spec, _)| spec.clone()).collect(),
             key_pattern: record.key_pattern.clone(),
+            has_unique_ids: record.has_unique_ids(),
             is_logged: record.log.is_complete,
         })
     }

@@ -315,6 +315,16 @@ impl CollectionRecord {
         !self.key_pattern.is_empty() || self.shard_map.shards.len() > 1
     }
 
+    /// The index for the option `uniqueIds`, if it is ready or being built.
+    pub fn unique_ids_index(&self) -> Option<&(IndexSpec, IndexState)> {
+        self.indexes.iter().find(|(spec, state)| spec.is_unique_ids_index() && state.is_live())
+    }
+
+    /// Whether the option `uniqueIds` is in effect: no two documents have the same `_id`, whatever the shard key is.
+    pub fn has_unique_ids(&self) -> bool {
+        self.unique_ids_index().is_some_and(|(_, state)| *state == IndexState::Ready)
+    }
+
     /// The unique indexes for whose keys the shards ask each other.
     pub fn global_indexes(&self) -> impl Iterator<Item = &IndexSpec> {
         let all = self.indexes.iter().map(|(spec, _)| spec);

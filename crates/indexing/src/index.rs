@@ -183,6 +183,13 @@ impl IndexSpec<()> {
         let names: Vec<String> = key.iter().map(|(path, kind)| format!("{path}_{}", text(*kind))).collect();
         IndexSpec { id: (), name: names.join("_"), key, options: IndexOptions::unique(unique) }
     }
+
+    /// The index that keeps `_id` unique over all shards under any shard key (`uniqueIds`). It is hidden from the planner, for
+    /// which the keys of the documents are cheaper.
+    pub fn unique_ids_index() -> IndexSpec<()> {
+        let options = IndexOptions { is_implicit: true, hidden: true, ..IndexOptions::unique(true) };
+        IndexSpec { name: format!("(implicit) {ID_INDEX}"), options, ..IndexSpec::id_index().without_id() }
+    }
 }
 
 impl<Id> IndexSpec<Id> {
@@ -195,6 +202,16 @@ impl<Id> IndexSpec<Id> {
     /// The same index without its id, to create it in another collection.
     pub fn without_id(&self) -> IndexSpec<()> {
         IndexSpec { id: (), name: self.name.clone(), key: self.key.clone(), options: self.options.clone() }
+    }
+
+    /// Whether this is [`IndexSpec::unique_ids_index`]. No other implicit index is unique.
+    pub fn is_unique_ids_index(&self) -> bool {
+        self.options.is_implicit && self.options.unique
+    }
+
+    /// The name that the error for a duplicate key has.
+    pub fn name_in_errors(&self) -> &str {
+        if self.is_unique_ids_index() { ID_INDEX } else { &self.name }
     }
 
     /// The key pattern as clients write it.
@@ -246,6 +263,9 @@ impl<Id> IndexSpec<Id> {
 
     /// Whether every node of a cluster of this version knows such an index.
     pub fn is_known_in(&self, version: ClusterVersion) -> bool {
+        if self.is_unique_ids_index() {
+            return version.has(Feature::UniqueIds);
+        }
         let unique = IndexOptions::unique(self.options.unique);
         let is_first = self.options == unique && self.key.iter().all(|(_, kind)| kind.is_ordered());
         is_first || version.has(Feature::IndexOptions)
@@ -294,7 +314,7 @@ impl IndexSpec {
 
     /// Whether each shard can enforce the index's uniqueness on its own: the index is not unique, or has every field of
     /// the shard key. Strings that are equal under a collation may be in different shards, because the shard is determined by
-    /// their bytes. Unless `_id` is the shard key, it is only unique within each shard.
+    /// their bytes. Unless `_id` is the shard key, its index is only unique within each shard.
     pub fn is_unique_by_shard(&self, shard_key: &[String]) -> bool {
         if self.name == ID_INDEX {
             return !self.is_collated_id_index() || shard_key != ["_id"];

@@ -129,15 +129,19 @@ impl<'t> Target<'t> {
             // It has got an index, which the original may no longer have had in that form.
             self.run(&self.name.database, doc! { "dropIndexes": &self.temporary, "index": "*" }).await?;
         }
-        if !definition.shard_key.is_empty() {
-            let shards = if definition.is_capped() { Some(1) } else { definition.shards };
-            let command = doc! {
-                "shardCollection": self.temporary_name(), "key": definition.shard_key.clone(), "numInitialChunks": shards,
-                "collation": { "locale": "simple" },
-            };
-            self.run("admin", command).await?;
+        let shards = if definition.is_capped() { Some(1) } else { definition.shards };
+        self.shard(doc! { "numInitialChunks": shards }).await
+    }
+
+    /// Runs `shardCollection` with these options, if a client has sharded the original.
+    async fn shard(&self, options: Document) -> Result<()> {
+        let key = &self.stored.definition.shard_key;
+        if key.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let mut command = doc! { "shardCollection": self.temporary_name(), "key": key.clone(), "collation": { "locale": "simple" } };
+        command.extend(options);
+        self.run("admin", command).await
     }
 
     pub(super) async fn build_indexes(&self) -> Result<()> {
@@ -153,6 +157,9 @@ impl<'t> Target<'t> {
         if !definition.indexes.is_empty() {
             let indexes = Vec::from_iter(definition.indexes.iter().map(without_expiry));
             self.run(database, doc! { "createIndexes": &self.temporary, "indexes": indexes }).await?;
+        }
+        if definition.keeps_ids_unique && !definition.is_capped() {
+            self.shard(doc! { "uniqueIds": true }).await?;
         }
         for index in self.stored.search_indexes.iter().map(DocBuf::to_document) {
             match self

@@ -1,5 +1,5 @@
 //! Implicit indexes: those that a collection has without being asked. They serve its shard key, the time of a time series, and the
-//! vectors of its search indexes.
+//! vectors of its search indexes. The one for `uniqueIds` is added and dropped on request, like an index of a client.
 //!
 //! Always holds: only `explain` shows them to clients. They conflict with no index of a client, and count towards no limit.
 
@@ -36,7 +36,7 @@ impl Catalog {
 pub(super) fn drop_needless(record: &mut CollectionRecord) {
     let wanted = wanted(record);
     for (spec, state) in &mut record.indexes {
-        if spec.options.is_implicit && !wanted.contains(&spec.key) {
+        if spec.options.is_implicit && !spec.is_unique_ids_index() && !wanted.contains(&spec.key) {
             *state = IndexState::Dropping;
             record.built.retain(|(index, _)| *index != spec.id);
         }

@@ -149,6 +149,13 @@ impl Catalog {
                     // No client would drop it.
                     *state = IndexState::Dropping;
                     record.built.retain(|(index, _)| *index != failure.index);
+                    if spec.is_unique_ids_index() {
+                        // The client may be gone, so the reasons of earlier attempts are removed here.
+                        record
+                            .failures
+                            .retain(|old| record.indexes.iter().any(|(spec, _)| spec.id == old.index));
+                        record.failures.push(failure.clone());
+                    }
                 } else {
                     *state = IndexState::Failed;
                     record.failures.push(failure.clone());
@@ -237,6 +244,9 @@ impl Catalog {
 /// Whether this index exists. Fails when its name belongs to another one, or when it exists with another name or other
 /// options.
 fn exists_already(record: &CollectionRecord, index: &IndexSpec<()>) -> Result<bool> {
+    if index.is_unique_ids_index() {
+        return Ok(record.unique_ids_index().is_some());
+    }
     let is_own = |(spec, state): &&(IndexSpec, IndexState)| state.is_live() && !spec.options.is_implicit;
     let live = || record.indexes.iter().filter(is_own).map(|(spec, _)| spec);
     // The index on `_id` has the options that follow from the collection, whatever it is called.

@@ -13,7 +13,7 @@ use crate::table;
 /// Change the shard key or the number of shards of a collection.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
-    psdb reshard shop.orders --key '{customer: 1}' --shards 12\n  \
+    psdb reshard shop.orders --key '{customer: 1}' --shards 12 --unique-ids\n  \
     psdb reshard shop.orders --shards 24\n  \
     psdb reshard shop.orders              show the progress\n  \
     psdb reshard shop.orders --pause\n  \
@@ -29,14 +29,17 @@ pub(super) struct Arguments {
     /// The number of shards [default: the current one, or one for each node if the collection is not sharded].
     #[arg(long, value_name = "N")]
     shards: Option<u32>,
+    /// Keep _id unique over all shards under any key; =false ends that [default: the current rule].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    unique_ids: Option<bool>,
     /// Abort the current reshard: the collection keeps its shards.
-    #[arg(long, conflicts_with_all = ["key", "shards", "pause", "resume"])]
+    #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids", "pause", "resume"])]
     abort: bool,
     /// Pause the current reshard.
-    #[arg(long, conflicts_with_all = ["key", "shards", "resume"])]
+    #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids", "resume"])]
     pause: bool,
     /// Resume the paused reshard.
-    #[arg(long, conflicts_with_all = ["key", "shards"])]
+    #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids"])]
     resume: bool,
     /// Print the progress as one JSON document.
     #[arg(long)]
@@ -50,7 +53,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         (true, _, _) => (doc! { "abortReshardCollection": namespace }, "keeps its shards"),
         (_, true, _) => (doc! { "psdbReshard": namespace, "pause": true }, "is paused until --resume"),
         (_, _, true) => (doc! { "psdbReshard": namespace, "resume": true }, "is being resharded"),
-        _ if arguments.key.is_none() && arguments.shards.is_none() => {
+        _ if arguments.key.is_none() && arguments.shards.is_none() && arguments.unique_ids.is_none() => {
             return show(&client, &arguments).await;
         }
         _ => return reshard(&client, &arguments).await,
@@ -69,12 +72,18 @@ async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> 
             warn_of_missing_fields(client, namespace, &key).await?;
             key
         }
-        None => current_key(client, namespace).await?,
+        None => {
+            let current = sharding(client, namespace).await?;
+            current.get_document("key").cloned().unwrap_or_else(|_| doc! { "_id": "hashed" })
+        }
     };
     let command = |name: &str| {
         let mut command = doc! { name: namespace, "key": key.clone() };
         if let Some(shards) = arguments.shards {
             command.insert("numInitialChunks", i64::from(shards));
+        }
+        if let Some(unique_ids) = arguments.unique_ids {
+            command.insert("uniqueIds", unique_ids);
         }
         command
     };
@@ -86,7 +95,13 @@ async fn reshard(client: &Client, arguments: &Arguments) -> Result<(), Failure> 
     }?;
     let shards = shard_count(&reshard_progress::status(client).await?, namespace);
     let shards = if shards == 1 { "1 shard".to_owned() } else { format!("{shards} shards") };
-    output::say(format!("{namespace} has {shards} by {key}"))
+    let has_unique_ids = match arguments.unique_ids {
+        Some(unique_ids) => unique_ids,
+        // The user need not be allowed to read `config`.
+        None => sharding(client, namespace).await.is_ok_and(|now| now.contains_key("uniqueIds")),
+    };
+    let ids = if has_unique_ids { ", and _id is unique over all shards" } else { "" };
+    output::say(format!("{namespace} has {shards} by {key}{ids}"))
 }
 
 /// Warns of fields of the key that the first documents do not have: usually, the name is misspelt.
@@ -108,11 +123,10 @@ async fn warn_of_missing_fields(client: &Client, namespace: &str, key: &Document
     Ok(())
 }
 
-/// The current shard key of a collection, or `_id` if it is not sharded.
-async fn current_key(client: &Client, namespace: &str) -> Result<Document, Failure> {
+/// The entry of a collection in `config.collections`. Empty if it is not sharded.
+async fn sharding(client: &Client, namespace: &str) -> Result<Document, Failure> {
     let found = Collection::new(client, "config", "collections").find_one(doc! { "_id": namespace }).await?;
-    let key = found.and_then(|found| found.get_document("key").ok().cloned());
-    Ok(key.unwrap_or_else(|| doc! { "_id": "hashed" }))
+    Ok(found.unwrap_or_default())
 }
 
 fn shard_count(status: &Document, namespace: &str) -> usize {

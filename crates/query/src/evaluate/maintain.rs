@@ -289,7 +289,7 @@ impl Maintainer<'_> {
     fn duplicate_in(&self, spec: &IndexSpec, fields: &[u8], document: &DocBuf) -> Error {
         let values = index::values_of_key(spec, document.as_doc(), fields).unwrap_or_default();
         let values = spec.key.iter().map(|(path, _)| path.clone()).zip(values).collect();
-        self.duplicate_key(&spec.name, spec.key_document(), values)
+        self.duplicate_key(spec.name_in_errors(), spec.key_document(), values)
     }
 
     fn duplicate_id(&self, document_key: &[u8], document: &DocBuf) -> Stop {

@@ -4,6 +4,7 @@
 
 mod options;
 mod search;
+mod unique_ids;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

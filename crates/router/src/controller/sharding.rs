@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, Error, Namespace, ReshardId, Result, ShardId};
 use bson::{Bson, Document};
 use catalog::{
@@ -52,6 +53,8 @@ pub struct ShardRequest {
     pub key: Document,
     /// The number of shards. `None` for the default of the command.
     pub shards: Option<u32>,
+    /// Whether `_id` is to be unique over all shards under any shard key. `None` keeps the collection's rule.
+    pub unique_ids: Option<bool>,
 }
 
 /// Plans reshards for clients, and waits for them. The primaries of the sources do the work (`copy_shard`).
@@ -80,8 +83,10 @@ impl Resharding {
     pub(crate) async fn shard_collection(&self, cx: &OperationContext, request: ShardRequest) -> Result<()> {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
+        self.check_supported(&request).await?;
         if self.cluster.collection(&request.namespace).await?.is_none()
             && self.create_sharded(&request, fields.clone()).await?
+            && request.unique_ids != Some(true)
         {
             return Ok(());
         }
@@ -94,14 +99,63 @@ impl Resharding {
             );
             return Err(Error::new(Code::ALREADY_INITIALIZED, message));
         }
-        if record.key_pattern == request.key {
+        self.require_unique_ids(cx, &request, &record).await?;
+        if record.key_pattern != request.key {
+            self.reshard(cx, &request.namespace, &|catalog, record| {
+                let count = request.shards.unwrap_or_else(|| data_nodes(catalog));
+                Ok(whole_plan(record, fields.clone(), request.key.clone(), count))
+            })
+            .await?;
+        }
+        self.waive_unique_ids(cx, &request, &record).await
+    }
+
+    /// Fails with `IllegalOperation` (20) while a node does not know an option of the request.
+    async fn check_supported(&self, request: &ShardRequest) -> Result<()> {
+        if request.unique_ids == Some(true) && !self.cluster.catalog_now().await?.has(Feature::UniqueIds) {
+            let message = "uniqueIds needs all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        Ok(())
+    }
+
+    /// Obeys `uniqueIds: true`. This precedes the reshard, so that its targets have the rule from their first write on.
+    async fn require_unique_ids(
+        &self,
+        cx: &OperationContext,
+        request: &ShardRequest,
+        record: &Arc<CollectionRecord>,
+    ) -> Result<()> {
+        if request.unique_ids != Some(true) || record.has_unique_ids() {
             return Ok(());
         }
-        self.reshard(cx, &request.namespace, &|catalog, record| {
-            let count = request.shards.unwrap_or_else(|| data_nodes(catalog));
-            Ok(whole_plan(record, fields.clone(), request.key.clone(), count))
-        })
-        .await
+        let refuse =
+            |code, why| Err(Error::new(code, format!("uniqueIds cannot be set: {} {why}", record.namespace)));
+        if record.options.time_series.is_some() {
+            return refuse(Code::INVALID_OPTIONS, "is a time series, whose measurements may share an _id");
+        }
+        if record.options.capped.is_some() {
+            return refuse(Code::INVALID_OPTIONS, "is capped, and so has only one shard");
+        }
+        if record.reshard.as_ref().is_some_and(|reshard| reshard.token != BALANCER_TOKEN) {
+            let why = "is already being resharded; wait for that reshard, or abort it";
+            return refuse(Code::CONFLICTING_OPERATION_IN_PROGRESS, why);
+        }
+        check_space_for_shards(&self.cluster)?;
+        self.indexes.require_unique_ids(cx, record).await
+    }
+
+    /// Obeys `uniqueIds: false`. This follows the reshard, so that a failed one keeps the rule.
+    async fn waive_unique_ids(
+        &self,
+        cx: &OperationContext,
+        request: &ShardRequest,
+        record: &Arc<CollectionRecord>,
+    ) -> Result<()> {
+        match request.unique_ids {
+            Some(false) => self.indexes.waive_unique_ids(cx, record).await,
+            _ => Ok(()),
+        }
     }
 
     /// Creates a collection with all of its shards. Returns whether it did, and not another client before.
@@ -128,14 +182,17 @@ impl Resharding {
     ) -> Result<()> {
         let fields = key_fields(&request.key)?;
         check_count(request.shards)?;
+        self.check_supported(&request).await?;
         let record = self.cluster.existing_collection(&request.namespace).await?;
         check_sharded(&record)?;
+        self.require_unique_ids(cx, &request, &record).await?;
         self.reshard(cx, &request.namespace, &|_, record| {
             let now = u32::try_from(record.shard_map.shards.len()).unwrap_or(SHARDS_MAX);
             let count = request.shards.unwrap_or(now);
             Ok(whole_plan(record, fields.clone(), request.key.clone(), count))
         })
-        .await
+        .await?;
+        self.waive_unique_ids(cx, &request, &record).await
     }
 
     /// `convertToCapped`: copies the documents into a new shard, in the order in which they were last written. Like MongoDB, drops all

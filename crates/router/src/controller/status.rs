@@ -224,6 +224,7 @@ fn reshards(catalog: &Catalog) -> Vec<Bson> {
                 true => record.shown_key(),
                 false => reshard.key_pattern.clone(),
             },
+            "uniqueIds": record.has_unique_ids(),
             "sources": numbers(&mut reshard.sources.iter().copied()),
             "targets": numbers(&mut reshard.targets.iter().map(|target| target.shard)),
             "caughtUp": numbers(&mut reshard.caught_up.iter().copied()),

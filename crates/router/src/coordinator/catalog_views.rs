@@ -170,7 +170,7 @@ fn described(record: &CollectionRecord) -> Document {
         time: u32::try_from(record.id.get()).unwrap_or(u32::MAX),
         increment: u32::try_from(epoch).unwrap_or(u32::MAX),
     };
-    doc! {
+    let mut described = doc! {
         "_id": record.namespace.to_string(),
         "lastmod": DateTime::from_millis(i64::try_from(epoch).unwrap_or(i64::MAX)),
         "timestamp": version,
@@ -178,7 +178,11 @@ fn described(record: &CollectionRecord) -> Document {
         "key": record.shown_key(),
         "unique": false,
         "noBalance": false,
+    };
+    if record.has_unique_ids() {
+        described.insert("uniqueIds", true);
     }
+    described
 }
 
 /// The hash range of a shard as bounds on the fields of the shard key. The hash of all fields is shown in the first

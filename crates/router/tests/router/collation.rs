@@ -87,7 +87,8 @@ async fn an_index_provides_strings_only_for_reads_with_its_collation() {
 #[tokio::test]
 async fn shards_sort_and_are_merged_by_the_collation() {
     let node = Node::new().await;
-    let request = ShardRequest { namespace: things(), key: doc! { "_id": 1 }, shards: Some(3) };
+    let request =
+        ShardRequest { namespace: things(), key: doc! { "_id": 1 }, shards: Some(3), unique_ids: None };
     node.router.shard_collection(&node.cx, request).await.expect("creates the collection");
     let names = ["b", "A", "á", "a", "C", "B", "c", "Á", "d", "D"];
     node.insert(names.map(|name| doc! { "_id": name })).await;

@@ -19,7 +19,7 @@ fn config(collection: &str) -> Namespace {
 
 impl Node {
     async fn shard(&self, key: Document, shards: u32) {
-        let request = ShardRequest { namespace: things(), key, shards: Some(shards) };
+        let request = ShardRequest { namespace: things(), key, shards: Some(shards), unique_ids: None };
         self.router.shard_collection(&self.cx, request).await.expect("is sharded");
     }
 
@@ -125,7 +125,8 @@ async fn config_shows_current_settings_and_unknown_collections_are_empty() {
 #[tokio::test]
 async fn no_collection_is_created_in_config() {
     let node = Node::new().await;
-    let request = ShardRequest { namespace: config("mine"), key: doc! { "a": 1 }, shards: None };
+    let request =
+        ShardRequest { namespace: config("mine"), key: doc! { "a": 1 }, shards: None, unique_ids: None };
     let refused = node.router.shard_collection(&node.cx, request).await.expect_err("is refused");
     assert_eq!(refused.code, Code::COMMAND_NOT_SUPPORTED);
 }

@@ -55,7 +55,8 @@ async fn a_hidden_index_is_not_used_from_the_reply_on() {
 #[tokio::test]
 async fn an_index_becomes_unique_when_its_duplicates_are_gone() {
     let node = Node::new().await;
-    let request = ShardRequest { namespace: things(), key: doc! { "v": 1 }, shards: Some(3) };
+    let request =
+        ShardRequest { namespace: things(), key: doc! { "v": 1 }, shards: Some(3), unique_ids: None };
     node.router.shard_collection(&node.cx, request).await.expect("creates the collection");
     node.create_index("v", false).await.expect("builds");
     node.insert((0..20).map(|id| doc! { "_id": id, "v": id % 19 })).await;

@@ -17,12 +17,12 @@ use crate::support::{Node, encode, insertion, matching, one, set, set_all, thing
 
 impl Node {
     pub(crate) async fn shard_by(&self, key: Document, shards: u32) {
-        let request = ShardRequest { namespace: things(), key, shards: Some(shards) };
+        let request = ShardRequest { namespace: things(), key, shards: Some(shards), unique_ids: None };
         self.router.shard_collection(&self.cx, request).await.expect("is sharded");
     }
 
     pub(crate) async fn reshard_by(&self, key: Document, shards: u32) -> base::Result<()> {
-        let request = ShardRequest { namespace: things(), key, shards: Some(shards) };
+        let request = ShardRequest { namespace: things(), key, shards: Some(shards), unique_ids: None };
         self.router.reshard_collection(&self.cx, request).await
     }
 

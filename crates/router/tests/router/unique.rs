@@ -4,9 +4,9 @@ use base::Code;
 use bson::{Document, doc};
 use futures::future::join_all;
 use router::command::{UpdateSpec, UpdateStatement, WriteReply, WriteStatement};
-use router::{DefinitionBackend, TransactionBackend};
+use router::{DefinitionBackend, ShardRequest, ShardingBackend, TransactionBackend};
 
-use crate::support::{Node, encode, insertion, one, set, set_all, updating};
+use crate::support::{Node, encode, insertion, one, set, set_all, things, updating};
 
 /// Enough documents for every shard to have some.
 const USERS: i32 = 16;
@@ -155,7 +155,7 @@ async fn ids_that_are_equal_under_the_collation_are_refused_in_every_shard() {
     let ignores_case = encode(&doc! { "locale": "en", "strength": 2 });
     let collation = document::Collation::parse(ignores_case.as_doc()).expect("valid");
     let options = catalog::CollectionOptions { collation, ..Default::default() };
-    let create = router::command::CreateCommand { namespace: crate::support::things(), options };
+    let create = router::command::CreateCommand { namespace: things(), options };
     node.router.create(&node.cx, create).await.expect("creates");
     node.shard_by(doc! { "_id": 1 }, 4).await;
     assert_eq!(node.insert(('a'..='p').map(|id| doc! { "_id": id.to_string() })).await.n, 16);
@@ -171,8 +171,84 @@ async fn an_index_with_prepare_unique_is_built_over_duplicates_and_refuses_new_o
     let mut index =
         catalog::IndexSpec::new(vec![("mail".to_owned(), document::sort::SortDirection::Ascending)], false);
     index.options.prepare_unique = true;
-    let create =
-        router::command::CreateIndexesCommand { namespace: crate::support::things(), indexes: vec![index] };
+    let create = router::command::CreateIndexesCommand { namespace: things(), indexes: vec![index] };
     node.router.create_indexes(&node.cx, create).await.expect("is built");
     assert_eq!(codes(&node.insert([user(3, 7)]).await), [Code::DUPLICATE_KEY]);
+}
+
+fn by_team(shards: u32, unique_ids: bool) -> ShardRequest {
+    ShardRequest {
+        namespace: things(),
+        key: doc! { "team": 1 },
+        shards: Some(shards),
+        unique_ids: Some(unique_ids),
+    }
+}
+
+/// Tries to insert an `_id` into every shard at once. Returns how many have taken it.
+async fn copies_taken(node: &Node, id: impl Into<bson::Bson>) -> u64 {
+    let id = id.into();
+    let replies =
+        join_all((0..USERS).map(|team| node.insert([doc! { "_id": id.clone(), "team": team }]))).await;
+    for (_, error) in replies.iter().flat_map(|reply| &reply.write_errors) {
+        assert!(error.message.contains("shop.things index: _id_ dup key: { _id: "), "{error}");
+    }
+    replies.iter().map(|reply| reply.n).sum()
+}
+
+#[tokio::test]
+async fn ids_stay_unique_in_every_layout_until_the_option_is_removed() {
+    let node = Node::new().await;
+    node.insert((0..USERS).map(|id| user(id, id))).await;
+    node.router.shard_collection(&node.cx, by_team(4, true)).await.expect("is sharded");
+    assert_eq!(node.router.list_indexes(&node.cx, things()).await.expect("lists").len(), 1);
+    node.router
+        .drop_indexes(&node.cx, things(), router::command::IndexSelector::All)
+        .await
+        .expect("drops none");
+    for (id, (key, shards)) in (100..).zip([("team", 4), ("_id", 2), ("team", 1), ("team", 3)]) {
+        node.reshard_by(doc! { key: 1 }, shards).await.expect("reshards");
+        assert_eq!((copies_taken(&node, 7.0).await, copies_taken(&node, id).await), (0, 1));
+    }
+    node.validates().await;
+    node.router.reshard_collection(&node.cx, by_team(3, false)).await.expect("removes the option");
+    assert_eq!(copies_taken(&node, 200).await, 3);
+}
+
+#[tokio::test]
+async fn unique_ids_are_refused_while_two_shards_have_the_same_id() {
+    let node = Node::new().await;
+    node.shard_by(doc! { "team": 1 }, 2).await;
+    assert_eq!(copies_taken(&node, 1).await, 2);
+    let refused =
+        node.router.reshard_collection(&node.cx, by_team(4, true)).await.expect_err("has duplicates");
+    assert!(refused.code == Code::DUPLICATE_KEY && refused.message.contains("{ _id: 1 }"), "{refused}");
+    assert_eq!(copies_taken(&node, 2).await, 2, "neither the rule nor the shards have changed");
+    for id in [1, 2] {
+        node.write(vec![WriteStatement::Delete(Box::new(one(doc! { "_id": id })))]).await;
+    }
+    node.router.reshard_collection(&node.cx, by_team(4, true)).await.expect("reshards");
+    assert_eq!(copies_taken(&node, 1).await, 0);
+}
+
+#[tokio::test]
+async fn ids_stay_unique_through_moves_upserts_and_transactions() {
+    let node = Node::new().await;
+    node.router.shard_collection(&node.cx, by_team(4, true)).await.expect("is created");
+    let upsert = |team| {
+        let change = doc! { "$inc": { "n": 1 }, "$setOnInsert": { "team": team } };
+        node.update(UpdateStatement { upsert: true, ..set(doc! { "_id": 0 }, change) })
+    };
+    join_all((0..USERS).map(upsert)).await;
+    assert_eq!(node.all(doc! { "n": USERS }).await.len(), 1);
+    for session in 100..106 {
+        let id = i32::from(session);
+        assert_eq!(node.update(set(doc! { "_id": 0 }, doc! { "$set": { "team": id } })).await.n_modified, 1);
+        assert_eq!(copies_taken(&node, 0).await, 0);
+        let everywhere = |id| (0..USERS).map(|team| insertion(&doc! { "_id": id, "team": team })).collect();
+        assert_eq!(node.begin(session, everywhere(0)).await.1.n, 0);
+        assert_eq!(node.begin(session + 10, everywhere(id)).await.1.n, 1);
+    }
+    assert_eq!(copies_taken(&node, "x".repeat(32_000)).await, 1);
+    assert_eq!(copies_taken(&node, doc! { "parts": [1, 2] }).await, 1);
 }

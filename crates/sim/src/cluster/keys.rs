@@ -76,7 +76,12 @@ pub(crate) async fn run(world: &Arc<World>) {
 async fn set_up(client: &mut Client, shard_key: &str) {
     client.create_quiet_collection().await;
     let shards = Some(client.world.pick(&[3, 4, 6]));
-    let request = ShardRequest { namespace: namespace(THINGS), key: doc! { shard_key: "hashed" }, shards };
+    let request = ShardRequest {
+        namespace: namespace(THINGS),
+        key: doc! { shard_key: "hashed" },
+        shards,
+        unique_ids: None,
+    };
     client
         .until_done(&format!("sends {request:?}"), move |router| {
             let request = request.clone();

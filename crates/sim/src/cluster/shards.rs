@@ -110,7 +110,12 @@ pub(super) async fn interfere(world: &Arc<World>) {
 
 /// Reshards a collection that may be dropped soon, with a short timeout.
 pub(super) async fn reshard_with_timeout(world: &Arc<World>, node: NodeId, collection: &str) {
-    let request = ShardRequest { namespace: namespace(collection), key: doc! { "v": 1 }, shards: Some(2) };
+    let request = ShardRequest {
+        namespace: namespace(collection),
+        key: doc! { "v": 1 },
+        shards: Some(2),
+        unique_ids: None,
+    };
     let wait_ms = world.pick(&[20, 300, 3_000]);
     run_command(world, node, collection, ReshardCommand::Shard(request), wait_ms).await;
 }
@@ -119,7 +124,7 @@ fn random_command(world: &World, choices: &ReshardChoices) -> ReshardCommand {
     let request = || {
         let shards = world.pick(&Vec::from_iter(choices.shards.clone()));
         let key = world.pick(&Vec::from_iter(&choices.keys)).clone();
-        ShardRequest { namespace: namespace(THINGS), key, shards: Some(shards) }
+        ShardRequest { namespace: namespace(THINGS), key, shards: Some(shards), unique_ids: None }
     };
     let hash = || world.choose(u64::MAX);
     match world.choose(8) {

@@ -64,7 +64,7 @@ pub(super) fn of_change(
 
 pub(in crate::coordinator) fn of_collection(definition: &Definition) -> Document {
     let indexes = definition.indexes.iter().skip(1).map(|index| encoded(&index.definition()));
-    doc! {
+    let mut record = doc! {
         "kind": "collection",
         "id": definition.id.get().cast_signed(),
         "name": definition.namespace.full_name(),
@@ -72,7 +72,11 @@ pub(in crate::coordinator) fn of_collection(definition: &Definition) -> Document
         "indexes": Vec::from_iter(indexes),
         "shardKey": definition.key_pattern.clone(),
         "logged": definition.is_logged,
+    };
+    if definition.has_unique_ids {
+        record.insert("uniqueIds", true);
     }
+    record
 }
 
 /// `options` is `None` if the view was dropped.

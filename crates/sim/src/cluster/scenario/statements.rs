@@ -25,7 +25,12 @@ pub(super) const HALVES: &str = "halves";
 
 /// Creates [`HALVES`], with its primaries on different nodes. Returns a side of each shard.
 async fn create_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
-    let request = ShardRequest { namespace: namespace(HALVES), key: doc! { "side": 1 }, shards: Some(2) };
+    let request = ShardRequest {
+        namespace: namespace(HALVES),
+        key: doc! { "side": 1 },
+        shards: Some(2),
+        unique_ids: None,
+    };
     fixture.command(|router, cx| async move { router.shard_collection(&cx, request).await }).await?;
     let indexes = vec![IndexSpec::new([("seat".to_owned(), KeyKind::Ascending)], true)];
     let command = CreateIndexesCommand { namespace: namespace(HALVES), indexes };

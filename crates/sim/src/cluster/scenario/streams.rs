@@ -198,8 +198,12 @@ pub(super) async fn a_reader_is_behind_all_reshards_and_a_drop(fixture: &Fixture
     fixture.write(PARTICIPANT, increment()).await?;
     fixture.split(PARTICIPANT).await?;
     fixture.write(PARTICIPANT, increment()).await?;
-    let request =
-        ShardRequest { namespace: namespace(PARTICIPANT), key: doc! { "side": 1 }, shards: Some(1) };
+    let request = ShardRequest {
+        namespace: namespace(PARTICIPANT),
+        key: doc! { "side": 1 },
+        shards: Some(1),
+        unique_ids: None,
+    };
     fixture.command(|router, cx| async move { router.reshard_collection(&cx, request).await }).await?;
     fixture.write(PARTICIPANT, increment()).await?;
     fixture.drop_collection(PARTICIPANT).await?;

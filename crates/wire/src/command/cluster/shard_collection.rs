@@ -31,6 +31,7 @@ const FIELDS: &[Field] = &[
     refused("presplitHashedZones", Accepts::BoolOrNumber, Unless::False, "there are no zones"),
     refused("timeseries", Accepts::Object, Unless::Null, "create the time series first, and then shard it"),
     field("unique", Accepts::BoolOrNumber),
+    field("uniqueIds", Accepts::BoolOrNumber),
 ];
 
 pub(crate) const SPEC: Spec = Spec {
@@ -71,6 +72,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<ShardRequest> {
         namespace: full_namespace(call)?,
         key: call.document("key").map(|key| key.to_document()).unwrap_or_default(),
         shards: shards.transpose()?,
+        unique_ids: call.fields.bool("uniqueIds"),
     })
 }
 
