@@ -226,6 +226,23 @@ scenario("hostile names, documents and log entries stay text", async () => {
   await sees(page, "No recent entry matches");
 });
 
+scenario("a shard key with markup in its name is suggested and taken", async () => {
+  const name = JSON.stringify(HOSTILE);
+  const documents = Array.from({ length: 100 }, (_, at) => `{${name}: ${at}}`);
+  const deletes = Array(100).fill(`{q: {${name}: -1}, limit: 0}`);
+  await cluster.shell("keys", `insert posts [${documents}]`, `db.runCommand({delete: "posts", deletes: [${deletes}]})`);
+  await visit(page, "cluster");
+  const row = panel(page, "Collections").getByRole("row", { name: "keys.posts" });
+  await button(row, "Suggest key").click();
+  await sees(dialog, `Reshard by {${name}: 1}`);
+  await sees(dialog, /psdb reshard keys.posts --key .* --unique-ids/);
+  assert.equal(await dialog.locator("img").count(), 0);
+  await checkAccessibility();
+  await confirm("Reshard");
+  await sees(row, "unique _id");
+  await cluster.shell("keys", "db.dropDatabase()");
+});
+
 scenario("a collection is followed live, also over a pause and a lost request", async () => {
   const changes = panel(page, "Changes");
   const column = (title) => changes.locator(`td[data-title="${title}"]`).allInnerTexts();

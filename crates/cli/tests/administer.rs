@@ -41,6 +41,29 @@ fn a_collection_is_resharded_split_merged_and_listed() {
 }
 
 #[test]
+fn the_suggested_key_is_taken_and_ids_stay_unique() {
+    let node = NodeProcess::start(&[]);
+    let documents = Vec::from_iter((0..100).map(|id| format!("{{_id: {id}, user: {}}}", id % 50)));
+    node.ok(&Vec::from_iter(
+        ["insert", "test.posts"].into_iter().chain(documents.iter().map(String::as_str)),
+    ));
+    let suggest = || node.ok(&["reshard", "test.posts", "--suggest"]);
+    assert!(suggest().contains("too little evidence"));
+    assert_eq!(node.shell(&[], &"db.posts.findOne({user: 7})\n".repeat(100)).code, 0);
+    assert!(suggest().ends_with("psdb reshard test.posts --key '{user: 1}' --unique-ids\n"), "{}", suggest());
+    let done = node.ok(&["reshard", "test.posts", "--key", "{user: 1}", "--unique-ids", "--shards", "2"]);
+    assert!(done.ends_with("_id is unique over all shards\n"), "{done}");
+    assert!(node.ok(&["reshard", "test.posts", "--suggest", "--json"]).contains(r#""verdict":"keep""#));
+    for user in 0..4 {
+        assert!(
+            node.run(&["insert", "test.posts", &format!("{{_id: 7, user: {user}}}")])
+                .stderr
+                .contains("E11000")
+        );
+    }
+}
+
+#[test]
 fn a_view_is_counted_but_neither_measured_nor_hashed() {
     let node = NodeProcess::start(&[]);
     node.ok(&["insert", "shop.orders", "{_id: 1}"]);

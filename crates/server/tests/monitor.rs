@@ -77,7 +77,7 @@ async fn the_verdict_follows_the_loss_of_nodes_and_replies_name_them() {
         Vec::from_iter(parts(&health, "problems").iter().map(|problem| text(problem, "advice"))).join(" ");
     assert!(advice.contains("gone for good, stop the remaining nodes and run `psdb recover"), "{advice}");
     assert!(!advice.contains("add a node"), "{advice}");
-    for name in ["Log", "Metrics", "Operations", "SlowQueries"] {
+    for name in ["Log", "Metrics", "Operations", "QueryShapes", "SlowQueries"] {
         let reply = run(&ash, "admin", &format!("{{psdb{name}: 1}}")).await;
         assert!(
             parts(&reply, "silent").iter().map(|silent| text(silent, "node")).eq(["elm", "oak"]),
@@ -107,6 +107,10 @@ async fn one_node_shows_and_ends_the_operations_of_another() {
     })
     .await;
     assert!(!slow.to_string().contains("private"), "{slow}");
+    let all = run(&ash, "admin", "{psdbQueryShapes: 1, ns: 'test.c'}").await;
+    let shape = parts(&slow, "queries").into_iter().find(is_merged).map(|query| text(query, "shape"));
+    let same = parts(&all, "shapes").into_iter().find(|each| Some(text(each, "shape")) == shape);
+    assert_eq!(same.and_then(|same| same.get_i64("count").ok()), Some(2), "{all}");
 
     let last = |reply: &Document, name: &str| reply.get_array(name).ok()?.last().cloned();
     let has_point = |reply: &Document| matches!(last(reply, "memoryBytes"), Some(Bson::Double(1.0..)));

@@ -43,6 +43,9 @@ pub(crate) enum Outcome {
     Close,
 }
 
+/// The database of a command that its client was allowed to run. `None` for other commands, which statistics ignore.
+type Authorized<'r> = Option<&'r str>;
+
 /// Executes a request in the caller's task, or on the query threads. Results in `None` if it panicked there.
 pub(crate) fn start<'s>(
     state: &'s Arc<WireState>,
@@ -75,7 +78,9 @@ pub(crate) async fn run(
     };
     count_command(state, position, spec);
     let (started, offload) = (control.started, control.offload.clone());
-    let outcome = run_with_fail_point(state, client, spec, request, default_database, control).await;
+    let mut authorized = None;
+    let outcome =
+        run_with_fail_point(state, client, spec, request, default_database, control, &mut authorized).await;
     let now = state.clock.monotonic();
     let elapsed = now.since(started);
     record_latency(state, spec, elapsed);
@@ -86,6 +91,9 @@ pub(crate) async fn run(
     };
     if let Some(reply) = reply {
         count_documents(state, spec, &reply.effects);
+        if let Some(database) = authorized {
+            state.profiler.shapes.record(spec.name, database, request, &reply.effects, elapsed);
+        }
     }
     // How long a command without a latency waits is the client's decision.
     if state.profiler.may_concern(elapsed) && spec.latency != LatencyKind::None {
@@ -97,17 +105,20 @@ pub(crate) async fn run(
     outcome
 }
 
-async fn run_with_fail_point(
-    state: &WireState,
-    client: &Client,
+async fn run_with_fail_point<'r>(
+    state: &'r WireState,
+    client: &'r Client,
     spec: &'static Spec,
-    request: &Request,
-    default_database: &str,
+    request: &'r Request,
+    default_database: &'r str,
     control: Control,
+    authorized: &mut Authorized<'r>,
 ) -> Outcome {
     let fault = state.fail_points.check(spec.name, || client.application.lock().clone());
     let Some(fault) = fault.map(Box::new) else {
-        return Outcome::Reply(execute(state, client, spec, request, default_database, control, None).await);
+        return Outcome::Reply(
+            execute(state, client, spec, request, default_database, control, None, authorized).await,
+        );
     };
     if let Some(delay) = fault.delay {
         tokio::time::sleep(delay).await;
@@ -115,17 +126,21 @@ async fn run_with_fail_point(
     if fault.close_connection {
         return Outcome::Close;
     }
-    Outcome::Reply(execute(state, client, spec, request, default_database, control, Some(fault)).await)
+    Outcome::Reply(
+        execute(state, client, spec, request, default_database, control, Some(fault), authorized).await,
+    )
 }
 
-async fn execute(
-    state: &WireState,
-    client: &Client,
+#[expect(clippy::too_many_arguments, reason = "all but two are those of `Call::new`")]
+async fn execute<'r>(
+    state: &'r WireState,
+    client: &'r Client,
     spec: &'static Spec,
-    request: &Request,
-    default_database: &str,
+    request: &'r Request,
+    default_database: &'r str,
     control: Control,
     fault: Option<Box<Fault>>,
+    authorized: &mut Authorized<'r>,
 ) -> Reply {
     let call = match Call::new(state, client, spec, request, default_database, control) {
         Ok(call) => call,
@@ -149,7 +164,7 @@ async fn execute(
     }
     let renew = || call.context.session.inspect(|id| state.cursor_sessions.renew(*id, state.clock.as_ref()));
     renew();
-    let result = check_and_run(&call).await;
+    let result = check_and_run(&call, authorized).await;
     renew();
     if call.is_in_transaction()
         && spec.transactional
@@ -218,11 +233,12 @@ fn may_take_long(call: &Call<'_>) -> bool {
     }
 }
 
-async fn check_and_run(call: &Call<'_>) -> Result<Reply> {
+async fn check_and_run<'r>(call: &Call<'r>, authorized: &mut Authorized<'r>) -> Result<Reply> {
     if may_take_long(call) {
         call.state.backend.offload(&call.context).await;
     }
     authorization::check(call)?;
+    *authorized = Some(call.database);
     crate::read_only::check(call)?;
     config_writes::check(call.spec, call.database)?;
     if call.fields.element("collectionUUID").is_some()

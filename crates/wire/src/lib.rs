@@ -40,6 +40,7 @@ mod collection_uuid;
 mod read_only;
 mod query_settings;
 mod monitor;
+mod key_advice;
 
 // The commands.
 mod command;

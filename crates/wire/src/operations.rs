@@ -37,6 +37,7 @@ const WITH_FULL_NAME: &[&str] = &[
     "moveChunk",
     "psdbMove",
     "psdbReshard",
+    "psdbSuggestShardKey",
     "renameCollection",
     "reshardCollection",
     "shardCollection",
@@ -64,6 +65,9 @@ impl ClientOperations for WireState {
             ClientRequest::ListUsage => return self.usage.list(self.clock.monotonic()),
             ClientRequest::ListLongest => return self.longest(node),
             ClientRequest::ListSlowQueries => return self.profiler.slow_queries.list(self.clock.monotonic()),
+            ClientRequest::ListQueryShapes { namespace, period_s } => {
+                return self.profiler.shapes.list(self.clock.monotonic(), namespace.as_deref(), *period_s);
+            }
             ClientRequest::ListHistory { age_ms, step_ms, points } => {
                 let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
                 return vec![self.history.answer(self.clock.monotonic(), age, step, *points)];

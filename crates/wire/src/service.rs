@@ -37,6 +37,7 @@ impl WireState {
             [memory, disk_used, disk_total, reads.count(), writes.count(), errors].into_iter().chain(buckets);
         let values = std::array::from_fn(|_| values.next().unwrap_or(0) as f64);
         self.history.add(self.clock.monotonic(), values, space);
+        self.profiler.shapes.collect(self.clock.monotonic());
     }
 
     /// The history of the metrics, for [`WireState::restore_metrics`] after a restart.

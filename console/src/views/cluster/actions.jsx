@@ -113,9 +113,10 @@ export function ShardDialog({ shard, nodes, onClose }) {
   );
 }
 
-async function reshard(namespace, key, shards) {
+/** Shards or reshards a collection by the text of a key. */
+export async function reshard(namespace, key, others) {
   const { parseValue } = await import("../../shell/literal.js");
-  const options = { key: parseValue(key), numInitialChunks: Number(shards) };
+  const options = { key: parseValue(key), ...others };
   try {
     await admin({ reshardCollection: namespace, ...options });
   } catch (error) {
@@ -129,25 +130,34 @@ export function ReshardDialog({ collection, onClose }) {
   const { name } = collection;
   const [key, setKey] = useState(print(collection.key));
   const [shards, setShards] = useState(String(collection.shards.length));
+  const [uniqueIds, setUniqueIds] = useState(Boolean(collection.uniqueIds));
+  const changesIds = uniqueIds !== Boolean(collection.uniqueIds);
+  const idWords = changesIds ? [uniqueIds ? "--unique-ids" : "--unique-ids=false"] : [];
   const change = {
     verb: "Reshard",
     about:
       "All documents are copied to new shards, while clients continue to work. Until the end, they need their disk space twice.",
     inputs: (
-      <div class="row">
-        <label class="grow">
-          Shard key
-          <input required value={key} onInput={(event) => setKey(event.target.value)} />
+      <>
+        <div class="row">
+          <label class="grow">
+            Shard key
+            <input required value={key} onInput={(event) => setKey(event.target.value)} />
+          </label>
+          <label>
+            Shards
+            <input required type="number" min="1" value={shards} onInput={(event) => setShards(event.target.value)} />
+          </label>
+        </div>
+        <label class="check">
+          <input type="checkbox" checked={uniqueIds} onChange={() => setUniqueIds(!uniqueIds)} />
+          Keep _id unique in the whole collection, under any key
         </label>
-        <label>
-          Shards
-          <input required type="number" min="1" value={shards} onInput={(event) => setShards(event.target.value)} />
-        </label>
-      </div>
+      </>
     ),
-    words: ["reshard", name, "--key", key, "--shards", shards],
+    words: ["reshard", name, "--key", key, "--shards", shards, ...idWords],
     needs: "reshardCollection",
-    perform: () => reshard(name, key, shards),
+    perform: () => reshard(name, key, { numInitialChunks: Number(shards), ...(changesIds && { uniqueIds }) }),
   };
   return <ChangeDialog title={`Reshard ${name}`} namespace={name} changes={[change]} onClose={onClose} />;
 }

@@ -11,6 +11,7 @@ import { link } from "../../route.js";
 import { Badge, Copyable, Empty, Loaded, NodeSelect, Panel, Select, Table } from "../../ui/parts.jsx";
 import { Metrics } from "../metrics.jsx";
 import { BalancerDialog, NodeDialog, ReshardDialog, ShardDialog, TaskDialog } from "./actions.jsx";
+import { KeyAdviceDialog } from "./key-advice.jsx";
 import { NodeFacts } from "./node.jsx";
 import { isAvailable, Legend, NodeState, Picture, SHARD_LEVELS, toneOf } from "./picture.jsx";
 import { Tasks } from "./tasks.jsx";
@@ -48,7 +49,15 @@ function Collections({ collections, open }) {
         </>
       ),
     },
-    { title: "Shard key", cell: ({ key }) => <code>{print(key)}</code> },
+    {
+      title: "Shard key",
+      cell: ({ key, uniqueIds }) => (
+        <>
+          <code>{print(key)}</code>
+          {uniqueIds && <div class="muted">unique _id</div>}
+        </>
+      ),
+    },
     { title: "Shards", kind: "number", cell: ({ shards }) => number(shards.length) },
     { title: "Size", kind: "number", cell: (each) => bytes(total(each, "bytes")) },
     useMajority() && {
@@ -56,7 +65,10 @@ function Collections({ collections, open }) {
       kind: "actions",
       cell: (collection) =>
         collection.shards.every(isAvailable) && (
-          <button onClick={() => open(ReshardDialog, { collection })}>Reshard</button>
+          <>
+            <button onClick={() => open(KeyAdviceDialog, { collection })}>Suggest key</button>{" "}
+            <button onClick={() => open(ReshardDialog, { collection })}>Reshard</button>
+          </>
         ),
     },
   ];

@@ -39,6 +39,7 @@ mod ready;
 mod recover;
 mod reshard;
 mod reshard_progress;
+mod reshard_suggestion;
 mod role;
 mod running;
 mod scrub;

@@ -3,7 +3,7 @@
 use bson::{Document, doc};
 use client::Client;
 
-use super::{input, reshard_progress};
+use super::{input, reshard_progress, reshard_suggestion};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
@@ -13,6 +13,7 @@ use crate::table;
 /// Change the shard key or the number of shards of a collection.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  \
+    psdb reshard shop.orders --suggest    show which shard key fits\n  \
     psdb reshard shop.orders --key '{customer: 1}' --shards 12 --unique-ids\n  \
     psdb reshard shop.orders --shards 24\n  \
     psdb reshard shop.orders              show the progress\n  \
@@ -41,7 +42,14 @@ pub(super) struct Arguments {
     /// Resume the paused reshard.
     #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids"])]
     resume: bool,
-    /// Print the progress as one JSON document.
+    /// Compare shard keys by the recent operations, and show the command for the best one. Changes nothing.
+    #[arg(long, conflicts_with_all = ["key", "shards", "unique_ids", "abort", "pause", "resume"])]
+    suggest: bool,
+    /// With --suggest: consider only the operations of the last N minutes [default: a day].
+    #[arg(long, value_name = "N", requires = "suggest", conflicts_with_all = ["key", "shards", "unique_ids", "abort", "pause", "resume"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1440))]
+    minutes: Option<u32>,
+    /// Print the progress or the suggestion as one JSON document.
     #[arg(long)]
     json: bool,
 }
@@ -49,6 +57,9 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.target.connect()?;
     let namespace = arguments.namespace.as_str();
+    if arguments.suggest {
+        return reshard_suggestion::show(&client, namespace, arguments.minutes, arguments.json).await;
+    }
     let (command, outcome) = match (arguments.abort, arguments.pause, arguments.resume) {
         (true, _, _) => (doc! { "abortReshardCollection": namespace }, "keeps its shards"),
         (_, true, _) => (doc! { "psdbReshard": namespace, "pause": true }, "is paused until --resume"),

@@ -1,9 +1,11 @@
 //! Statistics, metrics, running operations, and checks of health and data.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use base::{Namespace, NodeId, Result};
 use bson::Document;
+use catalog::CollectionRecord;
 use futures::future::BoxFuture;
 
 use crate::command::{ChangeMetrics, CollectionStats, OperationContext, ReadSpec};
@@ -28,6 +30,11 @@ pub trait MonitoringBackend: Send + Sync + 'static {
         cx: &'a OperationContext,
         namespace: Namespace,
     ) -> BoxFuture<'a, Result<Document>>;
+    /// A collection as the catalog has it now. Fails with `NamespaceNotFound` (26).
+    fn collection_record<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<Arc<CollectionRecord>>>;
     /// The cluster's nodes and shards.
     fn cluster_status(&self) -> BoxFuture<'_, Document>;
     /// The health of the cluster in words, its nodes and tasks, and on request its shards.
@@ -88,6 +95,13 @@ impl MonitoringBackend for Router {
         namespace: Namespace,
     ) -> BoxFuture<'a, Result<Document>> {
         Box::pin(self.coordinator.statistics.validate(cx, namespace))
+    }
+
+    fn collection_record<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<Arc<CollectionRecord>>> {
+        Box::pin(self.cluster.existing_collection(namespace))
     }
 
     fn cluster_status(&self) -> BoxFuture<'_, Document> {

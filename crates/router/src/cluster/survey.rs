@@ -68,6 +68,11 @@ impl Cluster {
     pub(crate) async fn survey(&self, only: Option<&str>, request: ClientRequest) -> Result<Survey> {
         let catalog = self.catalog_copy();
         let mut nodes = members(&catalog)?;
+        if matches!(request, ClientRequest::ListQueryShapes { .. }) && !catalog.has(Feature::QueryShapes) {
+            let message =
+                "statistics of query shapes need all nodes to run this release: upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
         nodes.retain(|node| only.is_none_or(|name| node.facts.name == name));
         if let Some(name) = only.filter(|_| nodes.is_empty()) {
             return Err(Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node '{name}'")));

@@ -64,6 +64,16 @@ pub enum ClientRequest {
     /// Keeps these sessions from expiring.
     #[n(10)]
     RefreshSessions(#[n(0)] Vec<SessionId>),
+    /// Lists the statistics of query shapes. From cluster version 12 on.
+    #[n(11)]
+    ListQueryShapes {
+        /// The full name of a collection. `None` for all.
+        #[n(0)]
+        namespace: Option<String>,
+        /// How far to look back, in seconds.
+        #[n(1)]
+        period_s: u32,
+    },
 }
 
 /// Selects sessions by their ids and their users. An empty list allows all.

@@ -480,6 +480,9 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
     let surveys = [ClientRequest::ListLongest, ClientRequest::ListSlowQueries, history, log];
     requests.extend(surveys.map(PeerRequest::ClientOperations));
+    let shapes =
+        ClientRequest::ListQueryShapes { namespace: Some("shop.orders".to_owned()), period_s: 3_600 };
+    requests.push(PeerRequest::ClientOperations(shapes));
     requests
         .push(PeerRequest::ClientOperations(ClientRequest::RefreshSessions(vec![base::SessionId([7; 16])])));
     requests.extend(

@@ -63,6 +63,18 @@ fn a_repeated_field_cannot_hide_a_collection() {
     assert_eq!(code(r#"{$unionWith: "orders", "~~~~~~~~~~": "secrets"}"#), refused);
 }
 
+#[test]
+fn only_allowed_commands_count_in_the_statistics_of_shapes() {
+    let mut runner = Runner::start();
+    runner.create_user("alice", vec![AccessName::new("shop", "read")]).expect("created");
+    for (user, database) in [("nobody", "shop"), ("alice", "other"), ("alice", "shop")] {
+        runner.run_as(user, &bson::doc! { "find": user, "$db": database }).expect("replies");
+    }
+    let state = &runner.server.state;
+    let listed = state.profiler.shapes.list(state.clock.monotonic(), None, 60);
+    assert!(listed.iter().filter_map(|shape| shape.get_str("ns").ok()).eq(["shop.alice"]));
+}
+
 struct Runner {
     server: TestServer,
     clients: BTreeMap<String, Arc<Client>>,

@@ -4,6 +4,7 @@
 //! and what it answers is bounded, and these commands do not count in what they show.
 
 pub(crate) mod advice;
+pub(crate) mod workload;
 
 use std::time::Duration;
 

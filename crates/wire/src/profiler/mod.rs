@@ -1,4 +1,4 @@
-//! The profiler: records slow operations for `system.profile`, and logs them.
+//! The profiler: records slow operations for `system.profile`, and logs them. It also has the statistics of all query shapes.
 //!
 //! `dispatch` tells it of every command that has ended. [`Profiler::may_concern`] decides with two numbers whether a command
 //! could be of interest, so that others cost almost nothing. The settings of the cluster say what is slow, and which
@@ -10,7 +10,8 @@
 
 mod config;
 mod entries;
-mod shape;
+pub(crate) mod shape;
+pub(crate) mod shape_statistics;
 pub(crate) mod slow_queries;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use router::PlanStatistics;
 
 pub(crate) use self::config::{Config, DatabaseConfig, OperationFilter};
 use self::entries::Entries;
+use self::shape_statistics::ShapeStatistics;
 use self::slow_queries::SlowQueries;
 use crate::clients::Client;
 use crate::summary::{effective_users, kind, shown};
@@ -42,6 +44,7 @@ pub(crate) struct Profiler {
     config: RwLock<Arc<Config>>,
     entries: Mutex<Entries>,
     pub(crate) slow_queries: SlowQueries,
+    pub(crate) shapes: ShapeStatistics,
 }
 
 /// A command that has ended.
@@ -68,6 +71,7 @@ impl Default for Profiler {
             config: RwLock::new(Arc::new(config)),
             entries: Mutex::default(),
             slow_queries: SlowQueries::default(),
+            shapes: ShapeStatistics::default(),
         }
     }
 }

@@ -1,30 +1,95 @@
-//! The shape of a command: its fields without their values, for the log and for grouping slow queries.
+//! The shape of a command: its fields without their values, for the log, for grouping slow queries, and for statistics.
 //!
 //! `{ find: "orders", filter: { qty: { $gt: ? } }, limit: ? }`. Of an array, only the first element is shown, except for
 //! stages and clauses. Documents to insert are only counted.
+//!
+//! The log needs only this text. Statistics keep a [`QueryShape`] for each statement, which can also be analysed.
+
+mod mask;
+pub(super) mod statements;
 
 use std::fmt::Write;
 
-use document::{DocRef, Value};
-use protocol::message::Request;
+use bson::{Document, doc};
+use document::{DocBuf, DocRef, RawDoc, Value};
+use protocol::message::{Request, Sequence};
 
+use self::statements::Statement;
 use crate::summary::is_secret;
-
-/// Fields that every command has, and that are no part of its shape.
-const HIDDEN: &[&str] = &["$clusterTime", "$db", "$readPreference", "lsid"];
 
 /// The longest shape, in bytes.
 const BYTES_MAX: usize = 1024;
+/// The largest command of a [`QueryShape`], in bytes.
+const MASKED_BYTES_MAX: usize = 8 * 1024;
+
+/// The shape of one statement.
+pub(crate) struct QueryShape {
+    pub(crate) namespace: String,
+    /// A command with only this statement, and with placeholders for its values (`mask`).
+    pub(crate) command: DocBuf,
+}
+
+impl QueryShape {
+    /// `None` if it is too large, which a valid statement is not.
+    pub(super) fn of(statement: &Statement<'_>) -> Option<QueryShape> {
+        let collection = std::str::from_utf8(statement.collection).ok()?;
+        let (mut command, fields) = (doc! { statement.command: collection }, statement.masked());
+        if matches!(statement.command, "update" | "delete") {
+            // `bulkWrite` has other names for the same.
+            let fields = fields.into_iter().map(|(name, value)| match (statement.command, name.as_str()) {
+                (_, "filter") => ("q".to_owned(), value),
+                (_, "updateMods") => ("u".to_owned(), value),
+                ("delete", "multi") => ("limit".to_owned(), i32::from(value.as_bool() != Some(true)).into()),
+                _ => (name, value),
+            });
+            command.insert(format!("{}s", statement.command), vec![Document::from_iter(fields)]);
+        } else {
+            command.extend(fields);
+        }
+        let (namespace, command) =
+            (format!("{}.{collection}", statement.database), DocBuf::encode(&command).ok()?);
+        (namespace.len() + command.bytes().len() <= MASKED_BYTES_MAX)
+            .then_some(QueryShape { namespace, command })
+    }
+
+    /// As the log would show it.
+    pub(crate) fn text(&self) -> String {
+        text(self.command.as_raw(), &[])
+    }
+
+    /// The fields of the statement. Those of a read or an insert are the command's.
+    pub(crate) fn statement(&self) -> Document {
+        let command = self.command.to_document();
+        let listed = ["updates", "deletes"]
+            .into_iter()
+            .find_map(|list| command.get_array(list).ok()?.first()?.as_document().cloned());
+        listed.unwrap_or(command)
+    }
+}
+
+/// Whether any command may have this field, so that it is no part of a shape. Comments are logged on their own.
+#[inline]
+fn is_hidden(name: &[u8]) -> bool {
+    matches!(name, b"$clusterTime" | b"$db" | b"$readPreference" | b"lsid" | b"comment")
+}
+
+/// Whether each element of an array with this name belongs to the shape.
+fn has_clauses(name: &[u8]) -> bool {
+    matches!(name, b"pipeline" | b"$and" | b"$or" | b"$nor")
+}
 
 /// The shape of a command.
 pub(crate) fn of(name: &str, request: &Request) -> String {
     if is_secret(name) {
         return format!("{{ {name}: ? }}");
     }
+    text(request.body.as_raw(), &request.sequences)
+}
+
+fn text(body: RawDoc<'_>, sequences: &[Sequence]) -> String {
     let mut text = String::from("{ ");
-    for (position, (name, value)) in request.body.as_raw().iter().enumerate() {
-        // Comments are logged on their own.
-        if HIDDEN.contains(&name) || name == "comment" {
+    for (position, (name, value)) in body.iter().enumerate() {
+        if is_hidden(name.as_bytes()) {
             continue;
         }
         match value {
@@ -37,7 +102,7 @@ pub(crate) fn of(name: &str, request: &Request) -> String {
             value => field(&mut text, name, |text| add_named(text, name, &value)),
         }
     }
-    for sequence in &request.sequences {
+    for sequence in sequences {
         let first = sequence.documents.first().filter(|_| sequence.name != "documents");
         field(&mut text, &sequence.name, |text| match first {
             Some(first) => {
@@ -69,7 +134,7 @@ fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
 }
 
 fn add_named(text: &mut String, name: &str, value: &Value<'_>) {
-    let ("pipeline" | "$and" | "$or" | "$nor", Value::Array(parts)) = (name, value) else {
+    let (true, Value::Array(parts)) = (has_clauses(name.as_bytes()), value) else {
         return add(text, value);
     };
     text.push('[');
@@ -110,11 +175,7 @@ fn add_document(text: &mut String, document: DocRef<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use bson::{Document, doc};
-    use document::DocBuf;
-
     use super::*;
-    use protocol::message::Sequence;
 
     fn shape(name: &str, body: Document, updates: &[Document]) -> String {
         let encode = |document: &Document| DocBuf::encode(document).expect("encodes");

@@ -703,6 +703,13 @@ impl MonitoringBackend for Recorder {
         Box::pin(async move { Ok(router::Survey::default()) })
     }
 
+    fn collection_record<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+    ) -> BoxFuture<'a, Result<Arc<catalog::CollectionRecord>>> {
+        Box::pin(async move { Err(Error::new(base::Code::NAMESPACE_NOT_FOUND, namespace.full_name())) })
+    }
+
     fn advise<'a>(
         &'a self,
         _: &'a OperationContext,

@@ -27,6 +27,7 @@ pub(super) mod psdb_replication;
 pub(super) mod psdb_reshard;
 pub(super) mod psdb_scrub;
 pub(super) mod psdb_status;
+pub(super) mod psdb_suggest_shard_key;
 pub(super) mod repl_set_get_config;
 pub(super) mod repl_set_get_status;
 pub(super) mod repl_set_initiate;

@@ -22,6 +22,7 @@ pub(super) mod psdb_health;
 pub(crate) mod psdb_log;
 pub(super) mod psdb_metrics;
 pub(super) mod psdb_operations;
+pub(super) mod psdb_query_shapes;
 pub(super) mod psdb_slow_queries;
 pub(crate) mod server_status;
 pub(super) mod top;

@@ -1,0 +1,253 @@
+//! Takes the values out of a statement. One walk makes either a fingerprint, without allocating, or the masked fields.
+//!
+//! A value becomes `"?"`, and a regular expression an empty one. An array keeps two elements, which tell one value from several.
+//! What only says how a statement works stays: directions of sorts, hints, `multi`, and the names of fields.
+//! Always holds: statements that differ only in values have the same fingerprint.
+
+use bson::spec::ElementType;
+use bson::{Bson, Document};
+use document::RawDoc;
+use document::value::{RawElement, RawFields};
+
+use super::statements::{Content, Statement};
+use super::{has_clauses, is_hidden};
+
+/// About the most bytes of nested fields. Further ones are left out.
+const NESTED_BYTES_MAX: usize = 2_048;
+/// What a field takes besides its name.
+const FIELD_BYTES: usize = 8;
+/// The longest value that stays.
+const KEPT_BYTES_MAX: usize = 256;
+const DEPTH_MAX: u8 = 16;
+
+/// The values that stand for others, in BSON.
+const ANY_VALUE: &[u8] = b"\x02\0\0\0?\0";
+const ANY_REGEX: &[u8] = b"\0\0";
+
+/// What a value is to its statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// A filter, an expression or a constant.
+    Query,
+    /// Stages, or the clauses of a logical operator.
+    Clauses,
+    /// The stages of a pipeline, and one of them.
+    Stages,
+    Stage,
+    /// It has no values of documents, and stays.
+    Structure,
+    /// Operators, a pipeline or a replacement.
+    Update,
+    /// The paths of an update operator, and what it gives one of them.
+    Assignments,
+    Assigned,
+}
+
+/// Receives the masked fields.
+trait Sink {
+    fn masked(&mut self, name: &[u8]);
+    fn kept(&mut self, element: RawElement<'_>);
+    /// Begins a document or an array.
+    fn open(&mut self);
+    fn close(&mut self, name: &[u8], is_array: bool);
+}
+
+impl Statement<'_> {
+    /// Identifies its shape on this node. Never 0.
+    #[inline]
+    pub(crate) fn fingerprint(&self) -> u64 {
+        let mut hash = Fingerprint(0);
+        hash.add_bytes(self.command.as_bytes());
+        hash.add_bytes(self.database.as_bytes());
+        hash.add_bytes(self.collection);
+        self.walk(hash).0.max(1)
+    }
+
+    /// Its fields without their values.
+    pub(super) fn masked(&self) -> Document {
+        self.walk(Builder::default()).current
+    }
+
+    #[inline]
+    fn walk<S: Sink>(&self, mut sink: S) -> S {
+        match self.content {
+            Content::Nothing => sink,
+            Content::ById => {
+                sink.open();
+                sink.masked(b"_id");
+                sink.close(b"filter", false);
+                sink
+            }
+            Content::Fields(fields) => self.walk_fields(fields.iter(), sink),
+            Content::AfterTarget(fields) => {
+                let mut fields = fields.iter();
+                fields.next_element();
+                self.walk_fields(fields, sink)
+            }
+        }
+    }
+
+    fn walk_fields<S: Sink>(&self, mut fields: RawFields<'_>, sink: S) -> S {
+        let mut walk = Walk { sink, bytes_left: NESTED_BYTES_MAX };
+        while let Some(field) = fields.next_element() {
+            let role = match field.name {
+                b"filter" | b"q" => Role::Query,
+                b"txnNumber" | b"autocommit" | b"startTransaction" => continue,
+                // Some drivers send these defaults, and others do not.
+                b"multi" | b"upsert" if field.value == [0] => continue,
+                b"sort" | b"hint" | b"key" | b"multi" | b"upsert" | b"remove" => Role::Structure,
+                b"limit" if self.command == "delete" => Role::Structure,
+                b"u" | b"update" | b"updateMods" => Role::Update,
+                b"pipeline" => Role::Stages,
+                name if is_hidden(name) => continue,
+                _ => Role::Query,
+            };
+            walk.field(field, role, 0);
+        }
+        walk.sink
+    }
+}
+
+struct Walk<S> {
+    sink: S,
+    bytes_left: usize,
+}
+
+impl<S: Sink> Walk<S> {
+    #[inline(always)]
+    fn field(&mut self, field: RawElement<'_>, role: Role, depth: u8) {
+        if field.is_document() || field.is_array() {
+            self.nested(field, role, depth);
+        } else if field.tag == ElementType::RegularExpression as u8 {
+            self.sink.kept(RawElement { value: ANY_REGEX, ..field });
+        } else if role == Role::Structure && field.value.len() <= KEPT_BYTES_MAX {
+            self.bytes_left = self.bytes_left.saturating_sub(field.value.len());
+            self.sink.kept(field);
+        } else {
+            self.sink.masked(field.name);
+        }
+    }
+
+    fn nested(&mut self, outer: RawElement<'_>, role: Role, depth: u8) {
+        let (mut fields, is_array) = (RawDoc::new(outer.value).iter(), outer.is_array());
+        let (role, count_max) = match (role, is_array) {
+            _ if depth == DEPTH_MAX => return self.sink.masked(outer.name),
+            // Documents that are written have too many forms, and their names may be data.
+            (Role::Assigned, false) => return self.sink.masked(outer.name),
+            (Role::Update, false) if !matches!(fields.rest(), [_, b'$', ..]) => {
+                return self.sink.masked(outer.name);
+            }
+            (Role::Assigned, true) => (role, 0),
+            (Role::Update, true) => (Role::Stages, usize::MAX),
+            (Role::Query, true) if has_clauses(outer.name) => (Role::Clauses, usize::MAX),
+            (Role::Query, true) => (role, 2),
+            _ => (role, usize::MAX),
+        };
+        self.sink.open();
+        for _ in 0..count_max {
+            let Some(mut field) = fields.next_element() else { break };
+            let inner = match (role, field.name) {
+                (Role::Structure, _) | (Role::Stage, b"$sort" | b"$unset") | (Role::Update, b"$rename") => {
+                    Role::Structure
+                }
+                (Role::Stages, _) => Role::Stage,
+                (Role::Update, _) => Role::Assignments,
+                (Role::Assignments, path) => {
+                    field.name = before_number(path);
+                    Role::Assigned
+                }
+                _ => Role::Query,
+            };
+            let Some(left) = self.bytes_left.checked_sub(field.name.len() + FIELD_BYTES) else { break };
+            self.bytes_left = left;
+            self.field(field, inner, depth + 1);
+        }
+        self.sink.close(outer.name, is_array);
+    }
+}
+
+/// `items.` of `items.17.price`: positions, dates and ids in a path are values.
+fn before_number(path: &[u8]) -> &[u8] {
+    let dot = path.windows(2).position(|pair| matches!(pair, [b'.', b'0'..=b'9']));
+    dot.and_then(|dot| path.get(..=dot)).unwrap_or(path)
+}
+
+/// A hash by folded multiplication, as in wyhash. Two shapes that collide are only counted as one.
+struct Fingerprint(u64);
+
+impl Fingerprint {
+    #[inline(always)]
+    fn add(&mut self, word: u64) {
+        let product = u128::from(self.0 ^ word) * 0x9e37_79b9_7f4a_7c15;
+        self.0 = (product as u64) ^ ((product >> 64) as u64);
+    }
+
+    #[inline(always)]
+    fn add_bytes(&mut self, bytes: &[u8]) {
+        let last = if let Some(last) = bytes.last_chunk::<8>() {
+            bytes.as_chunks::<8>().0.iter().for_each(|chunk| self.add(u64::from_le_bytes(*chunk)));
+            u64::from_le_bytes(*last)
+        } else if let (Some(first), Some(last)) = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {
+            (u64::from(u32::from_le_bytes(*first)) << 32) | u64::from(u32::from_le_bytes(*last))
+        } else {
+            bytes.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte))
+        };
+        self.add(last);
+        self.add(bytes.len() as u64);
+    }
+}
+
+impl Sink for Fingerprint {
+    #[inline(always)]
+    fn masked(&mut self, name: &[u8]) {
+        self.add_bytes(name);
+    }
+
+    fn kept(&mut self, element: RawElement<'_>) {
+        self.add(element.tag.into());
+        self.add_bytes(element.name);
+        self.add_bytes(element.value);
+    }
+
+    #[inline(always)]
+    fn open(&mut self) {
+        self.add(u64::MAX);
+    }
+
+    #[inline(always)]
+    fn close(&mut self, name: &[u8], is_array: bool) {
+        self.add(is_array.into());
+        self.add_bytes(name);
+    }
+}
+
+#[derive(Default)]
+struct Builder {
+    current: Document,
+    outer: Vec<Document>,
+}
+
+impl Sink for Builder {
+    fn masked(&mut self, name: &[u8]) {
+        self.kept(RawElement { tag: ElementType::String as u8, name, value: ANY_VALUE });
+    }
+
+    fn kept(&mut self, element: RawElement<'_>) {
+        self.current
+            .insert(String::from_utf8_lossy(element.name), element.decode().map(|value| value.to_bson()));
+    }
+
+    fn open(&mut self) {
+        self.outer.push(std::mem::take(&mut self.current));
+    }
+
+    fn close(&mut self, name: &[u8], is_array: bool) {
+        let inner = std::mem::replace(&mut self.current, self.outer.pop().unwrap_or_default());
+        let value = if is_array {
+            Bson::Array(inner.into_iter().map(|(_, value)| value).collect())
+        } else {
+            inner.into()
+        };
+        self.current.insert(String::from_utf8_lossy(name), value);
+    }
+}
