@@ -9,6 +9,7 @@ mod check;
 mod fault_injection;
 pub(crate) mod log_store;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -261,10 +262,28 @@ impl Group {
         if votes && self.silent_ticks > 0 {
             return;
         }
+        self.withdraw_for(&message, entropy);
         let appended = message.entries.last().filter(|_| self.has_bug(Bug::AppendTruncates)).cloned();
         // The library returns an error for messages that it drops. Raft allows that messages are lost.
         let _ = self.stepping(entropy, |raw| raw.step(message));
         self.truncate_after(appended);
+    }
+
+    /// Ends this replica's pre-vote if the message is that of a better rival: one with a newer log, or the same log and a lower id. Each
+    /// would grant the other's pre-vote, and then both would vote for themselves (`docs/decisions/007-staggered-elections.md`).
+    fn withdraw_for(&mut self, message: &Message, entropy: &dyn Entropy) {
+        let raft = &self.raw.raft;
+        if raft.state == StateRole::PreCandidate
+            && message.get_msg_type() == MessageType::MsgRequestPreVote
+            && message.term > raft.term
+            && (message.log_term, message.index, Reverse(message.from))
+                > (raft.raft_log.last_term(), raft.raft_log.last_index(), Reverse(raft.id))
+        {
+            let (term, elapsed) = (raft.term, raft.election_elapsed);
+            self.stepping(entropy, |raw| raw.raft.become_follower(term, raft::INVALID_ID));
+            // A rival that cannot win must not delay the next attempt.
+            self.raw.raft.election_elapsed = elapsed;
+        }
     }
 
     /// Begins a round of heartbeats. Once a quorum has acknowledged it, this replica has proved that it led at `now`.

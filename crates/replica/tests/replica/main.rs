@@ -3,6 +3,7 @@
 
 mod crash;
 mod distance;
+mod elections;
 mod group;
 mod load;
 mod peers;
