@@ -37,7 +37,7 @@ pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Proces
     let process = world.node(node).start_host(world).await?;
     match world.options.kind() {
         // The caller has already created its catalog.
-        Kind::Large(_) => {}
+        Kind::Large(_) | Kind::Calls(_) => {}
         Kind::Cluster | Kind::Keys | Kind::Scenario => {
             process.watch_peers();
             begin(world, &process, node);

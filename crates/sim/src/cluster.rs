@@ -7,7 +7,7 @@
 mod backups;
 mod batches;
 mod check;
-mod client;
+pub(crate) mod client;
 mod cursors;
 mod cutoffs;
 mod drain;

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::costs::{Cost, Pattern};
+
 /// A time that was not reached.
 pub(crate) const NEVER: u64 = u64::MAX;
 
@@ -54,6 +56,8 @@ pub(crate) struct History {
     pub(crate) snapshots: u64,
     /// Number of retries.
     pub(crate) resent: u64,
+    /// What operations have taken, in a run that counts it.
+    pub(crate) costs: BTreeMap<Pattern, Cost>,
     /// Violations that were found while clients ran.
     pub(crate) violations: Vec<String>,
 }

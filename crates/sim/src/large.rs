@@ -6,6 +6,7 @@
 //!
 //! Invariant: every phase ends or is reported as a violation. The ledger checks this run as any other.
 
+pub(crate) mod calls;
 mod counts;
 mod failover;
 mod layout;

@@ -4,7 +4,8 @@
 //! in memory and a network that loses, delays, duplicates and reorders messages. Clients write and read while processes
 //! crash, pause and restart, disks fail and are lost, clocks drift and jump, the network is partitioned, and
 //! memberships change. Afterwards, checks compare the answers to clients with the contents of all replicas. Another
-//! kind of run simulates a cluster with a hundred nodes and thousands of shards that loses a node.
+//! kind of run simulates a cluster with a hundred nodes and thousands of shards that loses a node, and one counts the calls
+//! that operations take.
 //!
 //! Invariant: a seed and a commit replay a run exactly, which the hash of its trace proves. The binary and this crate's
 //! tests call it.
@@ -12,6 +13,7 @@
 // The settings of a run, and its records.
 mod options;
 mod hash;
+mod costs;
 mod history;
 mod ledger;
 
@@ -35,5 +37,6 @@ mod large;
 mod run;
 
 pub use cluster::scenario::COUNT as SCENARIOS;
+pub use costs::{Cost, CostTable, Pattern};
 pub use options::{Kind, Options, Size};
 pub use run::{Report, run};

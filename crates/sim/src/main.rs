@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use clap::Parser;
 use parking_lot::Mutex;
 use replica::bugs::{Bug, InjectedBug};
-use sim::{Kind, Options, Report, Size};
+use sim::{CostTable, Kind, Options, Report, Size};
 
 /// Run a simulated cluster of PSDB nodes, with simulated time, network and disks.
 #[derive(Parser)]
@@ -42,6 +42,11 @@ struct Arguments {
     /// End when other nodes have taken over. Rebuilding the replicas takes most of the time.
     #[arg(long, requires = "model")]
     no_rebuild: bool,
+    /// Count the calls between nodes and the Raft entries of operations, in clusters of these sizes [default: 3,9,18,30]. Fails if those
+    /// by a unique key take over 15% more calls than on 9 nodes.
+    #[arg(long, value_name = "NODES", num_args = 0.., value_delimiter = ',', default_missing_value = "3,9,18,30")]
+    #[arg(value_parser = clap::value_parser!(u32).range(3..), conflicts_with_all = ["kind", "model", "seeds", "known", "bug"])]
+    calls: Option<Vec<u32>>,
     /// Number of threads [default: one for each core].
     #[arg(long)]
     threads: Option<usize>,
@@ -74,6 +79,8 @@ const KNOWN_SEEDS: &str = include_str!("../seeds/failed.txt");
 const BUG_SEEDS: &str = include_str!("../seeds/bugs.txt");
 /// Number of seeds within which an injected bug must be detected.
 const BUG_SEEDS_MAX: u64 = 10_000;
+/// Number of operations of each kind whose calls are counted.
+const COUNTED_OPERATIONS: u64 = 270;
 /// Number of seeds between two progress lines.
 const PROGRESS_SEEDS: u64 = 1000;
 
@@ -100,6 +107,9 @@ fn main() -> ExitCode {
 }
 
 fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool> {
+    if let Some(sizes) = &arguments.calls {
+        return count_calls(sizes, arguments, out);
+    }
     match arguments.bug.as_deref() {
         Some("list") => {
             Bug::ALL.iter().try_for_each(|(name, _)| writeln!(out, "{name}"))?;
@@ -136,6 +146,24 @@ fn run_all(arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool>
     let Totals { runs, failed, answered } = totals;
     writeln!(out, "{runs} seeds, {answered} operations answered, {failed} seeds with violations")?;
     Ok((failed > 0) == expects_failure(arguments))
+}
+
+/// Prints the costs of operations in clusters of these sizes. Returns whether they are within their limits.
+fn count_calls(sizes: &[u32], arguments: &Arguments, out: &mut impl Write) -> std::io::Result<bool> {
+    let usual =
+        Options { seed: arguments.seed.unwrap_or(1), operations: COUNTED_OPERATIONS, ..template(arguments)? };
+    let (mut table, mut violations) = (CostTable::default(), Vec::new());
+    for nodes in sizes {
+        let report = sim::run(Options { kind: Some(Kind::Calls(*nodes)), ..usual });
+        if report.violations.is_empty() {
+            table.0.insert(*nodes, report.costs);
+        }
+        violations.extend(report.violations);
+    }
+    violations.extend(table.violations());
+    writeln!(out, "{table}")?;
+    violations.iter().try_for_each(|violation| writeln!(out, "VIOLATION: {violation}"))?;
+    Ok(violations.is_empty())
 }
 
 /// Injects the bugs one after the other, each first with the seed that has detected it. Returns whether all were detected.

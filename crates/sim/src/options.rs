@@ -15,6 +15,8 @@ pub enum Kind {
     Scenario,
     /// A large cluster that loses the node with the most primaries. Seeds never select it.
     Large(Size),
+    /// A cluster with this number of nodes and without faults, in which the calls of operations are counted. Seeds never select it.
+    Calls(u32),
 }
 
 /// The size of the cluster.

@@ -1,7 +1,9 @@
 //! A run: clients and faults work concurrently. Then all faults are healed, and the results are checked.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::costs::{Cost, Pattern};
 use crate::options::{Kind, Options};
 use crate::world::World;
 use crate::{cluster, faults, groups_run, large};
@@ -33,6 +35,8 @@ pub struct Report {
     pub violations: Vec<String>,
     /// The measurements of a large cluster as text.
     pub figures: Vec<String>,
+    /// What operations have taken, in a run that counts it.
+    pub costs: BTreeMap<Pattern, Cost>,
 }
 
 /// Runs one seed.
@@ -50,6 +54,7 @@ async fn simulate(options: Options) -> Report {
             Kind::Cluster => cluster::run(&world).await,
             Kind::Keys => cluster::keys::run(&world).await,
             Kind::Scenario => cluster::scenario::run(&world).await,
+            Kind::Calls(nodes) => large::calls::run(&world, nodes).await,
             Kind::Large(size) => large::run(&world, size).await,
         }
     };
@@ -82,5 +87,6 @@ fn report(world: &World) -> Report {
         snapshots: history.snapshots,
         violations: history.violations.clone(),
         figures: world.figures(),
+        costs: history.costs.clone(),
     }
 }

@@ -92,9 +92,12 @@ impl World {
             Kind::Groups => (drawn, drawn + 1),
             Kind::Cluster | Kind::Keys | Kind::Scenario => (1, CLUSTER_NODES_MAX),
             Kind::Large(size) => (1, size.nodes),
+            Kind::Calls(nodes) => (1, nodes),
         };
         let members = match options.kind() {
-            Kind::Groups | Kind::Large(_) => numbers(total).map(|node| (node, node.get())).collect(),
+            Kind::Groups | Kind::Large(_) | Kind::Calls(_) => {
+                numbers(total).map(|node| (node, node.get())).collect()
+            }
             Kind::Cluster | Kind::Keys | Kind::Scenario => BTreeMap::new(),
         };
         let after_recovery = JOINING_AFTER_RECOVERY.map(NodeId).filter(|_| options.kind() == Kind::Scenario);
@@ -222,7 +225,7 @@ impl World {
         match self.options.kind() {
             Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => TRACE_LINES_MAX,
             // Each phase has its own time limit.
-            Kind::Large(_) => u64::MAX,
+            Kind::Large(_) | Kind::Calls(_) => u64::MAX,
         }
     }
 

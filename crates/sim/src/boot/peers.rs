@@ -81,6 +81,9 @@ impl PeerConnections {
         drop(asking);
         let clock = self.world.tell_clock(self.from, &own);
         self.world.network.sent().calls.fetch_add(1, Ordering::Relaxed);
+        if matches!(request, PeerRequest::Loads) {
+            self.world.network.sent().polls.fetch_add(1, Ordering::Relaxed);
+        }
         if !self.world.transmit(self.from, to).await {
             self.wait_for_detection().await;
             return Err(PeerFailure::Unreachable(format!("the connection to {to} broke")));

@@ -21,7 +21,7 @@ impl World {
         }
         let (Some(one), Some(other)) = (self.node(from).process(), self.node(to).process()) else {
             // In a whole cluster, a process that starts later must not get the message without a handshake.
-            return matches!(self.options.kind(), Kind::Groups | Kind::Large(_));
+            return matches!(self.options.kind(), Kind::Groups | Kind::Large(_) | Kind::Calls(_));
         };
         admits(&other, &one) && admits(&one, &other)
     }

@@ -49,6 +49,8 @@ pub(crate) struct Network {
 pub(crate) struct Traffic {
     pub(crate) messages: AtomicU64,
     pub(crate) calls: AtomicU64,
+    /// The calls among these by which the balancer asks for loads.
+    pub(crate) polls: AtomicU64,
 }
 
 /// The probabilities and delays of the network.

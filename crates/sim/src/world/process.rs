@@ -115,7 +115,7 @@ impl Process {
             log: log.clone(),
             fsync_ms: match world.options.kind() {
                 Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
-                Kind::Large(_) => LARGE_FSYNC_MS,
+                Kind::Large(_) | Kind::Calls(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
             writes: Mutex::default(),
@@ -137,14 +137,14 @@ impl Process {
                 upkeep_interval_ms: 20 + world.choose(400),
                 ..CompactionPolicy::default()
             },
-            Kind::Large(_) => CompactionPolicy::default(),
+            Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
         };
         let witness = match world.options.kind() {
             Kind::Cluster | Kind::Keys | Kind::Scenario => {
                 let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
-            Kind::Groups | Kind::Large(_) => None,
+            Kind::Groups | Kind::Large(_) | Kind::Calls(_) => None,
         };
         let log_writer: Arc<dyn LogWriter> = match &witness {
             Some(witness) => witness.clone(),

@@ -24,6 +24,8 @@ use crate::rpc::{CallFailure, call_router};
 
 /// Most statements of a bulk write.
 const BULK_MAX: u64 = 5;
+/// Longest pause of a client that has sent many operations, in milliseconds.
+const SLOW_PAUSE_MS: u64 = 600;
 
 /// An error describes a violation.
 type Checked = Result<(), String>;
@@ -44,7 +46,9 @@ impl KeyClient<'_> {
             if done >= world.options.operations && !world.is_faulting.load(Ordering::SeqCst) {
                 return;
             }
-            world.pause(self.client.pause_ms).await;
+            // Long faults would make the run expensive.
+            let is_slow = done >= 2 * world.options.operations;
+            world.pause(if is_slow { SLOW_PAUSE_MS } else { self.client.pause_ms }).await;
             self.step().await.unwrap_or_else(|what| world.violation(what));
             world.history.lock().answered += 1;
         }
