@@ -55,7 +55,8 @@ pub(crate) async fn run(world: &Arc<World>) {
     };
     let all = async {
         let mut first = client(0);
-        set_up(&mut first.client, world.pick(&shard_keys[..5])).await;
+        let has_unique_ids = field == "_id" && boot::older_versions(world).is_none() && world.chance(50);
+        set_up(&mut first.client, world.pick(&shard_keys[..5]), has_unique_ids).await;
         futures::join!(
             end_in_time(world, working),
             run_faults(world, |world| Box::pin(faults::inject(world)))
@@ -72,15 +73,16 @@ pub(crate) async fn run(world: &Arc<World>) {
     }
 }
 
-/// Creates the collection with its shards. If clients use `_id`, the unique field has the same value, which keeps `_id` unique too.
-async fn set_up(client: &mut Client, shard_key: &str) {
+/// Creates the collection with its shards. If clients use `_id`, either the option `uniqueIds` keeps it unique, or a unique field
+/// with the same value.
+async fn set_up(client: &mut Client, shard_key: &str, has_unique_ids: bool) {
     client.create_quiet_collection().await;
     let shards = Some(client.world.pick(&[3, 4, 6]));
     let request = ShardRequest {
         namespace: namespace(THINGS),
         key: doc! { shard_key: "hashed" },
         shards,
-        unique_ids: None,
+        unique_ids: has_unique_ids.then_some(true),
     };
     client
         .until_done(&format!("sends {request:?}"), move |router| {
@@ -88,7 +90,7 @@ async fn set_up(client: &mut Client, shard_key: &str) {
             Box::pin(async move { router.shard_collection(&OperationContext::default(), request).await })
         })
         .await;
-    client.create_index(THINGS, LOGIN, true).await;
+    client.create_index(THINGS, LOGIN, !has_unique_ids).await;
 }
 
 /// Upgrades a cluster of an older version while its clients work.

@@ -82,7 +82,12 @@ async fn measure(world: &Arc<World>, size: u32) -> Outcome {
 /// Creates the collection, and gives each node its primaries.
 async fn create(world: &Arc<World>, size: u32) -> Outcome<Vec<ShardPlacement>> {
     let shards = Some(size * SHARDS_PER_NODE);
-    let request = ShardRequest { namespace: namespace(ACCOUNTS), key: doc! { "_id": "hashed" }, shards };
+    let request = ShardRequest {
+        namespace: namespace(ACCOUNTS),
+        key: doc! { "_id": "hashed" },
+        shards,
+        unique_ids: None,
+    };
     call(world, FIRST_NODE, |router, cx| async move { router.shard_collection(&cx, request).await }).await?;
     let key =
         |fields: &[&str]| fields.iter().map(|field| ((*field).to_owned(), Ascending)).collect::<Vec<_>>();
