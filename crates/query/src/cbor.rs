@@ -39,7 +39,7 @@ pub fn decode_document_key<C>(
 }
 
 /// Decodes keys of index entries, or their beginnings.
-pub(crate) fn decode_index_keys<C>(
+pub fn decode_index_keys<C>(
     decoder: &mut Decoder<'_>,
     context: &mut C,
 ) -> Result<Vec<Bytes>, minicbor::decode::Error> {

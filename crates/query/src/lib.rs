@@ -15,6 +15,7 @@ pub mod layered;
 // What a shard stores: index entries, events, transactions and its state.
 pub mod index;
 pub mod change_log;
+mod ballot;
 pub mod transaction;
 pub mod staged;
 pub mod state;

@@ -12,6 +12,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use storage::{Result, View};
 
+use crate::ballot::Fence;
 use crate::change_log::TransactionEvents;
 use crate::encoding;
 use crate::reader::Reader;
@@ -166,17 +167,30 @@ pub struct DocumentChange {
     /// The new version. `None` if it is deleted.
     #[n(2)]
     pub document: Option<DocBuf>,
+    /// `Some` if the transaction only depends on this version: it is checked and locked, but not written, and `document` is `None`. From
+    /// cluster version 12 on.
+    #[n(3)]
+    pub kept: Option<()>,
 }
 
 impl DocumentChange {
     /// The change from the version in a snapshot to a stored value.
     pub fn new(snapshot: &dyn View, key: &Bytes, value: Option<&Bytes>) -> Result<DocumentChange> {
         let decode = |value: &Bytes| encoding::decode_document(key, value);
+        let (old, new) = (snapshot.get(key)?, value.map(decode).transpose()?);
+        // A new version has another time in its value.
+        let kept = (old.is_some() && old.as_ref() == value).then_some(());
         Ok(DocumentChange {
             key: key.clone(),
-            version: version(snapshot, key)?,
-            document: value.map(decode).transpose()?.map(|stored| stored.document),
+            version: old.as_ref().map(decode).transpose()?.map(|stored| stored.commit),
+            document: new.filter(|_| kept.is_none()).map(|stored| stored.document),
+            kept,
         })
+    }
+
+    /// Whether the commit writes or deletes the document.
+    pub(crate) fn is_written(&self) -> bool {
+        self.kept.is_none()
     }
 }
 
@@ -213,6 +227,49 @@ pub enum RetriedOutcome {
     /// version 3 on.
     #[n(2)]
     Upserted(#[n(0)] DocBuf, #[n(1)] Option<DocBuf>),
+    /// Each statement has an outcome of its own, which only its shard records. From cluster version 12 on.
+    #[n(3)]
+    Each(#[n(0)] Vec<RunPart>),
+}
+
+/// The statements of a run of updates or deletes that one shard has evaluated (`docs/decisions/073-ordered-runs-and-queues.md`).
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(map)]
+pub struct RunPart {
+    /// The shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// Its permission, if the documents were searched in several shards.
+    #[n(1)]
+    pub fence: Option<Fence>,
+    /// The id of each statement, and what it did.
+    #[n(2)]
+    pub outcomes: Vec<(i32, RunOutcome)>,
+}
+
+/// What a statement of a run did.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+#[cbor(array)]
+pub enum RunOutcome {
+    /// Whether a document matched, and whether it was changed.
+    #[n(0)]
+    Updated(#[n(0)] bool, #[n(1)] bool),
+    /// The `_id` of the new document.
+    #[n(1)]
+    Upserted(#[cbor(n(0), with = "document::cbor")] bson::Bson),
+    /// Whether a document matched.
+    #[n(2)]
+    Deleted(#[n(0)] bool),
+}
+
+impl Retried {
+    /// What one shard checks and records.
+    pub fn for_shard(&self, shard: ShardId) -> Retried {
+        let RetriedOutcome::Each(parts) = &self.outcome else { return self.clone() };
+        let own = Vec::from_iter(parts.iter().filter(|part| part.shard == shard).cloned());
+        let statements = own.iter().flat_map(|part| &part.outcomes).map(|(id, _)| *id).collect();
+        Retried { statements, outcome: RetriedOutcome::Each(own), ..*self }
+    }
 }
 
 /// The time of the version of a document in a view.

@@ -35,7 +35,7 @@ pub(crate) fn changes(shard: &Shard, documents: &[(i32, Option<Document>)]) -> T
         let key = query::encoding::document_key(&Value::Int32(*id)).into();
         let version = version(view.as_ref(), &key).expect("readable");
         let document = document.as_ref().map(|document| DocBuf::encode(document).expect("small"));
-        DocumentChange { key, version, document }
+        DocumentChange { key, version, document, kept: None }
     };
     let since = Timestamp::from_millis(1_700_000_000_000);
     let options = shard.state().options.clone();

@@ -155,6 +155,12 @@ pub enum Bug {
     ReservationLogged,
     /// An upsert has an event in a shard that its document does not belong to.
     LeavingUpsertLogged,
+    /// A statement is executed although another attempt at its command has prepared it in a run.
+    PreparedRunIgnored,
+    /// A run is committed although another attempt at its command has a higher ballot.
+    RunNotFenced,
+    /// A run does not check the documents that its statements have left as they were.
+    RunReadsNotChecked,
     /// A transaction that began before the log has no events.
     EarlierTransactionSkipped,
     /// A stream shows a write that a shard has executed before it learned of its drop.
@@ -173,7 +179,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 75] = [
+    pub const ALL: [(&'static str, Bug); 78] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -242,6 +248,9 @@ impl Bug {
         ("lost-report-ignored", Bug::LostReportIgnored),
         ("reservation-logged", Bug::ReservationLogged),
         ("leaving-upsert-logged", Bug::LeavingUpsertLogged),
+        ("prepared-run-ignored", Bug::PreparedRunIgnored),
+        ("run-not-fenced", Bug::RunNotFenced),
+        ("run-reads-not-checked", Bug::RunReadsNotChecked),
         ("earlier-transaction-skipped", Bug::EarlierTransactionSkipped),
         ("write-after-drop-shown", Bug::WriteAfterDropShown),
         ("database-dropped-in-steps", Bug::DatabaseDroppedInSteps),

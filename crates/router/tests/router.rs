@@ -46,6 +46,8 @@ mod plans;
 mod random;
 #[path = "router/repair.rs"]
 mod repair;
+#[path = "router/runs.rs"]
+mod runs;
 #[path = "router/searches.rs"]
 mod searches;
 #[path = "../../document/tests/support/seed.rs"]

@@ -83,7 +83,13 @@ pub(crate) const STREAM_BUGS: [Bug; 20] = [
 ];
 
 /// The bugs that only the scenarios of prepared and staged writes find.
-pub(crate) const AREA_BUGS: [Bug; 2] = [Bug::OldVersionNotMet, Bug::CommittedAreaNotRead];
+pub(crate) const AREA_BUGS: [Bug; 5] = [
+    Bug::OldVersionNotMet,
+    Bug::CommittedAreaNotRead,
+    Bug::PreparedRunIgnored,
+    Bug::RunNotFenced,
+    Bug::RunReadsNotChecked,
+];
 
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];

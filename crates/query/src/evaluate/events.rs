@@ -117,7 +117,7 @@ impl Events {
         stored: impl Fn(&DocumentChange) -> Result<Option<DocBuf>>,
     ) -> Result<()> {
         let mut images_bytes = 0;
-        for (count, change) in (u64::from(first)..).zip(changes) {
+        for (count, change) in (u64::from(first)..).zip(changes.iter().filter(|change| change.is_written())) {
             let mut event = match (stored(change)?, &change.document) {
                 (None, Some(new)) => inserted(state, new),
                 (Some(old), Some(new)) if old != *new => updated(state, &old, new, &Reach::Computed),

@@ -5,16 +5,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Code, Error};
+use base::{Code, Error, SessionId};
 use bytes::Bytes;
 use storage::{Direction, KeyRange, Result};
 
 use super::maintain::unique_key;
-use super::{Reader, Stop};
+use super::{EvaluationBug, Reader, Stop, WriteContext};
 use crate::index;
 use crate::staged::Layer;
 use crate::state::ShardState;
-use crate::transaction::{DocumentChange, Prepared, Read, TransactionId};
+use crate::transaction::{DocumentChange, Prepared, Read, Retried, RetriedOutcome, TransactionId};
 
 /// The locks of a shard without prepared transactions.
 pub(super) static NO_LOCKS: Locks = Locks { held: Vec::new(), staged: Vec::new() };
@@ -43,6 +43,8 @@ struct Held {
     documents: BTreeSet<Bytes>,
     /// The keys that the new documents will have in unique indexes: the prefix of the index, and the encoded fields.
     unique: BTreeSet<Vec<u8>>,
+    /// Of a run: its command, and its statements in this shard. Another attempt might choose other documents for them.
+    statements: Option<((SessionId, i64), BTreeSet<i32>)>,
 }
 
 impl Held {
@@ -68,7 +70,14 @@ impl Locks {
     /// Releases the locks of the transactions that have ended, and takes those of the new ones. `read` includes all proposed
     /// changes.
     pub(super) fn update(&mut self, state: &ShardState, read: &Read<'_>) -> Result<()> {
-        self.update_with(state, |prepared| Ok(prepared.waiting(read)?.changes))
+        self.replace(state, &|prepared| {
+            let waiting = prepared.waiting(read)?;
+            let run = waiting.retried.filter(|retried| matches!(retried.outcome, RetriedOutcome::Each(_)));
+            let statements = run.map(|Retried { session, number, statements, .. }| {
+                ((session, number), statements.into_iter().collect())
+            });
+            Ok(Held { statements, ..Held::of(state, &waiting.changes) })
+        })
     }
 
     /// The same with a function that returns the documents of a prepared transaction.
@@ -77,17 +86,34 @@ impl Locks {
         state: &ShardState,
         changes_of: impl Fn(&Prepared) -> Result<C>,
     ) -> Result<()> {
+        self.replace(state, &|prepared| Ok(Held::of(state, changes_of(prepared)?.as_ref())))
+    }
+
+    fn replace(&mut self, state: &ShardState, locks_of: &dyn Fn(&Prepared) -> Result<Held>) -> Result<()> {
         // Transactions keep their order in the state, and new ones are added at the end.
         let mut known = std::mem::take(&mut self.held).into_iter();
         for prepared in &state.prepared {
             self.held.push(match known.find(|(id, _)| *id == prepared.id) {
                 Some(known) => known,
-                None => (prepared.id, Held::of(state, changes_of(prepared)?.as_ref())),
+                None => (prepared.id, locks_of(prepared)?),
             });
         }
         self.staged =
             state.staged.iter().filter(|area| area.is_locking()).map(|area| area.layer.clone()).collect();
         Ok(())
+    }
+
+    /// Whether a prepared run has one of these statements of a command.
+    #[inline]
+    pub(super) fn holds_statement(
+        &self,
+        cx: &WriteContext,
+        command: (SessionId, i64),
+        ids: impl Iterator<Item = i32> + Clone,
+    ) -> bool {
+        let mut runs = self.held.iter().filter_map(|(_, held)| held.statements.as_ref());
+        runs.any(|(of, held)| *of == command && ids.clone().any(|id| held.contains(&id)))
+            && cx.bug != Some(EvaluationBug::PreparedRunIgnored)
     }
 
     /// Whether a large transaction has locks.

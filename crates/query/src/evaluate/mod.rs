@@ -270,6 +270,10 @@ pub enum EvaluationBug {
     LeavingUpsertLogged,
     /// A transaction that began before the log has no events.
     EarlierTransactionSkipped,
+    /// A statement is executed although another attempt has prepared it.
+    PreparedRunIgnored,
+    /// A run is committed although another attempt has a higher ballot.
+    RunNotFenced,
 }
 
 /// Inputs of an evaluation that its caller determines, because evaluation reads no clock.
@@ -473,6 +477,15 @@ fn evaluate(
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
         ShardCommand::Receive(batch) => receive::evaluate(state, derived.count, reader, batch),
+        ShardCommand::Probe(probe)
+            if derived.locks.holds_statement(
+                cx,
+                (probe.session, probe.txn),
+                probe.stmt_ids.iter().copied(),
+            ) =>
+        {
+            Ok(Evaluation::refused(locks::busy()))
+        }
         ShardCommand::Probe(probe) => probe::evaluate(state, records, cx, reader, probe),
         ShardCommand::PurgeNotes { limit } => notes::purge(state, cx, reader, *limit),
     }

@@ -10,29 +10,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use base::{BootId, Code, Error, SessionId, Timestamp};
-use minicbor::{Decode, Encode};
+use base::{Code, Error, SessionId, Timestamp};
 use storage::Fault;
 
 use super::evaluator::Records;
 use super::{Evaluation, Outcome, Reader, ShardReply, WriteContext};
+pub use crate::ballot::{Ballot, Fence};
 use crate::state::ShardState;
 use storage::KvBatch;
 
 /// The maximum number of sessions whose ballots a shard keeps. At this number, it discards all of them.
 const FENCES_MAX: usize = 65_536;
-
-/// The priority of an attempt. No two attempts have equal ballots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[cbor(array)]
-pub struct Ballot {
-    /// Increases with every attempt of a router.
-    #[cbor(n(0), decode_with = "base::cbor::counter")]
-    pub round: u64,
-    /// The router.
-    #[n(1)]
-    pub boot: BootId,
-}
 
 /// Asks whether one of some statements was executed, and announces an attempt to execute them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,18 +44,6 @@ pub enum ProbeReply {
     Fenced(Fence),
     /// There is an attempt with this higher ballot.
     Outranked(Ballot),
-}
-
-/// Permits a shard to execute an attempt, as long as there was no probe with a higher ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(array)]
-pub struct Fence {
-    /// The ballot of the attempt.
-    #[n(0)]
-    pub ballot: Ballot,
-    /// The time since when the shard has kept all ballots.
-    #[n(1)]
-    pub since: Timestamp,
 }
 
 /// The highest ballot of each session's command. A command has one attempt at a time, unless it is retried.

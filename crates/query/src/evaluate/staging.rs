@@ -353,7 +353,12 @@ impl Work<'_> {
             self.walk(layer.range_of(&encoding::document_range()), &mut area.rest, &mut |_, pair| {
                 let Some((key, value)) = layer.change(reader, pair)? else { return Ok(0) };
                 let bytes = value.iter().chain(&reader.get(&key)?).map(Bytes::len).sum();
-                changes.push(DocumentChange { document: document(&key, value)?, version: None, key });
+                changes.push(DocumentChange {
+                    document: document(&key, value)?,
+                    version: None,
+                    key,
+                    kept: None,
+                });
                 Ok(bytes)
             })?;
         events.derive((self.state, self.shard), first, &changes, |change| {

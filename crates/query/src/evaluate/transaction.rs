@@ -35,8 +35,8 @@ use crate::layered::LayeredView;
 use crate::staged::Phase;
 use crate::state::ShardState;
 use crate::transaction::{
-    Committed, Decision, DocumentChange, Prepared, PreparedRecord, Retried, RetriedOutcome, ShardAddress,
-    TransactionId, TransactionStep, Waiting, check_size,
+    Committed, Decision, DocumentChange, Prepared, PreparedRecord, Retried, RetriedOutcome, RunOutcome,
+    ShardAddress, TransactionId, TransactionStep, Waiting, check_size,
 };
 
 /// The number of the statement under which the outcome is recorded. The transaction has recorded no others.
@@ -469,11 +469,22 @@ impl Shard<'_> {
         Ok(new)
     }
 
-    /// Whether the transaction executes a command that an earlier attempt has executed, or that is no longer its session's latest.
+    /// Whether the transaction executes a command that another attempt has executed or may execute, or that is no longer its session's latest.
     fn was_executed(&self, command: &TransactionCommand) -> Result<bool> {
         let Some(retried) = command.changes.as_ref().and_then(|changes| changes.retried.as_ref()) else {
             return Ok(false);
         };
+        if let RetriedOutcome::Each(parts) = &retried.outcome {
+            let command = (retried.session, retried.number);
+            let mut fences = parts.iter().filter_map(|part| part.fence);
+            let is_outranked = fences.any(|fence| !self.records.fences.allows(command, &fence))
+                && self.cx.bug != Some(super::EvaluationBug::RunNotFenced);
+            if is_outranked
+                || self.locks.holds_statement(self.cx, command, retried.statements.iter().copied())
+            {
+                return Ok(true);
+            }
+        }
         Ok(match self.records.load(self.state, self.reader, retried.session, retried.number)? {
             Ok(remembered) => retried.statements.iter().any(|id| remembered.outcome_of_one(*id).is_some()),
             Err(_) => true,
@@ -510,21 +521,42 @@ impl Shard<'_> {
             // The session has sent another command since, so it has the answer to this one.
             return Ok(None);
         };
-        let outcome = match &retried.outcome {
-            RetriedOutcome::Inserted => Outcome::Inserted,
-            RetriedOutcome::Updated(document) => {
-                Outcome::Updated { matched: 1, modified: 1, upserted: None, document: document.clone() }
-            }
-            RetriedOutcome::Upserted(id, document) => {
-                let upserted = id.as_doc().get("_id").map(|id| id.to_bson());
-                Outcome::Updated { matched: 0, modified: 0, upserted, document: document.clone() }
-            }
-        };
-        retried.statements.iter().for_each(|statement| remembered.own.add(*statement, &outcome));
+        add_outcomes(&mut remembered.own, retried);
         for (key, page) in remembered.own.store(retried.session, self.cx.commit_timestamp) {
             scratch.put(key, page);
         }
         Ok(Some((retried.session, remembered.own, remembered.all_taken)))
+    }
+}
+
+fn add_outcomes(record: &mut RetryRecord, retried: &Retried) {
+    let outcome = match &retried.outcome {
+        RetriedOutcome::Each(parts) => {
+            let each = parts.iter().flat_map(|part| &part.outcomes);
+            return each.for_each(|(statement, outcome)| record.add(*statement, &outcome.clone().into()));
+        }
+        RetriedOutcome::Inserted => Outcome::Inserted,
+        RetriedOutcome::Updated(document) => {
+            Outcome::Updated { matched: 1, modified: 1, upserted: None, document: document.clone() }
+        }
+        RetriedOutcome::Upserted(id, document) => {
+            let upserted = id.as_doc().get("_id").map(|id| id.to_bson());
+            Outcome::Updated { matched: 0, modified: 0, upserted, document: document.clone() }
+        }
+    };
+    retried.statements.iter().for_each(|statement| record.add(*statement, &outcome));
+}
+
+impl From<RunOutcome> for Outcome {
+    fn from(outcome: RunOutcome) -> Outcome {
+        let (matched, modified, upserted) = match outcome {
+            RunOutcome::Updated(matched, modified) => (matched.into(), modified.into(), None),
+            RunOutcome::Upserted(id) => (0, 0, Some(id)),
+            RunOutcome::Deleted(deleted) => {
+                return Outcome::Deleted { deleted: deleted.into(), document: None };
+            }
+        };
+        Outcome::Updated { matched, modified, upserted, document: None }
     }
 }
 
@@ -559,8 +591,9 @@ fn put(
     let indexes: Vec<_> = maintainer.state.indexes.iter().filter(|index| index.is_maintained()).collect();
     let removes_first =
         changes.len() > 1 && indexes.iter().any(|index| index.spec.options.refuses_duplicates());
+    let changes = changes.iter().filter(|change| change.is_written());
     if removes_first {
-        for change in changes {
+        for change in changes.clone() {
             if let Some(old) = stored(scratch, change)? {
                 maintainer.remove(scratch, &change.key, &old)?;
                 check_changed(maintainer, scratch)?;

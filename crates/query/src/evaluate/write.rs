@@ -88,6 +88,11 @@ pub(super) fn evaluate(
         let lost = StatementResult::unchanged(0, Ok(Outcome::LostCandidate));
         return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Write(vec![lost]))));
     }
+    let ids = request.statements.iter().map(|statement| statement.stmt_id);
+    if request.session.is_some_and(|command| derived.locks.holds_statement(cx, command, ids)) {
+        let locked = StatementResult::unchanged(0, Err(super::locks::busy()));
+        return Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Write(vec![locked]))));
+    }
     let results = run_all(&mut writer, &mut scratch, request, remembered.as_mut())?;
     let written = match (remembered, request.session) {
         (Some(mut remembered), Some((session, _))) if !scratch.is_unchanged() => {

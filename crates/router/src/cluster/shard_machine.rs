@@ -124,6 +124,8 @@ pub(crate) fn evaluation_bug(is_injected: impl Fn(Bug) -> bool) -> Option<Evalua
         (Bug::EpochNotChecked, EvaluationBug::EpochNotChecked),
         (Bug::ReservationLogged, EvaluationBug::ReservationLogged),
         (Bug::LeavingUpsertLogged, EvaluationBug::LeavingUpsertLogged),
+        (Bug::PreparedRunIgnored, EvaluationBug::PreparedRunIgnored),
+        (Bug::RunNotFenced, EvaluationBug::RunNotFenced),
         (Bug::EarlierTransactionSkipped, EvaluationBug::EarlierTransactionSkipped),
     ];
     bugs.into_iter().find(|(bug, _)| is_injected(*bug)).map(|(_, made)| made)

@@ -7,6 +7,7 @@ use bson::Bson;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use query::evaluate::{Ballot, Fence};
+use query::transaction::RunOutcome;
 
 use super::{CountCommand, DistinctCommand, Found, ReadSpec, WriteCommand, WriteReply};
 
@@ -52,6 +53,50 @@ pub enum JointWork {
         #[n(1)]
         found: Vec<Found>,
     },
+    /// Evaluates one shard's part of a run in the run's transaction. From cluster version 12 on.
+    #[n(10)]
+    Run(#[n(0)] RunCommand),
+}
+
+/// Those statements of a run of ordered updates or deletes that go to one shard.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct RunCommand {
+    /// The statements, each for one document.
+    #[n(0)]
+    pub command: WriteCommand,
+    /// What was found for each of them. Empty if their filters determine the shard.
+    #[n(1)]
+    pub found: Vec<Found>,
+    /// Whether a statement of the run, in any shard, has conditions beside its key.
+    #[n(2)]
+    pub is_conditional: bool,
+    /// Most bytes of the changes and their events.
+    #[n(3)]
+    pub bytes_max: u64,
+}
+
+/// The reply to a [`RunCommand`].
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub enum RunReply {
+    /// The transaction has the changes of all statements.
+    #[n(0)]
+    Evaluated {
+        /// What each of them did.
+        #[n(0)]
+        outcomes: Vec<RunOutcome>,
+        /// The keys that they add to global unique indexes.
+        #[cbor(
+            n(1),
+            encode_with = "base::cbor::bytes::encode",
+            decode_with = "query::cbor::decode_index_keys"
+        )]
+        new_keys: Vec<Bytes>,
+    },
+    /// The run must end before the statement at this position.
+    #[n(1)]
+    EndsBefore(#[n(0)] usize),
 }
 
 /// The reply to a [`JointCommand`].
@@ -95,6 +140,9 @@ pub enum JointOutcome {
     /// To `Write`.
     #[n(5)]
     Written(#[n(0)] WriteReply),
+    /// To `Run`.
+    #[n(10)]
+    Run(#[n(0)] RunReply),
 }
 
 /// The result of the search for one statement.

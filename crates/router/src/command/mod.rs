@@ -20,7 +20,7 @@ use query::execute::HashScope;
 pub use query::read::{Hint, IndexRange, ReadSpec};
 pub use query::write::{UpdateSpec, UpdateStatement, WriteStatement};
 
-pub use self::joint::{JointCommand, JointOutcome, JointReply, JointWork, Match};
+pub use self::joint::{JointCommand, JointOutcome, JointReply, JointWork, Match, RunCommand, RunReply};
 pub use self::seek::{SeekCommand, SeekReply};
 pub use self::watch::{BackupStatus, ChangeMetrics, Scope, StreamStatus, Watch};
 pub use crate::context::{Found, OperationContext, ReadMode, ReadPreference, ReadSource};

@@ -421,7 +421,8 @@ impl WriteBuffer {
         if let Some(ShardWrites { address, content, carried_bytes, .. }) = state.shards.get_mut(&shard) {
             let all = || content.changes.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
             written.pairs = if state.sends_all { None } else { needed(&content.changes) }.unwrap_or_else(all);
-            (written.shard, written.retried) = (Some(*address), state.retried.clone());
+            (written.shard, written.retried) =
+                (Some(*address), state.retried.as_ref().map(|retried| retried.for_shard(shard)));
             (staging, is_partial) = (content.staging.clone(), written.pairs.len() < content.changes.len());
             let bytes = |(key, value): &(Bytes, Option<Bytes>)| {
                 KEY_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len)
@@ -531,9 +532,9 @@ impl WriteBuffer {
         self.state.lock().retried = Some(retried);
     }
 
-    /// The command that the transaction executes.
-    pub(crate) fn retried(&self) -> Option<Retried> {
-        self.state.lock().retried.clone()
+    /// What a shard records of the command that the transaction executes.
+    pub(crate) fn retried(&self, shard: ShardId) -> Option<Retried> {
+        self.state.lock().retried.as_ref().map(|retried| retried.for_shard(shard))
     }
 
     /// Adds the changes of a statement. Fails with `TransactionTooLarge` (257) if they are too many, and cannot be staged.

@@ -31,6 +31,10 @@ impl Router {
                         operations.into_iter().map(|one| self.shards.run_operation(from, one, &interrupt));
                     Ok(PeerReply::Operations(join_all(each).await))
                 }
+                PeerRequest::InTurn(write) => {
+                    let executed = self.coordinator.writes.serve_in_turn(*write, interrupt).await?;
+                    Ok(PeerReply::Operation(Box::new(executed)))
+                }
                 PeerRequest::CatalogWrite(command) => {
                     let replica = self.cluster.catalog_replica();
                     self.cluster.check_leads(&replica)?;

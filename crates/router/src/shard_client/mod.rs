@@ -304,6 +304,23 @@ impl ShardClient {
         }
     }
 
+    /// Lets `node`, which leads this shard, coordinate an attempt at a write to its collection.
+    pub(crate) async fn ask_in_turn(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        place: &Place,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        let request = PeerRequest::InTurn(Box::new(self.routed_operation(cx, place, write)));
+        let answer = match self.call(cx, node, self.cluster.host.shard(place.shard).as_ref(), request).await {
+            Ok(PeerReply::Operation(executed)) => self.noted(cx, place.shard, *executed),
+            Ok(other) => Err(unexpected_reply(node, &other)),
+            Err(failure) => Err(failure),
+        };
+        answer.inspect_err(|failure| self.note_failure(place.shard, node, failure)).map_err(unanswered)
+    }
+
     /// Sends several operations to `node` in one call. `here` is this node's replica of the first one's shard.
     async fn ask_many(
         &self,

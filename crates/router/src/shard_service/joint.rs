@@ -35,7 +35,7 @@ impl ShardService {
         let may_take_long = match &command.work {
             JointWork::Count(count) => has_regex(&count.read),
             JointWork::Distinct(distinct) => has_regex(&distinct.read),
-            JointWork::Seek { .. } | JointWork::Write { .. } => true,
+            JointWork::Seek { .. } | JointWork::Write { .. } | JointWork::Run(_) => true,
         };
         if may_take_long {
             self.cluster.offload(cx).await;
@@ -49,6 +49,7 @@ impl ShardService {
                 JointOutcome::Values(self.distinct_in(cx, Some(&mut members), distinct).await?)
             }
             JointWork::Seek { targets, ballot } => self.seek_each(cx, &mut members, targets, *ballot).await?,
+            JointWork::Run(run) => JointOutcome::Run(self.evaluate_run(cx, place, run).await?),
             JointWork::Write { command, found } => {
                 JointOutcome::Written(self.write_located(cx, place, command, found).await?)
             }
@@ -93,9 +94,14 @@ impl ShardService {
             Error::new(Code::INTERNAL_ERROR, "a write without the shard key has no identity")
         })?;
         let probe = Probe { session, txn, stmt_ids: Arc::clone(stmt_ids), ballot };
-        match self.cluster.shard_of(place)?.write(ShardCommand::Probe(probe)).await? {
-            ShardReply::Probed(reply) => Ok(reply),
-            other => unreachable!("a shard replied to a probe with {other:?}"),
+        loop {
+            match self.cluster.shard_of(place)?.write(ShardCommand::Probe(probe.clone())).await {
+                Ok(ShardReply::Probed(reply)) => return Ok(reply),
+                Ok(other) => unreachable!("a shard replied to a probe with {other:?}"),
+                // Another attempt has prepared one of the statements.
+                Err(error) if error.code == Code::LOCK_BUSY => Box::pin(self.await_locks(cx, place)).await?,
+                Err(error) => return Err(error),
+            }
         }
     }
 

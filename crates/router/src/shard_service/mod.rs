@@ -14,6 +14,7 @@
 
 mod areas;
 pub(crate) mod change_logs;
+pub(crate) mod contention;
 mod copies;
 mod definition;
 mod disk_space;
@@ -31,13 +32,14 @@ mod prepare;
 pub(crate) mod members;
 mod parallel;
 mod read;
+mod run;
 mod scan;
 pub(crate) mod search;
 pub(crate) mod searched;
 mod seek;
 pub(crate) mod statistics;
 mod tail;
-mod target;
+pub(crate) mod target;
 mod time_series;
 mod transaction;
 pub(crate) mod undecided;
@@ -81,6 +83,7 @@ pub(crate) struct ShardService {
     prepared_documents: undecided::PreparedDocuments,
     /// The work of the operations on this node's replicas.
     pub(crate) counters: metrics::QueryCounters,
+    pub(crate) contention: contention::Contention,
 }
 
 impl ShardService {
@@ -98,6 +101,7 @@ impl ShardService {
             unions: Default::default(),
             prepared_documents: Default::default(),
             counters,
+            contention: Default::default(),
         }
     }
 
@@ -215,7 +219,7 @@ impl ShardService {
     }
 
     /// Fails with `Overflow` (15) if stages have built a document that another node would not decode. It would close the connection.
-    fn check_nesting(&self, reply: &OperationReply) -> Result<()> {
+    pub(crate) fn check_nesting(&self, reply: &OperationReply) -> Result<()> {
         let documents = match reply {
             OperationReply::Scan(reply) => &reply.documents,
             OperationReply::FindAndModify(reply) => reply.value.as_slice(),

@@ -1,39 +1,57 @@
 //! Statements of one command that find their documents by equalities, and share a request and a Raft entry.
 //!
 //! Each of them is searched before the earlier ones are executed. That finds what a later search would find if no statement can make
-//! a document match another one. This holds if they compare the same fields with different values, and write no other values to
-//! these fields. A document that no longer matches is noticed by the shard, and its statement is then searched again.
+//! a document match another one. The *key* of a statement consists of the equalities whose fields it leaves as they are. All statements
+//! have keys of the same fields, and one of two rules applies:
+//! - Their filters have nothing else. A statement that repeats a key takes the document of the earlier one.
+//! - They are *conditional*. Then no key is repeated, and no document that they change has an array, which could match two keys.
+//!
+//! A document that no longer matches is noticed by the shard, and its statement is then searched again.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use base::Result;
 use bson::Bson;
+use bytes::Bytes;
 use document::filter::{Filter, Node, Predicate};
 use document::path::Path;
 use document::update::Update;
-use document::{Value, key, order};
+use document::{Collation, DocRef, EvalContext, Value, order};
+use query::Failure;
+use query::encoding::{decode_document, document_key};
 use query::evaluate::{Candidates, Statement, WriteOp};
 use query::write::UpdateSpec;
 
 use super::ShardService;
+use super::search::gone;
+use super::undecided::Footprint;
 use super::write::{
     Prepared, Progress, REQUEST_BYTES_MAX, REQUEST_STATEMENTS_MAX, WriteContext, candidates_mut, is_lost,
 };
 use crate::cluster::retry::ends_command;
 use crate::command::{WriteReply, WriteStatement};
 
-/// The fields that a statement compares, and their encoded values.
+/// The key of a statement: the fields that it compares and keeps, and their encoded values.
 pub(crate) struct Equalities {
-    paths: Vec<Path>,
+    pub(super) paths: Vec<Path>,
+    collation: Collation,
     values: Vec<u8>,
+    /// Whether more than the key decides which document it changes.
+    is_conditional: bool,
+    deletes: bool,
 }
 
 /// What is known of statements that cannot affect each other's search.
 #[derive(Default)]
 pub(crate) struct Independent {
     paths: Vec<Path>,
-    values: HashSet<Vec<u8>>,
+    collation: Collation,
+    /// The position of the last statement with each key. `None` if it deletes its document.
+    values: HashMap<Vec<u8>, Option<usize>>,
+    /// For each statement: the position of the previous one with its key.
+    previous: Vec<Option<usize>>,
+    pub(crate) is_conditional: bool,
     /// Of their filters.
     bytes: usize,
 }
@@ -55,32 +73,72 @@ impl Equalities {
         }
     }
 
-    /// `None` unless the statement is for one document, has nothing but equalities, and leaves their fields as they are.
+    /// `None` unless the statement is for one document, and has a key.
     pub(crate) fn of(
         statement: &WriteStatement,
         filter: &Filter,
         update: Option<&Update>,
     ) -> Option<Equalities> {
         let nodes = match filter.root() {
-            _ if statement.is_multi() || !filter.collation().is_simple() => return None,
+            _ if statement.is_multi() || filter.near().is_some() => return None,
             Node::And(nodes) => &nodes[..],
             only => std::slice::from_ref(only),
         };
-        let mut found = Equalities { paths: Vec::new(), values: Vec::new() };
-        for node in nodes {
-            let Node::Field { path, predicate: Predicate::Eq(value) } = node else { return None };
+        let target = statement.target()?;
+        let mut found = Equalities {
+            paths: Vec::new(),
+            collation: filter.collation().clone(),
+            values: Vec::new(),
+            is_conditional: target.sort.is_some() || target.hint.is_some(),
+            deletes: update.is_none(),
+        };
+        let is_key = |path: &Path, value: &Bson| {
             let is_kept =
                 update.is_none_or(|update| !update.touches(path)) || writes_value(statement, path, value);
             // An upsert gives these to a new document in a form that other values match too.
-            if !is_kept || matches!(value, Bson::Array(_) | Bson::Document(_) | Bson::Null | Bson::Undefined)
-            {
-                return None;
+            is_kept && !matches!(value, Bson::Array(_) | Bson::Document(_) | Bson::Null | Bson::Undefined)
+        };
+        for node in nodes {
+            match node {
+                Node::Field { path, predicate: Predicate::Eq(value) } if is_key(path, value) => {
+                    found.paths.push(path.clone());
+                    found.collation.encode(&Value::from(value), &mut found.values);
+                }
+                Node::Field { .. } | Node::And(_) | Node::Or(_) | Node::Nor(_) => found.is_conditional = true,
+                _ => return None,
             }
-            found.paths.push(path.clone());
-            key::encode(&Value::from(value), &mut found.values);
         }
-        Some(found)
+        (!found.paths.is_empty()).then_some(found)
     }
+}
+
+/// The key of the document that an upsert inserts. `None` if it fails.
+pub(crate) fn upserted_key(
+    filter: &Filter,
+    update: &Update,
+    id: &Bson,
+    context: &EvalContext,
+) -> Option<Bytes> {
+    let document = update.upsert_document(filter, id.clone(), context).ok()?;
+    Some(document_key(&document.as_doc().get("_id")?).into())
+}
+
+/// The keys of the documents that a statement tries.
+pub(super) fn candidates(statement: &Statement) -> &[Bytes] {
+    match &statement.op {
+        WriteOp::Update { candidates, .. } | WriteOp::Delete { candidates, .. } => &candidates.keys,
+        WriteOp::Insert { .. } => &[],
+    }
+}
+
+fn has_array(mut document: DocRef<'_>, path: &Path) -> bool {
+    for part in path.parts() {
+        match document.get(&part.name) {
+            Some(Value::Document(inner)) => document = inner,
+            other => return matches!(other, Some(Value::Array(_))),
+        }
+    }
+    false
 }
 
 /// Whether an update writes just this value to a top-level field. No other operator of a valid update can write there too.
@@ -97,15 +155,29 @@ fn writes_value(statement: &WriteStatement, path: &Path, value: &Bson) -> bool {
 
 impl Independent {
     /// Whether a statement whose filter has this many bytes can join the others.
-    pub(crate) fn takes(&self, Equalities { paths, values }: &Equalities, bytes: usize) -> bool {
-        let has_room = self.values.len() < REQUEST_STATEMENTS_MAX && self.bytes + bytes <= REQUEST_BYTES_MAX;
-        has_room && *paths == self.paths && !self.values.contains(values)
+    pub(crate) fn takes(&self, key: &Equalities, bytes: usize) -> bool {
+        let has_room =
+            self.previous.len() < REQUEST_STATEMENTS_MAX && self.bytes + bytes <= REQUEST_BYTES_MAX;
+        let previous = self.values.get(&key.values);
+        let has_repeats = previous.is_some() || self.values.len() < self.previous.len();
+        let is_conditional = self.is_conditional || key.is_conditional;
+        has_room
+            && (&key.paths, &key.collation) == (&self.paths, &self.collation)
+            && previous != Some(&None)
+            && !(has_repeats && is_conditional)
     }
 
-    pub(crate) fn add(&mut self, Equalities { paths, values }: Equalities, bytes: usize) {
-        self.paths = paths;
-        self.values.insert(values);
+    pub(crate) fn add(&mut self, key: Equalities, bytes: usize) {
+        let position = (!key.deletes).then_some(self.previous.len());
+        self.previous.push(self.values.insert(key.values, position).flatten());
+        (self.paths, self.collation) = (key.paths, key.collation);
+        self.is_conditional |= key.is_conditional;
         self.bytes += bytes;
+    }
+
+    /// The position of the last statement before this one that has its key.
+    pub(crate) fn previous(&self, position: usize) -> Option<usize> {
+        self.previous.get(position).copied().flatten()
     }
 }
 
@@ -124,6 +196,68 @@ impl Searched {
 }
 
 impl ShardService {
+    /// The first statements with their candidates. The others must be searched one by one, which also reports their errors.
+    pub(super) async fn search_each(
+        &self,
+        context: &WriteContext<'_>,
+        searched: &Searched,
+    ) -> Result<Vec<Statement>> {
+        let mut statements: Vec<Statement> = Vec::with_capacity(searched.statements.len());
+        for (position, prepared) in searched.statements.iter().enumerate() {
+            let Some(search) = &prepared.search else { break };
+            let keys = match searched.known.previous(position).and_then(|previous| statements.get(previous)) {
+                Some(previous) => self.documents_after(context, previous).await,
+                None => self.search(context, search).await.ok(),
+            };
+            let Some(keys) = keys else { break };
+            let mut op = prepared.op.clone();
+            *candidates_mut(&mut op) = Candidates { exact: keys.is_empty(), keys, more: false };
+            statements.push(Statement { stmt_id: prepared.statement_id, op });
+        }
+        if searched.known.is_conditional && context.ordered {
+            self.end_before_arrays(context, &searched.known.paths, &mut statements).await?;
+        }
+        Ok(statements)
+    }
+
+    /// The document that has the key of an update afterwards, if there is one. `None` if the update fails.
+    async fn documents_after(&self, context: &WriteContext<'_>, update: &Statement) -> Option<Vec<Bytes>> {
+        let ([], WriteOp::Update { filter, update, upsert: Some(id), .. }) = (candidates(update), &update.op)
+        else {
+            return Some(candidates(update).to_vec());
+        };
+        self.cluster.offload(context.cx).await;
+        let eval = self.cluster.eval_context(context.cx, context.variables.clone());
+        Some(vec![upserted_key(filter, update, id, &eval)?])
+    }
+
+    /// Drops the statements from the first one on whose document has an array in one of these fields.
+    pub(super) async fn end_before_arrays(
+        &self,
+        context: &WriteContext<'_>,
+        paths: &[Path],
+        statements: &mut Vec<Statement>,
+    ) -> Result<()> {
+        let Some(place) = context.place else { return Ok(()) };
+        let keys = Vec::from_iter(statements.iter().flat_map(candidates).cloned());
+        let (view, _) = Box::pin(self.view(context.cx, place, Footprint::Documents(&keys)))
+            .await?
+            .ok_or_else(|| gone(place))?;
+        self.cluster.offload(context.cx).await;
+        for key in &keys {
+            let read = || view.get(key)?.map(|value| decode_document(key, &value)).transpose();
+            let stored = self.cluster.step(place.shard, read().map_err(Failure::from))?;
+            if stored.is_some_and(|stored| paths.iter().any(|path| has_array(stored.document.as_doc(), path)))
+            {
+                statements.truncate(
+                    statements.iter().take_while(|statement| !candidates(statement).contains(key)).count(),
+                );
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Executes the statements in order.
     pub(super) async fn send_searched(
         &self,
@@ -131,22 +265,17 @@ impl ShardService {
         searched: Searched,
         reply: &mut WriteReply,
     ) -> Result<Progress> {
+        let mut statements = match searched.statements.len() {
+            0 | 1 => Vec::new(),
+            _ => self.search_each(context, &searched).await.unwrap_or_default(),
+        };
         let mut rest = searched.statements;
-        let mut statements = Vec::with_capacity(rest.len());
-        for prepared in rest.iter().filter(|_| rest.len() > 1) {
-            let Some(search) = &prepared.search else { break };
-            // A search that fails is repeated for its statement alone, which reports the error.
-            let Ok(keys) = self.search(context, search).await else { break };
-            let mut op = prepared.op.clone();
-            *candidates_mut(&mut op) = Candidates { exact: keys.is_empty(), keys, more: false };
-            statements.push(Statement { stmt_id: prepared.statement_id, op });
-        }
         while !statements.is_empty() {
             let sent: Arc<[Statement]> = statements.iter().cloned().collect();
             let results = match self.send_some(context, &sent).await {
                 Ok(results) => results,
                 Err(error) if ends_command(&error) => return Err(error),
-                // The same. The shard recognises those that it has executed.
+                // The statement that has failed reports the error alone. The shard recognises those that it has executed.
                 Err(_) => break,
             };
             statements.drain(..results.len());
@@ -155,6 +284,12 @@ impl ShardService {
                 let progress = match is_lost(&result) {
                     true => {
                         self.counters.count_write_conflict();
+                        if searched.known.is_conditional && context.ordered {
+                            // Its next document may have an array, and then match a statement that has found nothing.
+                            statements.truncate(
+                                statements.iter().take_while(|later| !candidates(later).is_empty()).count(),
+                            );
+                        }
                         self.search_and_send(context, prepared, reply).await?
                     }
                     false => context.report(reply, &prepared, result),

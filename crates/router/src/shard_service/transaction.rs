@@ -288,7 +288,13 @@ impl ShardService {
             if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
         let options = self.state_with(place, state, &written)?.options.clone();
         let events = writes.events_for(&place.record, place.shard).map(Arc::new);
-        Ok(Some(TransactionChanges { since, options, documents, retried: writes.retried(), events }))
+        Ok(Some(TransactionChanges {
+            since,
+            options,
+            documents,
+            retried: writes.retried(place.shard),
+            events,
+        }))
     }
 }
 

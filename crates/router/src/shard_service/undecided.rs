@@ -311,7 +311,7 @@ impl ShardService {
         }
         let context = request.context.clone();
         context.steps.set_limit(self.cluster.steps_allowed(cx));
-        for DocumentChange { key, version, document: new } in changes {
+        for DocumentChange { key, version, document: new, .. } in changes {
             let stored = || view.get(key)?.map(|value| decode_document(key, &value)).transpose();
             let old = match version.is_some() && !self.cluster.has_bug(Bug::OldVersionNotMet) {
                 true => self

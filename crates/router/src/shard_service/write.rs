@@ -396,10 +396,10 @@ impl ShardService {
         stmt_id: i32,
         mut op: WriteOp,
     ) -> Result<StatementResult> {
-        let mut collisions = 0;
+        let (mut collisions, mut line) = (0, self.line_of(context, search));
         loop {
             context.cx.check(self.cluster.clock.monotonic())?;
-            let keys = self.search(context, search).await?;
+            let keys = self.search_in_line(context, search, line.as_ref()).await?;
             let exact = keys.is_empty();
             *candidates_mut(&mut op) = Candidates { keys, exact, more: false };
             let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
@@ -407,6 +407,7 @@ impl ShardService {
             if !is_lost(&result) || collisions >= UPSERT_ATTEMPTS_MAX {
                 return Ok(result);
             }
+            line = self.open_line(context, search);
             self.counters.count_write_conflict();
         }
     }
@@ -643,7 +644,7 @@ impl Pending {
 }
 
 /// Gives a statement the result of a search in all shards.
-fn locate(op: &mut WriteOp, found: &Found) {
+pub(super) fn locate(op: &mut WriteOp, found: &Found) {
     let keys: Vec<_> = found.key.iter().cloned().collect();
     let exact = keys.is_empty();
     *candidates_mut(op) = Candidates { keys, exact, more: false };

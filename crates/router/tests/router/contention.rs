@@ -152,8 +152,12 @@ async fn an_orphaned_prepare_is_aborted_although_the_hybrid_clock_is_ahead() {
     let shard = node.host.shards().pop().expect("the collection has a shard");
     let state = shard.state();
     let key = query::encoding::document_key(&document::Value::Int32(2)).into();
-    let change =
-        DocumentChange { key, version: None, document: Some(crate::support::encode(&doc! { "_id": 2 })) };
+    let change = DocumentChange {
+        key,
+        version: None,
+        kept: None,
+        document: Some(crate::support::encode(&doc! { "_id": 2 })),
+    };
     let anchor =
         ShardAddress { collection: state.collection, hashes: state.hash_range, shard: shard.shard() };
     let prepare = TransactionCommand {

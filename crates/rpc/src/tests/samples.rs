@@ -466,6 +466,8 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         written: Some(written(|document| RetriedOutcome::Updated(Some(document)))),
         ..operation
     };
+    let run = RemoteOperation { written: Some(written(|_| joint::recorded_run())), ..operation.clone() };
+    requests.push(PeerRequest::InTurn(Box::new(run)));
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);

@@ -1,12 +1,12 @@
-//! Ordered inserts of several documents, usually into several shards.
+//! Ordered inserts and updates of several documents, usually into several shards.
 //!
-//! Invariants: the documents before the first error are inserted, and those behind it never are, however often the command is sent.
+//! Invariants: the statements before the first error are executed once, and those behind it never are, however often the command is sent.
 
 use base::Code;
 use bson::doc;
 use router::command::{WriteCommand, WriteStatement};
 
-use super::client::{Client, THINGS, Write, Written, encode, namespace};
+use super::client::{Client, THINGS, Write, Written, encode, namespace, update_statement};
 
 /// Most documents of a command.
 const BATCH_MAX: u64 = 6;
@@ -37,6 +37,27 @@ impl Client {
         // At the end, any other document is a violation.
         documents.truncate(usize::try_from(inserted).expect("a few"));
         self.world.history.lock().documents.extend(documents);
+    }
+
+    /// Increments counters, most of them several times. In some commands a statement fails, and one more follows it.
+    pub(super) async fn increment_batch(&mut self) {
+        let (field, fails) = (self.world.pick(&["_id", "alias"]), self.world.chance(30));
+        let names = Vec::from_iter((0..2 * BATCH_MAX).map(|_| self.pick("counter")));
+        let change = |name: &String, operator: &str| {
+            update_statement(doc! { field: name }, doc! { operator: { "n": 1_i64 } }, false)
+        };
+        let mut statements = Vec::from_iter(names.iter().map(|name| change(name, "$inc")));
+        if fails {
+            statements.extend(["$push", "$inc"].map(|operator| change(&names[0], operator)));
+        }
+        let begun = Vec::from_iter(names.iter().map(|name| self.world.history.lock().begin_increment(name)));
+        let (Written { reply, .. }, _) =
+            self.write(Write::Write(WriteCommand::new(namespace(THINGS), statements))).await;
+        let errors = reply.write_errors.iter().map(|(at, _)| *at);
+        if reply.n_modified != names.len() as u64 || errors.ne(fails.then_some(names.len())) {
+            self.world.violation(format!("increment {names:?}: {reply:?}"));
+        }
+        names.iter().zip(begun).for_each(|(name, at)| self.world.history.lock().end_increment(name, at));
     }
 
     /// The name and the seat of a document that always exists. Its tag is 0, so a copy has the same shard with any shard key.

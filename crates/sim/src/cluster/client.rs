@@ -199,7 +199,7 @@ impl Client {
     }
 
     async fn step(&mut self) {
-        match self.world.choose(54) {
+        match self.world.choose(56) {
             0..=3 => self.write_register().await,
             4..=7 => self.read_register().await,
             8..=9 => self.increment().await,
@@ -220,6 +220,7 @@ impl Client {
             16..=17 | 48 => self.insert().await,
             49..=51 => self.insert_batch().await,
             52..=53 => self.upsert_mover().await,
+            54..=55 => self.increment_batch().await,
             18 => self.delete().await,
             19..=20 => self.update_many().await,
             21..=22 => self.read_many().await,

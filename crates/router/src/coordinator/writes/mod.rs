@@ -1,8 +1,8 @@
 //! `insert`, `update`, `delete` and `findAndModify`.
 //!
 //! 1. Each attempt looks up the collection, and chooses a [`WriteRoute`] (`route`).
-//! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered_insert`). A single-document write without the
-//!    shard key needs a search in all shards (`seek`).
+//! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered_insert`, `ordered_run`). A single-document
+//!    write without the shard key needs a search in all shards (`seek`). Writes that want the same documents take `turns`.
 //! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
 //! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
 //!
@@ -15,17 +15,21 @@ mod route;
 mod seek;
 mod statements;
 mod ordered_insert;
+mod ordered_run;
 mod moves;
+mod turns;
 
 use std::sync::Arc;
 
 use base::{Code, CollectionId, Error, Namespace, Result};
+use catalog::CollectionRecord;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::bugs::Bug;
 
 use self::moves::moves_document;
 use self::ordered_insert::OrderedInsert;
+use self::ordered_run::OrderedRuns;
 use self::reply::{not_as_refused, sort_results};
 use self::route::{Destinations, Schedule, WriteRoute};
 use self::seek::Seeker;
@@ -254,15 +258,10 @@ impl Writes {
                 let mut write = write.clone();
                 write.use_default_collation(&record);
                 let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
-                let has = |feature| self.cluster.has(feature);
-                let executed = match WriteRoute::choose(&record, &write, in_transaction, has)? {
-                    WriteRoute::Whole(place) => self.client.attempt(cx, &place, write).await,
-                    WriteRoute::Seek(statement, places) => {
-                        self.seeker.seek(cx, places, (0, statement), &write).boxed().await
-                    }
-                    WriteRoute::Divided(schedule, destinations) => {
-                        self.divide(cx, schedule, destinations).await
-                    }
+                let name = || self.line_name(&record, &write).filter(|_| !in_transaction);
+                let executed = match self.shards.contention.join(&self.cluster.clock, name) {
+                    Some(line) => self.attempt_in_line(cx, &record, write, line).await,
+                    None => self.attempt(cx, &record, write).await,
                 };
                 let Err(error) = executed else { return executed };
                 match savepoint {
@@ -276,6 +275,23 @@ impl Writes {
                 attempts.again(&self.cluster, cx, error).await.map_err(unavailable)?;
             }
         })
+    }
+
+    /// One attempt at a write whose collation is filled in.
+    async fn attempt(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        let has = |feature| self.cluster.has(feature);
+        match WriteRoute::choose(record, &write, cx.at.writes().is_some(), has)? {
+            WriteRoute::Whole(place) => self.client.attempt(cx, &place, write).await,
+            WriteRoute::Seek(statement, places) => {
+                self.seeker.seek(cx, places, (0, statement), &write).boxed().await
+            }
+            WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
+        }
     }
 
     /// One attempt at a command whose statements have destinations of their own.
@@ -296,6 +312,9 @@ impl Writes {
             Schedule::InsertRuns => {
                 let insert = OrderedInsert { cluster, shards, transactions, sender };
                 insert.run(destinations.record, &mut reply).boxed().await
+            }
+            Schedule::Runs => {
+                OrderedRuns { transactions, sender, record: destinations.record }.execute(&mut reply).await
             }
             Schedule::Speculative => sender.run_speculatively(destinations, &mut reply).boxed().await,
             Schedule::WithMoves => self.run_with_moves(sender, destinations, &mut reply).boxed().await,

@@ -17,6 +17,9 @@ use crate::cluster::resolve::{Place, place_of, places_of_read, shard_key, sole_p
 use crate::command::{FindAndModifyCommand, WriteCommand, WriteStatement};
 use crate::peer::Operation;
 
+/// A run must save this many requests to pay for its snapshot and its two entries in each shard.
+pub(super) const RUN_MIN: usize = 6;
+
 /// How a command is executed.
 pub(super) enum WriteRoute<'a> {
     /// One shard gets the command as it is.
@@ -38,6 +41,8 @@ pub(super) enum Schedule {
     SharedSearches,
     /// Ordered inserts: runs of them are committed as transactions.
     InsertRuns,
+    /// Ordered updates and deletes: runs of them are committed as transactions where that pays.
+    Runs,
     /// In a transaction: at once, and again in order if one fails, which tells the first error.
     Speculative,
     /// In a transaction: one by one, so that each finds the documents that earlier ones have moved to other shards.
@@ -95,6 +100,9 @@ impl<'a> WriteRoute<'a> {
             (true, true, 2..) if are_independent(record, statements) => Schedule::Speculative,
             (false, true, 2..) if only_inserts() && has(Feature::InsertsWithoutSnapshot) => {
                 Schedule::InsertRuns
+            }
+            (false, true, RUN_MIN..) if record.options.time_series.is_none() && has(Feature::OrderedRuns) => {
+                Schedule::Runs
             }
             (false, false, 2..) if !only_inserts() && has(Feature::JointCommands) => Schedule::SharedSearches,
             (_, true, _) => Schedule::InOrder,

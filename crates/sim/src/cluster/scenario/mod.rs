@@ -10,6 +10,7 @@ mod drops;
 mod fixture;
 mod recoveries;
 mod reshards;
+mod runs;
 mod snapshots;
 mod statements;
 mod streams;
@@ -111,6 +112,10 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     areas::a_merge_lets_only_the_migration_commit_that_it_waits_for,
     areas::a_unique_key_moves_between_the_shards_of_one_node,
     areas::a_transaction_deletes_what_is_prepared_in_its_snapshot,
+    runs::a_retry_meets_a_prepared_run,
+    runs::a_retry_overtakes_a_run,
+    runs::a_document_changes_that_a_run_has_only_tested,
+    runs::the_node_of_a_line_crashes,
 ];
 
 /// The number of scenarios. So many consecutive seeds run each of them once.

@@ -24,7 +24,7 @@ use crate::world::gates::Effect;
 pub(super) const HALVES: &str = "halves";
 
 /// Creates [`HALVES`], with its primaries on different nodes. Returns a side of each shard.
-async fn create_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
+pub(super) async fn create_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
     let request = ShardRequest {
         namespace: namespace(HALVES),
         key: doc! { "side": 1 },

@@ -1,4 +1,4 @@
-//! Many unordered single-document writes whose filters do not determine the shard, with one search in all shards.
+//! Many single-document writes whose filters do not determine the shard, with one search in all shards.
 //!
 //! It follows `seek`, for statements that cannot affect each other's search (`shard_service::searched`): one probe of each shard
 //! covers all of them, and each shard then gets its statements in one request. Whatever does not go smoothly is left to `seek`, which
@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use base::{Code, Error, Result, ShardId};
+use bson::Bson;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use query::evaluate::{Ballot, Fence};
 
 use super::Seeker;
@@ -18,13 +20,13 @@ use crate::command::{Found, JointOutcome, JointWork, WriteCommand, WriteReply, W
 use crate::coordinator::together;
 use crate::coordinator::writes::reply::{merge, not_as_refused};
 use crate::shard_client::unexpected;
-use crate::shard_service::searched::{Equalities, Independent};
+use crate::shard_service::searched::{Equalities, Independent, upserted_key};
 
 /// Statements of a command that share their search.
 #[derive(Default)]
 pub(in crate::coordinator::writes) struct Batch {
     positions: Vec<usize>,
-    known: Independent,
+    pub(in crate::coordinator::writes) known: Independent,
 }
 
 /// The result of a search in all shards.
@@ -36,10 +38,26 @@ struct Sought {
 }
 
 /// The statements for one shard.
-struct Run {
-    place: Place,
-    positions: Vec<usize>,
-    found: Vec<Found>,
+pub(in crate::coordinator::writes) struct Part {
+    pub(in crate::coordinator::writes) place: Place,
+    pub(in crate::coordinator::writes) positions: Vec<usize>,
+    pub(in crate::coordinator::writes) found: Vec<Found>,
+}
+
+/// Statements by their shards.
+#[derive(Default)]
+pub(in crate::coordinator::writes) struct Parts(pub(in crate::coordinator::writes) BTreeMap<ShardId, Part>);
+
+impl Parts {
+    pub(in crate::coordinator::writes) fn add(&mut self, at: usize, place: Place, found: Option<Found>) {
+        let part = self.0.entry(place.shard).or_insert_with(|| Part {
+            place,
+            positions: Vec::new(),
+            found: Vec::new(),
+        });
+        part.positions.push(at);
+        part.found.extend(found);
+    }
 }
 
 impl Seeker {
@@ -97,51 +115,80 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        Batch { positions, .. }: Batch,
+        batch: Batch,
         places: &[Place],
         reply: &mut WriteReply,
     ) -> Result<Vec<usize>> {
-        let (Some(first), 2..) = (places.first(), positions.len()) else { return Ok(positions) };
-        let sought = match self.search_all(cx, command, &positions, places).await {
-            Err(error) if ends_command(&error) => return Err(error),
-            Ok(Some(sought)) => sought,
-            // The statement whose search has failed reports the error.
-            Ok(None) | Err(_) => return Ok(positions),
-        };
-        let missing = positions.iter().zip(&sought.matches).filter(|(_, found)| found.is_none());
-        let missing: Vec<usize> = missing.map(|(at, _)| *at).collect();
-        let is_confirmed = self.none_matches(cx, command, &missing, places, sought.ballot).await?;
-        let (mut runs, mut rest) = (BTreeMap::<ShardId, Run>::new(), Vec::new());
-        for (at, found) in positions.into_iter().zip(sought.matches) {
-            cx.interrupt.check()?;
-            let located = match (found, command.statements.get(at)) {
-                (Some((key, place)), _) => Some((place, Some(key), None)),
-                (None, Some(statement)) if is_confirmed => {
-                    match self.upsert_place(cx, &first.record, statement) {
-                        Ok(Some((place, id))) => Some((place, None, Some(id))),
-                        // Nothing matches, so any shard can reply.
-                        Ok(None) => Some((first.clone(), None, None)),
-                        Err(_) => None,
-                    }
-                }
-                (None, _) => None,
-            };
-            let fenced = located.and_then(|located| Some((*sought.fences.get(&located.0.shard)?, located)));
-            let Some((fence, (place, key, upsert_id))) = fenced else {
-                rest.push(at);
-                continue;
-            };
-            let run = runs.entry(place.shard).or_insert_with(|| Run {
-                place,
-                positions: Vec::new(),
-                found: Vec::new(),
-            });
-            run.positions.push(at);
-            run.found.push(Found { fence: Some(fence), key, upsert_id });
-        }
-        rest.extend(self.send_located(cx, command, runs.into_values().collect(), reply).await?);
+        let (parts, mut rest) = self.locate_batch(cx, command, batch, places).await?;
+        rest.extend(self.send_located(cx, command, parts.0.into_values().collect(), reply).await?);
         rest.sort_unstable();
         Ok(rest)
+    }
+
+    /// Finds the shard and the document of each statement. Also returns the positions of those that must be sought one by one.
+    pub(in crate::coordinator::writes) fn locate_batch<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: &'a WriteCommand,
+        Batch { positions, known }: Batch,
+        places: &'a [Place],
+    ) -> BoxFuture<'a, Result<(Parts, Vec<usize>)>> {
+        Box::pin(async move {
+            let mut parts = Parts::default();
+            let (Some(first), 2..) = (places.first(), positions.len()) else { return Ok((parts, positions)) };
+            let sought = match self.search_all(cx, command, &positions, places).await {
+                Err(error) if ends_command(&error) => return Err(error),
+                Ok(Some(sought)) => sought,
+                // The statement whose search has failed reports the error.
+                Ok(None) | Err(_) => return Ok((parts, positions)),
+            };
+            let missing = positions.iter().zip(&sought.matches).filter(|(_, found)| found.is_none());
+            let missing: Vec<usize> = missing.map(|(at, _)| *at).collect();
+            let is_confirmed = self.none_matches(cx, command, &missing, places, sought.ballot).await?;
+            let mut located: Vec<Option<(&WriteStatement, Place, Found)>> = Vec::new();
+            for (at, mut matched) in positions.iter().zip(sought.matches) {
+                cx.interrupt.check()?;
+                let locate = || {
+                    let statement = command.statements.get(*at)?;
+                    if let Some(previous) = known.previous(located.len()) {
+                        let (statement, place, found) = located.get(previous)?.as_ref()?;
+                        let key = match &found.upsert_id {
+                            Some(id) => Some(self.upserted_key(cx, statement, id)?),
+                            None => found.key.clone(),
+                        };
+                        matched = key.map(|key| (key, place.clone()));
+                    }
+                    let (place, key, upsert_id) = match matched {
+                        Some((key, place)) => (place, Some(key), None),
+                        None if !is_confirmed => return None,
+                        None => match self.upsert_place(cx, &first.record, statement).ok()? {
+                            Some((place, id)) => (place, None, Some(id)),
+                            // Nothing matches, so any shard can reply.
+                            None => (first.clone(), None, None),
+                        },
+                    };
+                    let fence = Some(*sought.fences.get(&place.shard)?);
+                    Some((statement, place, Found { fence, key, upsert_id }))
+                };
+                located.push(locate());
+            }
+            let mut rest = Vec::new();
+            for (at, located) in positions.into_iter().zip(located) {
+                match located {
+                    Some((_, place, found)) => parts.add(at, place, Some(found)),
+                    None => rest.push(at),
+                }
+            }
+            Ok((parts, rest))
+        })
+    }
+
+    /// The key of the document that an upsert inserts, if it gets this `_id` unless it has one.
+    fn upserted_key(&self, cx: &OperationContext, statement: &WriteStatement, id: &Bson) -> Option<Bytes> {
+        let WriteStatement::Update(statement) = statement else { return None };
+        let context = self.cluster.eval_context(cx, statement.target.parse_variables());
+        let filter = statement.target.parse_filter(&context.variables).ok()?;
+        upserted_key(&filter, &statement.parse_update(&context.variables).ok()?, id, &context)
     }
 
     /// Probes and searches all shards. `None` if an earlier attempt has executed one of the statements.
@@ -203,10 +250,10 @@ impl Seeker {
         &self,
         cx: &OperationContext,
         command: &WriteCommand,
-        runs: Vec<Run>,
+        runs: Vec<Part>,
         reply: &mut WriteReply,
     ) -> Result<Vec<usize>> {
-        let ask = |run: &Run| {
+        let ask = |run: &Part| {
             let work = JointWork::Write { command: command.part(&run.positions), found: run.found.clone() };
             together::asked(&run.place, &[], work)
         };

@@ -8,7 +8,8 @@
 //! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
 //! snapshot tells that nothing matches.
 
-mod batch;
+pub(super) mod batch;
+mod line;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +21,7 @@ use catalog::CollectionRecord;
 use futures::FutureExt;
 use query::evaluate::Ballot;
 
+pub(super) use self::line::line_of_seek;
 use super::reply::{error_of, merge};
 use crate::OperationContext;
 use crate::cluster::Cluster;
@@ -162,6 +164,7 @@ impl Seeker {
             let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
             match self.client.attempt(&here, &place, operation.clone()).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
+                    self.note_conflict(record, target);
                     ballot = self.next_ballot(Some(ballot))
                 }
                 // Another upsert may have inserted a matching document into another shard since the search.

@@ -1,0 +1,28 @@
+//! What attempts at one command exclude each other with (`evaluate::probe`).
+
+use base::{BootId, Timestamp};
+use minicbor::{Decode, Encode};
+
+/// The priority of an attempt. No two attempts have equal ballots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(array)]
+pub struct Ballot {
+    /// Increases with every attempt of a router.
+    #[cbor(n(0), decode_with = "base::cbor::counter")]
+    pub round: u64,
+    /// The router.
+    #[n(1)]
+    pub boot: BootId,
+}
+
+/// Permits a shard to execute an attempt, as long as there was no probe with a higher ballot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(array)]
+pub struct Fence {
+    /// The ballot of the attempt.
+    #[n(0)]
+    pub ballot: Ballot,
+    /// The time since when the shard has kept all ballots.
+    #[n(1)]
+    pub since: Timestamp,
+}
