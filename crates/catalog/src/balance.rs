@@ -14,14 +14,17 @@
 //!
 //! Each group of rules has its own file: `repair` (dead and draining nodes), `surplus` (a lowered factor), `spread` (zones, replicas, bytes),
 //! `primaries` (primaries, operations), `resize` (splits, merges). They work on a `model` of the cluster, to which each
-//! proposal is applied before the next one is made.
+//! proposal is applied before the next one is made. The primaries of collections whose `work` scatters are an exception: they do not
+//! count for their nodes, and only `gather` transfers them.
 
+mod gather;
 mod model;
 mod primaries;
 mod repair;
 mod resize;
 mod spread;
 mod surplus;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +34,7 @@ use crate::{Catalog, Command};
 
 pub(crate) use model::Model;
 pub use model::ZONE_LABEL;
+pub use work::{Gathering, Work};
 
 /// The size and load of a shard, as reported by its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -57,6 +61,8 @@ pub struct Observed {
     pub unsettled: BTreeSet<ShardId>,
     /// Collections that are being resharded. They get no other reshard.
     pub resharding: BTreeSet<CollectionId>,
+    /// Collections whose primaries stay together, in the order in which that began ([`Gathering`]).
+    pub gathered: Vec<CollectionId>,
 }
 
 /// One change.
@@ -142,6 +148,7 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
         if proposals.is_empty() && !waits {
             proposals.extend(spread::even_replicas(&mut model));
         }
+        proposals.extend(gather::plan(&mut model, &observed.gathered));
         proposals.extend(primaries::even_primaries(&mut model));
         // The balance of load is only known once the other figures are balanced and no replica is moving.
         if proposals.is_empty() && !model.is_moving() {

@@ -55,7 +55,9 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
 /// For each node, the shards that it leads and can give away.
 fn led(model: &Model<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); model.nodes.len()];
-    for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| !shard.is_busy) {
+    for (at, shard) in
+        model.shards.iter().enumerate().filter(|(_, shard)| !shard.is_busy && !shard.is_gathered)
+    {
         if let Some(primary) = shard.primary {
             led[primary].push(at);
         }
@@ -111,14 +113,24 @@ fn transfer_path(
     Some(way)
 }
 
-/// The shard whose transfer also gives the best balance of the two nodes' operations.
+/// The shard whose transfer also evens out the primaries of its collection most, so that one which was gathered spreads again. Then the
+/// one that gives the best balance of the two nodes' operations.
 fn best_to_hand_over(model: &Model<'_>, led: &[Vec<usize>], from: usize, to: usize) -> Option<usize> {
     let wanted = model.nodes[from].operations.saturating_sub(model.nodes[to].operations) / 2;
     let shards = led[from].iter().copied().filter(|shard| model.shards[*shard].replicas.contains(&to));
-    shards.min_by_key(|shard| (model.shards[*shard].load.operations_per_s.abs_diff(wanted), *shard))
+    let mut surplus = BTreeMap::new();
+    for (node, sign) in [(from, 1), (to, -1)] {
+        led[node]
+            .iter()
+            .for_each(|shard| *surplus.entry(model.shards[*shard].record.id).or_insert(0_i64) += sign);
+    }
+    shards.min_by_key(|&at| {
+        let shard = &model.shards[at];
+        (-surplus[&shard.record.id], shard.load.operations_per_s.abs_diff(wanted), at)
+    })
 }
 
-fn transfer(model: &mut Model<'_>, shard: usize, to: usize, why: &str) -> Proposal {
+pub(super) fn transfer(model: &mut Model<'_>, shard: usize, to: usize, why: &str) -> Proposal {
     model.shards[shard].is_busy = true;
     let reason = format!("{why}: the primary of {} moves to {}", model.title(shard), model.name(to));
     let (shard, to) = (model.shards[shard].placement.shard, model.nodes[to].record.id);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base::{NodeId, ShardId};
+use base::{CollectionId, NodeId, ShardId};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -176,12 +176,54 @@ fn primaries_could_be_more_even(cluster: &Cluster) -> bool {
     })
 }
 
+/// The nodes with primaries of a collection.
+fn leading(cluster: &Cluster, collection: CollectionId) -> BTreeSet<NodeId> {
+    let shards = &cluster.catalog.collection(collection).expect("exists").shard_map.shards;
+    shards.iter().filter_map(|placed| cluster.loads[&placed.shard].primary).collect()
+}
+
+#[test]
+fn gathered_collections_use_different_nodes_and_the_others_use_all() {
+    let mut cluster = Cluster::new(3, &[None; 3]).with_shards(&vec![(1..=3).map(NodeId).collect(); 12]);
+    let all = [1, 2, 3].map(CollectionId);
+    for (gathered, expected) in [(&all[1..], [3, 1, 1]), (&[], [3; 3])] {
+        cluster.gathered = gathered.to_vec();
+        converge(&mut cluster);
+        let nodes = all.map(|collection| leading(&cluster, collection));
+        assert_eq!(nodes.each_ref().map(BTreeSet::len), expected);
+        assert!(gathered.is_empty() || nodes[1] != nodes[2]);
+    }
+}
+
 fn moves(rounds: &[Vec<Action>]) -> usize {
     rounds.iter().flatten().filter(|action| matches!(action, Action::MoveReplica { .. })).count()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
+
+    #[test]
+    fn a_gathering_transfers_each_primary_once_at_most_and_can_be_undone(
+        cluster in cluster(false), chosen in prop::collection::btree_set(1..13_u64, 1..8),
+    ) {
+        let mut cluster = cluster;
+        converge(&mut cluster);
+        cluster.gathered = chosen.into_iter().map(CollectionId).collect();
+        let actions = converge(&mut cluster).concat();
+        for record in cluster.gathered.iter().filter_map(|id| cluster.catalog.collection(*id)) {
+            let shards = &record.shard_map.shards;
+            for placed in shards {
+                let is_its = |action: &&Action| matches!(action, Action::TransferPrimary { shard, .. } if *shard == placed.shard);
+                prop_assert!(actions.iter().filter(is_its).count() <= 1, "{actions:?}");
+            }
+            let has_all = |node| shards.iter().all(|shard| shard.replicas.iter().any(|placed| placed.node == node));
+            let is_possible = cluster.catalog.nodes().any(|node| has_all(node.id));
+            prop_assert_eq!(leading(&cluster, record.id).len() == 1, is_possible);
+        }
+        cluster.gathered.clear();
+        converge(&mut cluster);
+        prop_assert!(!primaries_could_be_more_even(&cluster));
+    }
 
     #[test]
     fn the_balancer_keeps_the_replication_factor_and_stops(

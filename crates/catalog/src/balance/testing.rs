@@ -25,6 +25,7 @@ pub(super) struct Cluster {
     pub(super) loads: BTreeMap<ShardId, ShardLoad>,
     /// Unreachable nodes.
     pub(super) down: BTreeSet<NodeId>,
+    pub(super) gathered: Vec<CollectionId>,
 }
 
 pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
@@ -41,8 +42,12 @@ pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
 impl Cluster {
     /// Creates nodes `n1` and so on in these zones, without shards.
     pub(super) fn new(factor: u32, zones: &[Option<&str>]) -> Cluster {
-        let mut cluster =
-            Cluster { catalog: Catalog::default(), loads: BTreeMap::new(), down: BTreeSet::new() };
+        let mut cluster = Cluster {
+            catalog: Catalog::default(),
+            loads: BTreeMap::new(),
+            down: BTreeSet::new(),
+            gathered: Vec::new(),
+        };
         for zone in zones {
             cluster.add_node(factor, *zone);
         }
@@ -106,7 +111,7 @@ impl Cluster {
         let answers = |node: &NodeId| !self.down.contains(node);
         let nodes = self.catalog.nodes().filter(|node| node.is_member() && !node.dead).map(|node| node.id);
         let alive = nodes.filter(answers).collect();
-        Observed { shards: self.loads.clone(), alive, ..Observed::default() }
+        Observed { shards: self.loads.clone(), alive, gathered: self.gathered.clone(), ..Observed::default() }
     }
 
     pub(super) fn plan(&self) -> Vec<Proposal> {

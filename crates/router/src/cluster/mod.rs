@@ -18,6 +18,7 @@ pub(crate) mod resolve;
 pub(crate) mod retry;
 pub(crate) mod shard_machine;
 pub(crate) mod survey;
+pub(crate) mod work;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -65,6 +66,7 @@ pub(crate) struct Cluster {
     /// Decides whether a new cluster may be used.
     pub(crate) use_check: OnceLock<first_use::UseCheck>,
     pub(crate) boot: BootId,
+    pub(crate) work: work::WorkCounters,
     /// The number of request ids that this node has assigned since it started.
     pub(crate) requests: AtomicU64,
     /// The next seed for the random numbers of an evaluation. Starts at a random number.

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{MonoTime, NodeId, Result, ShardId};
-use catalog::balance::{Action, Observed, Proposal, ShardLoad, plan};
+use base::{CollectionId, MonoTime, NodeId, Result, ShardId};
+use catalog::balance::{Action, Gathering, Observed, Proposal, ShardLoad, Work, plan};
 use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
 use document::HashRange;
 use futures::future::BoxFuture;
@@ -38,6 +38,45 @@ struct Memory {
     /// For each shard and each node that has led it: the number of operations that the node had counted, when, and
     /// their mean per second.
     operations: BTreeMap<(ShardId, NodeId), (u64, MonoTime, u64)>,
+    /// The time of the last round, and the work that each node had counted then.
+    counted: Option<(MonoTime, BTreeMap<NodeId, BTreeMap<CollectionId, Work>>)>,
+    gatherings: BTreeMap<CollectionId, Gathering>,
+}
+
+impl Memory {
+    /// Notes the work of each collection since the last round.
+    fn note_work(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) {
+        let counted = loads.iter().map(|(node, answer)| (*node, answer.work.clone())).collect();
+        let Some((then, before)) = self.counted.replace((now, counted)) else { return };
+        let interval = now.since(then);
+        let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(MEASURED_MS_MIN);
+        // A restarted node counts from zero.
+        let per_second =
+            |now: u64, before| now.checked_sub(before).unwrap_or(now).saturating_mul(1_000) / interval_ms;
+        let mut rates: BTreeMap<CollectionId, Work> = BTreeMap::new();
+        for (answer, before) in loads.iter().filter_map(|(node, answer)| Some((answer, before.get(node)?))) {
+            for (collection, work) in &answer.work {
+                let rate = work.zip(before.get(collection).copied().unwrap_or_default(), per_second);
+                let total = rates.entry(*collection).or_default();
+                *total = total.zip(rate, u64::saturating_add);
+                self.gatherings.entry(*collection).or_default();
+            }
+        }
+        self.gatherings.retain(|collection, gathering| {
+            let shards =
+                catalog.collection(*collection).map_or(0, |record| record.shard_map.shards.len() as u64);
+            let rate = rates.get(collection).copied().unwrap_or_default();
+            gathering.observe(rate, interval, shards, catalog.cluster().balancer.split_operations_per_s);
+            shards > 1
+        });
+    }
+
+    /// See [`Observed::gathered`].
+    fn gathered(&self) -> Vec<CollectionId> {
+        let ages =
+            self.gatherings.iter().filter_map(|(id, gathering)| Some((gathering.gathered_for()?, *id)));
+        BTreeSet::from_iter(ages).into_iter().rev().map(|(_, id)| id).collect()
+    }
 }
 
 /// See the module's comment.
@@ -108,6 +147,7 @@ impl Balancer {
     async fn balance_once(&self) -> Result<()> {
         let catalog = self.cluster.catalog_copy();
         let loads = survey_loads(&self.cluster, &catalog).await;
+        self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
         let observed = self.observe(&catalog, &loads);
         self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
         self.raise_version(&catalog).await?;
@@ -158,7 +198,8 @@ impl Balancer {
     /// A node whose disk is nearly full gets no more replicas, as if it were not there.
     fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
         let resharding = catalog.active().filter(|record| record.reshard.is_some()).map(|record| record.id);
-        let mut observed = Observed { resharding: resharding.collect(), ..Observed::default() };
+        let gathered = self.memory.lock().gathered();
+        let mut observed = Observed { resharding: resharding.collect(), gathered, ..Observed::default() };
         let mut led = BTreeSet::new();
         for (&node, answer) in loads {
             if answer.has_room {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use base::{NodeId, ShardId};
+use base::versions::Feature;
+use base::{CollectionId, NodeId, ShardId};
 use bson::{Bson, Document, doc};
 use catalog::Catalog;
-use catalog::balance::ShardLoad;
+use catalog::balance::{ShardLoad, Work};
 use catalog::placement::voters_among;
 use query::execute::collection_count;
 use storage::Purpose;
@@ -27,6 +28,8 @@ pub(super) struct ReportedNode {
     pub(super) room_bytes: u64,
     /// The shards that it leads.
     pub(super) shards: Vec<ReportedShard>,
+    /// What it has counted since it started.
+    pub(super) work: BTreeMap<CollectionId, Work>,
 }
 
 pub(super) struct ReportedShard {
@@ -57,7 +60,8 @@ async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
 }
 
 /// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
-/// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`.
+/// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
+/// collections, each as `[id, scattered, targeted, slices]`.
 pub(crate) async fn loads_here(cluster: &Cluster) -> Document {
     let catalog = cluster.catalog_copy();
     let mut shards = Vec::new();
@@ -81,7 +85,17 @@ pub(crate) async fn loads_here(cluster: &Cluster) -> Document {
     }
     let disk = cluster.host.disk();
     let (has_room, room_bytes) = (disk.allows(Purpose::Background), long(disk.room(Purpose::Background)));
-    doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards }
+    let (mut loads, work) = (
+        doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards },
+        cluster.work.read(&catalog),
+    );
+    if catalog.has(Feature::GatheredPrimaries) {
+        let each = work
+            .iter()
+            .map(|(id, work)| [id.get(), work.scattered, work.targeted, work.slices].map(long).to_vec());
+        loads.insert("work", Vec::from_iter(each));
+    }
+    loads
 }
 
 /// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
@@ -130,7 +144,13 @@ fn loads_of(answer: &Document) -> ReportedNode {
         has_room: answer.get_bool("hasRoom").unwrap_or(true),
         room_bytes: answer.get_i64("roomBytes").map_or(u64::MAX, i64::unsigned_abs),
         shards: shards.iter().filter_map(load).collect(),
+        work: answer.get_array("work").into_iter().flatten().filter_map(work_of).collect(),
     }
+}
+
+fn work_of(collection: &Bson) -> Option<(CollectionId, Work)> {
+    let number = |at: usize| u64::try_from(collection.as_array()?.get(at)?.as_i64()?).ok();
+    Some((CollectionId(number(0)?), Work { scattered: number(1)?, targeted: number(2)?, slices: number(3)? }))
 }
 
 fn long(value: u64) -> Bson {

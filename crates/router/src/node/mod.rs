@@ -60,6 +60,7 @@ impl Router {
             host,
             peers,
             boot,
+            work: Default::default(),
             seeds: AtomicU64::new(boot.0),
             entropy,
             spawner,

@@ -74,7 +74,10 @@ impl ShardService {
             let outcome = slice(read);
             self.counters.count_examined(cx, read.take_examined());
             match self.step_of(members, outcome)? {
-                Progress::Paused => self.cluster.yield_and_check_deadline(cx).await?,
+                Progress::Paused => {
+                    self.cluster.work.count_slice(&members.first.record);
+                    self.cluster.yield_and_check_deadline(cx).await?;
+                }
                 progress => return Ok(progress),
             }
         }

@@ -154,6 +154,7 @@ impl Opening<'_> {
             None => LogicalPlan::new(Some(read), given, self.parsed, summary).optimized(self.variables)?,
         };
         let mut exchange = plan.exchange.take().expect("the plan has a read");
+        reads.cluster.work.count(record, Some(&exchange.read), 1);
         if let Some(summary) = exchange.summary {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }

@@ -40,6 +40,7 @@ pub(super) async fn find(
             Err(_) => return Ok(None),
         },
     };
+    reads.cluster.work.count(record, None, 1);
     if cx.reads.mode == ReadMode::Primary && reads.cluster.leads(&place) {
         scan.size.documents_max = DOCUMENTS_ASKED as u64;
         let outcome = reads.shards.scan_here(cx, Some(&place), scan).await;

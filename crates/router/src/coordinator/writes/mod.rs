@@ -258,6 +258,7 @@ impl Writes {
                 let mut write = write.clone();
                 write.use_default_collation(&record);
                 let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
+                self.count_work(&record, &write);
                 let name = || self.line_name(&record, &write).filter(|_| !in_transaction);
                 let executed = match self.shards.contention.join(&self.cluster.clock, name) {
                     Some(line) => self.attempt_in_line(cx, &record, write, line).await,
@@ -275,6 +276,19 @@ impl Writes {
                 attempts.again(&self.cluster, cx, error).await.map_err(unavailable)?;
             }
         })
+    }
+
+    fn count_work(&self, record: &Arc<CollectionRecord>, write: &Operation) {
+        let statements = match write {
+            Operation::Write(command) => &command.statements[..],
+            Operation::FindAndModify(command) => std::slice::from_ref(&command.statement),
+            _ => return,
+        };
+        self.cluster.work.count(
+            record,
+            statements.first().and_then(WriteStatement::target),
+            statements.len(),
+        );
     }
 
     /// One attempt at a write whose collation is filled in.

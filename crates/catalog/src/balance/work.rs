@@ -1,0 +1,129 @@
+//! Decides from the recent work of a collection whether its primaries stay together (`docs/decisions/074-gathered-primaries.md`).
+//!
+//! Invariants: work that gathers a collection never spreads it. Each spreading doubles the time until the next gathering, so work
+//! that keeps changing causes ever fewer elections.
+
+use std::time::Duration;
+
+/// Fewer scattered operations a second do not pay for the elections.
+const RATE_MIN: u64 = 40;
+/// How long work must scatter before the first gathering, and at most before later ones.
+const DELAY_MIN: Duration = Duration::from_secs(3);
+const DELAY_MAX: Duration = Duration::from_secs(600);
+/// After this time without enough scattered work, a collection is like any other.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+/// A scattered operation costs as much as a targeted one for this many of its shards.
+const SHARDS_PER_OPERATION: u64 = 4;
+/// A slice costs as much as this many targeted operations.
+const OPERATIONS_PER_SLICE: u64 = 8;
+
+/// The work of a collection with several shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Work {
+    /// Operations that ask all shards, however many there are.
+    pub scattered: u64,
+    /// Operations whose shard follows from the shard key or from a unique key.
+    pub targeted: u64,
+    /// Slices of long scans, each of about a thousand documents.
+    pub slices: u64,
+}
+
+impl Work {
+    /// Combines each figure with that of other work.
+    #[must_use]
+    pub fn zip(self, other: Work, combine: impl Fn(u64, u64) -> u64) -> Work {
+        Work {
+            scattered: combine(self.scattered, other.scattered),
+            targeted: combine(self.targeted, other.targeted),
+            slices: combine(self.slices, other.slices),
+        }
+    }
+
+    /// In targeted operations.
+    fn load(self, shards: u64) -> u64 {
+        let scattered = self.scattered.saturating_mul(shards.div_ceil(SHARDS_PER_OPERATION));
+        scattered
+            .saturating_add(self.targeted)
+            .saturating_add(self.slices.saturating_mul(OPERATIONS_PER_SLICE))
+    }
+}
+
+/// What the balancer remembers of a collection.
+#[derive(Clone, Debug, Default)]
+pub struct Gathering {
+    gathered_for: Option<Duration>,
+    /// For how long its work has suited a gathering without interruption, or has not.
+    suited_for: Duration,
+    unsuited_for: Duration,
+    spreadings: u32,
+}
+
+impl Gathering {
+    /// Notes the work for each second of an interval. A node carries `load_max` targeted operations a second.
+    pub fn observe(&mut self, rate: Work, interval: Duration, shards: u64, load_max: u64) {
+        let (Work { scattered, targeted, slices }, load) = (rate, rate.load(shards));
+        // Long scans are faster on many nodes, and their calls do not matter.
+        let suits = scattered >= RATE_MIN.max(targeted / 2).max(slices / 8) && load <= load_max / 2;
+        let harms = load > load_max || load >= 2 * RATE_MIN && scattered < (targeted / 8).max(slices / 32);
+        (self.suited_for, self.unsuited_for) = match suits {
+            true => (self.suited_for + interval, Duration::ZERO),
+            false => (Duration::ZERO, self.unsuited_for + interval),
+        };
+        match self.gathered_for {
+            _ if self.unsuited_for >= FORGOTTEN_AFTER => *self = Gathering::default(),
+            Some(_) if harms => {
+                (self.gathered_for, self.spreadings) = (None, self.spreadings.saturating_add(1))
+            }
+            Some(time) => self.gathered_for = Some(time + interval),
+            None => {
+                let delay = DELAY_MIN.saturating_mul(2_u32.saturating_pow(self.spreadings)).min(DELAY_MAX);
+                self.gathered_for = (self.suited_for >= delay).then_some(Duration::ZERO);
+            }
+        }
+    }
+
+    /// For how long its primaries have been meant to stay together. `None` if they are not.
+    pub fn gathered_for(&self) -> Option<Duration> {
+        self.gathered_for
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SCATTERED: [u64; 3] = [500, 100, 0];
+    const TARGETED: [u64; 3] = [10, 1_000, 0];
+
+    /// Whether the collection is gathered after this many rounds.
+    fn after(gathering: &mut Gathering, rounds: u32, [scattered, targeted, slices]: [u64; 3]) -> bool {
+        for _ in 0..rounds {
+            gathering.observe(Work { scattered, targeted, slices }, Duration::from_secs(2), 12, 20_000);
+        }
+        gathering.gathered_for().is_some()
+    }
+
+    #[test]
+    fn only_light_scattered_work_gathers_and_work_between_the_limits_changes_nothing() {
+        let between = [[0, 0, 0], [100, 500, 0], [5_000, 0, 0]].map(|work| (work, true));
+        let harmful = [TARGETED, [8_000, 0, 0], [2, 0, 500]].map(|work| (work, false));
+        for (work, stays) in between.into_iter().chain(harmful) {
+            let gathering = &mut Gathering::default();
+            assert!(
+                !after(gathering, 10, work)
+                    && !after(gathering, 1, SCATTERED)
+                    && after(gathering, 1, SCATTERED)
+            );
+            assert_eq!(after(gathering, 1, work), stays, "{work:?}");
+            assert!(!after(gathering, 300, work));
+        }
+    }
+
+    #[test]
+    fn alternating_work_stops_moving_the_primaries() {
+        let gathering = &mut Gathering::default();
+        let gatherings =
+            (0..100).filter(|_| !after(gathering, 15, TARGETED) && after(gathering, 15, SCATTERED));
+        assert_eq!(gatherings.count(), 4);
+    }
+}
