@@ -24,6 +24,11 @@ impl Replayed {
         let mut lost_ranges = if stored.view.is_some() { lost_ranges.to_vec() } else { Vec::new() };
         lost_ranges
             .extend(stored.lacks_entries.then(|| LostRange::anywhere("entries of its Raft log are lost")));
+        lost_ranges.extend(stored.outdated.into_iter().map(|key| LostRange {
+            range: KeyRange::new(key.clone(), [&key[..], &[0]].concat()),
+            uncovers_older: true,
+            cause: "its Raft log changes a version of a document that is lost".to_owned(),
+        }));
         let below = stored.view.unwrap_or_else(|| Arc::new(EmptyView));
         Replayed {
             view: Arc::new(LayeredView::new(below, Arc::new(stored.changes))),

@@ -4,6 +4,7 @@
 //! after the other for each replica. Small ones are applied at once if the store has room. Always holds: changes and applied index reach the store in one atomic batch. If
 //! the changes contain a new published state, it is published together with them. Nothing is applied after the node has
 //! a fault or the replica is damaged. An open read time never lies between two entries of one batch (`read_times`).
+//! An entry with deltas is the first of its batch, so the store has their bases, and one such entry at a time is expanded.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -51,6 +52,10 @@ impl Change {
             Change::Data(data) => entry::expanded_bytes(data),
             Change::Membership(data) => data.len(),
         }
+    }
+
+    fn has_deltas(&self) -> bool {
+        matches!(self, Change::Data(data) if entry::has_deltas(data))
     }
 }
 
@@ -101,12 +106,13 @@ impl<M: StateMachine> Applier<M> {
         self.context.options.spawner.apply(self.shared.name.replica, work);
     }
 
-    /// Each change of the catalog copies its state, which may be large.
+    /// Each change of the catalog decodes its records, which may be large. The base of a delta may be on the disk.
     fn is_quick(&self, entries: &[Committed]) -> bool {
         let name = self.shared.name;
         name.shard != CATALOG_SHARD
             && self.queued.load(Ordering::SeqCst) == 0
             && entries.iter().map(|entry| entry.change.len()).sum::<usize>() <= AT_ONCE_BYTES_MAX
+            && !entries.iter().any(|entry| entry.change.has_deltas())
             && self.context.options.store.has_room(name)
     }
 
@@ -147,19 +153,21 @@ impl<M: StateMachine> Applier<M> {
             match change {
                 Change::Data(data) if data.is_empty() => {}
                 Change::Data(data) => {
-                    let entry =
-                        entry::decode(data).map_err(|fault| fault.context(format!("entry {index}")))?;
+                    let changes =
+                        self.changes_of(data).map_err(|fault| fault.context(format!("entry {index}")))?;
                     match batch.is_empty() {
-                        true => batch = entry.batch,
-                        false => batch.append(entry.batch),
+                        true => batch = changes,
+                        false => batch.append(changes),
                     }
                 }
                 Change::Membership(stored) => batch.put(MEMBERSHIP_KEY, stored.clone()),
             }
             batch_bytes += change.len();
-            let next_bytes = entries.get(position + 1).map(|next| next.change.len());
-            let is_full = next_bytes.is_none_or(|next| batch_bytes + next > base::limits::ENTRY_BYTES_MAX);
-            if is_full || wanted.contains(index) {
+            let is_last = entries.get(position + 1).is_none_or(|Committed { change: next, .. }| {
+                batch_bytes + next.len() > base::limits::ENTRY_BYTES_MAX
+                    || next.has_deltas() && !self.context.has_bug(Bug::DeltaOnStaleBase)
+            });
+            if is_last || wanted.contains(index) {
                 self.apply_batch(
                     first.take().unwrap_or(*index),
                     *index,
@@ -171,6 +179,17 @@ impl<M: StateMachine> Applier<M> {
             }
         }
         Ok(())
+    }
+
+    fn changes_of(&self, data: &Bytes) -> storage::Result<KvBatch> {
+        let entry = entry::decode(data)?;
+        if entry.deltas.is_empty() {
+            return Ok(entry.batch);
+        }
+        let discount = entry::rebuilt_bytes(data) - entry::rebuild_cost(data);
+        self.context.discounted_bytes.fetch_add(discount as u64, Ordering::Relaxed);
+        let view = self.context.options.store.view(self.shared.name)?;
+        entry.into_batch(&|key| view.get(key))
     }
 
     /// Whether a snapshot read may need the state before an entry with this time.
@@ -222,7 +241,10 @@ impl<M: StateMachine> Applier<M> {
         metrics.entries_applied.fetch_add(last.get() - first.get() + 1, Ordering::Relaxed);
         count(&metrics.batches_applied, 1);
         let before = self.context.unflushed_bytes.fetch_add(bytes as u64, Ordering::SeqCst);
-        if before + bytes as u64 >= self.context.options.compaction.unflushed_bytes_max {
+        let discounted = self.context.discounted_bytes.load(Ordering::Relaxed);
+        if (before + bytes as u64).saturating_sub(discounted)
+            >= self.context.options.compaction.unflushed_bytes_max
+        {
             self.context.flush_wanted.notify_one();
         }
     }

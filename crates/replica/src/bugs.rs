@@ -24,6 +24,8 @@ pub enum Bug {
     AppliedIndexBeforeBatch,
     /// Commands are evaluated against the store alone, without the changes that are proposed and not applied.
     EvaluateWithoutOverlay,
+    /// A delta is applied to the store as it is before the earlier entries of its batch.
+    DeltaOnStaleBase,
     /// Retry records are not written, so that a retried command is evaluated again.
     RetryRecordLost,
     /// Votes are not written to the Raft log.
@@ -179,10 +181,11 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 78] = [
+    pub const ALL: [(&'static str, Bug); 79] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
+        ("delta-on-stale-base", Bug::DeltaOnStaleBase),
         ("retry-record-lost", Bug::RetryRecordLost),
         ("vote-without-persisting", Bug::VoteWithoutPersisting),
         ("term-and-vote-apart", Bug::TermAndVoteApart),

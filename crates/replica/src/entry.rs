@@ -6,8 +6,11 @@
 //! An entry that is too large for a message between nodes is compressed. Only index entries make one so large, and they repeat the
 //! values of their document.
 
+pub(crate) mod delta;
+mod matching;
 mod quotes;
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::ops::Range;
 
@@ -16,6 +19,8 @@ use base::limits::{PEER_FRAME_BYTES, PEER_MESSAGE_BYTES_MAX};
 use bytes::Bytes;
 use storage::{Fault, KeyRange, KvBatch, KvOp};
 
+use self::delta::{Bases, REBUILT_BYTES_MAX, VALUE_BYTES_MIN};
+pub use self::delta::{Delta, DeltaRole, StoredValues};
 use self::quotes::Sources;
 
 /// The version that [`EntryBuilder`] writes.
@@ -25,6 +30,9 @@ const COMPRESSED: u8 = 2;
 /// The version of an entry with `quotes`, which ends with the size that it would have without them. Nodes read it from the cluster
 /// version with `Feature::Quotes` on.
 const QUOTING: u8 = 3;
+/// The same with a [`Delta`]. The size of the values that its deltas stand for precedes the other one. Nodes read it from
+/// `Feature::Deltas` on.
+const WITH_DELTAS: u8 = 4;
 /// Largest entry that can be sent. The rest of its message is left to the others in its frame.
 pub const SENDABLE_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX - 4 * PEER_FRAME_BYTES;
 /// Most bytes of changes in a compressed entry.
@@ -37,14 +45,29 @@ const DELETE: u8 = 2;
 const PUT_WITH_QUOTES: u8 = 3;
 /// Nodes read it from `Feature::RangeDeletes` on. An empty end stands for none.
 const DELETE_RANGE: u8 = 4;
+const PUT_DELTA: u8 = 5;
+/// So many bytes that are rebuilt in memory count as one that is read from the Raft log.
+const REBUILT_PER_LOGGED_BYTE: usize = 8;
 
 /// A decoded entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
     /// Its time, later than that of every entry before it.
     pub timestamp: Timestamp,
-    /// The changes to apply. Keys and values share the entry's memory.
+    /// The changes that need no stored value. Keys and values share the entry's memory.
     pub batch: KvBatch,
+    /// The keys whose last change is a delta.
+    pub deltas: BTreeMap<Bytes, Delta>,
+}
+
+impl Entry {
+    /// All its changes. Faults if a delta does not fit the stored values.
+    pub fn into_batch(mut self, stored: StoredValues<'_>) -> storage::Result<KvBatch> {
+        for (key, delta) in self.deltas {
+            self.batch.put(key, delta.rebuild(stored)?);
+        }
+        Ok(self.batch)
+    }
 }
 
 /// Collects the changes of many commands into one entry.
@@ -56,6 +79,9 @@ pub struct EntryBuilder {
     sources: Sources,
     /// What quotes have saved.
     saved_bytes: usize,
+    bases: Bases,
+    /// The size of the values that are written as deltas.
+    rebuilt_bytes: usize,
 }
 
 /// Room for one small document with its retry record, so that such an entry is allocated once.
@@ -65,7 +91,14 @@ impl Default for EntryBuilder {
     fn default() -> EntryBuilder {
         let mut bytes = Vec::with_capacity(SMALL_ENTRY_BYTES);
         bytes.resize(HEADER_BYTES, 0);
-        EntryBuilder { bytes, repeats: None, sources: Sources::default(), saved_bytes: 0 }
+        EntryBuilder {
+            bytes,
+            repeats: None,
+            sources: Sources::default(),
+            saved_bytes: 0,
+            bases: Bases::new(|_| DeltaRole::None),
+            rebuilt_bytes: 0,
+        }
     }
 }
 
@@ -75,13 +108,25 @@ impl EntryBuilder {
         EntryBuilder { repeats: Some(repeats), ..EntryBuilder::default() }
     }
 
+    /// Lets it write large values as deltas against its [`EntryBuilder::bases`].
+    pub(crate) fn allow_deltas(&mut self, role: fn(&[u8]) -> DeltaRole) {
+        self.bases = Bases::new(role);
+    }
+
+    /// Where evaluation leaves the large values that it reads.
+    pub(crate) fn bases(&self) -> &Bases {
+        &self.bases
+    }
+
     /// Adds the changes of one command.
     pub fn push(&mut self, batch: &KvBatch) {
-        // A spare capacity would stay in memory for as long as the entry's keys.
-        let plain = batch.ops.iter().filter(|op| !self.repeats.is_some_and(|repeats| repeats(op.key())));
-        let bytes: usize = plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum();
-        // The margin is for events and for the entry's end, which would otherwise double a large entry.
-        self.bytes.reserve(bytes + bytes / 8);
+        if self.bases.is_empty() {
+            // A spare capacity would stay in memory for as long as the entry's keys.
+            let plain = batch.ops.iter().filter(|op| !self.repeats.is_some_and(|repeats| repeats(op.key())));
+            let bytes: usize = plain.map(|op| 8 + op.key().len() + op.value().map_or(0, Bytes::len)).sum();
+            // The margin is for events and for the entry's end, which would otherwise double a large entry.
+            self.bytes.reserve(bytes + bytes / 8);
+        }
         for range in batch.deleted_ranges.iter().filter(|range| !range.is_empty()) {
             self.bytes.push(DELETE_RANGE);
             self.push_slice(&range.start);
@@ -99,6 +144,15 @@ impl EntryBuilder {
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) {
+        if value.len() >= VALUE_BYTES_MIN
+            && self.rebuilt_bytes + value.len() <= REBUILT_BYTES_MAX
+            && let Some(delta) = self.bases.encode(key, value)
+        {
+            self.rebuilt_bytes += value.len();
+            self.bytes.push(PUT_DELTA);
+            self.push_slice(key);
+            return self.push_slice(&delta);
+        }
         let repeats = self.repeats.map(|repeats| repeats(key));
         let first = repeats.filter(|repeats| *repeats).and_then(|_| self.sources.find(&self.bytes, value));
         self.bytes.push(if first.is_some() { PUT_WITH_QUOTES } else { PUT });
@@ -122,24 +176,41 @@ impl EntryBuilder {
 
     /// Bytes of the entry so far, when it is decoded.
     pub fn len_bytes(&self) -> usize {
-        self.bytes.len() + self.saved_bytes
+        self.bytes.len() + self.saved_bytes + self.rebuilt_bytes
     }
 
     /// The finished entry.
     pub fn finish(mut self, timestamp: Timestamp) -> Vec<u8> {
-        if self.saved_bytes == 0 {
+        if self.saved_bytes == 0 && self.bases.is_empty() {
             return seal(self.bytes, VERSION, timestamp);
         }
-        let expanded = u32::try_from(self.len_bytes()).unwrap_or(u32::MAX);
-        self.bytes.extend_from_slice(&expanded.to_le_bytes());
+        let unquoted = self.bytes.len() + self.saved_bytes;
+        let (version, sizes): (_, &[usize]) = match (self.rebuilt_bytes, self.saved_bytes) {
+            (0, 0) => (VERSION, &[]),
+            (0, _) => (QUOTING, &[unquoted]),
+            (rebuilt, _) => (WITH_DELTAS, &[rebuilt, unquoted]),
+        };
+        for size in sizes {
+            self.bytes.extend_from_slice(&u32::try_from(*size).unwrap_or(u32::MAX).to_le_bytes());
+        }
         self.bytes.shrink_to_fit();
-        seal(self.bytes, QUOTING, timestamp)
+        let data = seal(self.bytes, version, timestamp);
+        if version == WITH_DELTAS && data.len() > SENDABLE_BYTES_MAX {
+            // Only whole values can be compressed, and only this builder has the bases.
+            return with_whole_values(&data, &|key| Ok(self.bases.get(key))).unwrap_or(data);
+        }
+        data
     }
 
     fn push_slice(&mut self, slice: &[u8]) {
-        push_length(&mut self.bytes, slice.len());
-        self.bytes.extend_from_slice(slice);
+        push_slice(&mut self.bytes, slice);
     }
+}
+
+#[inline]
+fn push_slice(bytes: &mut Vec<u8>, slice: &[u8]) {
+    push_length(bytes, slice.len());
+    bytes.extend_from_slice(slice);
 }
 
 fn push_length(bytes: &mut Vec<u8>, mut length: usize) {
@@ -160,14 +231,18 @@ fn seal(mut bytes: Vec<u8>, version: u8, timestamp: Timestamp) -> Vec<u8> {
     bytes
 }
 
+/// The same entry without quotes and deltas. `None` if it is damaged.
+fn with_whole_values(data: &[u8], stored: StoredValues<'_>) -> Option<Vec<u8>> {
+    let (entry, mut plain) = (decode(&Bytes::copy_from_slice(data)).ok()?, EntryBuilder::default());
+    let timestamp = entry.timestamp;
+    plain.push(&entry.into_batch(stored).ok()?);
+    Some(plain.finish(timestamp))
+}
+
 /// The same entry with compressed changes. `None` if that cannot be sent either, or if the entry is damaged.
 pub(crate) fn compress(data: &[u8]) -> Option<Vec<u8>> {
     if data.first() == Some(&QUOTING) {
-        let (Entry { timestamp, batch }, mut plain) =
-            (decode(&Bytes::copy_from_slice(data)).ok()?, EntryBuilder::default());
-        plain.push(&batch);
-        drop(batch);
-        return compress(&plain.finish(timestamp));
+        return compress(&with_whole_values(data, &|_| Ok(None))?);
     }
     let timestamp = check_header(data).ok().filter(|_| data.first() == Some(&VERSION))?;
     let changes = data.get(HEADER_BYTES..).filter(|changes| changes.len() <= EXPANDED_BYTES_MAX)?;
@@ -186,12 +261,32 @@ fn compressed_changes(data: &[u8]) -> Option<(usize, &[u8])> {
 /// The bytes of an entry when it is decoded, unchecked.
 pub(crate) fn expanded_bytes(data: &[u8]) -> usize {
     let compressed = compressed_changes(data).map(|(declared, _)| HEADER_BYTES + declared);
-    compressed.or_else(|| quoting_size(data)).unwrap_or(data.len())
+    compressed.or_else(|| quoting_size(data)).unwrap_or(data.len()) + rebuilt_bytes(data)
+}
+
+/// Whether an entry can be applied only with the values that the store has before it.
+#[inline]
+pub(crate) fn has_deltas(data: &[u8]) -> bool {
+    data.first() == Some(&WITH_DELTAS)
+}
+
+/// The size that an entry declares for the values of its deltas, as far as it is possible.
+#[inline]
+pub(crate) fn rebuilt_bytes(data: &[u8]) -> usize {
+    let declared = data.last_chunk::<8>().filter(|_| has_deltas(data)).and_then(|sizes| sizes.first_chunk());
+    declared.map_or(0, |declared| (u32::from_le_bytes(*declared) as usize).min(REBUILT_BYTES_MAX))
+}
+
+/// What the deltas of an entry add to the cost of replaying it, in bytes of the Raft log.
+#[inline]
+pub(crate) fn rebuild_cost(data: &[u8]) -> usize {
+    rebuilt_bytes(data) / REBUILT_PER_LOGGED_BYTE
 }
 
 /// The size that an entry with quotes declares, as far as it is possible. `None` for other entries.
 fn quoting_size(data: &[u8]) -> Option<usize> {
-    let declared = data.last_chunk::<4>().filter(|_| data.first() == Some(&QUOTING))?;
+    let declared =
+        data.last_chunk::<4>().filter(|_| matches!(data.first(), Some(&(QUOTING | WITH_DELTAS))))?;
     Some((u32::from_le_bytes(*declared) as usize).min(2 * data.len()))
 }
 
@@ -207,19 +302,26 @@ fn expand(data: &[u8]) -> Option<Bytes> {
 /// Reads an entry. Faults when its version, checksum or structure is wrong.
 pub fn decode(data: &Bytes) -> storage::Result<Entry> {
     let timestamp = check_header(data)?;
+    let (mut rebuilt_left, sizes_bytes) = (rebuilt_bytes(data), if has_deltas(data) { 8 } else { 4 });
     let expanded =
         (data.first() == Some(&COMPRESSED)).then(|| expand(data).ok_or_else(structure)).transpose()?;
     let (data, at) = expanded.as_ref().map_or((data, HEADER_BYTES), |changes| (changes, 0));
     let mut quoting = quoting_size(data).filter(|_| expanded.is_none());
-    let mut reader = Reader { data, at, end: data.len() - quoting.map_or(0, |_| 4) };
-    let mut batch = KvBatch::default();
+    let mut reader = Reader { data, at, end: data.len() - quoting.map_or(0, |_| sizes_bytes) };
+    let (mut batch, mut deltas) = (KvBatch::default(), BTreeMap::<Bytes, Delta>::new());
     while reader.at < reader.end {
         let op = match reader.byte()? {
             PUT => KvOp::Put { key: reader.slice()?, value: reader.slice()? },
             DELETE => KvOp::Delete { key: reader.slice()? },
             DELETE_RANGE => {
                 let (start, end) = (reader.slice()?, reader.slice()?);
-                batch.delete_range(KeyRange { start, end: Some(end).filter(|end| !end.is_empty()) });
+                let range = KeyRange { start, end: Some(end).filter(|end| !end.is_empty()) };
+                deltas.retain(|key, _| !range.contains(key));
+                batch.delete_range(range);
+                continue;
+            }
+            PUT_DELTA => {
+                deltas.insert(reader.slice()?, Delta::read(&reader.slice()?, &mut rebuilt_left)?);
                 continue;
             }
             PUT_WITH_QUOTES if let Some(bytes_left) = &mut quoting => {
@@ -227,9 +329,12 @@ pub fn decode(data: &Bytes) -> storage::Result<Entry> {
             }
             tag => return Err(Fault::corruption(format!("a Raft entry has a change of unknown kind {tag}"))),
         };
+        if !deltas.is_empty() {
+            deltas.remove(op.key());
+        }
         batch.ops.push(op);
     }
-    Ok(Entry { timestamp, batch })
+    Ok(Entry { timestamp, batch, deltas })
 }
 
 /// An entry's time, unchecked; `None` for one without data.
@@ -242,9 +347,9 @@ pub(crate) fn time_of(data: &[u8]) -> Option<Timestamp> {
 pub fn check_header(data: &[u8]) -> storage::Result<Timestamp> {
     let cut = || Fault::corruption(format!("a Raft entry is cut short at {} bytes", data.len()));
     let (version, rest) = data.split_first().ok_or_else(cut)?;
-    if !matches!(*version, VERSION | COMPRESSED | QUOTING) {
+    if !matches!(*version, VERSION | COMPRESSED | QUOTING | WITH_DELTAS) {
         return Err(Fault::corruption(format!(
-            "a Raft entry has version {version}; this build reads {VERSION} to {QUOTING}"
+            "a Raft entry has version {version}; this build reads {VERSION} to {WITH_DELTAS}"
         )));
     }
     let (checksum, checked) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
@@ -386,7 +491,7 @@ mod tests {
             prop_assert_eq!(expanded_bytes(&compressed), data.len());
             let entry = decode(&data.into()).expect("just written");
             prop_assert_eq!(&decode(&compressed.into()).expect("just written"), &entry);
-            prop_assert_eq!(entry, Entry { timestamp, batch });
+            prop_assert_eq!(entry, Entry { timestamp, batch, deltas: BTreeMap::new() });
         }
 
         #[test]

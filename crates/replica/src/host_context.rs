@@ -90,7 +90,9 @@ pub(crate) struct HostContext {
     pub(crate) cluster_version: AtomicClusterVersion,
     /// Bytes applied since the last flush.
     pub(crate) unflushed_bytes: AtomicU64,
-    /// Notified when these bytes exceed the limit.
+    /// Those of them that do not count towards a flush, because deltas are quick to replay.
+    pub(crate) discounted_bytes: AtomicU64,
+    /// Notified when the others exceed the limit.
     pub(crate) flush_wanted: Notify,
     /// Snapshots that this node is receiving, with the bytes received so far.
     pub(crate) receiving: Mutex<BTreeMap<KeyspaceName, u64>>,
@@ -110,6 +112,7 @@ impl HostContext {
             stopping: AtomicBool::new(false),
             cluster_version: AtomicClusterVersion::default(),
             unflushed_bytes: AtomicU64::new(0),
+            discounted_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
             receiving: Mutex::default(),
             read_times: ReadTimes::default(),

@@ -10,6 +10,7 @@ use base::versions::ClusterVersion;
 use base::{ShardId, Timestamp};
 use storage::{KvBatch, View};
 
+use crate::entry::DeltaRole;
 use crate::overlay::OverlayReader;
 
 /// A view of the shard's keyspace, and the published state at the same applied index.
@@ -100,6 +101,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Whether the value of this key may contain those of other keys of its entry, in their order. The entry has them only once.
     fn repeats_values(_key: &[u8]) -> bool {
         false
+    }
+
+    /// How the value of this key takes part in deltas. [`StateMachine::check`] does not see a value that is written as one.
+    fn delta_role(_key: &[u8]) -> DeltaRole {
+        DeltaRole::None
     }
 
     /// Whether this is the key of a retry record. Used only by injected bugs that lose these records.

@@ -2,9 +2,10 @@
 //!
 //! The crate `recovery` calls it. Always holds: reading changes neither the store nor the Raft log. What is read is the state
 //! after a prefix of the replica's log. That includes entries that it does not know to be committed, because the lost replicas
-//! may have acknowledged them. If entries in between are lost, the later ones are still used, and the result says so.
+//! may have acknowledged them. If entries in between are lost, the later ones are still used, and the result says so. It also
+//! names the keys whose deltas have lost their bases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::{LogIndex, ReplicaId, ShardId, Term, Timestamp};
@@ -14,6 +15,7 @@ use storage::{
     Scan, Store, View,
 };
 
+use crate::entry::Entry;
 use crate::membership::MEMBERSHIP_KEY;
 use crate::open::{FIRST_GENERATION, INITIAL_INDEX};
 use crate::{Membership, clock_bound, entry};
@@ -35,6 +37,8 @@ pub struct StoredReplica {
     pub time: Timestamp,
     /// Whether entries before the last one are lost. Any key may then be outdated.
     pub lacks_entries: bool,
+    /// The keys whose last change is a delta that does not fit what is stored. They have an older value, or none.
+    pub outdated: BTreeSet<Bytes>,
 }
 
 /// The keyspaces of a node's replicas, and those that the Raft log has lost. A keyspace that a snapshot has not filled completely
@@ -107,6 +111,7 @@ impl StoredReplica {
             term: None,
             time: Timestamp::default(),
             lacks_entries: false,
+            outdated: BTreeSet::new(),
         }
     }
 
@@ -116,20 +121,44 @@ impl StoredReplica {
         self.changes.extend(batch.ops.iter().map(|op| (op.key().clone(), op.value().cloned())));
     }
 
+    /// Adds the changes of an entry. The checksum of a delta tells whether its bases are the right versions.
+    fn add_entry(&mut self, Entry { mut batch, deltas, .. }: Entry) {
+        let stored = |key: &[u8]| match self.changes.get(key) {
+            Some(changed) => Ok(changed.clone()),
+            None => self.view.as_ref().map_or(Ok(None), |view| view.get(key)),
+        };
+        let mut outdated = Vec::new();
+        for (key, delta) in deltas {
+            match delta.rebuild(&stored) {
+                Ok(value) => batch.put(key, value),
+                Err(_) => outdated.push(key),
+            }
+        }
+        for op in &batch.ops {
+            self.outdated.remove(op.key());
+        }
+        self.outdated.extend(outdated);
+        self.add(batch);
+    }
+
     /// Adds the entries that the keyspace has already, because its damaged blocks may have had their changes. Only those count
     /// that reach its index without a break: a lost entry may have overwritten the others.
     fn repeat_applied(&mut self, log: &dyn RaftLog, replica: ReplicaId) {
         let mut repeated = StoredReplica::at(self.view.clone(), LogIndex(0));
-        for (index, _, batch) in
+        for (index, _, entry) in
             readable(log, replica, LogIndex(0)).take_while(|(index, ..)| *index <= self.index)
         {
             if index != repeated.index.next() {
                 repeated = StoredReplica::at(self.view.clone(), index);
             }
             repeated.index = index;
-            repeated.add(batch);
+            repeated.add_entry(entry);
         }
         if repeated.index == self.index {
+            // The keyspace has the results of these deltas instead of their bases, or else they are among its known losses.
+            for key in std::mem::take(&mut repeated.outdated) {
+                repeated.changes.remove(&key);
+            }
             *self = repeated;
         }
     }
@@ -141,10 +170,10 @@ impl StoredReplica {
             .as_ref()
             .filter(|state| state.truncated_index == self.index)
             .map(|state| state.truncated_term);
-        for (index, term, batch) in readable(log, replica, self.index) {
+        for (index, term, entry) in readable(log, replica, self.index) {
             if index > self.index {
                 self.lacks_entries |= index != self.index.next();
-                self.add(batch);
+                self.add_entry(entry);
             }
             (self.index, self.term) = (index, Some(term));
         }
@@ -158,12 +187,12 @@ impl StoredReplica {
     }
 }
 
-/// The changes of the entries from an index on, without those that cannot be read.
+/// The entries from an index on, without those that cannot be read.
 fn readable(
     log: &dyn RaftLog,
     replica: ReplicaId,
     from: LogIndex,
-) -> impl Iterator<Item = (LogIndex, Term, KvBatch)> {
+) -> impl Iterator<Item = (LogIndex, Term, Entry)> {
     let (mut next, end) = log
         .bounds(replica)
         .ok()
@@ -177,7 +206,7 @@ fn readable(
     chunks.flatten().filter_map(|LogEntry { index, term, kind, data }| {
         // The other kinds change the membership, which ends with the group.
         let has_changes = kind == 0 && !data.is_empty();
-        Some((index, term, if has_changes { entry::decode(&data).ok()?.batch } else { KvBatch::default() }))
+        Some((index, term, if has_changes { entry::decode(&data).ok()? } else { Entry::default() }))
     })
 }
 

@@ -11,6 +11,8 @@ use base::LogIndex;
 use bytes::Bytes;
 use storage::{Direction, KeyRange, KvBatch, View};
 
+use crate::entry::delta::{Bases, VALUE_BYTES_MIN};
+
 /// The fewest changes of a batch that is kept as a whole.
 const SORTED_MIN: usize = if cfg!(test) { 2 } else { 1_000 };
 
@@ -123,21 +125,37 @@ type Pairs<'a> = Box<dyn Iterator<Item = storage::Result<(Bytes, Bytes)>> + 'a>;
 pub struct OverlayReader<'a> {
     view: &'a dyn View,
     overlay: &'a Overlay,
+    /// The index and the bases of the entry that is being evaluated.
+    entry: Option<(LogIndex, &'a Bases)>,
 }
 
 impl<'a> OverlayReader<'a> {
     /// Reads `view` through `overlay`.
     pub fn new(view: &'a dyn View, overlay: &'a Overlay) -> OverlayReader<'a> {
-        OverlayReader { view, overlay }
+        OverlayReader { view, overlay, entry: None }
+    }
+
+    /// The same for the commands of an entry. The large values that they get become its bases, unless the entry has written them.
+    pub(crate) fn for_entry(self, index: LogIndex, bases: &'a Bases) -> OverlayReader<'a> {
+        OverlayReader { entry: Some((index, bases)), ..self }
     }
 
     /// The value of `key`.
     pub fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
-        match self.overlay.layers().rev().find_map(|changes| changes.get(key)) {
+        let change = self.overlay.layers().rev().find_map(|changes| changes.get(key));
+        let found = match change {
             Some(change) => Ok(change.value.clone()),
             None if self.overlay.hides(key) => Ok(None),
             None => self.view.get(key),
+        };
+        if let Ok(Some(value)) = &found
+            && value.len() >= VALUE_BYTES_MIN
+            && let Some((index, bases)) = self.entry
+            && change.is_none_or(|change| change.index < index)
+        {
+            bases.add(key, value);
         }
+        found
     }
 
     /// The keys of `range` with their values.

@@ -80,7 +80,7 @@ pub(crate) struct Owner<M: StateMachine> {
     entry_times: EntryTimes,
     /// The highest index that the store has applied, as of the beginning of this turn.
     applied: LogIndex,
-    /// Bytes written to the Raft log since the last compaction.
+    /// Bytes written to the Raft log since the last compaction, with the cost of their deltas.
     log_bytes: usize,
     fault_injection: FaultInjection,
 }

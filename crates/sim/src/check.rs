@@ -188,8 +188,8 @@ pub(crate) fn check_replay(
     let mut model = BTreeMap::new();
     apply(&mut model, initial_batch(shard));
     for (index, data) in committed.iter().filter(|(_, data)| !data.is_empty()) {
-        match entry::decode(data) {
-            Ok(entry) => apply(&mut model, entry.batch),
+        match entry::decode(data).and_then(|entry| entry.into_batch(&|key| Ok(model.get(key).cloned()))) {
+            Ok(batch) => apply(&mut model, batch),
             Err(fault) => return history.violation(format!("entry {index} of {replica}: {fault}")),
         }
     }

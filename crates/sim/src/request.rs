@@ -13,6 +13,11 @@ use query::evaluate::{Candidates, ReturnDocument, Statement, WriteOp, WriteReque
 
 use crate::groups::EPOCH;
 
+/// A field's value that makes the shared documents of every third seed so large that their changes are deltas.
+pub(crate) fn padding(seed: u64) -> String {
+    "x".repeat(if seed % 3 == 2 { 4_096 } else { 0 })
+}
+
 /// A request with one write, in the client's session.
 pub(crate) fn request(client: u8, txn: i64, op: WriteOp) -> WriteRequest {
     WriteRequest {

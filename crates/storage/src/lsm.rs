@@ -34,6 +34,7 @@ mod merge;
 mod output;
 mod policy;
 mod prefetch;
+mod reclaim;
 mod run_cursor;
 mod runs;
 mod salvage;
@@ -220,7 +221,10 @@ impl LsmStore {
             return Err(no_keyspace(name));
         }
         check(keyspace.applied())?;
-        let (bytes, half) = (keyspace.insert(batch, applied), shared.options.memtable_bytes_max / 2);
+        let ((bytes, freed), half) = (keyspace.insert(batch, applied), shared.options.memtable_bytes_max / 2);
+        if freed > 0 {
+            shared.memtable_bytes.fetch_sub(freed, Ordering::AcqRel);
+        }
         let before = shared.memtable_bytes.fetch_add(bytes, Ordering::AcqRel);
         drop(writing);
         if before < half && before + bytes >= half {

@@ -127,6 +127,7 @@ async fn flush(
     idle_rounds: &mut u32,
 ) -> storage::Result<()> {
     let bytes_applied = context.unflushed_bytes.swap(0, Ordering::SeqCst);
+    context.discounted_bytes.store(0, Ordering::Relaxed);
     context.read_times.expire(context.options.clock.monotonic(), bytes_applied);
     report_damaged(context, replicas);
     let unflushed: Vec<_> = replicas().into_iter().filter(|replica| replica.take_unflushed()).collect();

@@ -11,7 +11,7 @@ use raft::eraftpb::{EntryType, Message};
 use storage::{Fault, KEY_BYTES_MAX};
 
 use super::Owner;
-use crate::entry;
+use crate::entry::{self, DeltaRole};
 use crate::group::term_max;
 use crate::machine::StateMachine;
 use crate::membership::MEMBERSHIP_KEY;
@@ -68,6 +68,12 @@ fn check_entry<M: StateMachine>(data: &Bytes, time_max: Timestamp) -> storage::R
     if !entry.batch.ops.iter().all(|op| is_own(op.key())) || !ranges.iter().all(|range| is_own(&range.start))
     {
         return Err(Fault::corruption("it changes a key that is not one of the state machine"));
+    }
+    for (key, delta) in &entry.deltas {
+        let is_original = |base: &Bytes| is_own(base) && M::delta_role(base) == DeltaRole::Original;
+        if !is_own(key) || M::delta_role(key) == DeltaRole::None || !delta.bases.iter().all(is_original) {
+            return Err(Fault::corruption("it has a delta with a key that takes no part in deltas"));
+        }
     }
     M::check(&entry.batch)
 }

@@ -66,7 +66,7 @@ impl<M: StateMachine> Owner<M> {
             let Some(request) = requests.next() else { break };
             let mut batch = KvBatch::default();
             let evaluated = catch_unwind(AssertUnwindSafe(|| {
-                self.evaluate(view.as_ref(), draft.time, &request.command, &mut batch)
+                self.evaluate(view.as_ref(), &draft, &request.command, &mut batch)
             }));
             let Ok(evaluated) = evaluated else {
                 let message = "evaluating the command panicked; the log of the node has the details";
@@ -117,11 +117,16 @@ impl<M: StateMachine> Owner<M> {
             true => clock.tick(),
             false => activity.begin_entry(&self.slot, self.group.last_index().next(), clock),
         };
-        let quotes = self.context.cluster_version.get().has(Feature::Quotes);
-        Draft::new(
-            time,
-            if quotes { EntryBuilder::quoting(M::repeats_values) } else { EntryBuilder::default() },
-        )
+        let version = self.context.cluster_version.get();
+        let mut entry = if version.has(Feature::Quotes) {
+            EntryBuilder::quoting(M::repeats_values)
+        } else {
+            EntryBuilder::default()
+        };
+        if version.has(Feature::Deltas) {
+            entry.allow_deltas(M::delta_role);
+        }
+        Draft::new(time, entry)
     }
 
     fn ends_entry(&self) -> bool {
@@ -145,12 +150,12 @@ impl<M: StateMachine> Owner<M> {
     fn evaluate(
         &mut self,
         view: &dyn View,
-        time: Timestamp,
+        draft: &Draft<M::Reply>,
         command: &M::Command,
         batch: &mut KvBatch,
     ) -> storage::Result<base::Result<M::Reply>> {
         let clock = &self.context.options.clock;
-        let time = self.entry_time(time);
+        let time = self.entry_time(draft.time);
         let cx = EvaluateContext {
             shard: self.shard(),
             wall_ms: clock.wall_ms(),
@@ -166,7 +171,9 @@ impl<M: StateMachine> Owner<M> {
             true => &no_overlay,
             false => &leader.overlay,
         };
-        let reply = machine.evaluate(&cx, OverlayReader::new(view, overlay), command, batch);
+        let reader =
+            OverlayReader::new(view, overlay).for_entry(self.group.last_index().next(), draft.entry.bases());
+        let reply = machine.evaluate(&cx, reader, command, batch);
         if self.context.has_bug(Bug::RetryRecordLost) {
             batch.ops.retain(|op| !M::is_retry_record(op.key()));
         }

@@ -7,6 +7,7 @@ use base::ReplicaId;
 use storage::{LogBatch, ReplicaLogState, ReplicaWrites};
 
 use super::Owner;
+use crate::entry::rebuild_cost;
 use crate::group::Logging;
 use crate::machine::StateMachine;
 use crate::metrics::count;
@@ -26,7 +27,8 @@ impl<M: StateMachine> Owner<M> {
         let last = runs.last().and_then(|run| run.last()).map(|entry| entry.index);
         let term = vote.then(|| self.group.term());
         self.trace(|| Event::Logging { number, entries: first.zip(last), vote: term });
-        self.log_bytes += runs.iter().flatten().map(|entry| entry.data.len()).sum::<usize>();
+        self.log_bytes +=
+            runs.iter().flatten().map(|entry| entry.data.len() + rebuild_cost(&entry.data)).sum::<usize>();
         let replica = self.shared.name.replica;
         let mut writes = Vec::with_capacity(runs.len() + 1);
         writes.extend(

@@ -2,6 +2,7 @@
 //! them.
 
 mod crash;
+mod deltas;
 mod distance;
 mod elections;
 mod group;

@@ -7,11 +7,15 @@
 use base::Timestamp;
 use base::versions::Feature;
 use bytes::Bytes;
-use query::encoding::{STATE_KEY, TAG_CHANGE, TAG_EVENT, TAG_INDEX, TAG_RETRY, check_value};
+use query::encoding::{
+    STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_STAGED,
+    check_value,
+};
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
 use query::state::ShardState;
 use replica::bugs::Bug;
+use replica::entry::DeltaRole;
 use replica::overlay::OverlayReader;
 use replica::{CatalogMachine, EvaluateContext, HostOf, ReplicaHandle, StateMachine};
 use storage::{Direction, KeyRange, KvBatch, View};
@@ -111,6 +115,14 @@ impl StateMachine for ShardMachine {
 
     fn repeats_values(key: &[u8]) -> bool {
         key.first() == Some(&TAG_EVENT)
+    }
+
+    fn delta_role(key: &[u8]) -> DeltaRole {
+        match key.first() {
+            Some(&TAG_DOCUMENT) => DeltaRole::Original,
+            Some(&(TAG_EVENT | TAG_RETRY | TAG_PREPARED | TAG_STAGED)) => DeltaRole::Derived,
+            _ => DeltaRole::None,
+        }
     }
 
     fn is_retry_record(key: &[u8]) -> bool {

@@ -27,7 +27,7 @@ use super::shards::{self, Layout};
 use super::snapshots::ECHO;
 use super::transactions::TWINS;
 use crate::history::{NEVER, RegisterAction};
-use crate::request::list_items;
+use crate::request::{list_items, padding};
 use crate::rpc::{CallFailure, call_router};
 use crate::world::World;
 
@@ -178,8 +178,9 @@ impl Client {
         self.create_index(THINGS, "seat", self.layout.unique_seats).await;
         let shared = shared_names().map(|name| (name, 0)).chain(many_names().map(|name| (name, MANY_TAG)));
         for (seat, (name, tag)) in (1_000_i64..).zip(shared) {
-            let document =
+            let mut document =
                 doc! { "_id": &name, "alias": &name, "n": 0_i64, "items": [], "seat": seat, "tag": tag };
+            document.insert("pad", padding(self.world.options.seed));
             let (Written { reply, .. }, _) = self.write(insert(THINGS, &document)).await;
             self.expect_one(&reply, &format!("insert {name}"));
             self.world.history.lock().documents.insert(name, seat);

@@ -20,7 +20,7 @@ use router::Host;
 
 use crate::groups::{SHARD, initial_state, sole_voter};
 use crate::history::{NEVER, RegisterAction};
-use crate::request::{deletion, insert, key_of, list_items, request, update};
+use crate::request::{deletion, insert, key_of, list_items, padding, request, update};
 use crate::rpc::{CallFailure, call};
 use crate::world::World;
 
@@ -155,7 +155,8 @@ impl Client {
     pub(crate) async fn set_up(&mut self) {
         for name in shared_names() {
             let seat = i64::try_from(name.bytes().map(u64::from).sum::<u64>()).expect("small") + 1_000;
-            let document = doc! { "_id": &name, "n": 0_i64, "items": [], "seat": seat, "tag": 0 };
+            let mut document = doc! { "_id": &name, "n": 0_i64, "items": [], "seat": seat, "tag": 0 };
+            document.insert("pad", padding(self.world.options.seed));
             let (result, _) = self.write(insert(&document)).await;
             self.expect(&result, |outcome| *outcome == Outcome::Inserted, &format!("insert {name}"));
             self.world.history.lock().documents.insert(name, seat);

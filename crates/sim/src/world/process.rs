@@ -163,7 +163,12 @@ impl Process {
             compaction,
             bug: world.options.bug,
         });
-        match started.await {
+        let started = started.await;
+        // These runs have no router that would tell the host.
+        if let (Ok(host), Kind::Groups) = (&started, world.options.kind()) {
+            host.follow_cluster_version(base::versions::SUPPORTED.max);
+        }
+        match started {
             Ok(host) => Ok(Process {
                 host,
                 boot: world.history.lock().now(),

@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::gaps::{Gap, Gaps};
 use super::memtable::{Memtable, Sequence};
+use super::reclaim::{Epoch, Reclaimer};
 use super::runs;
 use super::signal::Activity;
 use super::table::{Run, Table};
@@ -39,6 +40,7 @@ pub(super) struct Keyspace {
     damage: Mutex<Option<Fault>>,
     /// They change only while `writing` is locked.
     gaps: RwLock<Gaps>,
+    reclaimer: Mutex<Reclaimer>,
     activity: Arc<Activity>,
 }
 
@@ -63,6 +65,8 @@ pub(super) struct Current {
     pub(super) version: Arc<Version>,
     pub(super) sequence: Sequence,
     pub(super) applied: LogIndex,
+    /// Keeps the versions that it reads in the memtables.
+    epoch: Epoch,
 }
 
 /// Where the entries of a keyspace are, newest first.
@@ -106,13 +110,19 @@ impl Keyspace {
         Keyspace {
             name,
             writing: Mutex::new(()),
-            current: RwLock::new(Current { version, sequence: Sequence::default(), applied }),
+            current: RwLock::new(Current {
+                version,
+                sequence: Sequence::default(),
+                applied,
+                epoch: Epoch::default(),
+            }),
             durable: applied.get().into(),
             is_dirty: false.into(),
             is_dropped: false.into(),
             upkeep: Mutex::default(),
             damage: Mutex::new(None),
             gaps: RwLock::default(),
+            reclaimer: Mutex::default(),
             activity,
         }
     }
@@ -134,22 +144,24 @@ impl Keyspace {
         self.current.read().version.memtables[0].bytes()
     }
 
-    /// Inserts a batch, and then shows it to new views. Returns the memory that it takes. The caller holds `writing`.
-    pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) -> u64 {
-        let Current { version, sequence, .. } = self.current.read().clone();
-        let sequence = Sequence(sequence.0 + 1);
-        let (mut bytes, mut deleted) = (0, Vec::new());
+    /// Inserts a batch, and then shows it to new views. Returns the memory that it takes, and the memory that it frees. The caller
+    /// holds `writing`.
+    pub(super) fn insert(&self, batch: &KvBatch, applied: LogIndex) -> (u64, u64) {
+        let current = self.current.read();
+        let (version, sequence) = (current.version.clone(), Sequence(current.sequence.0 + 1));
+        drop(current);
+        let (mut bytes, mut deleted, mut replaced) = (0, Vec::new(), Vec::new());
         for range in batch.deleted_ranges.iter().filter(|range| !range.is_empty()) {
             let mut deletes = KvBatch::default();
             version.memtables.iter().for_each(|memtable| memtable.add_deletes(range, &mut deletes));
-            bytes += version.memtables[0].insert(&deletes, sequence);
+            bytes += version.memtables[0].insert(&deletes, sequence, &mut replaced);
             // Slices would keep their Raft entry in memory.
             deleted.push(KeyRange {
                 start: Bytes::copy_from_slice(&range.start),
                 end: range.end.as_deref().map(Bytes::copy_from_slice),
             });
         }
-        bytes += version.memtables[0].insert(batch, sequence);
+        bytes += version.memtables[0].insert(batch, sequence, &mut replaced);
         self.gaps.write().cut(batch);
         self.is_dirty.store(true, Ordering::Release);
         let mut current = self.current.write();
@@ -159,7 +171,14 @@ impl Keyspace {
             version.layers = runs::without(&version.layers, &deleted);
             version.deleted.extend(deleted);
         }
-        bytes
+        if replaced.is_empty() {
+            return (bytes, 0);
+        }
+        let ended = std::mem::replace(&mut current.epoch, Epoch::new(sequence));
+        drop(current);
+        let mut reclaimer = self.reclaimer.lock();
+        reclaimer.end_epoch(ended, sequence, replaced);
+        (bytes, reclaimer.reclaim(&version.memtables[0]))
     }
 
     /// The memtable to flush. Begins a new one, unless a sealed one is waiting. `None` if the keyspace was dropped.

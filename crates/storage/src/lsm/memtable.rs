@@ -7,7 +7,7 @@
 use std::borrow::Borrow;
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -23,6 +23,8 @@ use crate::{Direction, KeyRange, KvBatch};
 const CHANGE_BYTES: u64 = 128;
 /// The most keys that are inserted or read while the lock is held.
 const KEYS_PER_LOCK: usize = 64;
+/// A replaced value of this size is worth freeing before the flush (`reclaim`).
+const RECLAIMED_BYTES_MIN: usize = 4096;
 /// Most cursors end after a few keys.
 const FIRST_KEYS: usize = 2;
 
@@ -59,6 +61,14 @@ struct Versions {
     newest: (Sequence, Option<Bytes>),
     /// Oldest first.
     older: Vec<(Sequence, Option<Bytes>)>,
+}
+
+/// A large value that is no longer the newest of its key.
+pub(super) struct Replaced {
+    /// A copy, because a slice would keep its Raft entry in memory after the flush.
+    key: Box<[u8]>,
+    /// The sequence numbers of the views that read it.
+    pub(super) visible: Range<Sequence>,
 }
 
 /// The entries of a memtable in a range of keys. The range, which is not empty, and the direction are those of its caller, and
@@ -100,7 +110,7 @@ impl Memtable {
     }
 
     /// Inserts the changes of single keys in a batch whose number is the highest so far. Returns the memory that they take.
-    pub(super) fn insert(&self, batch: &KvBatch, sequence: Sequence) -> u64 {
+    pub(super) fn insert(&self, batch: &KvBatch, sequence: Sequence, replaced: &mut Vec<Replaced>) -> u64 {
         for ops in batch.ops.chunks(KEYS_PER_LOCK) {
             let mut keys = self.keys.write();
             for op in ops {
@@ -109,6 +119,12 @@ impl Memtable {
                     Slot::Vacant(slot) => drop(slot.insert(Versions { newest, older: Vec::new() })),
                     Slot::Occupied(slot) => {
                         let versions = slot.into_mut();
+                        if let (written, Some(value)) = &versions.newest
+                            && value.len() >= RECLAIMED_BYTES_MIN
+                            && *written < sequence
+                        {
+                            replaced.push(Replaced { key: op.key()[..].into(), visible: *written..sequence });
+                        }
                         versions.older.push(std::mem::replace(&mut versions.newest, newest));
                     }
                 }
@@ -117,6 +133,20 @@ impl Memtable {
         let bytes = batch.size_bytes() as u64 + CHANGE_BYTES * batch.ops.len() as u64;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         bytes
+    }
+
+    /// Removes a version that no view reads, and returns the memory of its value. `None` if it is not here, or if that would free
+    /// nothing: a slice of a Raft entry stays in memory with the entry's other keys and values.
+    pub(super) fn free(&self, Replaced { key, visible }: &Replaced) -> Option<u64> {
+        let mut keys = self.keys.write();
+        let older = &mut keys.get_mut(&key[..])?.older;
+        let at = older.partition_point(|(written, _)| *written <= visible.start).checked_sub(1)?;
+        let (written, value) = older.get(at)?;
+        let bytes =
+            value.as_ref().filter(|value| *written == visible.start && value.is_unique())?.len() as u64;
+        older.remove(at);
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        Some(bytes)
     }
 
     /// The value of a key, which is `None` for a tombstone. `None` if the memtable has no entry of the key.

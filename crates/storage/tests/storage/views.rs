@@ -1,9 +1,13 @@
 //! Read views are atomic: a view contains all of a batch or nothing of it, whatever the store does at the same time.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::LogIndex;
-use storage::{Direction, FjallStore, KEY_BYTES_MAX, KeyRange, KeyspaceName, KvBatch, Store};
+use storage::{
+    Direction, DiskStore, FjallStore, KEY_BYTES_MAX, KeyRange, KeyspaceName, KvBatch, Store, StoreOptions,
+    View,
+};
 
 use crate::support::{AnyStore, keyspace, put, small_fjall};
 
@@ -98,4 +102,46 @@ fn check_long_searches(store: &dyn Store) {
     assert_eq!(count(KeyRange::new(between.clone(), "z")), 2);
     assert_eq!(count(KeyRange::new(between.clone(), between.clone() + "z")), 0);
     assert_eq!(count(KeyRange { start: between.into(), end: None }), 2);
+}
+
+#[test]
+fn replaced_large_values_take_memory_only_while_a_view_reads_them() {
+    const BYTES: usize = 4_096;
+    let (directory, name) = (tempfile::tempdir().expect("a temporary directory"), keyspace(1));
+    let store = DiskStore::open(directory.path(), StoreOptions::default()).expect("a store");
+    store.create_keyspace(name).expect("created");
+    let (mut views, mut scans, mut brief) = (Vec::new(), Vec::new(), None::<Arc<dyn View>>);
+    for number in 1..=200_u8 {
+        store.apply(name, &put("key", vec![number; BYTES]), LogIndex(number.into())).expect("applied");
+        let view = store.view(name).expect("a view");
+        match number % 100 {
+            1 => views.push((number, view.clone())),
+            50 => scans.push((number, view.scan(KeyRange::prefix("k"), Direction::Forward))),
+            _ => {}
+        }
+        if let Some(previous) = brief.replace(view) {
+            assert_eq!(previous.get(b"key"), Ok(Some(vec![number - 1; BYTES].into())));
+        }
+    }
+    let bytes = store.statistics().memtable_bytes;
+    assert!((6 * BYTES..15 * BYTES).contains(&(bytes as usize)), "{bytes}");
+    store.flush().expect("flushed");
+    assert_eq!(store.statistics().memtable_bytes, 0);
+    for (number, view) in views {
+        assert_eq!(view.get(b"key"), Ok(Some(vec![number; BYTES].into())));
+    }
+    for (number, mut scan) in scans {
+        assert_eq!(scan.next(), Some(Ok(("key".into(), vec![number; BYTES].into()))));
+    }
+}
+
+#[test]
+fn a_replaced_value_is_counted_while_its_key_keeps_its_buffer() {
+    let (directory, name) = (tempfile::tempdir().expect("a temporary directory"), keyspace(1));
+    let store = DiskStore::open(directory.path(), StoreOptions::default()).expect("a store");
+    store.create_keyspace(name).expect("created");
+    let entry = bytes::Bytes::from(vec![b'k'; 10_000]);
+    store.apply(name, &put(entry.slice(..1), entry), LogIndex(1)).expect("applied");
+    store.apply(name, &put("k", "small"), LogIndex(2)).expect("applied");
+    assert!(store.statistics().memtable_bytes > 10_000);
 }

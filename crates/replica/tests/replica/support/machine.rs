@@ -2,6 +2,7 @@
 
 use base::Timestamp;
 use bytes::Bytes;
+use replica::entry::DeltaRole;
 use replica::overlay::OverlayReader;
 use replica::{EvaluateContext, StateMachine};
 use storage::{Direction, KeyRange, KvBatch, KvOp, View};
@@ -18,6 +19,8 @@ pub(crate) enum KvCommand {
     Set(String, String),
     /// Adds one to a number and answers it.
     Increment(String),
+    /// Adds text to the end of a value.
+    Append(String, String),
     /// Sets a key that must not exist.
     Insert(String, String),
     /// Removes a key and answers its old value.
@@ -68,6 +71,10 @@ impl StateMachine for KvMachine {
                 batch.put(key.clone(), next.to_string());
                 Some(next.to_string())
             }
+            KvCommand::Append(key, text) => {
+                batch.put(key.clone(), get(key)?.unwrap_or_default() + text);
+                None
+            }
             KvCommand::Insert(key, value) => {
                 if let Some(other) = get(key)? {
                     let message = format!("{key} is {other} already");
@@ -114,6 +121,10 @@ impl StateMachine for KvMachine {
 
     fn check(_batch: &KvBatch) -> storage::Result<()> {
         Ok(())
+    }
+
+    fn delta_role(_key: &[u8]) -> DeltaRole {
+        DeltaRole::Original
     }
 
     fn next_state(_previous: &Option<Bytes>, batch: &KvBatch) -> storage::Result<Option<Option<Bytes>>> {
