@@ -165,7 +165,7 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
 /// The part of [`plan`] that only depends on the catalog: it replaces missing replicas and those on dead nodes, and
 /// drains nodes. Every node that is not marked as dead counts as reachable.
 pub fn repairs(catalog: &Catalog) -> Vec<Proposal> {
-    if catalog.cluster().is_read_only {
+    if catalog.cluster().is_read_only || !repair::may_be_due(catalog) {
         return Vec::new();
     }
     repair::plan(&mut Model::new(catalog))

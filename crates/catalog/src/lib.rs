@@ -19,6 +19,7 @@ pub mod view;
 pub mod log;
 
 // The catalog in memory, and the commands that change it.
+mod shared_map;
 pub mod state;
 pub mod command;
 mod hold;
@@ -46,6 +47,7 @@ pub use record::{
 };
 pub use search_index::SearchIndexRecord;
 pub use settings::{SettingChange, Settings};
+pub use shared_map::SharedMap;
 pub use state::Catalog;
 pub use trust::{AuthorityRecord, InvitationRecord, Trust, TrustChange};
 pub use view::{ResolvedView, ViewRecord};

@@ -252,7 +252,7 @@ pub fn voters_among(replicas: usize) -> usize {
 /// campaigns first, and these first places are also evenly distributed. The number of nodes is odd, so that all of them
 /// vote. Draining nodes are used if all others are dead. It is zero if no node that stores shards is alive.
 pub fn for_new_shards(catalog: &Catalog, count: usize) -> Vec<Vec<NodeId>> {
-    let mut model = Model::new(catalog);
+    let mut model = Model::for_new_shards(catalog);
     let nodes = match catalog.nodes().filter(|node| node.takes_replicas()).count() {
         0 => model.accept_on_draining_nodes(),
         nodes => nodes,

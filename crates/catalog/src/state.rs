@@ -3,7 +3,7 @@
 //! Keys: `n` + node id, `c` + collection id (both big-endian), `k` for the counters, `s` for the cluster's record, and
 //! those in `access`, `trust`, `settings` and `log`. The leader calls [`Catalog::apply`] speculatively after evaluation, and every node calls it after commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use base::id::CATALOG_SHARD;
@@ -18,6 +18,7 @@ use crate::access::{ACCESS_VERSION_KEY, AccessVersion, ROLE_TAG, USER_TAG};
 use crate::log::{HEAD_KEY, LogHead};
 use crate::record::{decode, encode};
 use crate::settings::{SETTING_TAG, SettingRecord, Settings};
+use crate::shared_map::SharedMap;
 use crate::trust::{AUTHORITIES_KEY, Authorities, INVITATION_TAG};
 use crate::view::{VIEW_TAG, Views, is_a_view, too_deep};
 use crate::{
@@ -82,15 +83,17 @@ impl Default for Counters {
     }
 }
 
-/// The whole catalog. Clones share their records, so they are cheap enough to publish one after every change.
+/// The whole catalog. Clones share their records and maps, so they are cheap enough to publish one after every change.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     pub(crate) cluster: Arc<ClusterRecord>,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeRecord>>,
-    pub(crate) collections: BTreeMap<CollectionId, Arc<CollectionRecord>>,
-    names: BTreeMap<Namespace, CollectionId>,
+    pub(crate) collections: SharedMap<CollectionId, Arc<CollectionRecord>>,
+    names: SharedMap<Namespace, CollectionId>,
     /// For each shard, its collection and its position in the collection's list of all shards.
-    shards: BTreeMap<ShardId, (CollectionId, usize)>,
+    shards: SharedMap<ShardId, (CollectionId, usize)>,
+    /// For each list of nodes, the number of current and future shards whose replicas are placed on them. Placement needs no more.
+    pub(crate) copysets: SharedMap<Vec<NodeId>, usize>,
     pub(crate) counters: Counters,
     pub(crate) access: Arc<Access>,
     pub(crate) trust: Arc<Trust>,
@@ -216,6 +219,17 @@ impl Catalog {
         self.collections.values()
     }
 
+    /// The collections whose records were written or removed since an earlier state. `None` if something has changed that may
+    /// concern them all: the cluster's record, a node or a setting.
+    pub fn changed_since(&self, earlier: &Catalog) -> Option<BTreeSet<CollectionId>> {
+        let is_same_cluster = Arc::ptr_eq(&self.cluster, &earlier.cluster)
+            && Arc::ptr_eq(&self.settings, &earlier.settings)
+            && self.nodes().map(Arc::as_ptr).eq(earlier.nodes().map(Arc::as_ptr));
+        let (now, before) = (&self.collections, &earlier.collections);
+        let changed = now.differing(before, Arc::ptr_eq).chain(before.differing(now, Arc::ptr_eq));
+        is_same_cluster.then(|| changed.copied().collect())
+    }
+
     /// The collections that are not dropped, by name.
     pub fn active(&self) -> impl Iterator<Item = &Arc<CollectionRecord>> {
         self.names.values().filter_map(|id| self.collections.get(id))
@@ -336,7 +350,9 @@ impl Catalog {
         if record.is_archive() {
             self.archive = Some(record.id);
         } else if record.state == CollectionState::Active {
-            self.names.insert(record.namespace.clone(), record.id);
+            if self.names.get(&record.namespace) != Some(&record.id) {
+                self.names.insert(record.namespace.clone(), record.id);
+            }
         } else if self.names.get(&record.namespace) == Some(&record.id) {
             self.names.remove(&record.namespace);
         }
@@ -344,13 +360,25 @@ impl Catalog {
         for (position, placement) in record.all_shards().enumerate() {
             self.shards.insert(placement.shard, (record.id, position));
         }
+        self.count_copysets(&record, 1);
         self.collections.insert(record.id, Arc::new(record));
     }
 
     fn forget_shards(&mut self, collection: CollectionId) {
-        if let Some(record) = self.collections.get(&collection) {
+        if let Some(record) = self.collections.get(&collection).cloned() {
             for placement in record.all_shards() {
                 self.shards.remove(&placement.shard);
+            }
+            self.count_copysets(&record, -1);
+        }
+    }
+
+    fn count_copysets(&mut self, record: &CollectionRecord, change: isize) {
+        for placement in record.kept_shards().filter(|_| record.state == CollectionState::Active) {
+            let nodes = Vec::from_iter(placement.replicas.iter().map(|placed| placed.node));
+            let count = self.copysets.remove(&nodes).unwrap_or(0).saturating_add_signed(change);
+            if count > 0 {
+                self.copysets.insert(nodes, count);
             }
         }
     }

@@ -5,6 +5,7 @@
 //! replicas are not listed (`damage`).
 
 mod damaged;
+mod early_messages;
 pub(crate) mod flush;
 pub(crate) mod install;
 
@@ -17,12 +18,14 @@ use base::id::CATALOG_SHARD;
 use base::versions::ClusterVersion;
 use base::{Generation, HybridClock, LogIndex, NodeId, ReplicaId, ShardId, Term, Timestamp};
 use bytes::Bytes;
+use catalog::SharedMap;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use storage::{Fault, KeyspaceName, KvBatch, LogBatch, Progress, ReplicaLogState};
 use tokio::sync::oneshot;
 
 use self::damaged::KnownDamage;
+use self::early_messages::EarlyMessages;
 use self::flush::Flushed;
 use crate::clock_bound;
 use crate::fault::FaultLatch;
@@ -45,7 +48,7 @@ pub struct HostOf<S: StateMachine, C: StateMachine> {
 
 pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     pub(crate) context: Arc<HostContext>,
-    shards: ArcSwap<BTreeMap<ShardId, Running<S>>>,
+    shards: ArcSwap<SharedMap<ShardId, Running<S>>>,
     catalog: ArcSwap<Option<Running<C>>>,
     /// Held while a replica is created, replaced or dropped.
     pub(crate) changing: tokio::sync::Mutex<()>,
@@ -54,6 +57,7 @@ pub(crate) struct Inner<S: StateMachine, C: StateMachine> {
     /// Replicas that were dropped since the node started, or are being dropped. They are never created again, although
     /// a leader that does not know of the removal may send them a snapshot.
     pub(crate) dropped: Mutex<BTreeSet<ReplicaId>>,
+    early_messages: Mutex<EarlyMessages>,
     stop_flushing: Mutex<Option<oneshot::Sender<()>>>,
 }
 
@@ -108,6 +112,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                     changing: tokio::sync::Mutex::new(()),
                     generations: Mutex::default(),
                     dropped: Mutex::default(),
+                    early_messages: Mutex::default(),
                     stop_flushing: Mutex::new(None),
                 }),
             };
@@ -133,7 +138,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
                 open::remove(&context, name).await?;
             }
             let known = KnownDamage::read(&context)?;
-            let mut shards = BTreeMap::new();
+            let mut shards = SharedMap::default();
             progress.begin("opening the replicas", found.len());
             for (replica, state) in found {
                 if state.shard == CATALOG_SHARD {
@@ -176,7 +181,22 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
             .map_err(|fault| self.fail(fault))?;
         let handle = opened.handle.clone();
         self.list_shard(shard, opened);
+        self.deliver_early_messages(shard);
         Ok(handle)
+    }
+
+    fn deliver_early_messages(&self, shard: ShardId) {
+        if let Some(handle) = self.shard(shard) {
+            let messages = self.inner.early_messages.lock().take(handle.replica());
+            messages.into_iter().for_each(|(from, message)| handle.receive(from, message));
+        }
+    }
+
+    /// Waits until replicas have begun to lead, and have applied the entries of earlier leaders. Returns the groups since the last
+    /// call, so only one task may use it.
+    pub async fn newly_led(&self) -> BTreeSet<ShardId> {
+        self.inner.context.leading_began.notified().await;
+        std::mem::take(&mut self.inner.context.newly_led.lock())
     }
 
     /// As [`HostOf::create_replica`], for a new catalog.
@@ -216,7 +236,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if let Some(fault) = self.inner.context.latch.get() {
             return Err(self.fail(fault));
         }
-        let mut shards = BTreeMap::clone(&self.inner.shards.load());
+        let mut shards = SharedMap::clone(&self.inner.shards.load());
         let Some(running) = shards.remove(&shard) else { return Ok(()) };
         if !is_meant(running.shared.name.replica) {
             return Ok(());
@@ -440,7 +460,7 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     }
 
     pub(crate) fn list_shard(&self, shard: ShardId, opened: Opened<S>) {
-        let mut shards = BTreeMap::clone(&self.inner.shards.load());
+        let mut shards = SharedMap::clone(&self.inner.shards.load());
         shards.insert(shard, Running { handle: opened.handle, shared: opened.shared });
         self.inner.shards.store(Arc::new(shards));
     }
@@ -480,7 +500,7 @@ impl<S: StateMachine, C: StateMachine> Inner<S, C> {
     pub(crate) fn flushed(&self) -> Vec<Arc<dyn Flushed>> {
         let shards = self.shards.load();
         let catalog = self.catalog.load();
-        let mut all: Vec<Arc<dyn Flushed>> = Vec::with_capacity(shards.len() + 1);
+        let mut all: Vec<Arc<dyn Flushed>> = Vec::new();
         all.extend(catalog.iter().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all.extend(shards.values().map(|running| running.shared.clone() as Arc<dyn Flushed>));
         all

@@ -1,7 +1,7 @@
 //! What all replicas of a node share: its storage engines, its sources of time and randomness, and the threads that run
 //! its work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -96,6 +96,9 @@ pub(crate) struct HostContext {
     pub(crate) flush_wanted: Notify,
     /// Snapshots that this node is receiving, with the bytes received so far.
     pub(crate) receiving: Mutex<BTreeMap<KeyspaceName, u64>>,
+    /// See [`crate::HostOf::newly_led`].
+    pub(crate) newly_led: Mutex<BTreeSet<ShardId>>,
+    pub(crate) leading_began: Notify,
     pub(crate) read_times: ReadTimes,
     pub(crate) activity: Activity,
 }
@@ -115,6 +118,8 @@ impl HostContext {
             discounted_bytes: AtomicU64::new(0),
             flush_wanted: Notify::new(),
             receiving: Mutex::default(),
+            newly_led: Mutex::default(),
+            leading_began: Notify::new(),
             read_times: ReadTimes::default(),
             activity: Activity::default(),
         }

@@ -256,9 +256,13 @@ impl<M: StateMachine> Owner<M> {
         if applied <= self.applied {
             return;
         }
-        self.applied = applied;
+        let before = std::mem::replace(&mut self.applied, applied);
         if let Some(leader) = self.role.leader_mut() {
             leader.note_applied(applied);
+            if before < leader.evaluates_from && leader.evaluates_from <= applied {
+                self.context.newly_led.lock().insert(self.shared.name.shard);
+                self.context.leading_began.notify_one();
+            }
         }
         self.fault_injection.lost_overlay.remove_applied(applied);
         let applied = match self.context.has_bug(Bug::ApplyBeforeCommit) {

@@ -67,21 +67,32 @@ pub(crate) struct Model<'a> {
     /// Collections that are being resharded.
     pub(super) resharding: BTreeSet<CollectionId>,
     positions: BTreeMap<ShardId, usize>,
-    /// For each pair of nodes, the number of shards that both have: a square matrix, by rows. Computed when it is first
-    /// needed.
-    shared: Vec<u32>,
+    /// For each pair of nodes, the number of shards that both have: a square matrix, by rows. Only for new shards.
+    shared: Vec<usize>,
 }
 
 impl<'a> Model<'a> {
     /// Builds the model from the catalog alone. Every node that is not marked as dead counts as reachable.
     pub(crate) fn new(catalog: &'a Catalog) -> Model<'a> {
-        let alive = catalog.nodes().filter(|node| !node.dead).map(|node| node.id).collect();
-        Model::observed(catalog, &Observed { alive, ..Observed::default() })
+        Model::observed(catalog, &assumed(catalog))
     }
 
-    /// Builds the model from the catalog and observations.
-    pub(super) fn observed(catalog: &'a Catalog, observed: &Observed) -> Model<'a> {
-        let mut model = Model {
+    /// The same with only the counts that [`Model::place_shard`] needs. It takes no longer with more shards.
+    pub(crate) fn for_new_shards(catalog: &'a Catalog) -> Model<'a> {
+        let mut model = Model::without_shards(catalog, &assumed(catalog));
+        model.shared = vec![0; model.nodes.len() * model.nodes.len()];
+        let of_node = model.node_positions();
+        for (nodes, shards) in catalog.copysets.iter() {
+            model.count_placed(
+                &Vec::from_iter(nodes.iter().filter_map(|node| of_node.get(node).copied())),
+                *shards,
+            );
+        }
+        model
+    }
+
+    fn without_shards(catalog: &'a Catalog, observed: &Observed) -> Model<'a> {
+        Model {
             catalog,
             settings: catalog.cluster().balancer,
             data_nodes: catalog.nodes().filter(|node| node.takes_replicas()).count(),
@@ -90,9 +101,17 @@ impl<'a> Model<'a> {
             resharding: observed.resharding.clone(),
             positions: BTreeMap::new(),
             shared: Vec::new(),
-        };
-        let of_node: BTreeMap<NodeId, usize> =
-            model.nodes.iter().enumerate().map(|(at, node)| (node.record.id, at)).collect();
+        }
+    }
+
+    fn node_positions(&self) -> BTreeMap<NodeId, usize> {
+        self.nodes.iter().enumerate().map(|(at, node)| (node.record.id, at)).collect()
+    }
+
+    /// Builds the model from the catalog and observations.
+    pub(super) fn observed(catalog: &'a Catalog, observed: &Observed) -> Model<'a> {
+        let mut model = Model::without_shards(catalog, observed);
+        let of_node = model.node_positions();
         for record in catalog.collections().filter(|record| record.state == CollectionState::Active) {
             for placement in record.kept_shards() {
                 model.add_shard(record, placement, &of_node, observed);
@@ -290,7 +309,6 @@ impl<'a> Model<'a> {
     /// the fewest replicas, and with the fewest shards in common, so that the load of a lost node is spread over many
     /// others. The first replica campaigns first, so its node is the one with the fewest first replicas.
     pub(crate) fn place_shard(&mut self, count: usize) -> Vec<NodeId> {
-        self.count_shared();
         let mut chosen: Vec<usize> = Vec::new();
         for _ in 0..count {
             let free =
@@ -299,7 +317,8 @@ impl<'a> Model<'a> {
                 let carries = &self.nodes[*at];
                 let replicas_in_zone =
                     chosen.iter().filter(|other| self.nodes[**other].zone == carries.zone).count();
-                let shared: u32 = chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
+                let shared: usize =
+                    chosen.iter().map(|other| self.shared[at * self.nodes.len() + other]).sum();
                 (carries.record.lacks_space, replicas_in_zone, carries.replicas, shared, carries.record.id)
             };
             chosen.extend(free.min_by_key(rank));
@@ -311,30 +330,20 @@ impl<'a> Model<'a> {
         if let Some(first) = first {
             let first = chosen.remove(first);
             chosen.insert(0, first);
-            self.nodes[first].first_replicas += 1;
         }
-        chosen.iter().for_each(|&at| self.nodes[at].replicas += 1);
-        self.share(&chosen);
+        self.count_placed(&chosen, 1);
         chosen.into_iter().map(|at| self.nodes[at].record.id).collect()
     }
 
-    /// Counts the shards that each pair of nodes has in common, if that was not done yet.
-    fn count_shared(&mut self) {
-        if !self.shared.is_empty() {
-            return;
+    /// Counts shards that have their replicas on these nodes.
+    fn count_placed(&mut self, replicas: &[usize], shards: usize) {
+        if let Some(&first) = replicas.first() {
+            self.nodes[first].first_replicas += shards;
         }
-        self.shared = vec![0; self.nodes.len() * self.nodes.len()];
-        for shard in 0..self.shards.len() {
-            let replicas = std::mem::take(&mut self.shards[shard].replicas);
-            self.share(&replicas);
-            self.shards[shard].replicas = replicas;
-        }
-    }
-
-    fn share(&mut self, replicas: &[usize]) {
         for one in replicas {
+            self.nodes[*one].replicas += shards;
             for other in replicas.iter().filter(|other| *other != one) {
-                self.shared[one * self.nodes.len() + other] += 1;
+                self.shared[one * self.nodes.len() + other] += shards;
             }
         }
     }
@@ -348,6 +357,12 @@ impl<'a> Model<'a> {
         let held = &self.shards[shard];
         format!("shard {} of {}", held.placement.shard.get(), held.record.namespace)
     }
+}
+
+/// What is assumed without observations: every node that is not marked as dead is reachable.
+fn assumed(catalog: &Catalog) -> Observed {
+    let alive = catalog.nodes().filter(|node| !node.dead).map(|node| node.id).collect();
+    Observed { alive, ..Observed::default() }
 }
 
 /// All nodes that have or had shards.

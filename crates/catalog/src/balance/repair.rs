@@ -4,6 +4,20 @@
 //! fewest remaining replicas come first.
 
 use super::{Action, Model, Proposal};
+use crate::{Catalog, NodeState};
+
+/// Whether [`plan`] may propose anything. It needs no model, so it is cheap enough for every change of the catalog.
+pub(super) fn may_be_due(catalog: &Catalog) -> bool {
+    let factor = catalog.cluster().replication_factor as usize;
+    catalog.copysets.keys().any(|nodes| {
+        let live = || {
+            nodes.iter().filter_map(|node| catalog.node(*node)).filter(|node| node.is_member() && !node.dead)
+        };
+        live().any(|node| node.state == NodeState::Draining)
+            || live().count() < factor
+                && catalog.nodes().any(|node| node.takes_replicas() && !nodes.contains(&node.id))
+    })
+}
 
 pub(super) fn plan(model: &mut Model<'_>) -> Vec<Proposal> {
     let mut proposals = rebuild(model);

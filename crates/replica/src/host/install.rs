@@ -142,6 +142,10 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         if here.is_some_and(|replica| replica > to) || self.is_dropped(to) {
             return;
         }
+        if self.inner.early_messages.lock().keep(from, &message, self.clock().monotonic()) {
+            // Another thread may have created the replica meanwhile.
+            return self.deliver_early_messages(shard);
+        }
         let room_bytes = self.disk().room(Purpose::Background);
         if let Some(answer) = response_of_missing_replica(&message, room_bytes) {
             self.inner.context.options.transport.send(from, shard, vec![answer], Urgency::Now);

@@ -73,7 +73,7 @@ impl Cluster {
         holds: &mut (dyn FnMut(&Catalog) -> bool + Send),
     ) -> Result<()> {
         self.catalog_now().await?;
-        self.unreconciled.notify_one();
+
         loop {
             let replica = self.catalog_replica();
             let applied = replica.applied_index();

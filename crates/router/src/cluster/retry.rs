@@ -177,7 +177,6 @@ impl Cluster {
     /// and must catch up.
     pub(crate) async fn note_unserved(&self, error: &Error) -> Result<()> {
         if error.code == Code::STALE_CONFIG {
-            self.unreconciled.notify_one();
             self.catalog_now().await?;
         }
         Ok(())

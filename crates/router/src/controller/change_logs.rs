@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base::{CollectionId, LogIndex, ReplicaId, Result, ShardId, Timestamp};
 use catalog::settings::{CHANGE_LOG_NODE_MIB, CHANGE_LOG_SECONDS, CHANGE_LOG_SHARD_MIB, Number};
-use catalog::{Catalog, Command, Hold};
+use catalog::{Catalog, CollectionRecord, CollectionState, Command, Hold};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use query::change_log::TrimLimits;
@@ -69,9 +69,11 @@ impl ChangeLogs {
         }
     }
 
-    /// Brings the logs of all collections to what their options and the settings say, in the background.
-    pub(super) fn switch_logs(self: &Arc<Self>, catalog: &Catalog) {
-        let switching = catalog.active().filter(|record| catalog.is_switching_log(record));
+    /// Brings the logs of collections to what their options and the settings say, in the background.
+    pub(super) fn switch_logs(self: &Arc<Self>, catalog: &Catalog, records: &[&Arc<CollectionRecord>]) {
+        let active =
+            records.iter().filter(|record| record.state == CollectionState::Active && !record.is_archive());
+        let switching = active.filter(|record| catalog.is_switching_log(record));
         let collections: Vec<CollectionId> = switching.map(|record| record.id).collect();
         let Some(guard) = (!collections.is_empty()).then(|| self.switching.begin(vec![()])).flatten() else {
             return;

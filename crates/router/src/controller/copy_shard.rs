@@ -285,9 +285,9 @@ impl<'a> Copier<'a> {
                 Some(_) if more > TAIL_NOTES_MAX => {}
                 Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
                 Some(_) => {
-                    self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
                     let replica = self.copies.cluster.catalog_replica();
                     let changed = replica.changed(replica.applied_index(), replica.leader());
+                    self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
                     // There may be new notes, whether or not the catalog has changed.
                     let _ = tokio::time::timeout(FOLLOW_INTERVAL, changed).await;
                 }
@@ -364,7 +364,10 @@ impl<'a> Copier<'a> {
     async fn send_at_pace(&mut self, piece: Piece) -> Result<()> {
         let (bytes, now) = (bytes_of(&piece.pairs), self.copies.cluster.clock.monotonic());
         let wait = self.copies.transfers.pace.wait(bytes, self.copies.cluster.host.operations(), now);
-        tokio::time::sleep(wait).await;
+        // The timer would round a shorter wait up. The pace adds it to the next one.
+        if wait >= Duration::from_millis(1) {
+            tokio::time::sleep(wait).await;
+        }
         let started = self.copies.cluster.clock.monotonic();
         self.send(piece.pairs, piece.reached).await?;
         let taken = self.copies.cluster.clock.monotonic().since(started);

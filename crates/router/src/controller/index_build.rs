@@ -70,7 +70,7 @@ impl IndexBuilds {
         let builder = self.builder(record, spec, shard);
         let (builds, collection) = (Arc::clone(self), record.id);
         self.cluster.spawner.spawn(Box::pin(async move {
-            if !builds.still_building(collection, builder.spec.id).await {
+            if !builds.still_building(collection, builder.spec.id, &builder.shard).await {
                 return;
             }
             let built = builder.run().await;
@@ -131,11 +131,12 @@ impl IndexBuilds {
     }
 
     /// Whether the index must still be built, according to the current catalog. This node's copy may be behind.
-    async fn still_building(&self, collection: CollectionId, index: IndexId) -> bool {
+    async fn still_building(&self, collection: CollectionId, index: IndexId, shard: &ShardHandle) -> bool {
         let Ok(catalog) = self.cluster.catalog_now().await else { return false };
         let record = catalog.collection(collection);
         let building = |record: &Arc<CollectionRecord>| {
             record.indexes.iter().any(|(spec, state)| spec.id == index && *state == IndexState::Building)
+                && !is_built(record, index, shard)
         };
         record.is_some_and(building)
     }
@@ -179,7 +180,9 @@ impl IndexBuilds {
         };
         for (spec, state) in &record.indexes {
             match state {
-                IndexState::Building => self.build_index(record, spec, replica),
+                IndexState::Building if !is_built(record, spec.id, replica) => {
+                    self.build_index(record, spec, replica)
+                }
                 IndexState::Ready if !spec.options.collation().is_simple() && !has(spec) => {
                     self.rebuild_index(record, spec, replica);
                 }
@@ -193,6 +196,13 @@ impl IndexBuilds {
         }
         Ok(())
     }
+}
+
+/// Whether the catalog knows that the shard has an index which other shards are still building. After a recovery, the shard may
+/// be older than the catalog.
+fn is_built(record: &CollectionRecord, index: IndexId, shard: &ShardHandle) -> bool {
+    record.built.contains(&(index, shard.shard()))
+        && shard.state().index(index).is_some_and(|index| index.state == IndexState::Ready)
 }
 
 /// What a build needs.

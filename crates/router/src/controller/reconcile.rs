@@ -1,7 +1,11 @@
 //! Makes this node match the catalog: creates and removes replicas, and does the work of the groups that this node
 //! leads.
 //!
-//! Runs in the background while the node serves. Always holds: it uses this node's copy of the catalog, which may be
+//! Runs in the background while the node serves. It looks at a collection at once when its record changes, or when this node begins
+//! to lead one of its shards. So a definition neither waits for a timer nor costs more with more collections. A periodic pass over
+//! all collections finds the rest, such as work that has failed.
+//!
+//! Always holds: it uses this node's copy of the catalog, which may be
 //! behind, and does nothing that a newer catalog could forbid. Ids are never reused. This distinguishes what the copy
 //! does not know yet from what the catalog has forgotten.
 
@@ -22,6 +26,7 @@ use catalog::{
 use document::ShardKey;
 use query::state::{Driver, Reached, ShardIndex, ShardState, Source};
 use replica::Membership;
+use tokio::time::Instant;
 
 use self::group_steps::Leaving;
 use super::archive::Archiver;
@@ -36,11 +41,20 @@ use crate::cluster::Cluster;
 use crate::cluster::retry::is_stale;
 use crate::shard_service::ShardService;
 
-/// The interval between reconciliations if nothing changes.
+/// The interval between passes over all collections.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the first replica of a new group campaigns until the others exist.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(20);
 const CAMPAIGNS_MAX: usize = 100;
+
+/// What the next reconciliation must look at.
+struct Backlog {
+    /// The catalog of the last one. `None` if all collections are due, as after a failure.
+    seen: Option<Arc<Catalog>>,
+    /// Collections that are due even if their records are the same.
+    collections: BTreeSet<CollectionId>,
+    next_pass: Instant,
+}
 
 /// Compares this node with the catalog, and starts the work that is due.
 pub(super) struct Reconciler {
@@ -78,12 +92,13 @@ impl Reconciler {
         }
     }
 
-    /// Reconciles whenever the catalog or its leader changes. Does not end.
+    /// Reconciles whenever the catalog or a leader changes. Does not end.
     pub(super) async fn follow_catalog(&self) {
+        let mut backlog = Backlog { seen: None, collections: BTreeSet::new(), next_pass: Instant::now() };
         loop {
             let replica = self.cluster.catalog_replica();
             let (applied, leader) = (replica.applied_index(), replica.leader());
-            let pending = match self.reconcile().await {
+            let pending = match self.reconcile(&mut backlog).await {
                 Ok(pending) => pending,
                 Err(error) => {
                     tracing::warn!(%error, "this node does not match the catalog yet");
@@ -91,32 +106,56 @@ impl Reconciler {
                     true
                 }
             };
-            let pause = if pending { PENDING_INTERVAL } else { LOOK_INTERVAL };
+            let next = if pending { Instant::now() + PENDING_INTERVAL } else { backlog.next_pass };
+            // A catalog that changes all the time must not hide the other causes.
             tokio::select! {
                 biased;
+                shards = self.cluster.host.newly_led() => {
+                    let catalog = self.cluster.catalog_copy();
+                    backlog.collections.extend(shards.iter().filter_map(|shard| Some(catalog.placement(*shard)?.0.id)));
+                    backlog.seen.take_if(|_| shards.contains(&CATALOG_SHARD));
+                }
+                () = self.cluster.unreconciled.notified() => backlog.seen = None,
                 () = replica.changed(applied, leader) => {}
-                () = self.cluster.unreconciled.notified() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep_until(next) => {}
             }
         }
     }
 
     /// Makes this node match its copy of the catalog. Does nothing if it already does. Returns whether changes are
     /// pending.
-    async fn reconcile(&self) -> Result<bool> {
+    async fn reconcile(&self, backlog: &mut Backlog) -> Result<bool> {
         let _one_at_a_time = self.reconciling.lock().await;
-        let catalog = self.cluster.catalog_copy();
-        self.disk_space.follow_disk().await;
-        self.drop_forgotten_replicas(&catalog).await?;
-        let mut pending = false;
-        for record in catalog.collections() {
-            match record.state {
-                CollectionState::Active => pending |= self.reconcile_collection(record).await?,
-                CollectionState::Dropping => pending |= self.drop_replicas(record).await?,
+        let (catalog, host) = (self.cluster.catalog_copy(), &self.cluster.host);
+        let seen = backlog.seen.take().filter(|_| Instant::now() < backlog.next_pass);
+        let mut due = std::mem::take(&mut backlog.collections);
+        let (records, replicas) = match seen.and_then(|seen| Some((catalog.changed_since(&seen)?, seen))) {
+            Some((changed, seen)) => {
+                let former = changed
+                    .iter()
+                    .filter_map(|id| seen.collection(*id))
+                    .flat_map(|record| record.all_shards());
+                let replicas = former.filter_map(|placement| host.shard(placement.shard)).collect();
+                due.extend(changed);
+                (Vec::from_iter(due.iter().filter_map(|id| catalog.collection(*id))), replicas)
             }
+            None => {
+                backlog.next_pass = Instant::now() + LOOK_INTERVAL;
+                (catalog.collections().collect(), host.shards())
+            }
+        };
+        self.disk_space.follow_disk().await;
+        self.drop_forgotten_replicas(&catalog, replicas).await?;
+        for record in &records {
+            let pending = match record.state {
+                CollectionState::Active => self.reconcile_collection(record).await?,
+                CollectionState::Dropping => self.drop_replicas(record).await?,
+            };
+            backlog.collections.extend(pending.then_some(record.id));
         }
-        pending |= self.lead_catalog(&catalog).await?;
-        Ok(pending)
+        let pending = self.lead_catalog(&catalog, &records).await?;
+        backlog.seen = Some(catalog);
+        Ok(pending || !backlog.collections.is_empty())
     }
 
     /// Does the same for one collection, so that other collections cannot make it fail.
@@ -134,11 +173,14 @@ impl Reconciler {
     async fn reconcile_collection(&self, record: &Arc<CollectionRecord>) -> Result<bool> {
         self.cluster.host.follow_cluster_version(self.cluster.version());
         let mut pending = record.reshard.is_some();
+        // First, so that the copy of a source finds its targets.
+        for placement in record.kept_shards() {
+            self.start_replica(placement).await?;
+        }
         for placement in record.kept_shards() {
             if placement.members().all(|placed| placed.node != self.cluster.node) {
                 continue;
             }
-            self.start_replica(placement).await?;
             let Some(replica) = self.cluster.host.shard(placement.shard) else {
                 // The replica is created from a snapshot.
                 continue;
@@ -266,8 +308,8 @@ impl Reconciler {
 
     /// Removes replicas that the catalog has forgotten: they have left their shard, or this node was down when their
     /// collection was dropped.
-    async fn drop_forgotten_replicas(&self, catalog: &Catalog) -> Result<()> {
-        for replica in self.cluster.host.shards() {
+    async fn drop_forgotten_replicas(&self, catalog: &Catalog, replicas: Vec<ShardHandle>) -> Result<()> {
+        for replica in replicas {
             let (shard, own) = (replica.shard(), replica.replica());
             let knows = |catalog: &Catalog| {
                 let placement = catalog.placement(shard).map(|(_, placement)| placement);
@@ -289,7 +331,7 @@ impl Reconciler {
 
     /// The work of the catalog's leader: the membership of the catalog's group, missing replicas, replicas on dead
     /// nodes, and nodes to be drained.
-    async fn lead_catalog(&self, catalog: &Catalog) -> Result<bool> {
+    async fn lead_catalog(&self, catalog: &Catalog, due: &[&Arc<CollectionRecord>]) -> Result<bool> {
         let replica = self.cluster.catalog_replica();
         if !self.cluster.is_here(&replica) {
             return Ok(false);
@@ -305,7 +347,7 @@ impl Reconciler {
         // Moves of the catalog's replicas are never cancelled.
         let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };
         let mut pending = self.step_group(&wanted, leaving, &replica).await?;
-        self.change_logs.switch_logs(catalog);
+        self.change_logs.switch_logs(catalog, due);
         for Proposal { action, reason } in balance::repairs(catalog) {
             let Some(command) = action.command(catalog) else { continue };
             tracing::info!(%reason, "the catalog's leader repairs a placement");

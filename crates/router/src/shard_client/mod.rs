@@ -127,10 +127,10 @@ impl ShardClient {
             return self.read_by_preference(cx, &place, operation).await;
         }
         let here = self.cluster.host.shard(place.shard);
-        let Some(node) = node.or_else(|| self.primary_node(place.placement(), here.as_ref())) else {
-            let replica = here.ok_or_else(|| no_primary(place.shard))?;
+        let node = match node.or_else(|| self.primary_node(place.placement(), here.as_ref())) {
+            Some(node) => node,
             // An election is in progress, and this replica learns its result.
-            return Err(self.await_primary(cx, &replica).await);
+            None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(place.shard))?).await?,
         };
         if node == self.cluster.node {
             let reply = self.shards.execute(cx, Some(&place), operation).await?;
@@ -281,11 +281,11 @@ impl ShardClient {
         others.get(chosen).copied()
     }
 
-    async fn await_primary(&self, cx: &OperationContext, replica: &ShardHandle) -> Error {
+    async fn await_primary(&self, cx: &OperationContext, replica: &ShardHandle) -> Result<NodeId> {
         let wait = Duration::from_millis(self.cluster.time_left_ms(cx).min(1_000));
-        // The next attempt looks for the primary again, whether or not this wait succeeds.
+        // Without a result, the next attempt looks for the primary again.
         let _ = tokio::time::timeout(wait, replica.leader_changed(None)).await;
-        no_primary(replica.shard())
+        replica.leader_node().ok_or_else(|| no_primary(replica.shard()))
     }
 
     /// Sends an operation to `node`. Stops waiting if this node's replica learns of another primary, because the old

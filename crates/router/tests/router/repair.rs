@@ -2,6 +2,8 @@
 
 #[path = "repair/cluster.rs"]
 mod cluster;
+#[path = "repair/definitions.rs"]
+mod definitions;
 #[path = "repair/full_disks.rs"]
 mod full_disks;
 #[path = "repair/replication.rs"]

@@ -1,7 +1,7 @@
 //! Several nodes in one thread with paused time: routers over real hosts, with stores in memory that a test can damage.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(super) struct Cluster {
     versions: Versions,
     /// The number of Raft messages so far, for each group.
     pub(super) messages: Mutex<BTreeMap<ShardId, usize>>,
+    /// Whether messages take no time, so that time passes only while everything waits for a timer.
+    pub(super) is_instant: AtomicBool,
 }
 
 /// A running node.
@@ -58,9 +60,16 @@ pub(super) struct FaultyStore {
 impl Cluster {
     /// A cluster whose programs support these versions.
     pub(super) async fn start(nodes: u32, versions: Versions) -> Arc<Cluster> {
-        let (running, disks, random, messages) = Default::default();
-        let cluster =
-            Arc::new(Cluster { running, disks, started: Instant::now(), random, versions, messages });
+        let (running, disks, random, messages, is_instant) = Default::default();
+        let cluster = Arc::new(Cluster {
+            running,
+            disks,
+            started: Instant::now(),
+            random,
+            versions,
+            messages,
+            is_instant,
+        });
         cluster.start_node(1).await;
         for number in 2..=nodes {
             let first = cluster.node(1);
@@ -150,7 +159,14 @@ impl Cluster {
     /// Lets a message travel to a node, if that runs.
     async fn reach(&self, from: NodeId, to: NodeId) -> Option<Arc<Process>> {
         let process = |node| self.running.lock().get(&node).cloned();
-        sleep(LATENCY).await;
+        if self.is_instant.load(Ordering::Relaxed) {
+            // The links differ, so that a node may hear of a new group from its leader first.
+            for _ in 0..if from == NodeId(1) { 20 * to.get() } else { 1 } {
+                tokio::task::yield_now().await;
+            }
+        } else {
+            sleep(LATENCY).await;
+        }
         let (sender, receiver) = (process(from)?, process(to)?);
         receiver.host().clock().hear(sender.host().clock().now()).await.expect("the clocks differ little");
         Some(receiver)
@@ -207,10 +223,13 @@ impl Spawner for Process {
 }
 
 impl Transport for Process {
-    fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, _: Urgency) {
+    fn send(&self, to: NodeId, shard: ShardId, messages: Vec<Message>, urgency: Urgency) {
         let (cluster, from) = (self.cluster.clone(), self.node);
         *cluster.messages.lock().entry(shard).or_default() += messages.len();
         tokio::spawn(async move {
+            if let (Urgency::By(departure), true) = (urgency, cluster.is_instant.load(Ordering::Relaxed)) {
+                tokio::time::sleep_until(departure).await;
+            }
             if let Some(receiver) = cluster.reach(from, to).await {
                 messages.into_iter().for_each(|message| receiver.host().receive(from, shard, message));
             }
