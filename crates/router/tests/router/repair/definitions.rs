@@ -44,7 +44,12 @@ async fn define(router: &Router, watch: &mut Stopwatch) {
     let shard = |name| {
         router.shard_collection(
             cx,
-            ShardRequest { namespace: named(name), key: doc! { "_id": "hashed" }, shards: Some(4) },
+            ShardRequest {
+                namespace: named(name),
+                key: doc! { "_id": "hashed" },
+                shards: Some(4),
+                unique_ids: None,
+            },
         )
     };
     let change =
