@@ -98,6 +98,8 @@ pub enum Feature {
     GatheredPrimaries,
     /// Nodes report their statistics of query shapes.
     QueryShapes,
+    /// Followers serve linearizable reads under a lease of their leader.
+    ReadLeases,
 }
 
 impl Feature {
@@ -135,7 +137,8 @@ impl Feature {
             | Feature::OrderedRuns
             | Feature::SeekClaims
             | Feature::GatheredPrimaries
-            | Feature::QueryShapes => 12,
+            | Feature::QueryShapes
+            | Feature::ReadLeases => 12,
         })
     }
 }

@@ -15,11 +15,16 @@ use storage::{Cursor, Direction, KeyRange, Pair, Result, Scan, View};
 use crate::encoding::{self, Count};
 use crate::state::{ShardIndex, ShardState};
 
+/// With fewer shards, exact counts cost little more than estimates.
+const SAMPLED_PARTS_MIN: u64 = 3;
+
 /// What a union takes from the states of its shards. Comparing these costs more than a short read, and they seldom change.
 pub struct Union {
     /// Weak, so that a union that is kept for later reads does not keep them.
     states: Vec<Weak<ShardState>>,
     last_hashes: Vec<u64>,
+    /// The position of the shard with the most hashes, and how many times as many all have.
+    widest: (usize, u64),
     all: Arc<ShardState>,
 }
 
@@ -45,7 +50,12 @@ impl Union {
         }
         let (states, last_hashes) =
             shards.iter().map(|(_, state)| (Arc::downgrade(state), state.hash_range.last)).unzip();
-        Some(Union { states, last_hashes, all })
+        let widths = shards
+            .iter()
+            .map(|(_, state)| state.hash_range.last.saturating_sub(state.hash_range.first) as f64 + 1.0);
+        let (position, width) = widths.clone().enumerate().max_by(|(_, a), (_, b)| a.total_cmp(b))?;
+        let widest = (position, (widths.sum::<f64>() / width).round() as u64);
+        Some(Union { states, last_hashes, widest, all })
     }
 
     /// Whether it was made of the states that these shards have.
@@ -60,7 +70,7 @@ impl Union {
             last_hash,
             has_prepared: !state.prepared.is_empty(),
         });
-        (Arc::new(UnionView(members.collect())), Arc::clone(&self.all))
+        (Arc::new(UnionView { members: members.collect(), widest: self.widest }), Arc::clone(&self.all))
     }
 }
 
@@ -87,17 +97,24 @@ struct Member {
 
 /// It has the documents, the index entries and the counters of its shards.
 #[derive(Clone)]
-struct UnionView(Arc<[Member]>);
+struct UnionView {
+    members: Arc<[Member]>,
+    widest: (usize, u64),
+}
 
 impl UnionView {
     /// The position of the only member that may have a document.
     fn owner(&self, key: &[u8]) -> Option<usize> {
         let hash = hash_of(key)?;
-        Some(self.0.partition_point(|member| member.last_hash < hash)).filter(|at| *at < self.0.len())
+        Some(self.members.partition_point(|member| member.last_hash < hash))
+            .filter(|at| *at < self.members.len())
     }
 
     fn counts(&self) -> Result<Vec<Count>> {
-        self.0.iter().map(|member| Count::decode(member.view.get(encoding::COUNT_KEY)?.as_deref())).collect()
+        self.members
+            .iter()
+            .map(|member| Count::decode(member.view.get(encoding::COUNT_KEY)?.as_deref()))
+            .collect()
     }
 }
 
@@ -108,7 +125,7 @@ impl View for UnionView {
                 |a: Count, b: Count| Count { documents: a.documents + b.documents, bytes: a.bytes + b.bytes };
             return Ok(self.counts()?.into_iter().reduce(add).map(Count::encode));
         }
-        self.owner(key).map_or(Ok(None), |owner| self.0[owner].view.get(key))
+        self.owner(key).map_or(Ok(None), |owner| self.members[owner].view.get(key))
     }
 
     fn scan(&self, range: KeyRange, direction: Direction) -> Scan {
@@ -122,11 +139,11 @@ impl View for UnionView {
     }
 
     fn applied_index(&self) -> Result<LogIndex> {
-        self.0[0].view.applied_index()
+        self.members[0].view.applied_index()
     }
 
     fn cursor(self: Arc<Self>) -> Box<dyn Cursor> {
-        let cursors: Vec<_> = self.0.iter().map(|member| Arc::clone(&member.view).cursor()).collect();
+        let cursors: Vec<_> = self.members.iter().map(|member| Arc::clone(&member.view).cursor()).collect();
         Box::new(UnionCursor {
             view: UnionView::clone(&self),
             checks_values: cursors.iter().all(|cursor| cursor.checks_values()),
@@ -135,8 +152,15 @@ impl View for UnionView {
             spare: Vec::new(),
             direction: Direction::Forward,
             unsought: None,
+            ahead: None,
             wants_one: false,
         })
+    }
+
+    /// Hashes have nothing to do with values, so each shard is a random sample.
+    fn random_part(&self) -> Option<(&Arc<dyn View>, u64)> {
+        let (position, parts) = self.widest;
+        Some((&self.members.get(position)?.view, parts)).filter(|_| parts >= SAMPLED_PARTS_MIN)
     }
 
     /// The range must be that of all documents.
@@ -159,7 +183,7 @@ impl View for UnionView {
             (left[member], drawn[member], total) = (left[member] - 1, drawn[member] + 1, total - 1);
         }
         let mut keys = Vec::with_capacity(count);
-        for (member, count) in self.0.iter().zip(drawn).filter(|(_, count)| *count > 0) {
+        for (member, count) in self.members.iter().zip(drawn).filter(|(_, count)| *count > 0) {
             let Some(some) = member.view.sample(range, count, random)? else { return Ok(None) };
             keys.extend(some);
         }
@@ -178,6 +202,8 @@ struct UnionCursor {
     direction: Direction,
     /// The range of the last seek, until the members are asked for it.
     unsought: Option<KeyRange>,
+    /// While the members read ahead: the end of the union's range, and the end of theirs.
+    ahead: Option<(Bytes, Bytes)>,
     /// Whether one key of it is all that there can be.
     wants_one: bool,
     checks_values: bool,
@@ -185,8 +211,11 @@ struct UnionCursor {
 
 impl UnionCursor {
     fn begin(&mut self, range: &KeyRange) -> Result<()> {
+        if !self.heap.is_empty() {
+            return self.catch_up(range);
+        }
         for (member, cursor) in self.cursors.iter_mut().enumerate() {
-            if self.wants_one && self.heap.iter().any(|(_, found)| !self.view.0[*found].has_prepared) {
+            if self.wants_one && self.heap.iter().any(|(_, found)| !self.view.members[*found].has_prepared) {
                 break;
             }
             cursor.seek(range.clone(), self.direction);
@@ -198,6 +227,35 @@ impl UnionCursor {
         }
         (0..self.heap.len() / 2).rev().for_each(|at| self.sift_down(at));
         Ok(())
+    }
+
+    /// Moves on to a later range. Only members whose keys are before it have to seek.
+    fn catch_up(&mut self, range: &KeyRange) -> Result<()> {
+        while let Some((_, member)) = self.heap.first().filter(|(key, _)| key[..] < range.start[..]) {
+            self.cursors[*member].seek(range.clone(), Direction::Forward);
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Steps the member with the first key.
+    #[inline]
+    fn step(&mut self) -> Result<()> {
+        if let Some((key, member)) = self.heap.first_mut() {
+            match self.cursors[*member].next()? {
+                Some(pair) => pair.key.clone_into(key),
+                None => self.spare.push(self.heap.swap_remove(0).0),
+            }
+            self.sift_down(0);
+        }
+        Ok(())
+    }
+
+    /// The member with the first key, unless that is beyond the range.
+    #[inline]
+    fn first(&self) -> Option<usize> {
+        let (key, member) = self.heap.first()?;
+        self.ahead.as_ref().is_none_or(|(end, _)| key[..] < end[..]).then_some(*member)
     }
 
     #[inline]
@@ -220,6 +278,22 @@ impl Cursor for UnionCursor {
     fn seek(&mut self, range: KeyRange, direction: Direction) {
         self.spare.extend(self.heap.drain(..).map(|(key, _)| key));
         (self.unsought, self.direction, self.wants_one) = (Some(range), direction, false);
+        self.ahead = None;
+    }
+
+    fn seek_onward(&mut self, range: KeyRange, horizon: &Bytes) {
+        let Some(end) = range.end.clone().filter(|end| range.start <= *end && end <= horizon) else {
+            return self.seek(range, Direction::Forward);
+        };
+        let rest = KeyRange { start: range.start, end: Some(horizon.clone()) };
+        match &self.ahead {
+            Some((passed, known)) if known == horizon && *passed <= rest.start && self.unsought.is_none() => {
+                // Without a key, all members have reached the horizon.
+                self.unsought = (!self.heap.is_empty()).then_some(rest);
+            }
+            _ => self.seek(rest, Direction::Forward),
+        }
+        self.ahead = Some((end, horizon.clone()));
     }
 
     fn seek_one(&mut self, range: KeyRange, direction: Direction) {
@@ -230,18 +304,14 @@ impl Cursor for UnionCursor {
     fn next(&mut self) -> Result<Option<Pair<'_>>> {
         if let Some(range) = self.unsought.take() {
             self.begin(&range)?;
-        } else if let Some((key, member)) = self.heap.first_mut() {
-            match self.cursors[*member].next()? {
-                Some(pair) => pair.key.clone_into(key),
-                None => self.spare.push(self.heap.swap_remove(0).0),
-            }
-            self.sift_down(0);
+        } else if self.first().is_some() {
+            self.step()?;
         }
         Ok(self.current())
     }
 
     fn current(&self) -> Option<Pair<'_>> {
-        self.cursors[self.heap.first()?.1].current()
+        self.cursors[self.first()?].current()
     }
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>> {

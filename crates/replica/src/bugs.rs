@@ -44,6 +44,14 @@ pub enum Bug {
     LeaseWithoutMargin,
     /// A lease runs from the arrival of its acknowledgement.
     LeaseFromReceipt,
+    /// A leader commits entries that the holder of a read lease lacks.
+    CommitWithoutLeaseHolder,
+    /// The holder of a read lease reads without entries that it has acknowledged.
+    LeasedReadBeforeApply,
+    /// A leader reads without committed entries that are not on its own disk yet, although a holder of a read lease shows them.
+    LeaderBehindLeaseHolder,
+    /// A leader hands over while read leases run.
+    TransferDuringReadLease,
     /// A replica that has just restarted grants votes.
     VoteAfterRestart,
     /// A replica that has lost its disk returns empty with its old id. Done by the simulator.
@@ -181,7 +189,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 79] = [
+    pub const ALL: [(&'static str, Bug); 83] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -195,6 +203,10 @@ impl Bug {
         ("snapshot-without-index", Bug::SnapshotWithoutIndex),
         ("lease-without-margin", Bug::LeaseWithoutMargin),
         ("lease-from-receipt", Bug::LeaseFromReceipt),
+        ("commit-without-lease-holder", Bug::CommitWithoutLeaseHolder),
+        ("leased-read-before-apply", Bug::LeasedReadBeforeApply),
+        ("leader-behind-lease-holder", Bug::LeaderBehindLeaseHolder),
+        ("transfer-during-read-lease", Bug::TransferDuringReadLease),
         ("vote-after-restart", Bug::VoteAfterRestart),
         ("wiped-replica-keeps-its-id", Bug::WipedReplicaKeepsItsId),
         ("duplicate-from-uncommitted", Bug::DuplicateFromUncommitted),

@@ -66,7 +66,7 @@ pub(crate) struct Group {
     held: VecDeque<(u64, Vec<Message>)>,
     /// The last committed entry that was returned, and whose change of the membership is made.
     returned: u64,
-    /// Ticks until this replica may vote. It may have acknowledged a leader's lease before it was restarted.
+    /// Ticks until this replica may vote, also for itself. It may have acknowledged or granted a lease before it was restarted.
     silent_ticks: usize,
 }
 
@@ -83,6 +83,15 @@ pub(crate) struct GroupOutput {
     pub(crate) proofs: Vec<(Term, MonoTime)>,
     /// Replicas that need compacted entries.
     pub(crate) behind: BTreeSet<ReplicaId>,
+}
+
+/// Whether a message asks for a vote, or lets its receiver do so. A campaign after a transfer needs no pre-votes.
+pub(crate) fn begins_election(message: &Message) -> bool {
+    match message.get_msg_type() {
+        MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => true,
+        MessageType::MsgRequestPreVoteResponse => !message.reject,
+        _ => false,
+    }
 }
 
 /// Appends items. A list that is empty, as it usually is, takes over their memory.
@@ -257,9 +266,7 @@ impl Group {
 
     /// Handles a message from a peer, which [`Group::check`] has accepted.
     pub(crate) fn step(&mut self, message: Message, entropy: &dyn Entropy) {
-        let votes =
-            matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        if votes && self.silent_ticks > 0 {
+        if begins_election(&message) && self.silent_ticks > 0 {
             return;
         }
         self.withdraw_for(&message, entropy);
@@ -313,6 +320,11 @@ impl Group {
             .last()
             .is_none_or(|entry| entry.index != index.get() || entry.entry_type == EntryType::EntryNormal);
         (index > before && !refused).then_some(index)
+    }
+
+    /// Whether the leader's log may have a change of the membership that is not applied.
+    pub(crate) fn has_pending_change(&self) -> bool {
+        self.raw.raft.has_pending_conf()
     }
 
     /// Applies a committed change of the membership. Returns the new configuration and the nodes of new replicas.

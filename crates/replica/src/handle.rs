@@ -6,6 +6,7 @@
 
 mod compact;
 mod read_at;
+mod read_leases;
 mod space;
 
 use std::collections::BTreeMap;
@@ -361,7 +362,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
         // The lease is checked first: the commit index that is read after it covers every write that an earlier leader
         // has answered.
         self.may_serve(since) && {
-            let commit = self.shared.commit.get();
+            let commit = self.shared.commit.get().max(self.shared.announced.get());
             self.shared.applied.get() >= commit && !self.shared.is_changing()
         }
     }

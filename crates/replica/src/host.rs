@@ -277,6 +277,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.shards.load().get(&shard).filter(Running::is_intact).map(|running| running.handle.clone())
     }
 
+    /// Looks at the replica of a shard on this node, without a copy of its handle.
+    pub fn with_shard<T>(&self, shard: ShardId, look: impl FnOnce(&ReplicaHandle<S>) -> T) -> Option<T> {
+        self.inner.shards.load().get(&shard).filter(Running::is_intact).map(|running| look(&running.handle))
+    }
+
     /// The catalog's replica on this node.
     pub fn catalog(&self) -> Option<ReplicaHandle<C>> {
         self.inner.catalog.load().as_ref().as_ref().map(|running| running.handle.clone())

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::machine::StateMachine;
 use crate::membership::{MemberChange, Membership};
+use crate::shared::ReadLease;
 
 /// Commands evaluated in one turn at most.
 const TURN_COMMANDS_MAX: usize = 1_024;
@@ -43,6 +44,8 @@ pub(crate) enum Control {
     Progress(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
     /// The same, for live members only.
     ProgressOfLive(oneshot::Sender<BTreeMap<ReplicaId, LogIndex>>),
+    /// Lets the follower on a node answer reads.
+    GrantReadLease { node: NodeId, entries_max: u64, answer: oneshot::Sender<Option<ReadLease>> },
     /// Wakes the group if it is quiesced.
     Wake,
     /// Closes the shard at a time that the node's clock has reached, and that these nodes have promised.

@@ -24,6 +24,7 @@ mod log_writes;
 mod peers;
 mod proofs;
 mod quiesce;
+mod read_leases;
 mod role;
 mod snapshots;
 mod space;
@@ -45,6 +46,7 @@ use self::fault_injection::FaultInjection;
 use self::follower::Follower;
 use self::peers::Peers;
 use self::quiesce::Quiescence;
+use self::read_leases::Grants;
 use self::role::Role;
 use self::snapshots::Sending;
 use self::space::GroupSpace;
@@ -72,6 +74,7 @@ pub(crate) struct Owner<M: StateMachine> {
     role: Role<M>,
     inbox: Inbox<M>,
     peers: Peers,
+    grants: Grants,
     sending: Sending,
     space: GroupSpace,
     memberships: MembershipHistory,
@@ -119,6 +122,7 @@ impl<M: StateMachine> Owner<M> {
             role: Role::Follower(Follower::default()),
             inbox,
             peers: Peers::new(),
+            grants: Grants::default(),
             sending: Sending::default(),
             space: GroupSpace::default(),
             memberships: MembershipHistory::new(applied, membership, durable_membership),

@@ -7,6 +7,7 @@
 
 mod faults;
 mod lease;
+mod read_lease;
 mod wanted_views;
 
 use std::sync::Arc;
@@ -20,6 +21,8 @@ use tokio::sync::Notify;
 
 pub(crate) use self::faults::ReplicaFaults;
 use self::lease::Lease;
+use self::read_lease::HeldLease;
+pub use self::read_lease::{READ_LEASE_MAX, ReadLease};
 use self::wanted_views::WantedViews;
 use crate::membership::Membership;
 
@@ -80,6 +83,10 @@ pub(crate) struct Shared<S> {
     pub(crate) term: Mark,
     /// The lease of this replica, if it leads.
     pub(crate) lease: Lease,
+    /// The lease of this replica, if it follows.
+    pub(crate) read_lease: HeldLease,
+    /// The highest commit index that this replica has sent while others had read leases.
+    pub(crate) announced: Mark,
     /// When the newest round of heartbeats was sent that a quorum has acknowledged, in nanoseconds of the node's
     /// monotonic clock, plus one. 0 if there was none. A read that began before that needs no lease.
     pub(crate) proved_ns: Mark,
@@ -144,6 +151,8 @@ impl<S> Shared<S> {
             durable: Mark::default(),
             term: Mark::new(term.get()),
             lease: Lease::default(),
+            read_lease: HeldLease::default(),
+            announced: Mark::default(),
             proved_ns: Mark::default(),
             proof_wanted: AtomicBool::new(false),
             fresh_ns: Mark::default(),

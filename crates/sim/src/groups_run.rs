@@ -4,6 +4,7 @@
 
 mod checks_at_end;
 mod client;
+mod read_leases;
 mod repair;
 mod targeted;
 
@@ -50,6 +51,7 @@ async fn run_clients(world: &Arc<World>) {
         biased;
         () = end_in_time(world, working) => {}
         () = keep_dropping_removed_replicas(world) => {}
+        () = read_leases::hold_and_check(world) => {}
     }
 }
 

@@ -143,6 +143,11 @@ pub trait Cursor: Send {
         self.seek(range, direction);
     }
 
+    /// The same, forward, for one of several ascending ranges that all end at `horizon` or before. The cursor may read ahead that far.
+    fn seek_onward(&mut self, range: KeyRange, _horizon: &Bytes) {
+        self.seek(range, Direction::Forward);
+    }
+
     /// The next key of the range with its value.
     fn next(&mut self) -> Result<Option<Pair<'_>>>;
 

@@ -137,6 +137,11 @@ pub trait View: Send + Sync + 'static {
         Box::new(ScanCursor { view: self, scan: None, current: None })
     }
 
+    /// A view with a random part of the keys, and how many such parts make the whole, if estimates are cheaper on it.
+    fn random_part(&self) -> Option<(&Arc<dyn View>, u64)> {
+        None
+    }
+
     /// `count` different keys of a range in ascending order, drawn at random with equal chances. `None` if that is no cheaper
     /// than a scan of the range, or if `random` has ended.
     fn sample(

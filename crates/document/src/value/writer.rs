@@ -81,7 +81,7 @@ impl DocWriter {
         (!self.is_spoiled).then(|| DocBuf(self.bytes.into()))
     }
 
-    fn value(&mut self, name: &[u8], value: &Value<'_>) {
+    pub(crate) fn value(&mut self, name: &[u8], value: &Value<'_>) {
         let mut put = |tag: u8, bytes: &[u8]| self.element(&RawElement { tag, name, value: bytes });
         match *value {
             Value::Double(number) => put(0x01, &number.to_le_bytes()),

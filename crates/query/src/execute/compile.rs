@@ -11,6 +11,7 @@ use storage::KeyRange;
 use super::context::ShardContext;
 use super::count::StoredCount;
 use super::limit::Limit;
+use super::meter::{Meter, Quota};
 use super::project::{Annotate, Project, Shown};
 use super::scan::{EntryOrders, Scan, Yield, is_exact};
 use super::search;
@@ -36,6 +37,8 @@ pub struct Output {
     pub is_ranked: bool,
     /// Whether the rows are only counted.
     pub is_counted: bool,
+    /// For light stages that begin on a serving thread.
+    pub quota: Option<Quota>,
 }
 
 impl Output {
@@ -47,9 +50,16 @@ impl Output {
 
     /// Whether a single row may take long. Unlike a filter, such work cannot pause at a step limit.
     pub(super) fn computes(&self, request: &ReadRequest) -> bool {
-        !self.part.stages.is_empty()
-            || self.needs_metadata(request)
-            || self.shown.projection.as_ref().is_some_and(Projection::computes)
+        !self.part.stages.is_empty() || self.computes_before_stages(request)
+    }
+
+    /// Whether its stages have a quota, and nothing else computes.
+    pub(super) fn is_metered(&self, request: &ReadRequest) -> bool {
+        self.quota.is_some() && !self.part.stages.is_empty() && !self.computes_before_stages(request)
+    }
+
+    fn computes_before_stages(&self, request: &ReadRequest) -> bool {
+        self.needs_metadata(request) || self.shown.projection.as_ref().is_some_and(Projection::computes)
     }
 
     pub(super) fn yields(&self, request: &ReadRequest) -> Yield {
@@ -69,7 +79,7 @@ pub(super) fn compile(
     mut output: Output,
     partition: Option<KeyRange>,
 ) -> Tree<ShardContext> {
-    let yields = output.yields(request);
+    let (yields, quota) = (output.yields(request), output.quota.filter(|_| output.is_metered(request)));
     let mut tree = match request.limit {
         _ if yields == Yield::Nothing && output.part.is_blocking() && reads_all(plan, request) => {
             Limit::tree(Box::new(StoredCount::default()), request.skip, request.limit)
@@ -92,6 +102,9 @@ pub(super) fn compile(
         (&plan.access, &mut output.part.stages[..])
     {
         *population = Some(*all);
+    }
+    if let Some(quota) = quota {
+        tree = Meter::tree(tree, quota);
     }
     Apply::tree(tree, &output.part.stages)
 }

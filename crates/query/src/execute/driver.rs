@@ -14,7 +14,7 @@ use storage::{Direction, KeyRange, View};
 use super::compile::{Output, compile};
 use super::context::{Counters, ShardContext, TopBound};
 use super::count::collection_count;
-use super::keys::BatchKeys;
+use super::keys::{BatchKeys, RowKeys};
 use super::scan::Yield;
 use crate::plan::{Access, Plan};
 use crate::position::{Mark, Place, Position, Rank, ScanPlace, Scanned};
@@ -56,7 +56,7 @@ pub enum Progress {
     Done,
 }
 
-/// A result of a read. The results of several shards are merged by the sort key, then by the document's key.
+/// A result of a read.
 #[derive(Debug)]
 pub struct Found<'a> {
     /// The document, or what the [`Output`] has made of it.
@@ -65,6 +65,19 @@ pub struct Found<'a> {
     pub document_key: &'a [u8],
     /// Its sort key, if the output is ranked. These never descend.
     pub sort_key: &'a [u8],
+    /// The key by which the read orders rows with equal sort keys, and in which direction.
+    tie: (&'a [u8], Direction),
+}
+
+impl Found<'_> {
+    /// The key by which the router merges. Reads with equal plans then have the order that one read of all their shards would have.
+    pub fn rank(&self) -> Bytes {
+        let mut rank = [self.sort_key, self.tie.0].concat();
+        if self.tie.1 == Direction::Reverse {
+            rank[self.sort_key.len()..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        rank.into()
+    }
 }
 
 /// A running read.
@@ -80,6 +93,7 @@ pub struct ShardRead {
     is_annotated: bool,
     is_blocking: bool,
     computes: bool,
+    is_metered: bool,
     /// The index entries and the documents that [`ShardRead::take_examined`] has reported.
     reported: (u64, u64),
 }
@@ -137,6 +151,7 @@ impl ShardRead {
             is_annotated: output.is_annotated,
             is_blocking: output.part.is_blocking(),
             computes: output.computes(&request),
+            is_metered: output.is_metered(&request),
             root: Input::new(compile(&plan, &request, output, partition)),
             ready: VecDeque::new(),
             ready_memory: request.context.memory.clone(),
@@ -179,7 +194,8 @@ impl ShardRead {
                 (documents, bytes) = (documents + 1, bytes + document.bytes().len());
                 self.cx.counters.returned += 1;
                 let keys = last.insert(self.cx.keys.get(origin));
-                take(Found { document, document_key: keys.document, sort_key: keys.sort })?;
+                let tie = tie_of(&self.cx.plan, keys);
+                take(Found { document, document_key: keys.document, sort_key: keys.sort, tie })?;
             }
             let Some(last) = last else { break };
             self.last.clear();
@@ -249,14 +265,19 @@ impl ShardRead {
         self.cx.request.context.steps = steps;
     }
 
-    /// Pauses the read once after this many steps, even in the middle of a document. Has no effect if it [computes](ShardRead::computes).
+    /// Pauses the read once after this many steps, even in the middle of a document. Has no effect if it has stages or computes.
     pub fn pause_after(&self, steps: Option<u64>) {
         self.cx.eval().steps.set_limit(steps.filter(|_| !self.computes));
     }
 
     /// Whether a single row may take long without a pause.
     pub fn computes(&self) -> bool {
-        self.computes
+        self.computes && !self.is_metered
+    }
+
+    /// Whether it has stages that pause once, at the end of their quota.
+    pub fn is_metered(&self) -> bool {
+        self.is_metered
     }
 
     /// The position after the last row that was handed out. `None` with a blocking stage, whose rows count only if all arrive.
@@ -333,5 +354,17 @@ impl ShardRead {
     pub fn resume(&mut self, view: Arc<dyn View>) {
         self.root.suspend();
         (self.cx.view, self.cx.has_newer_view) = (Some(view), true);
+    }
+}
+
+/// See [`Found::tie`].
+#[inline]
+fn tie_of<'a>(plan: &Plan, keys: &RowKeys<'a>) -> (&'a [u8], Direction) {
+    let scanned = if keys.entry.is_empty() { keys.document } else { keys.entry };
+    match &plan.access {
+        _ if plan.sort_needed => (keys.document, Direction::Forward),
+        Access::Collection { direction, .. } => (scanned, *direction),
+        Access::Index(scan) => (scanned, scan.direction),
+        _ => (scanned, Direction::Forward),
     }
 }

@@ -12,6 +12,7 @@
 //! | `Limit` | what the skip and the limit leave |
 //! | `Trial` | the result of a tentative plan, or of the rival that has turned out to be cheaper |
 //! | `Annotate` | the rows with their metadata, and the sort keys by which the router merges them |
+//! | `Meter` | the same rows, with a pause before stages get too many for a serving thread |
 //! | `Project`, `Apply` | the projection of a find, or the results of stages |
 //!
 //! Always holds: no operator waits. Between two batches, a read can change to a newer view, and another read can continue from its
@@ -28,6 +29,7 @@ mod limit;
 mod count;
 mod project;
 mod trial;
+mod meter;
 mod compile;
 mod driver;
 mod point;
@@ -47,6 +49,7 @@ pub use distinct::Distinct;
 pub use driver::{Found, Progress, ShardRead, Slice};
 pub use duplicates::duplicates;
 pub use expired::{expired, expiry_filter};
+pub use meter::Quota;
 pub use point::point_read;
 pub use project::Shown;
 pub use validate::{ValidationReport, count_non_compliant, validate};

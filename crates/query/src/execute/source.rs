@@ -12,7 +12,7 @@ use bytes::Buf;
 use document::pipeline::operator::Context;
 use document::{DocBuf, DocRef, RawDoc};
 use smallvec::SmallVec;
-use storage::{Chunk, Cursor, KeyRange};
+use storage::{Chunk, Cursor, Direction, KeyRange};
 
 use super::context::ShardContext;
 use super::keys::RowKeys;
@@ -275,6 +275,12 @@ impl Source {
                 LegKind::Entries(scan) if scan.is_of_one_key() && scan.is_plain() => {
                     cursor.seek_one(leg.range.clone(), leg.direction);
                 }
+                LegKind::Entries(scan) if leg.direction == Direction::Forward => match &scan.ranges[..] {
+                    [_, .., KeyRange { end: Some(horizon), .. }] => {
+                        cursor.seek_onward(leg.range.clone(), horizon)
+                    }
+                    _ => cursor.seek(leg.range.clone(), leg.direction),
+                },
                 _ => cursor.seek(leg.range.clone(), leg.direction),
             }
             self.is_sought = true;

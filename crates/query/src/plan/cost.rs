@@ -69,7 +69,11 @@ impl Goal<'_> {
         conditions: &Conditions<'_>,
     ) -> Result<Plan, Failure> {
         let best = accesses.iter().position(IndexAccess::is_of_one_key);
-        if let Some(best) = best.or_else(|| accesses.iter().position(|access| self.is_ideal(access))) {
+        let may_save_sort = !conditions.ors.is_empty()
+            || accesses.iter().any(|access| access.provides_sort || access.orders_ranges);
+        if let Some(best) =
+            best.or_else(|| accesses.iter().position(|access| self.is_ideal(access, may_save_sort)))
+        {
             let best = accesses.remove(best);
             return Ok(finish(best, self.sort, accesses.into_iter().map(Access::of_index).collect()));
         }
@@ -88,8 +92,8 @@ impl Goal<'_> {
         self.measured(paths)
     }
 
-    /// Whether no other path can be better: this one fetches only documents that the read returns.
-    fn is_ideal(&self, access: &IndexAccess) -> bool {
+    /// Whether no other path can be better: this one fetches only documents that the read returns, or that every path must sort.
+    fn is_ideal(&self, access: &IndexAccess, may_save_sort: bool) -> bool {
         let is_merged =
             access.orders_ranges && self.limit.is_some() && access.ranges.len() <= MERGED_RANGES_MAX;
         let is_narrow = !access.is_wide || access.provides_sort || self.request.demand == Demand::Number;
@@ -97,7 +101,7 @@ impl Goal<'_> {
             && access.checks.is_empty()
             && access.patterns.is_empty()
             && is_narrow
-            && (self.sort.is_none() || access.provides_sort || is_merged)
+            && (self.sort.is_none() || !may_save_sort || access.provides_sort || is_merged)
     }
 
     /// A scan of the collection, or of a whole sparse or partial index that has every matching document and only few others.
@@ -110,7 +114,7 @@ impl Goal<'_> {
                 let scans = [Arc::new(access)];
                 let mut probe = Probe::new(self.view, &scans);
                 probe.advance_to(estimate::ENTRIES_FEW)?;
-                if probe.fetched <= estimate::documents(self.view.as_ref())? / 3 {
+                if probe.fetched <= estimate::documents_roughly(self.view)? / 3 {
                     let [access] = scans.clone();
                     return Ok(finish(Arc::unwrap_or_clone(access), self.sort, Vec::new()));
                 }
@@ -125,7 +129,7 @@ impl Goal<'_> {
         if paths.len() == 1 && !paths.iter().any(is_wide) {
             return Ok(self.plan_with(0, paths));
         }
-        let documents = estimate::documents(self.view.as_ref())?;
+        let documents = estimate::documents_roughly(self.view)?;
         if documents < FEW_DOCUMENTS {
             paths.retain(|path| path.provides_sort() || path.scans().iter().all(|scan| scan.is_bounded()));
         }

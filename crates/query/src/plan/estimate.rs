@@ -2,7 +2,7 @@
 //!
 //! An entry is read in a small part of the time that its document takes. So the planner can count the entries of the cheapest
 //! path, and of the others until they are known to cost more. Always holds: the entries that the probes of one read visit are
-//! limited, so the cost of planning does not depend on the size of the indexes.
+//! limited, so the cost of planning does not depend on the size of the indexes. Of a union of shards, they count only one.
 
 use std::sync::Arc;
 
@@ -32,10 +32,18 @@ pub(super) fn documents(view: &dyn View) -> Result<u64> {
     Ok(Count::decode(view.get(encoding::COUNT_KEY)?.as_deref())?.documents)
 }
 
+/// About the same, from a random part of the view.
+pub(super) fn documents_roughly(view: &Arc<dyn View>) -> Result<u64> {
+    let (part, parts) = view.random_part().unwrap_or((view, 1));
+    Ok(documents(part.as_ref())?.saturating_mul(parts))
+}
+
 /// A count of the entries of an access path, which can be continued.
 pub(super) struct Probe<'a> {
     accesses: &'a [Arc<IndexAccess>],
     view: &'a Arc<dyn View>,
+    /// The number of entries that each one in `view` stands for.
+    weight: u64,
     cursor: Option<Box<dyn Cursor>>,
     /// The access and the range that are being read, and whether the cursor is in that range.
     at: (usize, usize, bool),
@@ -49,10 +57,12 @@ pub(super) struct Probe<'a> {
 
 impl<'a> Probe<'a> {
     pub(super) fn new(view: &'a Arc<dyn View>, accesses: &'a [Arc<IndexAccess>]) -> Probe<'a> {
+        let (view, weight) = view.random_part().unwrap_or((view, 1));
         let (at, jumps) = ((0, 0, false), Jumps::default());
         Probe {
             accesses,
             view,
+            weight,
             cursor: None,
             at,
             ranges_done: 0,
@@ -98,13 +108,13 @@ impl<'a> Probe<'a> {
                 (self.at, self.ranges_done) = ((number, position + 1, false), self.ranges_done + 1);
                 continue;
             };
-            self.entries += 1;
+            self.entries += self.weight;
             let fields = match access.checks.is_empty() {
                 true => &[],
                 false => encoding::split_index_entry(pair.key, pair.value)?.fields,
             };
             match access.rejection(fields).map(|rejection| self.jumps.after(access, &rejection, range)) {
-                None => self.fetched += 1,
+                None => self.fetched += self.weight,
                 Some(None) => {}
                 Some(Some(rest)) => {
                     cursor.seek(rest, access.direction);

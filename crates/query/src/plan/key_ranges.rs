@@ -33,7 +33,7 @@ pub(super) fn key_ranges(prefix: Vec<u8>, fields: &[(SortDirection, &Bounds)]) -
             .iter()
             .flat_map(|prefix| {
                 intervals.iter().map(|interval| {
-                    let mut longer = prefix.clone();
+                    let mut longer = with_room(prefix);
                     encode_field(Some(&Value::from(&interval.low)), *direction, &mut longer);
                     longer
                 })
@@ -66,7 +66,7 @@ fn in_key_order(bounds: &Bounds, direction: SortDirection) -> Vec<&Interval> {
 /// The keys whose next field after `prefix` lies within the interval.
 fn key_range(interval: &Interval, prefix: &[u8], direction: SortDirection) -> KeyRange {
     let encoded = |value: &Bson| {
-        let mut out = prefix.to_vec();
+        let mut out = with_room(prefix);
         encode_field(Some(&Value::from(value)), direction, &mut out);
         out
     };
@@ -83,4 +83,11 @@ fn key_range(interval: &Interval, prefix: &[u8], direction: SortDirection) -> Ke
     let end = if last_inclusive { prefix_end(&last) } else { Some(last.into()) };
     let start = start.expect("neither a key's tag nor a value's first byte is 0xFF");
     KeyRange { start, end }
+}
+
+/// A copy with room for a usual value.
+fn with_room(prefix: &[u8]) -> Vec<u8> {
+    let mut copy = Vec::with_capacity(prefix.len() + 24);
+    copy.extend_from_slice(prefix);
+    copy
 }

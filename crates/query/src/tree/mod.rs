@@ -7,6 +7,7 @@
 //!
 //! Always holds: after each rule, the plan has the result of the stages in the order in which the client wrote them.
 
+mod light;
 mod part;
 mod node;
 mod logical;
@@ -17,6 +18,7 @@ pub mod legacy;
 use base::Result;
 use document::Variables;
 
+pub use light::light_input_bytes;
 pub use logical::{Exchange, LogicalPlan, Merge, Summary};
 pub use part::{ShardStages, StageSpec};
 

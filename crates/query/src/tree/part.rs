@@ -10,6 +10,7 @@ use document::sort::SortSpec;
 use document::{DocBuf, Variables};
 use minicbor::{Decode, Encode};
 
+use super::light::light_input_bytes;
 use crate::read::ReadRequest;
 
 /// The greatest limit of a search for vectors for which the read finds the best documents. Otherwise the stage compares all.
@@ -68,6 +69,11 @@ impl ShardStages {
             });
         }
         Ok(ShardStages { stages })
+    }
+
+    /// See [`light_input_bytes`].
+    pub fn light_input_bytes(specs: &[StageSpec]) -> Option<usize> {
+        light_input_bytes(specs.iter().map(|spec| spec.text.as_doc()))
     }
 
     /// Whether there are no results before the shard's last document.

@@ -106,6 +106,7 @@ impl<M: StateMachine> Owner<M> {
         let membership = self.memberships.current().changed(&state, &added);
         self.memberships.change(LogIndex(entry.index), membership.clone());
         self.peers.retain_members(&membership.nodes);
+        self.shared.read_lease.members_changed.raise(entry.index);
         self.shared.membership.store(Arc::new(membership.clone()));
         if !self.context.has_bug(Bug::VotersNotReported) {
             self.context.activity.set_membership(&self.slot, self.shared.membership.load_full());

@@ -36,6 +36,9 @@ impl<M: StateMachine> Owner<M> {
                 // The caller may have stopped waiting.
                 Control::Progress(answer) => drop(answer.send(self.progress())),
                 Control::ProgressOfLive(answer) => drop(answer.send(self.progress_of_live())),
+                Control::GrantReadLease { node, entries_max, answer } => {
+                    let _ = answer.send(self.grant_read_lease(node, entries_max));
+                }
                 Control::Wake => self.wake(),
                 Control::Close(time, promised, answer) => self.close(time, &promised, answer),
             }

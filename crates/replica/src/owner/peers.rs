@@ -88,7 +88,7 @@ impl<M: StateMachine> Owner<M> {
             return self.receive_timeout_now(message);
         }
         let commit = LogIndex(message.commit);
-        self.group.step(message, self.context.options.entropy.as_ref());
+        self.step_within_leases(message);
         // A leader announces no more than it has sent, and it may send nothing to a full node.
         let may_be_paused = !self.context.disk.allows(Purpose::Replication) && self.shard() != CATALOG_SHARD;
         if self.group.other_leader() == Some(sender) && !may_be_paused {
@@ -98,6 +98,7 @@ impl<M: StateMachine> Owner<M> {
 
     /// Gives messages to the transport, grouped by replica.
     pub(super) fn send_messages(&mut self, mut messages: Vec<Message>) {
+        self.publish_announced();
         messages.sort_by_key(|message| message.to);
         while let Some(first) = messages.first() {
             let replica = ReplicaId(first.to);
@@ -112,6 +113,7 @@ impl<M: StateMachine> Owner<M> {
             });
             messages.retain_mut(|message| self.make_sendable(message));
             messages.iter_mut().for_each(|message| self.report_space(message));
+            messages.iter().for_each(|message| self.publish_acknowledged(message));
             let is_urgent = messages.iter().filter(|message| self.is_urgent(message)).count() > 0;
             messages.iter().for_each(|message| self.trace(|| Event::sent(message, is_urgent)));
             let members = &self.memberships.current().nodes;
@@ -129,7 +131,7 @@ impl<M: StateMachine> Owner<M> {
     /// Whether somebody waits for a message. These are not urgent:
     ///
     /// - The news that entries are committed: the next entries carry it as well. It is urgent in the catalog's group,
-    ///   because a change of the catalog ends only when all nodes have it.
+    ///   because a change of the catalog ends only when all nodes have it, and for the holder of a read lease.
     /// - Heartbeats whose proof nobody waits for.
     /// - Responses to such heartbeats, unless this replica has entries that are not committed: the leader may have
     ///   missed that it has them.
@@ -140,7 +142,11 @@ impl<M: StateMachine> Owner<M> {
             MessageType::MsgHeartbeatResponse => {
                 group::is_awaited(message) || self.group.last_index() > self.group.commit()
             }
-            MessageType::MsgAppend => !message.entries.is_empty() || self.shard() == CATALOG_SHARD,
+            MessageType::MsgAppend => {
+                !message.entries.is_empty()
+                    || self.shard() == CATALOG_SHARD
+                    || self.grants.is_held_by(ReplicaId(message.to))
+            }
             // A rejected index is not one that this replica has.
             MessageType::MsgAppendResponse if message.reject => true,
             MessageType::MsgAppendResponse => {

@@ -84,6 +84,7 @@ impl<M: StateMachine> Owner<M> {
             // Extends the lease before it ends.
             self.prove(false);
         }
+        self.watch_read_leases();
         self.watch_log();
         self.watch_space();
     }

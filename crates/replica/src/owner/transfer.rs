@@ -31,7 +31,7 @@ impl<M: StateMachine> Owner<M> {
         let is_other_voter =
             replica != self.shared.name.replica && self.memberships.current().voters.contains(&replica);
         // During a transfer nothing is proposed, for as long as an election may take. So the other replica must be up.
-        let may_transfer = is_other_voter && self.could_succeed(replica);
+        let may_transfer = is_other_voter && self.could_succeed(replica) && !self.postpones_transfer(replica);
         let Some(leader) = self.role.leader_mut().filter(|_| may_transfer) else { return };
         // The lease ends first: the other replica may win its election at any time from now on.
         self.shared.lease.revoke();

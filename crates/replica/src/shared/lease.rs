@@ -43,6 +43,11 @@ impl Lease {
         self.until_us.store(0, Ordering::SeqCst);
     }
 
+    /// When the lease ends.
+    pub(crate) fn end(&self) -> MonoTime {
+        MonoTime(Duration::from_micros(self.until_us.load(Ordering::SeqCst)))
+    }
+
     /// Whether the lease holds now.
     pub(crate) fn holds(&self, clock: &dyn Clock) -> bool {
         match self.until_us.load(Ordering::SeqCst) {

@@ -59,6 +59,8 @@ pub enum ReadSource {
     /// Its replica of the shard, which must lead.
     #[default]
     Primary,
+    /// Its replica of the shard, which must lead or have a read lease.
+    Leased,
     /// Its replica of the shard in any role, once it has applied the index.
     Replica(LogIndex),
 }

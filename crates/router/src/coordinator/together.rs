@@ -23,8 +23,8 @@ pub(super) fn group(client: &ShardClient, cx: &OperationContext, places: Vec<Pla
     let is_possible = is_possible(client, cx, &places);
     let primary = |place: &Place| match &place.placement().replicas[..] {
         [only] if place.placement().leaving.is_empty() => Some(only.node),
-        _ => match cluster.host.shard(place.shard) {
-            Some(replica) => replica.leader_node(),
+        _ => match cluster.host.with_shard(place.shard, crate::ShardHandle::leader_node) {
+            Some(leader) => leader,
             None => client.known_primary(place.shard),
         },
     };
@@ -38,6 +38,20 @@ pub(super) fn group(client: &ShardClient, cx: &OperationContext, places: Vec<Pla
         }
     }
     groups
+}
+
+/// Takes the shards that this node can read with its leases out of `places`, as groups. See [`ShardClient::take_leased`].
+pub(super) fn take_leased(
+    client: &ShardClient,
+    cx: &OperationContext,
+    places: &mut Vec<Place>,
+    wants_leases: bool,
+) -> Vec<Group> {
+    let mut leased = client.take_leased(cx, places, wants_leases);
+    match is_possible(client, cx, &leased) {
+        true => vec![(leased.remove(0), leased)],
+        false => leased.into_iter().map(|place| (place, Vec::new())).collect(),
+    }
 }
 
 /// Whether shards that one node leads can be read as one.

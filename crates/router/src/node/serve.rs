@@ -48,6 +48,15 @@ impl Router {
                 PeerRequest::ShardIndex(shard) => {
                     self.cluster.shard_index_here(shard).await.map(PeerReply::Index)
                 }
+                PeerRequest::ReadLeases { shards, entries_max } => {
+                    let grant = |shard| async move {
+                        self.cluster.host.shard(shard)?.grant_read_lease(from, entries_max).await
+                    };
+                    Ok(PeerReply::ReadLeases(join_all(shards.into_iter().map(grant)).await))
+                }
+                PeerRequest::FollowerIndexUses(collection) => {
+                    Ok(PeerReply::IndexUses(self.shards.follower_index_uses(collection)))
+                }
                 PeerRequest::HandOver { shard, to } => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };
                     self.controller

@@ -104,6 +104,19 @@ pub enum PeerRequest {
         #[n(1)]
         at: ReadTime,
     },
+    /// Asks for read leases of shards that the node leads. Since the cluster's version 12.
+    #[n(40)]
+    ReadLeases {
+        /// The shards.
+        #[cbor(n(0), decode_with = "decode_for_each_operation")]
+        shards: Vec<ShardId>,
+        /// The lease of a shard with more entries since the last request is not worth renewing.
+        #[n(1)]
+        entries_max: u64,
+    },
+    /// How often reads have used the indexes of the node's followers of a collection. Since the cluster's version 12.
+    #[n(41)]
+    FollowerIndexUses(#[n(0)] base::CollectionId),
     /// The node's report for the health of the cluster. Since the cluster's version 2.
     #[n(11)]
     Health,
@@ -315,6 +328,12 @@ pub enum PeerReply {
     /// To `OpenReadTime`: false if the node's clock has reached the time.
     #[n(5)]
     Opened(#[n(0)] bool),
+    /// To `ReadLeases`, in the order of its shards.
+    #[n(40)]
+    ReadLeases(#[cbor(n(0), decode_with = "decode_for_each_operation")] Vec<Option<replica::ReadLease>>),
+    /// To `FollowerIndexUses`.
+    #[n(41)]
+    IndexUses(#[n(0)] Vec<(ShardId, crate::command::IndexUse)>),
     /// To `Health`.
     #[n(6)]
     Health(#[n(0)] Box<NodeReport>),

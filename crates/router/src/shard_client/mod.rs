@@ -7,6 +7,7 @@
 //!   secondary.
 
 mod needed;
+mod read_leases;
 mod read_preference;
 pub(crate) mod settle;
 
@@ -46,6 +47,7 @@ pub(crate) struct ShardClient {
     /// The highest index that a replica of each shard had applied when it replied. Reads through this client never go
     /// back behind it.
     seen: Mutex<BTreeMap<ShardId, LogIndex>>,
+    lease_demand: Arc<read_leases::LeaseDemand>,
 }
 
 impl ShardClient {
@@ -57,6 +59,7 @@ impl ShardClient {
             primaries: Mutex::default(),
             silent: Mutex::default(),
             seen: Mutex::default(),
+            lease_demand: Arc::default(),
         }
     }
 
@@ -96,6 +99,7 @@ impl ShardClient {
         let exists = |shard: ShardId| catalog.placement(shard).is_some() || !catalog.knew_shard(shard);
         self.primaries.lock().retain(|shard, _| exists(*shard));
         self.seen.lock().retain(|shard, _| exists(*shard));
+        self.lease_demand.forget_dropped(&catalog);
     }
 
     /// Executes an operation on the shard's primary, or on a replica that the read preference allows. Does not retry.
@@ -173,7 +177,8 @@ impl ShardClient {
         let singles =
             single.into_iter().map(|(at, one)| async move { vec![(at, self.attempt_one(cx, one).await)] });
         let together = by_node.into_iter().map(|(node, many)| self.attempt_on(cx, node, many));
-        let (singles, together) = futures::join!(join_all(singles), join_all(together));
+        // The calls are queued before this node does its own part.
+        let (together, singles) = futures::join!(join_all(together), join_all(singles));
         let mut answers: Vec<_> = singles.into_iter().chain(together).flatten().collect();
         answers.sort_by_key(|(at, _)| *at);
         assert_eq!(answers.len(), count, "every operation has a reply");

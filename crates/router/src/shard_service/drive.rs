@@ -14,8 +14,10 @@ use replica::ReadView;
 
 use super::ShardService;
 use super::members::Members;
+use super::search::for_primaries;
 use super::undecided::Footprint;
 use crate::OperationContext;
+use crate::command::ReadSource;
 
 /// Runs one slice of a read.
 pub(super) type RunSlice<'a> = &'a mut (dyn FnMut(&mut ShardRead) -> Result<Progress, Failure> + Send);
@@ -57,6 +59,13 @@ impl ShardService {
         request: &ReadRequest,
     ) -> Result<Plan> {
         let plan = self.step_of(members, plan(state, view, request))?;
+        // The primaries share a long scan, and its calls do not matter.
+        if cx.source == ReadSource::Leased
+            && self.is_large_scan(members, &plan, request, view)?
+            && !members.places()?.iter().all(|place| self.cluster.leads(place))
+        {
+            return Err(for_primaries());
+        }
         self.index_uses.count(members.shards(), &plan.access);
         self.counters.count_plan(cx, &plan);
         Ok(plan)

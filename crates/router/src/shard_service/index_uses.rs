@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use base::{HybridClock, IndexId, ShardId};
+use base::{CollectionId, HybridClock, IndexId, ShardId};
 use catalog::IndexSpec;
 use parking_lot::RwLock;
 use query::plan::Access;
 
+use super::ShardService;
+use crate::cluster::resolve::live_indexes;
 use crate::command::IndexUse;
 
 /// A shard, an index of it, and how often the options of the index have been changed.
@@ -83,5 +85,20 @@ impl IndexUses {
         let since_ms = if changes == 0 { self.started_ms } else { self.clock.wall_ms() };
         let new = || Arc::new(Counter { reads: AtomicU64::default(), since_ms });
         Arc::clone(counters.entry((shard, spec.id, changes)).or_insert_with(new))
+    }
+}
+
+impl ShardService {
+    /// The uses of a collection's indexes on those replicas of this node that do not lead.
+    pub(crate) fn follower_index_uses(&self, collection: CollectionId) -> Vec<(ShardId, IndexUse)> {
+        let (catalog, mut all) = (self.cluster.catalog_copy(), Vec::new());
+        let Some(record) = catalog.collection(collection) else { return all };
+        for shard in record.shard_map.shards.iter().map(|placement| placement.shard) {
+            if self.cluster.host.with_shard(shard, |replica| self.cluster.is_here(replica)) == Some(false) {
+                let uses = self.index_uses.of(shard, live_indexes(record)).into_iter();
+                all.extend(uses.filter(|uses| uses.reads > 0).map(|uses| (shard, uses)));
+            }
+        }
+        all
     }
 }

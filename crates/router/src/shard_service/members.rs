@@ -75,7 +75,7 @@ impl Members {
 
 impl ShardService {
     /// A new read view of the shards. `None` if the collection was dropped meanwhile.
-    pub(super) async fn view_of(
+    pub(crate) async fn view_of(
         &self,
         cx: &OperationContext,
         members: &mut Members,

@@ -6,30 +6,62 @@
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
+use document::filter::Node;
 use futures::future::try_join_all;
 use query::Failure;
-use query::execute::{Progress, ShardRead, Slice};
+use query::demand::Demand;
+use query::execute::{Output, Progress, ShardRead, Slice, collection_count};
+use query::plan::{Access, Plan};
+use query::read::ReadRequest;
+use storage::View;
 use tokio::sync::oneshot;
 
 use super::ShardService;
-
+use super::members::Members;
 use super::scan::ScanCursor;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 
 /// Fewer documents are grouped sooner than other threads have woken up.
-pub(super) const DOCUMENTS_MIN: u64 = 30_000;
+const DOCUMENTS_MIN: u64 = 30_000;
 /// Each piece may have a state for each group, which the router must merge.
 const PIECES_MAX: usize = 8;
 
 impl ShardService {
-    /// The number of pieces that can run at once now.
-    pub(super) fn idle_pieces(&self) -> usize {
-        PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads())
+    /// Whether a read looks at all documents of its shards, and these are many.
+    pub(super) fn is_large_scan(
+        &self,
+        members: &Members,
+        plan: &Plan,
+        request: &ReadRequest,
+        view: &Arc<dyn View>,
+    ) -> Result<bool> {
+        let is_stored_count = request.demand == Demand::Number && matches!(request.filter.root(), Node::True);
+        let reads_all = matches!(plan.access, Access::Collection { .. })
+            && (request.limit.is_none() || plan.sort_needed)
+            && !is_stored_count;
+        Ok(reads_all && self.step_of(members, collection_count(view.as_ref()))?.documents >= DOCUMENTS_MIN)
     }
 
-    /// Groups the documents of all pieces of a scan, the later ones on other cores.
-    pub(super) async fn group_in_parallel(&self, cx: &OperationContext, scan: &mut ScanCursor) -> Result<()> {
+    /// Divides a scan into as many pieces as can run now, and groups their documents, the later ones on other cores.
+    pub(super) async fn group_in_parallel(
+        &self,
+        cx: &OperationContext,
+        scan: &mut ScanCursor,
+        undivided: Box<(Output, Arc<dyn View>)>,
+    ) -> Result<()> {
+        self.cluster.offload(cx).await;
+        let ((output, view), parts) =
+            (*undivided, PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads()));
+        let pieces = ShardRead::partitioned(
+            (scan.read.plan(), scan.read.request(), &output),
+            &view,
+            parts,
+            DOCUMENTS_MIN,
+        );
+        scan.pieces = self.step_of(&scan.members, pieces)?;
+        let Some(first) = scan.pieces.pop_front() else { return Ok(()) };
+        scan.read = first;
         let mut grouped = Vec::with_capacity(scan.pieces.len());
         for mut piece in scan.pieces.drain(..) {
             let ((mut done, told), cluster, cx) = (oneshot::channel(), Arc::clone(&self.cluster), cx.clone());

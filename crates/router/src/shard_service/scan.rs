@@ -4,30 +4,32 @@
 //! node or its cursor is lost, the read continues elsewhere after that position.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::READ_VIEW_AGE_MS_MAX;
 use base::{Error, MonoTime, Result, StepCounter, Timestamp};
-use bytes::Bytes;
+
 use document::DocBuf;
 use document::pipeline::{Pipeline, Stage};
 use document::projection::Projection;
 use futures::FutureExt;
-use query::execute::{Output, Progress, ShardRead, Shown, Slice, point_read};
+use query::execute::{Output, Progress, Quota, ShardRead, Shown, Slice, point_read};
 use query::plan::Access;
 use query::position::Position;
 use query::read::ReadRequest;
 use query::state::ShardState;
 use query::tree::{ShardStages, legacy};
 use replica::ReadView;
+use storage::View;
 
 use super::ShardService;
 use super::members::Members;
-use super::parallel::DOCUMENTS_MIN;
+
 use super::undecided::Footprint;
 use crate::OperationContext;
 use crate::cluster::resolve::Place;
-use crate::command::{CursorId, ReadSource, ScanCommand, ScanReply, ScanSize, array_overhead};
+use crate::command::{CursorId, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
 use crate::cursor::OpenCursor;
 
 /// The rest of a scan.
@@ -36,6 +38,8 @@ pub(crate) struct ScanCursor {
     pub(super) read: Box<ShardRead>,
     /// The pieces that have grouped later documents on other cores. Their results follow those of this one.
     pub(super) pieces: VecDeque<Box<ShardRead>>,
+    /// What pieces are made of, if the scan is large and has not begun.
+    undivided: Option<Box<(Output, Arc<dyn View>)>>,
     ranked: bool,
     pub(super) view_since: MonoTime,
     source: ReadSource,
@@ -96,7 +100,17 @@ impl ShardService {
         place: Option<&Place>,
         command: &ScanCommand,
     ) -> Result<Started> {
-        if !command.pipeline.is_empty() || command.stages.is_some() {
+        let quota = command
+            .stages
+            .as_ref()
+            .and_then(|stages| {
+                Some(Quota {
+                    steps: self.cluster.steps_allowed(cx)?,
+                    input_bytes: ShardStages::light_input_bytes(stages)?,
+                })
+            })
+            .filter(|_| is_small(&command.read));
+        if !command.pipeline.is_empty() || command.stages.is_some() && quota.is_none() {
             self.cluster.offload(cx).await;
         }
         let view_since = self.cluster.clock.monotonic();
@@ -107,13 +121,13 @@ impl ShardService {
             None => None,
         };
         // What was parsed never waits for anything, so that the callers' futures stay small.
-        let mut started = self.plan_scan(cx, place, command, members.zip(view), view_since)?;
+        let mut started = self.plan_scan(cx, place, command, members.zip(view), (view_since, quota))?;
         if let Started::Scan(scan) = &mut started {
             if command.after.is_some() {
                 self.check_position(scan)?;
             }
-            if !scan.pieces.is_empty() {
-                self.group_in_parallel(cx, scan).boxed().await?;
+            if let Some(undivided) = scan.undivided.take() {
+                self.group_in_parallel(cx, scan, undivided).boxed().await?;
             }
         }
         Ok(started)
@@ -153,7 +167,7 @@ impl ShardService {
         }
         let shown =
             Shown { projection, index_key: command.read.return_key, record_id: command.read.show_record_id };
-        Ok((request, Output { shown, part, is_annotated, is_ranked: command.ranked, is_counted: false }))
+        Ok((request, Output { shown, part, is_annotated, is_ranked: command.ranked, ..Output::default() }))
     }
 
     /// Parses a scan and plans it on a read view of its shard. Without a view, it is only checked.
@@ -163,9 +177,10 @@ impl ShardService {
         place: Option<&Place>,
         command: &ScanCommand,
         shard: Option<(Members, ReadView<ShardState>)>,
-        view_since: MonoTime,
+        (view_since, quota): (MonoTime, Option<Quota>),
     ) -> Result<Started> {
-        let (request, output) = self.parse_scan(cx, place, command)?;
+        let (request, mut output) = self.parse_scan(cx, place, command)?;
+        output.quota = quota;
         let Some((members, view)) = shard else { return Ok(Started::Complete(Vec::new())) };
         let (plan, view) = (self.plan_on(cx, &members, &view, &request)?, view.0);
         // A client whose batch is full expects a cursor.
@@ -177,15 +192,13 @@ impl ShardService {
             self.counters.count_examined(cx, (found.len() as u64, found.len() as u64));
             return Ok(Started::Complete(found));
         }
-        let parts = if output.part.is_blocking() { self.idle_pieces() } else { 1 };
-        let mut pieces = self.step_of(
-            &members,
-            ShardRead::partitioned((&plan, &request, &output), &view, parts, DOCUMENTS_MIN),
-        )?;
+        let is_divisible =
+            output.part.is_blocking() && self.is_large_scan(&members, &plan, &request, &view)?;
         Ok(Started::Scan(Box::new(ScanCursor {
             members,
-            read: pieces.pop_front().unwrap_or_else(|| ShardRead::new(plan, request, output, view)),
-            pieces,
+            undivided: is_divisible.then(|| Box::new((output.clone(), Arc::clone(&view)))),
+            read: ShardRead::new(plan, request, output, view),
+            pieces: VecDeque::new(),
             ranked: command.ranked,
             view_since,
             source: cx.source,
@@ -206,6 +219,10 @@ impl ShardService {
         let mut reply = ScanReply::default();
         for read in scan.pieces.iter_mut().chain([&mut scan.read]) {
             read.set_steps(StepCounter::new(cx.interrupt.clone()));
+        }
+        if scan.read.is_metered() {
+            // Its stages may hold any number of rows by now.
+            self.cluster.offload(cx).await;
         }
         let more = match self.renew_view(cx, scan).await {
             Ok(()) => self.fill(cx, scan, size, &mut reply).await,
@@ -284,8 +301,8 @@ impl ShardService {
             }
             read.pull(&slice, &mut |found| {
                 bytes += found.document.bytes().len();
+                reply.sort_keys.extend(ranked.then(|| found.rank()));
                 reply.documents.push(found.document);
-                reply.sort_keys.extend(ranked.then(|| Bytes::copy_from_slice(found.sort_key)));
                 Ok(())
             })
         };
@@ -303,6 +320,12 @@ impl ShardService {
         }
         Ok(more)
     }
+}
+
+/// Whether a read is parsed quickly. That of a join may have many more values than its command.
+fn is_small(read: &ReadSpec) -> bool {
+    const BYTES_MAX: usize = 16 * 1024;
+    read.filter.iter().chain(&read.variables).all(|part| part.bytes().len() <= BYTES_MAX)
 }
 
 /// Lets a leading `$geoNear` find its field among the indexes of the collection.

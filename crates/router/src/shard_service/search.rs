@@ -73,7 +73,11 @@ impl ShardService {
                 .boxed()
                 .await
             }
-            (Ok(shard), ReadSource::Primary) => shard.read().await,
+            (Ok(shard), ReadSource::Leased) if !self.cluster.is_here(&shard) => {
+                // Only the primary is sure to learn the outcomes of prepared transactions.
+                Ok(shard.read_leased()?.filter(|(_, state)| state.is_settled()).ok_or_else(for_primaries)?)
+            }
+            (Ok(shard), ReadSource::Primary | ReadSource::Leased) => shard.read().await,
             (Ok(shard), ReadSource::Replica(at_least)) => {
                 self.read_behind(cx, place.placement(), &shard, at_least).boxed().await
             }
@@ -252,9 +256,14 @@ impl ShardService {
 /// the primary.
 fn is_routed(state: &ShardState, place: &Place, source: ReadSource) -> bool {
     match source {
-        ReadSource::Primary => state.epoch == place.since,
+        ReadSource::Primary | ReadSource::Leased => state.epoch == place.since,
         ReadSource::Replica(_) => state.epoch <= place.since,
     }
+}
+
+/// The refusal of a read under a lease.
+pub(super) fn for_primaries() -> Error {
+    Error::new(Code::STALE_CONFIG, "this read needs the primaries of its shards")
 }
 
 pub(super) fn gone(place: &Place) -> Error {

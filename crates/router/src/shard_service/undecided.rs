@@ -132,7 +132,7 @@ impl ShardService {
         self.await_decisions(cx, &replica, &met).await?;
         // Transactions that were prepared since do not matter: nobody knew that they were committed when this read began.
         let read = match cx.source {
-            ReadSource::Primary => replica.read().await?,
+            ReadSource::Primary | ReadSource::Leased => replica.read().await?,
             ReadSource::Replica(_) => replica.read_behind().await?,
         };
         if !read.1.serves() {

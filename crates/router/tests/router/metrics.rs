@@ -1,7 +1,7 @@
 //! What operations report about their work.
 
-use bson::doc;
-use router::command::{CountCommand, FindCommand, GetMoreCommand, ReadSpec, WriteCommand};
+use bson::{Document, doc};
+use router::command::{AggregateCommand, CountCommand, FindCommand, GetMoreCommand, ReadSpec, WriteCommand};
 use router::{
     CursorBackend, ExecutionBackend, MonitoringBackend, OperationContext, QueryMetrics, ReadBackend,
     WriteBackend, offload,
@@ -30,6 +30,52 @@ async fn new_operation(node: &Node) -> OperationContext {
         cx
     };
     offload::run(|task| node.router.spawn_query(task), base::Interrupt::new(), moved).await.expect("is moved")
+}
+
+/// The first batch of a client's aggregation, and whether it has moved to the query threads.
+async fn served(node: &Node, stages: &[Document]) -> (Vec<Document>, bool) {
+    let (router, pipeline) = (std::sync::Arc::clone(&node.router), stages.iter().map(Into::into).collect());
+    let command =
+        AggregateCommand { namespace: things(), pipeline, read: ReadSpec::default(), batch_size: None };
+    let run = |offload| async move {
+        router.aggregate(&OperationContext { offload, ..OperationContext::default() }, command).await
+    };
+    let mut has_moved = false;
+    let spawn = |task| {
+        has_moved = true;
+        node.router.spawn_query(task);
+    };
+    let reply = offload::run(spawn, base::Interrupt::new(), run).await.expect("ends").expect("succeeds");
+    (reply.batch.iter().map(document::DocBuf::to_document).collect(), has_moved)
+}
+
+#[tokio::test]
+async fn only_a_light_pipeline_with_little_input_stays_on_its_thread() {
+    let node = Node::new().await;
+    node.shard_by(doc! { "_id": "hashed" }, 3).await;
+    // One by one, so that no read meets a transaction.
+    for id in 0..40 {
+        node.insert([
+            doc! { "_id": id, "a": id / 2, "far": 39, "pad": "x".repeat(if id < 10 { 1 } else { 50_000 }) },
+        ])
+        .await;
+    }
+    let below = |id: i32| doc! { "$match": { "_id": { "$lt": id } } };
+    let totals = doc! { "$group": { "_id": "$a", "n": { "$sum": "$_id" } } };
+    let join = |field| doc! { "$lookup": { "from": "things", "localField": field, "foreignField": "_id", "as": "b" } };
+    for (stages, moves) in [
+        (vec![below(10), doc! { "$group": { "_id": 1, "n": { "$sum": 1 } } }], false),
+        (vec![below(10), totals.clone(), doc! { "$sort": { "n": 1 } }], false),
+        (vec![below(40), totals, doc! { "$sort": { "n": 1 } }], true),
+        (vec![below(40), doc! { "$project": { "b": { "$add": ["$a", 1] } } }], true),
+        (vec![below(10), join("a")], false),
+        (vec![below(10), join("far")], true),
+        (vec![below(1), doc! { "$set": { "b": { "$range": [0, "$far"] } } }], true),
+    ] {
+        let (rows, has_moved) = served(&node, &stages).await;
+        assert_eq!(has_moved, moves, "{stages:?}");
+        assert!(!rows.is_empty() && rows == node.aggregate(stages.clone()).await, "{stages:?}");
+    }
 }
 
 /// The summary, the examined index entries and documents, and whether the operation has sorted.

@@ -441,3 +441,26 @@ fn a_million_ids_are_distributed_evenly_within_five_percent() {
         assert!(off < 0.05, "{off}: {held:?}");
     }
 }
+
+#[tokio::test]
+async fn pages_have_one_order_whether_shards_are_read_together_or_apart() {
+    for key in ["_id", "user"] {
+        let node = Node::new().await;
+        node.shard_by(doc! { key: "hashed" }, 5).await;
+        node.insert((0..60).map(|id| doc! { "_id": id, "user": id, "a": id / 6, "same": 1 })).await;
+        node.create_index("a", false).await.expect("is created");
+        for (first, ids) in [
+            (doc! { "$match": {} }, [4, 5, 6, 7]),
+            (doc! { "$sort": { "same": 1 } }, [4, 5, 6, 7]),
+            (doc! { "$sort": { "a": -1 } }, [55, 54, 53, 52]),
+            (doc! { "$match": { "a": { "$in": [-1, 1, 1.5, 7, 20, 21] } } }, [10, 11, 42, 43]),
+        ] {
+            let page = node.aggregate(vec![first.clone(), doc! { "$skip": 4 }, doc! { "$limit": 4 }]).await;
+            assert_eq!(
+                Vec::from_iter(page.iter().flat_map(|row| row.get_i32("_id"))),
+                ids,
+                "{first} by {key}"
+            );
+        }
+    }
+}

@@ -471,6 +471,8 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);
+    requests.push(PeerRequest::ReadLeases { shards: vec![ShardId(3), ShardId(4)], entries_max: 9 });
+    requests.push(PeerRequest::FollowerIndexUses(base::CollectionId(5)));
     let command = router::peer::CompactCommand { is_dry_run: true, unused_bytes_min: u64::MAX };
     requests.push(PeerRequest::Compact(router::peer::CompactRequest {
         collection: base::CollectionId(7),
@@ -686,6 +688,14 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Running(true)),
         Ok(PeerReply::Promised),
         Ok(PeerReply::WallClock(i64::MAX)),
+        Ok(PeerReply::ReadLeases(vec![
+            None,
+            Some(replica::ReadLease { index: LogIndex(7), duration_ms: 200 }),
+        ])),
+        Ok(PeerReply::IndexUses(vec![(
+            ShardId(3),
+            IndexUse { index: "a_1".to_owned(), reads: 6, since_ms: 7 },
+        )])),
         Ok(PeerReply::Operation(Box::new(Executed {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),

@@ -7,18 +7,19 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-use super::lookup::{collection, query_for, values_at};
+use super::lookup::{collection, query_for, values_at, with_documents};
 use super::{RouterStage, fields};
-use crate::batch::set_path;
+use crate::batch::{Row, set_path};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_document;
 use crate::expression::Expression;
 use crate::filter::Filter;
 use crate::key;
+
 use crate::number::Number;
 use crate::path::{Path, parse_field_path};
 use crate::pipeline::Stage;
-use crate::value::{DocRef, Value};
+use crate::value::{DocBuf, DocRef, Value};
 
 const NAME: &str = "$graphLookup";
 
@@ -71,17 +72,23 @@ impl GraphLookup {
         values_at(document, &self.connect_from)
     }
 
-    /// Adds the number of steps to a document that was found.
-    pub fn add_depth(&self, document: &mut Document, depth: u64) {
-        if let Some(field) = &self.depth_field {
-            set_path(document, field.parts(), Bson::Int64(i64::try_from(depth).unwrap_or(i64::MAX)));
-        }
+    /// A document that was found, with its number of steps.
+    pub fn with_depth(&self, document: DocBuf, depth: u64) -> Result<DocBuf> {
+        let Some(field) = &self.depth_field else { return Ok(document) };
+        let (row, depth) = (Row::Raw(document), i64::try_from(depth).unwrap_or(i64::MAX));
+        let changed = row.with_field(field.parts(), &|writer, name| writer.value(name, &Value::Int64(depth)));
+        changed
+            .unwrap_or_else(|| {
+                let mut tree = row.into_tree();
+                set_path(&mut tree, field.parts(), Bson::Int64(depth));
+                Row::Tree(tree)
+            })
+            .into_docbuf()
     }
 
-    /// Adds the documents that were found to a row.
-    pub fn attach(&self, row: &mut Document, found: Vec<Document>) {
-        let found = found.into_iter().map(Bson::Document).collect();
-        set_path(row, self.as_field.parts(), Bson::Array(found));
+    /// A row with the documents that were found for it.
+    pub fn joined(&self, row: Row, found: &[DocBuf]) -> Row {
+        with_documents(row, &self.as_field, found)
     }
 }
 

@@ -136,6 +136,20 @@ fn collect_from_array(array: ArrayRef<'_>, parts: &[Part], out: &mut Vec<Bson>) 
     documents.for_each(|inner| collect_from_document(inner, parts, out));
 }
 
+/// A row with an array of documents at a path.
+pub(super) fn with_documents(row: Row, path: &Path, found: &[DocBuf]) -> Row {
+    let documents = || found.iter().map(|document| Value::Document(document.as_doc()));
+    row.with_field(path.parts(), &|writer, name| writer.array(name, documents())).unwrap_or_else(|| {
+        let mut row = row.into_tree();
+        set_path(
+            &mut row,
+            path.parts(),
+            Bson::Array(documents().map(|document| document.to_bson()).collect()),
+        );
+        Row::Tree(row)
+    })
+}
+
 impl Lookup {
     /// Adds the documents that were found to a row.
     pub fn attach(&self, row: &mut Document, found: Vec<Document>) {
@@ -145,14 +159,7 @@ impl Lookup {
 
     /// Like [`Lookup::attach`], for documents as bytes.
     pub fn joined(&self, row: Row, found: &[DocBuf]) -> Row {
-        let documents = || found.iter().map(|document| Value::Document(document.as_doc()));
-        row.with_field(self.as_field.parts(), &|writer, name| writer.array(name, documents())).unwrap_or_else(
-            || {
-                let mut row = row.into_tree();
-                self.attach(&mut row, found.iter().map(DocBuf::to_document).collect());
-                Row::Tree(row)
-            },
-        )
+        with_documents(row, &self.as_field, found)
     }
 
     /// Like [`Lookup::attach_one`], for a document as bytes.

@@ -13,6 +13,8 @@ use crate::OperationContext;
 
 /// The batches after which other operations have their turn. A short pipeline within a stage ends before that.
 const BATCHES_PER_TURN: u32 = 4;
+/// The same on a serving thread, where the quota limits their size.
+const SERVED_BATCHES_MAX: u32 = 16;
 
 /// See the module's comment. No cursor keeps it.
 #[derive(Clone)]
@@ -21,6 +23,8 @@ pub(super) struct RouterContext {
     pub(super) operation: OperationContext,
     pub(super) eval: EvalContext,
     batches: u32,
+    /// The bytes of rows that the router's stages may still get on a serving thread (`query::tree::light_input_bytes`).
+    pub(super) quota_bytes: usize,
 }
 
 impl Context for RouterContext {
@@ -33,16 +37,31 @@ impl Context for RouterContext {
 
 impl RouterContext {
     pub(super) fn new(reads: &Arc<Reads>, operation: OperationContext, eval: EvalContext) -> RouterContext {
-        RouterContext { reads: Arc::clone(reads), operation, eval, batches: 0 }
+        RouterContext { reads: Arc::clone(reads), operation, eval, batches: 0, quota_bytes: usize::MAX }
     }
 
     /// The next batch of an input, for whoever pulls in a loop. Yields now and then, and fails after the deadline.
     pub(super) async fn pull(&mut self, input: &mut Input<RouterContext>, wanted: usize) -> Result<Batch> {
-        self.batches = (self.batches + 1) % BATCHES_PER_TURN;
-        if self.batches == 0 {
-            self.reads.cluster.yield_and_check_deadline(&self.operation).await?;
-        }
+        self.pace().await?;
         input.next(self, wanted).await
+    }
+
+    /// Counts a batch, or similar work.
+    pub(super) async fn pace(&mut self) -> Result<()> {
+        let turn = if self.operation.offload.is_serving() { SERVED_BATCHES_MAX } else { BATCHES_PER_TURN };
+        self.batches = (self.batches + 1) % turn;
+        match self.batches {
+            0 => self.reads.cluster.yield_and_check_deadline(&self.operation).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts rows before stages get them. Moves the operation to the query threads if they exceed its quota.
+    pub(super) async fn admit(&mut self, bytes: usize) {
+        match self.quota_bytes.checked_sub(bytes) {
+            Some(left) => self.quota_bytes = left,
+            None => self.reads.cluster.offload(&self.operation).await,
+        }
     }
 
     /// These variables, for parsing within the limits of the operation.

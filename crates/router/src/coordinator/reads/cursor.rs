@@ -75,6 +75,9 @@ impl QueryCursor {
         if !matches!(self.at, ReadAt::Now) {
             cx.operation.at = self.at.clone();
         }
+        if self.results.computes {
+            reads.cluster.offload(&cx.operation).await;
+        }
         let more = self.results.fill(&mut cx, size, batch).await?;
         self.suspend().map(|()| more)
     }
@@ -98,9 +101,8 @@ impl Results {
         size: &BatchSize,
         batch: &mut Vec<DocBuf>,
     ) -> Result<bool> {
-        match self.computes {
-            true => cx.reads.cluster.offload(&cx.operation).await,
-            false => self.ready.extend(cx.pull(&mut self.root, size.documents_max).await?.into_rows()),
+        if !self.computes {
+            self.ready.extend(cx.pull(&mut self.root, size.documents_max).await?.into_rows());
         }
         let mut bytes = 0;
         loop {

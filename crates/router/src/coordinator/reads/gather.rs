@@ -4,7 +4,7 @@
 //! Each part of a [`Gather`] covers a range of hashes and has the
 //! position after which it continues. A part may lose its cursor, its shard may get another primary, or a reshard may
 //! replace the shard. The part is then divided among the shards that have its documents, and each continues after the
-//! same position. At first, a part may cover all shards that one node leads.
+//! same position. At first, a part may cover all shards that one node leads, or all that this node can read under its leases.
 //!
 //! Always holds: each document of a part is returned once. With a sort, nothing is returned before every part has a
 //! document or has ended.
@@ -27,7 +27,9 @@ use super::context::RouterContext;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, place_of};
 use crate::cluster::retry::{Attempts, graver, is_stale, unavailable};
-use crate::command::{CursorId, ReadPreference, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead};
+use crate::command::{
+    CursorId, ReadPreference, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead,
+};
 use crate::context::read_time::ReadAt;
 use crate::coordinator::together;
 use crate::peer::{Operation, OperationReply};
@@ -77,6 +79,8 @@ struct Part {
     place: Option<Place>,
     /// Whether the shard also has documents outside of the range.
     is_scoped: bool,
+    /// Whether it is read on this node's replicas, although they may not lead.
+    is_leased: bool,
     /// The cursor for the next batch, and its node.
     cursor: Option<(NodeId, CursorId)>,
     /// The position after which to continue without a cursor. `None` at the start.
@@ -98,6 +102,7 @@ impl Part {
             earlier: Vec::new(),
             place: Some(place),
             is_scoped: false,
+            is_leased: false,
             cursor: None,
             position: None,
             buffer: VecDeque::new(),
@@ -108,6 +113,10 @@ impl Part {
 
     fn scope(&self) -> HashScope {
         HashScope { key: ShardKey::from(self.shard_key.clone()), range: self.range }
+    }
+
+    fn begins_leased(&self) -> bool {
+        self.is_leased && self.cursor.is_none() && self.position.is_none() && self.buffer.is_empty()
     }
 
     fn needs_more(&self, grouped: bool) -> bool {
@@ -138,6 +147,7 @@ impl Part {
                 others: Vec::new(),
                 earlier: earlier.clone(),
                 is_scoped: owned != hashes,
+                is_leased: false,
                 place: Some(place),
                 cursor: None,
                 position: self.position.clone(),
@@ -169,15 +179,26 @@ impl Gather {
         client: &Arc<ShardClient>,
         cx: &OperationContext,
         record: &Arc<CollectionRecord>,
-        places: Vec<Place>,
+        mut places: Vec<Place>,
         scan: ScanCommand,
         merge: Merge,
     ) -> Gather {
+        // A find in one shard takes one call at most, and keeps the shard in the cache of one node.
+        let wants_leases = places.len() > 1 || scan.stages.is_some();
+        let leased = together::take_leased(client, cx, &mut places, wants_leases).into_iter();
+        let mut parts = Vec::from_iter(leased.map(|group| Part { is_leased: true, ..Part::whole(group) }));
+        if !places.is_empty() {
+            parts.extend(together::group(client, cx, places).into_iter().map(Part::whole));
+        }
+        // Pages without a sort are merged in the order of their scans, so that they fit together however the shards are grouped.
+        let is_page = merge == Merge::Any
+            && record.shard_map.shards.len() > 1
+            && (scan.read.skip > 0 || scan.read.limit.is_some());
         Gather {
             client: Arc::clone(client),
             record: Arc::clone(record),
-            parts: together::group(client, cx, places).into_iter().map(Part::whole).collect(),
-            sorted: merge == Merge::Sorted,
+            parts,
+            sorted: merge == Merge::Sorted || is_page,
             grouped: merge == Merge::Complete,
             skip: scan.read.skip,
             limit: scan.read.limit,
@@ -270,13 +291,19 @@ impl Gather {
             let size = self.part_size(documents);
             let asked = self.parts_to_request();
             let operations = asked.iter().filter_map(|at| self.operation(*at, size)).collect();
-            let cx = &OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
+            let source =
+                if self.parts.iter().any(|part| part.is_leased) { ReadSource::Leased } else { cx.source };
+            let cx =
+                &OperationContext { source, reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
             let answers = self.client.attempt_all(cx, operations, &mut 0).await;
-            let mut failed = None;
+            let (mut failed, mut refused) = (None, Vec::new());
             for (at, answer) in asked.into_iter().zip(answers) {
                 match answer {
                     Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply),
                     Ok((_, other)) => return Err(unexpected(&other)),
+                    Err(error) if is_stale(&error) && self.parts.get(at).is_some_and(Part::begins_leased) => {
+                        refused.push(at)
+                    }
                     Err(error) if is_lost(&error) => {
                         self.forget_cursor(at);
                         failed = Some(graver(failed, as_stale(error)));
@@ -284,6 +311,7 @@ impl Gather {
                     Err(error) => return Err(error),
                 }
             }
+            self.send_to_primaries(cx, &refused);
             self.count_memory()?;
             if let Some(error) = failed {
                 attempts
@@ -291,11 +319,20 @@ impl Gather {
                     .await
                     .map_err(|error| unavailable(&self.record.namespace, error))?;
                 self.losses = attempts.losses();
-            } else if documents == 0 {
+            } else if documents == 0 && refused.is_empty() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Replaces parts that could not begin under a lease.
+    fn send_to_primaries(&mut self, cx: &OperationContext, refused: &[usize]) {
+        for at in refused.iter().rev() {
+            let Part { place, others, .. } = self.parts.remove(*at);
+            let groups = together::group(&self.client, cx, place.into_iter().chain(others).collect());
+            self.parts.extend(groups.into_iter().map(Part::whole));
+        }
     }
 
     /// Looks up the shards of parts that have lost theirs.
@@ -413,7 +450,11 @@ impl Gather {
                 .then(|| part.others.iter().map(|place| (place.shard, place.since)).collect()),
             ..self.scan.clone()
         };
-        Some(Asked { place, node: None, operation: Operation::Scan(scan) })
+        Some(Asked {
+            place,
+            node: part.is_leased.then_some(self.client.cluster().node),
+            operation: Operation::Scan(scan),
+        })
     }
 
     fn take(&mut self, at: usize, node: NodeId, mut reply: ScanReply) {
@@ -467,7 +508,9 @@ impl Operator<RouterContext> for Gather {
             let row = |document| {
                 if self.scan.annotated { Row::from_message(&document) } else { Row::Raw(document) }
             };
-            Ok((documents.into_iter().map(row).collect::<Batch>(), flow))
+            let batch: Batch = documents.into_iter().map(row).collect();
+            cx.admit(batch.memory_bytes()).await;
+            Ok((batch, flow))
         })
     }
 

@@ -3,20 +3,24 @@
 //! The search is breadth-first: each step finds all documents that the values of the last step lead to. Always holds: a
 //! document is found once for each row, at its least depth, and no value is looked up twice.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use base::{Code, Error, Result};
+use base::limits::SORT_MEMORY_BYTES_MAX;
+use base::{Code, Error, Reservation, Result};
 use bson::{Bson, Document};
-use document::DocRef;
 use document::batch::Batch;
 use document::filter::Filter;
+use document::pipeline::GraphLookup;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
-use document::pipeline::{GraphLookup, Row, value_key};
+use document::{DocBuf, DocRef, Value, key};
 
 use super::context::{RouterContext, Rows};
-use super::other_collection::{Condition, FoundDocuments, OtherCollection, too_many_documents};
+use super::other_collection::{Condition, OtherCollection};
 use super::scope::Scope;
+
+/// The memory of a document that was found besides its bytes: its handle, and its keys among those that were seen.
+const DOCUMENT_BYTES: usize = 128;
 
 /// See the module's comment.
 pub(super) struct GraphSearch {
@@ -25,26 +29,19 @@ pub(super) struct GraphSearch {
     other: OtherCollection,
 }
 
-/// The values and documents that a search has seen.
+/// The values that a search has seen.
 #[derive(Default)]
 struct Seen {
-    values: BTreeSet<Vec<u8>>,
-    documents: BTreeSet<Vec<u8>>,
+    /// Never iterated, because its order is random.
+    keys: HashSet<Box<[u8]>>,
+    buffer: Vec<u8>,
 }
 
 impl Seen {
-    /// The values that were not looked up before.
-    fn new_values(&mut self, values: impl IntoIterator<Item = Bson>) -> Vec<Bson> {
-        values.into_iter().filter(|value| self.values.insert(value_key(value))).collect()
-    }
-
-    /// Whether a document was not found before. A document of a view may have no `_id`.
-    fn is_new(&mut self, document: &Document) -> bool {
-        let key = match document.get("_id") {
-            Some(id) => value_key(id),
-            None => value_key(&Bson::Document(document.clone())),
-        };
-        self.documents.insert(key)
+    fn is_new(&mut self, value: &Value<'_>) -> bool {
+        self.buffer.clear();
+        key::encode(value, &mut self.buffer);
+        self.keys.insert(self.buffer[..].into())
     }
 }
 
@@ -54,9 +51,8 @@ impl Operator<RouterContext> for GraphSearch {
             let mut batch = Batch::default();
             while batch.len() < wanted && !batch.is_full() {
                 let Some(row) = self.input.next(cx).await? else { return Ok((batch, Flow::Done)) };
-                let (found, mut row) = (self.reachable(cx, row.as_doc()).await?, row.into_tree());
-                self.lookup.attach(&mut row, found.documents);
-                batch.push(Row::Tree(row));
+                let (found, _memory) = self.reachable(cx, row.as_doc()).await?;
+                batch.push(self.lookup.joined(row, &found));
             }
             Ok((batch, Flow::More))
         })
@@ -91,29 +87,44 @@ impl GraphSearch {
         })
     }
 
-    /// The documents that can be reached from a row.
-    async fn reachable(&mut self, cx: &mut RouterContext, row: DocRef<'_>) -> Result<FoundDocuments> {
-        let (lookup, mut seen, mut found) = (&self.lookup, Seen::default(), FoundDocuments::new(cx));
-        let mut values = seen.new_values(lookup.start(row, &cx.eval)?);
+    /// The documents that can be reached from a row, and their memory.
+    async fn reachable(
+        &mut self,
+        cx: &mut RouterContext,
+        row: DocRef<'_>,
+    ) -> Result<(Vec<DocBuf>, Reservation)> {
+        let (lookup, mut found, memory) = (&self.lookup, Vec::new(), cx.eval.memory.clone());
+        let (mut searched, mut ids, mut values) =
+            (Seen::default(), Seen::default(), lookup.start(row, &cx.eval)?);
+        values.retain(|value| searched.is_new(&value.into()));
         let mut depth = 0;
         while !values.is_empty() && lookup.max_depth.is_none_or(|max| depth <= max) {
-            let mut step = FoundDocuments::new(cx);
-            let mut keep = |row| step.add(row, &|limit| too_many_documents(&lookup.from, limit));
-            self.other.visit(cx, lookup, values, &mut keep).await?;
-            let mut next = Vec::new();
-            for mut document in step.documents {
-                if !seen.is_new(&document) {
+            let (step, _memory) =
+                self.other.find(cx, lookup, std::mem::take(&mut values), SORT_MEMORY_BYTES_MAX).await?;
+            ids.keys.reserve(step.len());
+            searched.keys.reserve(step.len());
+            for document in step {
+                // A document of a view may have no `_id`.
+                if !ids.is_new(&document.as_doc().get("_id").unwrap_or(Value::Document(document.as_doc()))) {
                     continue;
                 }
-                next.extend(seen.new_values(lookup.next_values(DocRef::Tree(&document))));
-                lookup.add_depth(&mut document, depth);
-                found.add(Row::Tree(document), &too_much_memory)?;
+                values.extend(
+                    lookup
+                        .next_values(document.as_doc())
+                        .into_iter()
+                        .filter(|value| searched.is_new(&value.into())),
+                );
+                let document = lookup.with_depth(document, depth)?;
+                memory.grow(DOCUMENT_BYTES + document.bytes().len())?;
+                if memory.used() > SORT_MEMORY_BYTES_MAX {
+                    return Err(too_much_memory(SORT_MEMORY_BYTES_MAX));
+                }
+                found.push(document);
             }
-            values = next;
             depth += 1;
-            cx.reads.cluster.yield_and_check_deadline(&cx.operation).await?;
+            cx.pace().await?;
         }
-        Ok(found)
+        Ok((found, memory))
     }
 }
 

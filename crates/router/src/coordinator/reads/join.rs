@@ -21,7 +21,7 @@ use document::pipeline::{FieldMatch, Lookup, Row, Unwind};
 use document::{Collation, DocBuf, EvalContext, Value, Variables, key};
 
 use super::context::{RouterContext, Rows};
-use super::other_collection::{Condition, OtherCollection, too_many_documents};
+use super::other_collection::{Condition, OtherCollection, TOO_MANY_DOCUMENTS};
 use super::random::is_random;
 use super::scope::Scope;
 use super::unwind::{Matches, Unwinder};
@@ -124,24 +124,17 @@ impl HashJoin {
         let (values, value_bytes) = self.begin_batch(&cx.eval)?;
         let must_fit = self.table.rows.len() == 1 && self.unwinder.is_none();
         let bytes_max = if must_fit { SORT_MEMORY_BYTES_MAX } else { BATCH_BYTES_MAX };
-        let (name, mut bytes) = (self.other.namespace.collection.clone(), 0);
         let memory = self.memory.get_or_insert_with(|| cx.eval.memory.clone());
-        let mut keep = |row: Row| {
-            let document = row.into_docbuf()?;
-            bytes += size_of::<Row>() + document.bytes().len();
-            if bytes > bytes_max {
-                return Err(too_many_documents(&name, bytes_max));
-            }
-            self.table.documents.push(document);
-            memory.set(row_bytes + value_bytes + bytes)
-        };
-        match self.other.visit(cx, &self.fields, values, &mut keep).await {
-            Err(_) if bytes > bytes_max && !must_fit => {
+        memory.set(row_bytes + value_bytes)?;
+        let bytes;
+        (self.table.documents, bytes) = match self.other.find(cx, &self.fields, values, bytes_max).await {
+            Err(error) if error.code == TOO_MANY_DOCUMENTS && !must_fit => {
                 memory.set(row_bytes)?;
                 return self.retreat(cx).await;
             }
-            found => found?,
-        }
+            found => found.map(|(documents, reserved)| (documents, reserved.used()))?,
+        };
+        memory.grow(bytes)?;
         if is_random(&self.lookup, &self.other.scope, &cx.reads.cluster.catalog_for(&cx.operation))? {
             self.table.rows.truncate(1);
             self.batch_rows = 1;
@@ -244,7 +237,12 @@ impl Operator<RouterContext> for HashJoin {
             let mut batch = Batch::default();
             while batch.len() < wanted && !batch.is_full() {
                 match self.probe(cx).await? {
-                    Some(row) => batch.push(row),
+                    Some(row) => {
+                        // Many rows may each get a copy of one document.
+                        let before = batch.memory_bytes();
+                        batch.push(row);
+                        cx.admit(batch.memory_bytes() - before).await;
+                    }
                     // Later stages may need no more.
                     None if !batch.is_empty() => break,
                     None => {

@@ -178,6 +178,7 @@ impl Reads {
             single_batch: false,
             computes: true,
         };
+        self.cluster.offload(&cx.operation).await;
         first_reply(cx, Values::tree(documents.into_iter().map(Row::Tree)), delivery).await
     }
 
@@ -218,7 +219,8 @@ impl Reads {
         relation: Relation,
         mut query: Query,
     ) -> Result<(RouterContext, Tree<RouterContext>)> {
-        if query.computes(&relation) {
+        let quota_bytes = query.quota_bytes(&relation);
+        if quota_bytes.is_none() {
             self.cluster.offload(cx).await;
         }
         // The collation of the input applies to all collections of the pipeline.
@@ -228,6 +230,7 @@ impl Reads {
         }
         let scope = Arc::new(Scope::of_command(&query.namespace, &query.read));
         let mut cx = RouterContext::new(self, cx.clone(), self.cluster.read_context(cx, None, &query.read));
+        cx.quota_bytes = quota_bytes.unwrap_or(0);
         let tree = open::open(&mut cx, &scope, query, Some(relation)).await?;
         Ok((cx, tree))
     }

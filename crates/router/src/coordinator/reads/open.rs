@@ -8,12 +8,12 @@ use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
 use catalog::CollectionRecord;
-use document::Variables;
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{Pipeline, RankFusion, RouterStage, Row, Stage};
+use document::{DocRef, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use query::tree::{LogicalPlan, Summary};
+use query::tree::{LogicalPlan, Summary, light_input_bytes};
 
 use super::context::RouterContext;
 use super::facet::Facets;
@@ -63,9 +63,20 @@ impl Query {
         Query { pipeline: Some(pipeline), ..Query::of_read(namespace, Box::new(scope.read.clone())) }
     }
 
-    /// Whether the router may run stages for it, for which it needs the query threads.
+    /// Whether the router may run stages for it.
     pub(super) fn computes(&self, relation: &Relation) -> bool {
         self.pipeline.is_some() || matches!(relation, Relation::View | Relation::Catalog)
+    }
+
+    /// The bytes of rows that the router may take for it on a serving thread. `None` if it must not begin there.
+    pub(super) fn quota_bytes(&self, relation: &Relation) -> Option<usize> {
+        if !self.computes(relation) {
+            return Some(usize::MAX);
+        }
+        let mut stages = self.given().iter().filter_map(Bson::as_document).peekable();
+        // It becomes the filter of the read, which can pause.
+        stages.next_if(|first| first.contains_key("$match"));
+        light_input_bytes(stages.map(DocRef::Tree)).filter(|_| matches!(relation, Relation::Collection(_)))
     }
 
     fn given(&self) -> &[Bson] {
@@ -128,6 +139,9 @@ impl Opening<'_> {
             }
             (None, None) => Relation::Missing,
         };
+        if matches!(relation, Relation::View | Relation::Catalog) {
+            self.cx.reads.cluster.offload(&self.cx.operation).await;
+        }
         match relation {
             Relation::Collection(record)
                 if matches!(self.parsed.stages.first(), Some(Stage::VectorSearch(_))) =>

@@ -1,6 +1,6 @@
 //! The other collection of a `$lookup` or `$graphLookup`, which is read for one row or one batch of rows after the other.
 //!
-//! If this node leads its only shard, one read view serves all rows of a batch. Otherwise each read needs a pipeline of its
+//! If this node can read all of its shards as one, one read view serves all rows of a batch. Otherwise each read needs a pipeline of its
 //! own, which finds the shards, the views and the collections that show the catalog.
 
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use base::limits::{READ_VIEW_AGE_MS_MAX, SORT_MEMORY_BYTES_MAX};
 use base::{Code, Error, MonoTime, Namespace, Reservation, Result};
 use bson::{Bson, Document, doc};
+use document::DocBuf;
 use document::filter::Filter;
 use document::pipeline::Row;
 use query::execute::Output;
@@ -20,13 +21,18 @@ use super::context::{RouterContext, Rows};
 use super::open::{Query, open};
 use super::relation::Relation;
 use super::scope::Scope;
-use crate::cluster::resolve::sole_place;
+use crate::OperationContext;
+use crate::cluster::resolve::all_places;
 use crate::cluster::retry::is_stale;
+use crate::command::ReadSource;
+use crate::coordinator::together;
 use crate::shard_service::members::Members;
 use crate::shard_service::undecided::Footprint;
 
 /// The code of [`too_many_documents`].
 pub(super) const TOO_MANY_DOCUMENTS: Code = Code(4_568);
+/// The search for a value takes about as long as a stage for this many bytes.
+const SEARCH_BYTES: usize = 128;
 /// How long a read view for all rows waits for prepared transactions.
 const DECISIONS_WAIT: Duration = Duration::from_millis(50);
 
@@ -42,7 +48,7 @@ pub(super) struct OtherCollection {
 enum Access {
     /// It does not exist.
     Absent,
-    /// On a view of the only shard, which this node leads.
+    /// On one view of all shards, which this node leads or has leases of.
     Here(Members, ReadView<ShardState>),
     /// With a pipeline for each row.
     Elsewhere,
@@ -114,27 +120,56 @@ impl OtherCollection {
         open(cx, &self.scope, query, None).await.map(Rows::new)
     }
 
-    /// Passes the documents that have one of these values to `keep`.
-    pub(super) async fn visit(
+    /// The documents that have one of these values, with their memory. Fails like [`too_many_documents`] above `bytes_max`.
+    pub(super) async fn find(
         &mut self,
         cx: &mut RouterContext,
         condition: &dyn Condition,
         values: Vec<Bson>,
-        keep: &mut (dyn FnMut(Row) -> Result<()> + Send),
-    ) -> Result<()> {
+        bytes_max: usize,
+    ) -> Result<(Vec<DocBuf>, Reservation)> {
+        cx.admit(values.len() * SEARCH_BYTES).await;
         self.renew_access(cx).await?;
-        let (members, view) = match &self.access {
-            Some((_, Access::Here(members, view))) => (members, view),
-            Some((_, Access::Absent)) => return Ok(()),
-            _ => return self.stream(cx, condition.text(values)).await?.for_each(cx, keep).await,
+        let (mut documents, memory) = (Vec::new(), cx.eval.memory.clone());
+        let keep = |documents: &mut Vec<DocBuf>, document: DocBuf| {
+            let bytes = size_of::<Row>() + document.bytes().len();
+            if memory.used() + bytes > bytes_max {
+                return Err(too_many_documents(&self.namespace.collection, bytes_max));
+            }
+            documents.push(document);
+            memory.grow(bytes)
         };
-        let request =
-            Box::new(ReadRequest::new(Arc::new(condition.parsed(values, cx, &self.scope)?), cx.eval.clone()));
-        let mut read = cx.reads.shards.start_on(&cx.operation, members, view, request, Output::default())?;
-        cx.reads
-            .shards
-            .drain(&cx.operation, members, &mut read, &mut |found| keep(Row::Raw(found.document)))
-            .await
+        match &self.access {
+            Some((_, Access::Absent)) => return Ok((documents, memory)),
+            Some((_, Access::Here(members, view))) => {
+                let filter = Arc::new(condition.parsed(values.clone(), cx, &self.scope)?);
+                let (request, shards) =
+                    (Box::new(ReadRequest::new(filter, cx.eval.clone())), &cx.reads.shards);
+                let outcome = match shards.start_on(&cx.operation, members, view, request, Output::default())
+                {
+                    Ok(mut read) => {
+                        shards
+                            .drain(&cx.operation, members, &mut read, &mut |found| {
+                                keep(&mut documents, found.document)
+                            })
+                            .await
+                    }
+                    Err(error) => Err(error),
+                };
+                if !outcome.as_ref().is_err_and(is_stale) {
+                    cx.admit(memory.used()).await;
+                    return outcome.map(|()| (documents, memory));
+                }
+                // A replica is damaged. A pipeline finds another one.
+                self.access = None;
+                documents.clear();
+                memory.set(0)?;
+            }
+            _ => {}
+        }
+        let mut rows = self.stream(cx, condition.text(values)).await?;
+        rows.for_each(cx, &mut |row| keep(&mut documents, row.into_docbuf()?)).await?;
+        Ok((documents, memory))
     }
 
     /// Finds out how the collection is read. Replaces an old read view, so that the store can drop old versions.
@@ -152,17 +187,26 @@ async fn access_of(
     RouterContext { reads, operation, .. }: &RouterContext,
     namespace: &Namespace,
 ) -> Result<Access> {
-    let place = match Relation::named(&reads.cluster, operation, namespace).await? {
-        Relation::Collection(record) => sole_place(&record).filter(|place| reads.cluster.leads(place)),
-        Relation::View | Relation::Catalog => None,
+    let mut places = match Relation::named(&reads.cluster, operation, namespace).await? {
+        Relation::Collection(record) => all_places(&record),
+        Relation::View | Relation::Catalog => return Ok(Access::Elsewhere),
         Relation::Missing => return Ok(Access::Absent),
     };
-    let Some(place) = place else { return Ok(Access::Elsewhere) };
+    let mut groups = together::take_leased(&reads.client, operation, &mut places, true);
+    if !places.iter().all(|place| reads.cluster.leads(place)) {
+        return Ok(Access::Elsewhere);
+    }
+    let source = if groups.is_empty() { operation.source } else { ReadSource::Leased };
+    groups.extend(together::group(&reads.client, operation, places));
+    let [(first, others)] = &groups[..] else { return Ok(Access::Elsewhere) };
+    let others = Vec::from_iter(others.iter().map(|place| (place.shard, place.since)));
+    let (mut members, here) =
+        (Members::new(first, Some(&others)), OperationContext { source, ..operation.clone() });
     // A pipeline waits only for the prepared transactions that it can meet.
-    let view = reads.shards.view(operation, &place, Footprint::Everything);
+    let view = reads.shards.view_of(&here, &mut members, Footprint::Everything);
     let Ok(view) = tokio::time::timeout(DECISIONS_WAIT, view).await else { return Ok(Access::Elsewhere) };
     match view {
-        Ok(Some(view)) => Ok(Access::Here(Members::new(&place, None), view)),
+        Ok(Some(view)) => Ok(Access::Here(members, view)),
         Ok(None) => Ok(Access::Absent),
         // The shard has moved or was replaced. A pipeline finds it.
         Err(error) if is_stale(&error) => Ok(Access::Elsewhere),

@@ -17,7 +17,8 @@ use query::tree::Summary;
 use super::context::{RouterContext, only_row};
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, places_of_read};
-use crate::command::{CountCommand, DistinctCommand, JointOutcome, JointWork, ReadSpec};
+use crate::cluster::retry::is_stale;
+use crate::command::{CountCommand, DistinctCommand, JointOutcome, JointWork, ReadSource, ReadSpec};
 use crate::coordinator::route::{Scatter, route};
 use crate::coordinator::together;
 use crate::peer::{Operation, OperationReply};
@@ -166,25 +167,56 @@ impl Summaries<'_> {
         Ok(OperationReply::Values(distinct.into_values()))
     }
 
-    /// Executes the parts of a `count` or `distinct`. The shards that a node leads reply as one, if they can.
+    /// Executes the parts of a `count` or `distinct`, on this node's replicas if it has their leases.
     async fn ask_readers(
+        &self,
+        cx: &OperationContext,
+        mut places: Vec<Place>,
+        operation: Operation,
+    ) -> Result<Vec<OperationReply>> {
+        let (wants_leases, mut replies) = (places.len() > 1, Vec::new());
+        for (place, others) in together::take_leased(self.client, cx, &mut places, wants_leases) {
+            let here = OperationContext { source: ReadSource::Leased, ..cx.clone() };
+            let asked = together::asked(&place, &others, joint_work(operation.clone()));
+            match self.client.service().execute(&here, Some(&place), asked.operation).await {
+                Err(error) if is_stale(&error) => places.extend(std::iter::once(place).chain(others)),
+                reply => replies.push(summary_in(together::outcome(reply?)?)?),
+            }
+        }
+        if !places.is_empty() {
+            places.sort_by_key(|place| place.placement().hashes.first);
+            replies.extend(self.ask_primaries(cx, places, operation).await?);
+        }
+        Ok(replies)
+    }
+
+    /// The shards that a node leads reply as one, if they can.
+    async fn ask_primaries(
         &self,
         cx: &OperationContext,
         places: Vec<Place>,
         operation: Operation,
     ) -> Result<Vec<OperationReply>> {
-        let is_joint =
-            together::has_joint_commands(self.client) && together::is_possible(self.client, cx, &places);
-        let work = match operation {
-            Operation::Count(command) if is_joint => JointWork::Count(command),
-            Operation::Distinct(command) if is_joint => JointWork::Distinct(command),
-            operation => return self.client.ask_all(cx, places, &operation).await,
-        };
-        let reply = |(_, outcome)| match outcome {
-            JointOutcome::Count(count) => Ok(OperationReply::Count(count)),
-            JointOutcome::Values(values) => Ok(OperationReply::Values(values)),
-            other => Err(unexpected(&other)),
-        };
-        together::ask_groups(self.client, cx, &places, &work).await?.into_iter().map(reply).collect()
+        if !(together::has_joint_commands(self.client) && together::is_possible(self.client, cx, &places)) {
+            return self.client.ask_all(cx, places, &operation).await;
+        }
+        let outcomes = together::ask_groups(self.client, cx, &places, &joint_work(operation)).await?;
+        outcomes.into_iter().map(|(_, outcome)| summary_in(outcome)).collect()
+    }
+}
+
+fn joint_work(operation: Operation) -> JointWork {
+    match operation {
+        Operation::Count(command) => JointWork::Count(command),
+        Operation::Distinct(command) => JointWork::Distinct(command),
+        other => unreachable!("{other:?} has no summary"),
+    }
+}
+
+fn summary_in(outcome: JointOutcome) -> Result<OperationReply> {
+    match outcome {
+        JointOutcome::Count(count) => Ok(OperationReply::Count(count)),
+        JointOutcome::Values(values) => Ok(OperationReply::Values(values)),
+        other => Err(unexpected(&other)),
     }
 }

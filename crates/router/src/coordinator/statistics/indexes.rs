@@ -1,13 +1,17 @@
 //! The rows of `$indexStats`.
 
+use std::collections::BTreeSet;
+
+use base::versions::Feature;
 use base::{Namespace, Result};
 use bson::{DateTime, Document, doc};
-use catalog::{Catalog, IndexSpec, IndexState};
+use catalog::{Catalog, CollectionRecord, IndexSpec, IndexState};
 
 use super::Statistics;
 use crate::OperationContext;
 use crate::cluster::resolve::counted_indexes;
-use crate::command::CollectionStats;
+use crate::command::{CollectionStats, ReadMode};
+use crate::peer::{PeerReply, PeerRequest};
 
 impl Statistics {
     /// The rows of `$indexStats`: one for each index, or for a sharded collection one for each index and each node that
@@ -19,7 +23,8 @@ impl Statistics {
     ) -> Result<Vec<Document>> {
         let Some(record) = self.cluster.collection(namespace).await? else { return Ok(Vec::new()) };
         let catalog = self.cluster.catalog_copy();
-        let by_node: Vec<(String, CollectionStats)> = match self.statistics_by_node(cx, namespace).await? {
+        let mut by_node: Vec<(String, CollectionStats)> = match self.statistics_by_node(cx, namespace).await?
+        {
             Some(by_node) => by_node.into_iter().collect(),
             None => {
                 let first = record.shard_map.shards.first();
@@ -27,6 +32,9 @@ impl Statistics {
                 vec![(node.unwrap_or_default(), self.collection_stats(cx, namespace.clone()).await?)]
             }
         };
+        if cx.reads.mode == ReadMode::Primary && catalog.has(Feature::ReadLeases) {
+            self.add_uses_of_followers(&catalog, &record, &mut by_node).await;
+        }
         let mut rows = Vec::new();
         for (node, stats) in &by_node {
             for spec in counted_indexes(&record) {
@@ -45,6 +53,35 @@ impl Statistics {
             }
         }
         Ok(rows)
+    }
+
+    /// Followers with read leases answer in place of their primaries, so their reads count for these. A silent node adds nothing.
+    async fn add_uses_of_followers(
+        &self,
+        catalog: &Catalog,
+        record: &CollectionRecord,
+        by_node: &mut [(String, CollectionStats)],
+    ) {
+        let members = record.shard_map.shards.iter().flat_map(|placement| placement.members());
+        let hosts = BTreeSet::from_iter(members.map(|replica| replica.node));
+        let nodes = Vec::from_iter(catalog.nodes().filter(|node| hosts.contains(&node.id)));
+        let here = Box::pin(async {
+            Ok(PeerReply::IndexUses(self.client.service().follower_index_uses(record.id)))
+        });
+        for reply in self.cluster.ask_nodes(&nodes, PeerRequest::FollowerIndexUses(record.id), here).await {
+            let Ok(PeerReply::IndexUses(uses)) = reply else { continue };
+            for (shard, uses) in uses {
+                let primary = catalog
+                    .placement(shard)
+                    .map(|(_, placement)| self.client.likely_primary(catalog, placement));
+                let position = by_node.iter().position(|(node, _)| Some(node) == primary.as_ref());
+                if let Some((_, stats)) = by_node.get_mut(position.unwrap_or(0))
+                    && let Some(total) = stats.index_uses.iter_mut().find(|total| total.index == uses.index)
+                {
+                    total.reads = total.reads.saturating_add(uses.reads);
+                }
+            }
+        }
     }
 }
 
