@@ -15,6 +15,11 @@ pub struct Ballot {
     pub boot: BootId,
 }
 
+impl Ballot {
+    /// The ballot of an attempt that is known to be the first. A probe with it announces nothing.
+    pub const FIRST: Ballot = Ballot { round: 0, boot: BootId(0) };
+}
+
 /// Permits a shard to execute an attempt, as long as there was no probe with a higher ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]

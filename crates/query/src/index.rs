@@ -155,7 +155,7 @@ fn encode(entry: &Entry<'_>, collation: &Collation) -> Vec<u8> {
 }
 
 /// Cuts the encoded fields of a key if they are too long. Returns whether they were.
-fn cut(fields: &mut Vec<u8>) -> bool {
+pub(crate) fn cut(fields: &mut Vec<u8>) -> bool {
     let is_long = fields.len() > FIELDS_BYTES_MAX;
     if is_long {
         *fields = [&fields[..CUT_FIELDS_BYTES], &key::wide_hash(fields)].concat();

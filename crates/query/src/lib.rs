@@ -35,8 +35,9 @@ pub mod plan;
 pub mod execute;
 pub mod explain;
 
-// Writes, and copies to other shards.
+// Writes, and what other shards get of this one.
 pub mod evaluate;
 pub mod copy;
+pub mod directory;
 
 pub use failure::Failure;

@@ -306,7 +306,7 @@ impl ShardState {
     }
 
     /// Whether the index is unique, and other shards may have the same keys as this one.
-    pub(crate) fn is_global(&self, index: &IndexSpec) -> bool {
+    pub fn is_global(&self, index: &IndexSpec) -> bool {
         self.hash_range != HashRange::WHOLE && !index.is_unique_by_shard(&Vec::from(self.shard_key.clone()))
     }
 

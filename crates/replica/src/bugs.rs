@@ -127,6 +127,22 @@ pub enum Bug {
     StatementEvaluatedTwice,
     /// The commit of a transaction does not ask the other shards for its keys of global unique indexes.
     UniqueCheckedAtSnapshot,
+    /// A home of the key directory that leads again answers from the tables of its earlier term.
+    TableOfEarlierTerm,
+    /// The key directory answers for a snapshot that is older than its table.
+    TableNewerThanSnapshot,
+    /// A write that has registered its keys before a build of the key directory is committed after its scan.
+    ReservationOutlivesBarrier,
+    /// A build of the key directory does not wait for prepared transactions.
+    BuildWithoutPrepared,
+    /// A build of the key directory ignores retry records.
+    BuildWithoutSessions,
+    /// The key directory takes each attempt at a write for the first.
+    TicketForRetry,
+    /// A key that is not in the shards which the directory has named counts as absent.
+    MissNotConfirmed,
+    /// A shard stops registering the keys of a dropped index while the directory still answers for it.
+    DroppedIndexNotRevoked,
     /// Nodes accept one that runs on an old disk. Done by the simulator.
     OldDirectoryAdmitted,
     /// Of two copies of a disk, the one with more writes counts as the newer one.
@@ -189,7 +205,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 83] = [
+    pub const ALL: [(&'static str, Bug); 91] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -244,6 +260,14 @@ impl Bug {
         ("remove-with-commit-record", Bug::RemoveWithCommitRecord),
         ("statement-evaluated-twice", Bug::StatementEvaluatedTwice),
         ("unique-checked-at-snapshot", Bug::UniqueCheckedAtSnapshot),
+        ("table-of-earlier-term", Bug::TableOfEarlierTerm),
+        ("table-newer-than-snapshot", Bug::TableNewerThanSnapshot),
+        ("reservation-outlives-barrier", Bug::ReservationOutlivesBarrier),
+        ("build-without-prepared", Bug::BuildWithoutPrepared),
+        ("build-without-sessions", Bug::BuildWithoutSessions),
+        ("ticket-for-retry", Bug::TicketForRetry),
+        ("miss-not-confirmed", Bug::MissNotConfirmed),
+        ("dropped-index-not-revoked", Bug::DroppedIndexNotRevoked),
         ("old-directory-admitted", Bug::OldDirectoryAdmitted),
         ("fork-judged-by-count", Bug::ForkJudgedByCount),
         ("count-told-before-fsync", Bug::CountToldBeforeFsync),
@@ -296,6 +320,14 @@ impl Bug {
                 | Bug::RemoveWithCommitRecord
                 | Bug::StatementEvaluatedTwice
                 | Bug::UniqueCheckedAtSnapshot
+                | Bug::TableOfEarlierTerm
+                | Bug::TableNewerThanSnapshot
+                | Bug::ReservationOutlivesBarrier
+                | Bug::BuildWithoutPrepared
+                | Bug::BuildWithoutSessions
+                | Bug::TicketForRetry
+                | Bug::MissNotConfirmed
+                | Bug::DroppedIndexNotRevoked
                 | Bug::OldDirectoryAdmitted
                 | Bug::ForkJudgedByCount
                 | Bug::CountToldBeforeFsync

@@ -57,5 +57,6 @@ pub use coordinator::transactions::{OpenTransaction, TRANSACTION_LIFETIME, Trans
 pub use cursor::CursorMetrics;
 pub use node::{Router, RouterOptions};
 pub use peer::{ClientRequest, SessionSelection};
+pub use shard_service::directory::DirectoryMetrics;
 pub use shard_service::metrics::QueryMetrics;
 pub use shard_service::pinned::PinnedMemory;

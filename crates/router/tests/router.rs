@@ -14,6 +14,8 @@ mod commands;
 mod config;
 #[path = "router/contention.rs"]
 mod contention;
+#[path = "router/directory.rs"]
+mod directory;
 #[path = "router/entries.rs"]
 mod entries;
 #[path = "router/examined.rs"]

@@ -123,6 +123,9 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
     if let Some(bytes) = world.options.staging_threshold() {
         router.set_staging_threshold(bytes);
     }
+    if !world.options.seed.is_multiple_of(3) {
+        router.use_directory_eagerly();
+    }
     router
 }
 

@@ -155,6 +155,11 @@ impl WireState {
         self.backend.expiry_metrics()
     }
 
+    /// This node's part of the key directory.
+    pub fn directory_metrics(&self) -> router::DirectoryMetrics {
+        self.backend.directory_metrics()
+    }
+
     /// What the transactions of this node's clients have done.
     pub fn transaction_metrics(&self) -> TransactionMetrics {
         self.backend.transaction_metrics()

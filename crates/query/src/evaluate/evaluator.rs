@@ -215,6 +215,9 @@ impl Evaluator {
             }
             return Ok((batch, Ok(reply)));
         }
+        if let ShardCommand::Write(request @ super::WriteRequest { fence: Some(_), .. }) = command {
+            self.records.fences.note_reply(request, &reply);
+        }
         self.records.watches.note(&batch);
         if self.state.noting.is_some() {
             self.changed.add(&batch, cx.commit_timestamp);

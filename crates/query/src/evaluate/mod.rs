@@ -62,6 +62,7 @@ pub use locks::Undecided;
 pub use prepare::{PreparedChange, PreparedChanges};
 pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::{BATCH_TOO_LARGE, Batch};
+pub(crate) use retry::retried_number;
 pub use retry::sum as sum_outcomes;
 pub use staging::{AreaCommand, Item, Piece, Target};
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
@@ -82,6 +83,10 @@ pub enum ShardCommand {
     Reserved(Box<ReservedCommand>),
     /// Another shard's question for keys of global unique indexes.
     CheckKeys(Arc<KeyCheck>),
+    /// Cancels all reservations of keys, so that their commands register them again.
+    CancelReservations,
+    /// Invalidates all fences, so that their attempts probe again.
+    RenewFences,
     /// Changes the shard's state, as the catalog has decided.
     Configure(ConfigChange),
     /// Notes in a filter which documents change from now on, as long as the caller keeps it.
@@ -330,7 +335,7 @@ pub enum ShardReply {
     Decided(Decision),
     /// To `Area` with a piece: the area with that piece, and the number of items that it has taken.
     Staged(Box<Staging>, usize),
-    /// To `Transaction` and `Area`, for the other steps, and to `Watch`, `TrimLogs` and `Archive`.
+    /// To `Transaction` and `Area`, for the other steps, and to the commands without a result.
     Done,
     /// To any command that adds keys to a global unique index. Nothing was written yet.
     Reserved(Box<ReservedCommand>),
@@ -462,6 +467,14 @@ fn evaluate(
         ShardCommand::Archive(batch) => Ok(Evaluation::new(batch.evaluate(reader)?, Ok(ShardReply::Done))),
         ShardCommand::CheckKeys(check) => {
             unique::check(state, &mut records.reservations, derived.locks, reader, check)
+        }
+        ShardCommand::CancelReservations => {
+            records.reservations = Default::default();
+            Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
+        }
+        ShardCommand::RenewFences => {
+            records.fences.renew();
+            Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
         ShardCommand::Configure(change) => Ok(configure::change(state, change)),
         ShardCommand::Watch(changed) => {

@@ -6,6 +6,9 @@
 //! Parliament" (1998): after a probe, a shard refuses attempts and probes of the same command with lower ballots. So
 //! attempts exclude each other however they divide a command into probes of one or many statements. A
 //! shard keeps ballots only in the memory of its leader. When the leader changes, attempts must probe the shard again.
+//!
+//! The lowest ballot needs no probe, because there is no earlier attempt. The key directory gives it to at most one attempt at a
+//! statement (`docs/decisions/069-key-directory.md`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use base::{Code, Error, SessionId, Timestamp};
 use storage::Fault;
 
 use super::evaluator::Records;
-use super::{Evaluation, Outcome, Reader, ShardReply, WriteContext};
+use super::{Evaluation, Outcome, Reader, ShardReply, WriteContext, WriteOp, WriteRequest};
 pub use crate::ballot::{Ballot, Fence};
 use crate::state::ShardState;
 use storage::KvBatch;
@@ -52,6 +55,10 @@ pub(super) struct Fences {
     /// `None` before the first probe.
     since: Option<Timestamp>,
     highest: HashMap<SessionId, (i64, Ballot)>,
+    /// The highest transaction number and statement for which each session has probed.
+    probed: HashMap<SessionId, (i64, i32)>,
+    /// The same for the last search with the lowest ballot that has matched nothing, and so has left no retry record.
+    missed: HashMap<SessionId, (i64, i32)>,
 }
 
 impl Fences {
@@ -61,6 +68,11 @@ impl Fences {
             *self = Fences::default();
         }
         let since = *self.since.get_or_insert(now);
+        if probe.ballot == Ballot::FIRST {
+            return Ok(Fence { ballot: probe.ballot, since });
+        }
+        let last = (probe.txn, probe.stmt_ids.iter().copied().max().unwrap_or(i32::MAX));
+        self.probed.entry(probe.session).and_modify(|probed| *probed = last.max(*probed)).or_insert(last);
         let (txn, ballot) = self.highest.entry(probe.session).or_insert((probe.txn, probe.ballot));
         if *txn == probe.txn && *ballot > probe.ballot {
             return Err(*ballot);
@@ -69,10 +81,53 @@ impl Fences {
         Ok(Fence { ballot: probe.ballot, since })
     }
 
-    /// Whether the attempt with this fence may be executed.
-    pub(super) fn allows(&self, (session, txn): (SessionId, i64), fence: &Fence) -> bool {
-        self.since == Some(fence.since) && self.highest.get(&session) == Some(&(txn, fence.ballot))
+    /// Notes the reply to a request. If its search has missed, a delayed duplicate must not find a newer document.
+    pub(super) fn note_reply(&mut self, request: &WriteRequest, reply: &base::Result<ShardReply>) {
+        if let Some((session, position)) = first_search(request)
+            && let Ok(ShardReply::Write(results)) = reply
+            && let Some(Ok(Outcome::Updated { matched: 0, .. } | Outcome::Deleted { deleted: 0, .. })) =
+                results.first().map(|result| &result.outcome)
+        {
+            if self.missed.len() >= FENCES_MAX {
+                *self = Fences::default();
+            }
+            self.missed.insert(session, position);
+        }
     }
+
+    /// Whether the request is such a duplicate.
+    pub(super) fn has_missed(&self, request: &WriteRequest) -> bool {
+        first_search(request).is_some_and(|(session, position)| self.missed.get(&session) >= Some(&position))
+    }
+
+    /// Invalidates the fences that were given so far.
+    pub(super) fn renew(&mut self) {
+        self.since = None;
+    }
+
+    /// Whether the attempt with this fence may execute these statements.
+    pub(super) fn allows(
+        &self,
+        (session, txn): (SessionId, i64),
+        stmt_ids: impl Iterator<Item = i32>,
+        fence: &Fence,
+    ) -> bool {
+        self.since == Some(fence.since)
+            && match fence.ballot {
+                Ballot::FIRST => {
+                    self.probed.get(&session).copied() < stmt_ids.min().map(|first| (txn, first))
+                }
+                ballot => self.highest.get(&session) == Some(&(txn, ballot)),
+            }
+    }
+}
+
+/// The session and the position of a request's only statement, if it has the lowest ballot and inserts nothing.
+fn first_search(request: &WriteRequest) -> Option<(SessionId, (i64, i32))> {
+    request.fence.filter(|fence| fence.ballot == Ballot::FIRST)?;
+    let ((session, txn), [statement]) = (request.session?, &request.statements[..]) else { return None };
+    let inserts = matches!(statement.op, WriteOp::Update { upsert: Some(_), .. });
+    (!inserts).then_some((session, (txn, statement.stmt_id)))
 }
 
 pub(super) fn evaluate(
@@ -91,7 +146,7 @@ pub(super) fn evaluate(
     };
     let reply = match probe.stmt_ids.iter().find_map(|id| remembered.outcome_of_one(*id)) {
         Some(outcome) => ProbeReply::Executed(outcome.clone()),
-        None => match records.fences.raise(probe, cx.commit_timestamp) {
+        None => match records.fences.raise(probe, cx.command_timestamp) {
             Ok(fence) => ProbeReply::Fenced(fence),
             Err(higher) => ProbeReply::Outranked(higher),
         },

@@ -78,6 +78,11 @@ fn forget_transactions(reader: &dyn Reader, until: Timestamp, batch: &mut KvBatc
     Ok(true)
 }
 
+/// The transaction number in a stored page of a retry record.
+pub(crate) fn retried_number(key: &[u8], value: &[u8]) -> Result<i64> {
+    RetryPage::decode(key, value).map(|page| page.txn)
+}
+
 /// The metadata of a stored page of a retry record.
 struct Stored {
     session: SessionId,

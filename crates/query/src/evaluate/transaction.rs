@@ -477,8 +477,9 @@ impl Shard<'_> {
         if let RetriedOutcome::Each(parts) = &retried.outcome {
             let command = (retried.session, retried.number);
             let mut fences = parts.iter().filter_map(|part| part.fence);
-            let is_outranked = fences.any(|fence| !self.records.fences.allows(command, &fence))
-                && self.cx.bug != Some(super::EvaluationBug::RunNotFenced);
+            let is_outranked = fences.any(|fence| {
+                !self.records.fences.allows(command, retried.statements.iter().copied(), &fence)
+            }) && self.cx.bug != Some(super::EvaluationBug::RunNotFenced);
             if is_outranked
                 || self.locks.holds_statement(self.cx, command, retried.statements.iter().copied())
             {

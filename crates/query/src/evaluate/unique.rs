@@ -2,7 +2,7 @@
 //!
 //! Each shard has the entries of its own documents, as for any index. A command that adds keys takes three steps:
 //! 1. The leader evaluates it, discards the changes, and *reserves* the new keys in its memory.
-//! 2. The caller asks the leaders of all other shards for these keys ([`KeyCheck`]). If one of them has reserved a key too, the
+//! 2. The caller asks the leaders of the other shards that may have these keys ([`KeyCheck`]). If one of them has reserved a key too, the
 //!    older reservation wins: the check cancels a younger one, and must be repeated after an older one. This is wound-wait
 //!    (Rosenkrantz, Stearns and Lewis, "System Level Concurrency Control for Distributed Database Systems", 1978).
 //! 3. The leader evaluates the command again. It keeps the changes if it still has the reservation, and otherwise begins again.
@@ -55,7 +55,7 @@ pub struct ReservedCommand {
     pub command: ShardCommand,
     /// Its keys.
     pub reservation: Arc<KeyReservation>,
-    /// Those of them that other shards have. The caller must ask all of them before it sends the command again.
+    /// Those of them that other shards have. The caller must ask them before it sends the command again.
     pub taken: BTreeSet<Bytes>,
 }
 
@@ -75,6 +75,9 @@ pub struct KeyCheck {
     /// What that transaction has staged in this shard. From cluster version 9 on.
     #[n(3)]
     pub staged: Option<Layer>,
+    /// Whether the keys are registered in the key directory. `None` before cluster version 12.
+    #[n(4)]
+    pub is_registered: Option<bool>,
 }
 
 impl PartialEq for ReservedCommand {

@@ -134,7 +134,8 @@ pub(super) fn check_route(state: &ShardState, namespace: &Namespace, epoch: Epoc
 /// retries of executed statements, are always allowed.
 fn is_allowed(records: &Records, request: &WriteRequest) -> bool {
     let (Some(fence), Some(session)) = (&request.fence, request.session) else { return true };
-    records.fences.allows(session, fence)
+    records.fences.allows(session, request.statements.iter().map(|statement| statement.stmt_id), fence)
+        && !records.fences.has_missed(request)
 }
 
 /// Executes the statements in order. Stops after the first failure of an ordered request, after a statement that

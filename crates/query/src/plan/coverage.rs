@@ -5,7 +5,7 @@
 //! requirement follows, and then the planner uses another index.
 
 use bson::Bson;
-use catalog::KeyKind;
+use catalog::{IndexOptions, KeyKind};
 use document::Collation;
 use document::filter::{Node, Predicate};
 use indexing::bounds::Bounds;
@@ -46,16 +46,21 @@ impl Gap {
 /// Why a scan of the index within `bounds` may miss documents that meet the conditions. `None` if it misses none.
 pub(super) fn gap(index: &ShardIndex, bounds: &[Bounds], conditions: &Conditions<'_>) -> Option<Gap> {
     let options = &index.spec.options;
-    if let Some(partial) = &options.partial_filter
-        && !(collation::is_same_filter(partial.filter(), &conditions.collation, options.collation())
-            && follows(conditions, partial.filter().root()))
-    {
+    if !implies_partial_filter(options, conditions) {
         return Some(Gap::Partial);
     }
     if let Some(properties) = index.spec.properties().find(|properties| properties.has_parts) {
         return (!has_parts(index, conditions)).then_some(Gap::Unanswerable(properties.unanswerable));
     }
     (options.sparse && !has_a_field(index, bounds, conditions)).then_some(Gap::Sparse)
+}
+
+/// Whether each document that meets the conditions matches the filter of a partial index. True for other indexes.
+pub(crate) fn implies_partial_filter(options: &IndexOptions, conditions: &Conditions<'_>) -> bool {
+    options.partial_filter.as_ref().is_none_or(|partial| {
+        collation::is_same_filter(partial.filter(), &conditions.collation, options.collation())
+            && follows(conditions, partial.filter().root())
+    })
 }
 
 /// Whether each document that meets the conditions has an entry within the bounds that a sparse index keeps, because at

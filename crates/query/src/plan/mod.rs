@@ -39,6 +39,7 @@ pub(crate) use access::first_field_ranges;
 pub use allowed::{filters, shape_of};
 pub(crate) use candidates::Candidates;
 pub use coverage::Gap;
+pub(crate) use coverage::implies_partial_filter;
 pub(crate) use entries::{EntryOrder, Jumps};
 pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
 pub use indexing::bounds::{Bounds, Interval};

@@ -64,6 +64,8 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     fn query_metrics(&self) -> QueryMetrics;
     /// What this node has deleted because of TTL indexes.
     fn expiry_metrics(&self) -> ExpiryMetrics;
+    /// This node's part of the key directory.
+    fn directory_metrics(&self) -> crate::DirectoryMetrics;
     /// The change logs of this node, and the change streams of its clients.
     fn change_metrics(&self) -> ChangeMetrics;
     /// What the transactions of this node's clients have done.
@@ -147,6 +149,10 @@ impl MonitoringBackend for Router {
 
     fn query_metrics(&self) -> QueryMetrics {
         self.shards.counters.read()
+    }
+
+    fn directory_metrics(&self) -> crate::DirectoryMetrics {
+        self.shards.directory.metrics()
     }
 
     fn expiry_metrics(&self) -> ExpiryMetrics {

@@ -81,7 +81,7 @@ pub(crate) struct Place {
 
 impl Place {
     /// The shard at a position of the shard map.
-    fn at(record: &Arc<CollectionRecord>, position: usize) -> Place {
+    pub(crate) fn at(record: &Arc<CollectionRecord>, position: usize) -> Place {
         let placement = record.shard_map.shards.get(position).expect("the caller counted the shards");
         Place {
             record: Arc::clone(record),
@@ -112,6 +112,11 @@ impl Place {
     /// The place as the sender of a request has seen it, whose copy of the catalog may be older or newer than this node's.
     pub(crate) fn seen_with(self, revision: Option<Epoch>) -> Place {
         Place { since: revision.unwrap_or(self.placement().since), ..self }
+    }
+
+    /// The shard's position in the shard map, if it is there.
+    pub(crate) fn position(&self) -> Option<u16> {
+        u16::try_from(self.position).ok().filter(|_| self.position < self.record.shard_map.shards.len())
     }
 
     /// The shards after this one in the shard map.

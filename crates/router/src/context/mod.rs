@@ -15,7 +15,7 @@ use bson::Bson;
 use bytes::Bytes;
 use catalog::access::AccessName;
 use minicbor::{Decode, Encode};
-use query::evaluate::Fence;
+use query::evaluate::{Ballot, Fence};
 
 use offload::Offload;
 use read_time::{Cutoff, ReadAt};
@@ -82,6 +82,8 @@ pub struct OperationContext {
     pub txn_number: Option<i64>,
     /// Identifies retries of a write for which the client gave no number.
     pub identity: Option<RequestId>,
+    /// Whether no shard has got a request with this identity yet.
+    pub is_first_attempt: bool,
     /// For a single-document write without the shard key: the result of the search in all shards.
     pub found: Option<Box<Found>>,
     /// Whether it writes documents without validating them (`bypassDocumentValidation`).
@@ -153,4 +155,13 @@ pub struct Found {
     /// The `_id` of the document that an upsert inserts.
     #[cbor(n(2), with = "document::cbor")]
     pub upsert_id: Option<Bson>,
+}
+
+impl Found {
+    /// Whether the key directory has named the shard, which looks for the document itself.
+    pub(crate) fn needs_search(&self) -> bool {
+        self.key.is_none()
+            && self.upsert_id.is_none()
+            && self.fence.is_some_and(|fence| fence.ballot == Ballot::FIRST)
+    }
 }

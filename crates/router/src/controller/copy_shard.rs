@@ -320,6 +320,10 @@ impl<'a> Copier<'a> {
         if self.copies.cluster.has_bug(Bug::ServeAfterSeal) {
             return Ok(());
         }
+        // The targets may lack a dropped index, whose keys they would not register.
+        if let Some(record) = self.copies.cluster.catalog_copy().collection(self.collection) {
+            self.copies.client.service().stop_using_dropped_indexes(record, &self.source).await?;
+        }
         self.source.write(ShardCommand::Configure(ConfigChange::Seal(self.reshard.id))).await.map(drop)
     }
 

@@ -24,6 +24,7 @@ use super::background::{PENDING_INTERVAL, Running};
 use crate::cluster::Cluster;
 use crate::cluster::retry::ends_command;
 use crate::shard_service::ShardService;
+use crate::shard_service::definition::dropped_indexes;
 use crate::{OperationContext, ShardHandle};
 
 /// Most documents in one backfill entry. Client writes are executed in between.
@@ -142,13 +143,20 @@ impl IndexBuilds {
     }
 
     /// Removes the entries of dropped indexes in the background, and then the indexes from the catalog.
-    fn purge_indexes(self: &Arc<Self>, collection: CollectionId, shard: &ShardHandle, indexes: Vec<IndexId>) {
+    fn purge_indexes(
+        self: &Arc<Self>,
+        record: Arc<CollectionRecord>,
+        shard: &ShardHandle,
+        indexes: Vec<IndexId>,
+    ) {
+        let collection = record.id;
         let keys = indexes.iter().map(|index| (shard.shard(), collection, *index)).collect();
         let Some(running) = self.running.begin(keys) else { return };
         let (builds, shard) = (Arc::clone(self), shard.clone());
         self.cluster.spawner.spawn(Box::pin(async move {
             let _running = running;
             let purge = async {
+                builds.shards.stop_using_dropped_indexes(&record, &shard).await?;
                 for &index in &indexes {
                     purge_index(&shard, index).await?;
                 }
@@ -190,9 +198,9 @@ impl IndexBuilds {
             }
         }
         self.shards.adopt_index_options(record, replica).await?;
-        let dropped = self.shards.stop_using_dropped_indexes(record, replica).await?;
+        let dropped = dropped_indexes(record, &replica.state());
         if !dropped.is_empty() {
-            self.purge_indexes(record.id, replica, dropped);
+            self.purge_indexes(Arc::clone(record), replica, dropped);
         }
         Ok(())
     }

@@ -20,6 +20,7 @@
 // Ways to ask shards.
 mod route;
 mod together;
+mod locate;
 mod batch_size;
 
 mod read_times;

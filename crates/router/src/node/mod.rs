@@ -119,6 +119,11 @@ impl Router {
         self.cluster.set_staging_threshold(bytes);
     }
 
+    /// Lets reads use the key directory even where it does not pay, and builds small tables again too. For tests.
+    pub fn use_directory_eagerly(&self) {
+        self.shards.directory.set_eager();
+    }
+
     /// Sets where the operations of this node's clients are found. Call it before clients are served.
     pub fn set_client_operations(&self, clients: Weak<dyn ClientOperations>) {
         assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");
@@ -129,6 +134,7 @@ impl Router {
         let now = self.cluster.clock.monotonic();
         self.coordinator.expire(now);
         self.shards.cursors().expire(now);
+        self.shards.directory.sweep();
     }
 
     /// The state of [`Router::limit_pinned`], before its first call.

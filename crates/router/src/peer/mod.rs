@@ -8,6 +8,7 @@ mod changes;
 mod clients;
 mod compaction;
 mod copies;
+mod directory;
 mod health;
 
 use std::time::Duration;
@@ -23,6 +24,9 @@ pub use self::changes::{LogPages, ReportReply, ReportRequest, ShardRead, ShardRe
 pub use self::clients::{ClientRequest, SessionSelection};
 pub use self::compaction::{CompactCommand, CompactRequest};
 pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
+pub use self::directory::{
+    Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
+};
 pub use self::health::{NodeReport, PrimaryReport};
 use crate::PlanStatistics;
 use crate::command::{
@@ -273,6 +277,9 @@ pub enum Operation {
     /// Since the cluster's version 6.
     #[n(20)]
     Joint(#[n(0)] Box<crate::command::JointCommand>),
+    /// Since the cluster's version 12.
+    #[n(30)]
+    Directory(#[n(0)] DirectoryCommand),
 }
 
 impl Operation {
@@ -427,6 +434,9 @@ pub enum OperationReply {
     /// To `Joint`.
     #[n(20)]
     Joint(#[n(0)] Box<crate::command::JointReply>),
+    /// To `Directory`.
+    #[n(30)]
+    Directory(#[n(0)] DirectoryReply),
 }
 
 /// Why a request has no reply.

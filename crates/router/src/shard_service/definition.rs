@@ -1,9 +1,12 @@
 //! Changes of a collection's definition that a shard applies before the client is told that they hold: revisions of its name
 //! and options, and dropped indexes.
 
+use std::sync::Arc;
+
 use base::{Code, Error, IndexId, Result};
 use catalog::{CollectionRecord, IndexSpec, IndexState};
 use query::evaluate::{ConfigChange, ShardCommand};
+use query::state::ShardState;
 
 use super::ShardService;
 use crate::ShardHandle;
@@ -53,26 +56,33 @@ impl ShardService {
         Ok(())
     }
 
-    /// Commits in the shard that queries and writes no longer use the dropped indexes of the record. Returns all
-    /// dropped indexes of which the shard may still have entries.
+    /// Commits in the shard that queries and writes no longer use the dropped indexes of the record. For a global unique index, this
+    /// needs the primaries of all shards.
     pub(crate) async fn stop_using_dropped_indexes(
         &self,
-        record: &CollectionRecord,
+        record: &Arc<CollectionRecord>,
         replica: &ShardHandle,
-    ) -> Result<Vec<IndexId>> {
+    ) -> Result<()> {
         let kept = replica.state();
-        let dropping = record.indexes.iter().filter(|(_, state)| *state == IndexState::Dropping);
-        let mut dropped: Vec<IndexId> = dropping.map(|(spec, _)| spec.id).collect();
-        // A leader with an old copy of the catalog may have built an index that was already forgotten.
-        let forgotten = kept.indexes.iter().map(|index| index.spec.id);
-        dropped.extend(forgotten.filter(|index| is_forgotten(record, *index)));
-        for index in kept.indexes.iter().filter(|index| index.state != IndexState::Dropping) {
-            if dropped.contains(&index.spec.id) {
+        for index in kept.indexes.iter().filter(|index| index.is_maintained()) {
+            if is_dropped(record, index.spec.id) {
+                if kept.is_global(&index.spec) {
+                    self.directory.revoke(record).await?;
+                }
                 replica.write(ShardCommand::Configure(ConfigChange::DropIndex(index.spec.id))).await?;
             }
         }
-        Ok(dropped)
+        Ok(())
     }
+}
+
+/// The dropped indexes of which a shard may still have entries.
+pub(crate) fn dropped_indexes(record: &CollectionRecord, kept: &ShardState) -> Vec<IndexId> {
+    let dropping = record.indexes.iter().filter(|(_, state)| *state == IndexState::Dropping);
+    // A leader with an old copy of the catalog may have built an index that was already forgotten.
+    let forgotten =
+        kept.indexes.iter().map(|index| index.spec.id).filter(|index| is_forgotten(record, *index));
+    dropping.map(|(spec, _)| spec.id).chain(forgotten).collect()
 }
 
 /// Whether the catalog has dropped the index.

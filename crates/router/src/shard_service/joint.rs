@@ -94,6 +94,7 @@ impl ShardService {
             Error::new(Code::INTERNAL_ERROR, "a write without the shard key has no identity")
         })?;
         let probe = Probe { session, txn, stmt_ids: Arc::clone(stmt_ids), ballot };
+        self.directory.note_probe(place, &probe).await?;
         loop {
             match self.cluster.shard_of(place)?.write(ShardCommand::Probe(probe.clone())).await {
                 Ok(ShardReply::Probed(reply)) => return Ok(reply),

@@ -7,7 +7,7 @@
 //! - A write (`write`, `find_and_modify`) names its documents by `_id` (`target`) or finds them on a read view
 //!   (`search`). It then goes to the owner loop of the shard with these candidates. If a candidate no longer matches,
 //!   the search is repeated. An expensive statement is evaluated outside of the owner loop (`prepare`). New keys of
-//!   global unique indexes are looked up in the other shards (`unique`).
+//!   global unique indexes are looked up in the other shards that may have them (`unique`, `directory`).
 //! - A read (`scan`, `read`) runs on a read view. What does not fit into a batch waits in a cursor. It waits only for the
 //!   prepared transactions that can change its result (`undecided`).
 //! - A statement of a transaction is evaluated on its snapshot (`transaction`). A large one stages its changes (`areas`).
@@ -16,7 +16,8 @@ mod areas;
 pub(crate) mod change_logs;
 pub(crate) mod contention;
 mod copies;
-mod definition;
+pub(crate) mod definition;
+pub(crate) mod directory;
 mod disk_space;
 mod drive;
 mod expire;
@@ -76,6 +77,7 @@ const CONNECTION_BITS: u32 = 40;
 pub(crate) struct ShardService {
     cluster: Arc<Cluster>,
     others: Weak<dyn unique::OtherShards>,
+    pub(crate) directory: Arc<directory::Directory>,
     /// The cursors of routers.
     cursors: Registry<ScanCursor>,
     index_uses: index_uses::IndexUses,
@@ -94,6 +96,7 @@ impl ShardService {
         let index_uses = index_uses::IndexUses::new(Arc::clone(&cluster.clock));
         let counters = metrics::QueryCounters::default();
         ShardService {
+            directory: directory::Directory::new(&cluster, &others),
             cluster,
             others,
             cursors,
@@ -178,6 +181,9 @@ impl ShardService {
                     None => OperationReply::Reconciled,
                 },
                 Operation::CheckKeys(check) => self.check_keys_here(cx, existing()?, check).await?,
+                Operation::Directory(command) => {
+                    OperationReply::Directory(self.directory_here(cx, existing()?, command).boxed().await?)
+                }
                 Operation::TrimLogs(limits) => {
                     self.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
                     OperationReply::Reconciled

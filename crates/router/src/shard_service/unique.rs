@@ -1,11 +1,14 @@
 //! Asks the other shards of a collection for the keys that a command adds to global unique indexes (`query::evaluate::unique`).
+//! The key directory tells which of them may have the keys.
 //!
 //! Always holds: a command has no reservation while it waits for another write. A transaction never waits, because it may have
 //! prepared other shards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, Result};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -19,11 +22,11 @@ use replica::bugs::Bug;
 use super::ShardService;
 use super::search::gone;
 use super::undecided::{DECISION_WAIT, Footprint};
-use crate::cluster::resolve::{Place, all_places};
+use crate::cluster::resolve::Place;
 use crate::cluster::retry::is_stale;
 use crate::context::read_time::ReadAt;
 use crate::context::transaction::WriteBuffer;
-use crate::peer::{Operation, OperationReply};
+use crate::peer::{Intent, Operation, OperationReply};
 use crate::{OperationContext, ShardHandle};
 
 /// The first and the longest pause before a command asks again for a key that another write is about to add or remove.
@@ -112,9 +115,10 @@ impl ShardService {
         age: ReservationAge,
         keys: Vec<Bytes>,
     ) -> Result<Vec<Bytes>> {
-        // If this copy is old, one of its shards is sealed or gone, and refuses the check.
+        // If this copy is old, each shard that was replaced refuses the check.
         let catalog = self.cluster.catalog_copy();
-        let (record, _) = catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
+        let (record, placement) =
+            catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
         let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard()));
         let written = written.unwrap_or_default();
         let mut taken =
@@ -127,20 +131,38 @@ impl ShardService {
             empty.add_new(record.id);
             at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
         }
-        let mut checks = Vec::new();
-        for place in all_places(record).into_iter().filter(|place| place.shard != shard.shard()) {
+        let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
+        let has_directory = self.cluster.has(Feature::KeyDirectory);
+        let mut asked = match has_directory && new.is_none() {
+            true => self.keys_by_holder(&cx, &Place::of_placement(record, placement), &keys).await?,
+            false if new.is_some() => BTreeMap::new(),
+            false => {
+                self.directory.note_unregistered(shard.shard());
+                (0..record.shard_map.shards.len()).map(|position| (position, keys.clone())).collect()
+            }
+        };
+        for there in written.iter().filter(|there| there.staged.is_some()) {
+            let position =
+                record.shard_map.shards.iter().position(|placement| placement.shard == there.shard);
+            asked.extend(position.map(|position| (position, keys.clone())));
+        }
+        let (mut checks, is_registered) = (Vec::new(), has_directory.then_some(true));
+        for (position, keys) in asked {
+            let place = Place::at(record, position);
             let there = written.iter().find(|written| written.shard == place.shard);
             let (removed, staged) =
                 there.map(|there| (there.removed.clone(), there.staged.clone())).unwrap_or_default();
-            if new.is_none() || staged.is_some() {
+            if place.shard != shard.shard() {
                 checks.push((
                     place,
-                    Operation::CheckKeys(KeyCheck { age, keys: keys.clone(), removed, staged }),
+                    Operation::CheckKeys(KeyCheck { age, keys, removed, staged, is_registered }),
                 ));
             }
         }
+        if checks.is_empty() {
+            return Ok(taken);
+        }
         let client = self.others.upgrade().ok_or_else(|| unchecked("the node is stopping"))?;
-        let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
         for reply in client.execute(&cx, checks).await.map_err(as_refusal)? {
             match reply {
                 OperationReply::Taken(there) => taken.extend(there),
@@ -148,6 +170,28 @@ impl ShardService {
             }
         }
         Ok(taken)
+    }
+
+    /// Registers the new keys of a shard, or looks them up for a snapshot. Returns those that each position of the shard map may have.
+    async fn keys_by_holder(
+        &self,
+        cx: &OperationContext,
+        own: &Place,
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<usize, Vec<Bytes>>> {
+        let position = own.position().ok_or_else(|| unchecked("the collection is being resharded"))?;
+        let intent = if cx.at.chosen().is_some() { Intent::Read } else { Intent::Register(position) };
+        let hashes = Vec::from_iter(keys.iter().map(|key| query::directory::hash(key)));
+        let holders = self.directory.holders(cx, &own.record, &hashes, intent).await.map_err(as_refusal)?;
+        let mut asked: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
+        for (key, shards) in keys.iter().zip(holders.shards) {
+            let add = |shard| asked.entry(shard).or_default().push(key.clone());
+            match shards {
+                Some(shards) => shards.into_iter().for_each(add),
+                None => (0..own.record.shard_map.shards.len()).for_each(add),
+            }
+        }
+        Ok(asked)
     }
 
     /// Answers another shard's question, from the current state or from the operation's snapshot.
@@ -158,8 +202,11 @@ impl ShardService {
         mut check: KeyCheck,
     ) -> Result<OperationReply> {
         let reply = match cx.at.chosen() {
-            // It does not count as load, which a split would not reduce.
             None => {
+                if check.is_registered.is_none() {
+                    self.directory.note_unregistered(place.shard);
+                }
+                // It does not count as load, which a split would not reduce.
                 self.cluster.shard_of(place)?.write_internal(ShardCommand::CheckKeys(Arc::new(check))).await?
             }
             Some(_) => {

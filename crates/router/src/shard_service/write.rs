@@ -378,7 +378,7 @@ impl ShardService {
             let sent = self.send_one(context, Statement { stmt_id: statement_id, op }).await;
             return sent.inspect(|result| self.counters.count_lookups(context.cx, keys, result));
         };
-        if let Some(found) = &context.cx.found {
+        if let Some(found) = context.cx.found.as_ref().filter(|found| !found.needs_search()) {
             return self.send_located(context, found, statement_id, op).await;
         }
         match search.limit {

@@ -1,6 +1,7 @@
 //! Samples of all messages between nodes. Every field is set in at least one sample.
 
 mod changes;
+mod directory;
 mod joint;
 mod transport;
 
@@ -312,9 +313,11 @@ fn operations() -> Vec<Operation> {
         keys: index_keys(),
         removed: index_keys(),
         staged: Some(layer()),
+        is_registered: Some(true),
     }));
     operations.extend(changes::operations());
     operations.extend(joint::operations());
+    operations.extend(directory::operations());
     operations
 }
 
@@ -664,7 +667,12 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         plans: None,
         event_time: None,
     };
-    let executed: Vec<_> = operation_replies().into_iter().chain(joint::replies()).map(executed).collect();
+    let executed: Vec<_> = operation_replies()
+        .into_iter()
+        .chain(joint::replies())
+        .chain(directory::replies())
+        .map(executed)
+        .collect();
     let failures = [
         PeerFailure::Unreachable("gone".to_owned()),
         PeerFailure::Lost("went".to_owned()),

@@ -139,8 +139,28 @@ fn clients(out: &mut Exposition, running: &Running) {
         "Rounds in which expired documents are deleted.",
         expired.passes as f64,
     );
+    key_directory(out, &state.directory_metrics());
     out.gauge("psdb_cursors_open", "Open cursors.", size(state.open_cursors()));
     transactions(out, &state.transaction_metrics());
+}
+
+fn key_directory(out: &mut Exposition, directory: &router::DirectoryMetrics) {
+    out.counter(
+        "psdb_key_directory_answered_total",
+        "Lookups of unique keys for which this node has named the shards.",
+        directory.answered as f64,
+    );
+    out.counter(
+        "psdb_key_directory_unanswered_total",
+        "Lookups of unique keys after which all shards were asked.",
+        directory.unanswered as f64,
+    );
+    out.counter(
+        "psdb_key_directory_builds_total",
+        "Builds of the key directory that this node has completed.",
+        directory.builds as f64,
+    );
+    out.gauge("psdb_key_directory_bytes", "Memory of the key directory.", directory.bytes as f64);
 }
 
 fn transactions(out: &mut Exposition, transactions: &router::TransactionMetrics) {

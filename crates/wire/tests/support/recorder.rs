@@ -751,6 +751,10 @@ impl MonitoringBackend for Recorder {
         }
     }
 
+    fn directory_metrics(&self) -> router::DirectoryMetrics {
+        router::DirectoryMetrics::default()
+    }
+
     fn expiry_metrics(&self) -> ExpiryMetrics {
         ExpiryMetrics { deleted_documents: 3, passes: 2 }
     }

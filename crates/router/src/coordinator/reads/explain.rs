@@ -18,6 +18,7 @@ use super::{Reads, legacy};
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, places_of, places_of_read};
 use crate::command::{AggregateCommand, CountCommand, ExplainCommand, Verbosity};
+use crate::coordinator::locate;
 use crate::coordinator::route::{Scatter, route};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, unexpected};
@@ -124,6 +125,7 @@ async fn explain_on_shards(
     command: ExplainCommand,
     verbosity: Verbosity,
 ) -> Result<OperationReply> {
+    let mut located = None;
     let places = match (&command, command.read()) {
         (ExplainCommand::Aggregate(command), _) => {
             let (given, variables) = (&command.pipeline, command.read.parse_variables());
@@ -133,10 +135,19 @@ async fn explain_on_shards(
                 Pipeline::parse(given, &variables)?,
                 None,
             );
-            let filter = plan.optimized(&variables)?.exchange.and_then(|exchange| exchange.filter);
-            filter.map_or_else(|| all_places(record), |filter| places_of(record, &filter))
+            let exchange = plan.optimized(&variables)?.exchange;
+            let filter = exchange.as_ref().and_then(|exchange| exchange.filter.as_deref());
+            let mut places = filter.map_or_else(|| all_places(record), |filter| places_of(record, filter));
+            if let Some(exchange) = &exchange {
+                located = locate::narrow(&reads.client, cx, &mut places, &exchange.read, filter).await;
+            }
+            places
         }
-        (_, Some(read)) => places_of_read(record, read)?,
+        (_, Some(read)) => {
+            let mut places = places_of_read(record, read)?;
+            located = locate::narrow(&reads.client, cx, &mut places, read, None).await;
+            places
+        }
         (_, None) => Vec::new(),
     };
     let is_write = matches!(&command, ExplainCommand::Write { .. });
@@ -161,7 +172,17 @@ async fn explain_on_shards(
         (_, true) => "SHARD_MERGE_SORT",
         (_, false) => "SHARD_MERGE",
     };
-    Ok(OperationReply::Document(combine(stage, &shards, calls)))
+    let mut explanation = combine(stage, &shards, calls);
+    if let Some(located) = located
+        && let Some((spec, _)) = record.indexes.iter().find(|(spec, _)| spec.id == located.index)
+        && let Ok(own) = explanation.get_document_mut("psdb")
+    {
+        let named = Vec::from_iter(located.places.iter().map(|place| place.shard.to_string()));
+        own.extend(
+            doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
+        );
+    }
+    Ok(OperationReply::Document(explanation))
 }
 
 /// Combines the explanations of the shards. Each has the name of its shard and node.

@@ -31,6 +31,7 @@ use crate::command::{
     CursorId, ReadPreference, ReadSource, ReadSpec, ScanCommand, ScanReply, ScanSize, array_overhead,
 };
 use crate::context::read_time::ReadAt;
+use crate::coordinator::locate::Located;
 use crate::coordinator::together;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, ShardClient, unexpected};
@@ -63,6 +64,8 @@ pub(crate) struct Gather {
     is_detached: bool,
     /// The connections that were lost during the client's current request.
     losses: u32,
+    /// The lookup that has chosen the shards, until their first replies have confirmed it.
+    located: Option<Box<Located>>,
     /// The memory of the buffers.
     memory: Reservation,
 }
@@ -209,8 +212,15 @@ impl Gather {
             is_chunk: false,
             is_detached: false,
             losses: 0,
+            located: None,
             memory: client.cluster().memory.reservation(),
         }
+    }
+
+    /// The read of the shards that the key directory has named.
+    pub(super) fn located_by(mut self, located: Option<Box<Located>>) -> Gather {
+        self.located = located;
+        self
     }
 
     /// The read of only the documents in a range of hashes.
@@ -227,6 +237,9 @@ impl Gather {
         cx: &OperationContext,
         wanted: usize,
     ) -> Result<(Vec<DocBuf>, Flow)> {
+        if let Some(located) = self.located.take() {
+            Box::pin(self.ask_located(cx, &located, wanted)).await?;
+        }
         // A client that wants an empty first batch still learns whether its read is valid.
         if wanted == 0 && self.parts.len() == 1 {
             self.ask_parts(cx, 0).await?;
@@ -235,6 +248,23 @@ impl Gather {
         let more = self.merge_parts(cx, wanted, &mut documents).await;
         self.count_memory()?;
         Ok((documents, Flow::done_if(!more?)))
+    }
+
+    /// Gets the first documents of the named shards. Begins again in all shards if a key may have left them.
+    async fn ask_located(&mut self, cx: &OperationContext, located: &Located, wanted: usize) -> Result<()> {
+        self.ask_parts(cx, wanted).await?;
+        let found = if self.grouped { 0 } else { self.parts.iter().map(|part| part.buffer.len()).sum() };
+        let cx = &OperationContext { reads: self.reads.clone(), at: self.at.clone(), ..cx.clone() };
+        if !located.confirm(&self.client, cx, found).await {
+            (self.has_begun, self.skip) = (false, self.scan.read.skip);
+            self.restart(Some(&Arc::clone(&self.record)))?;
+            self.ask_parts(cx, wanted).await?;
+        }
+        if let Some(Part { place: Some(place), .. }) = self.parts.iter().find(|part| !part.buffer.is_empty())
+        {
+            located.note_found(&self.client, place);
+        }
+        Ok(())
     }
 
     /// Returns whether there may be more.

@@ -32,6 +32,7 @@ use crate::cluster::resolve::{places_of, places_of_read, sole_place};
 use crate::command::buckets::is_buckets;
 use crate::command::{ReadSpec, ScanCommand};
 use crate::context::plan_statistics::PlanStage;
+use crate::coordinator::locate;
 use crate::peer::Operation;
 
 /// The collection of a pipeline that has none.
@@ -148,14 +149,14 @@ impl Opening<'_> {
             {
                 self.on_search_index(record).boxed().await
             }
-            Relation::Collection(record) => self.on_collection(&record),
+            Relation::Collection(record) => self.on_collection(&record).await,
             Relation::View => self.on_view().boxed().await,
             Relation::Catalog => self.on_catalog().boxed().await,
             Relation::Missing => self.on_nothing().boxed().await,
         }
     }
 
-    fn on_collection(self, record: &Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
+    async fn on_collection(self, record: &Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
         let Query { namespace, read, pipeline, summary, single_batch, .. } = self.query;
         let (reads, cx) = (&self.cx.reads, &self.cx.operation);
         let old_version = pipeline
@@ -173,10 +174,17 @@ impl Opening<'_> {
             return Ok(ShardSummary::tree(record, namespace, *exchange.read, summary));
         }
         let chunk = chunk_read::take_hashes(record, &mut exchange.read)?;
-        let places = match (sole_place(record), &exchange.filter) {
+        let mut places = match (sole_place(record), &exchange.filter) {
             (Some(place), _) => vec![place],
             (None, Some(filter)) => places_of(record, filter),
             (None, None) => places_of_read(record, &exchange.read)?,
+        };
+        let located = match chunk {
+            None => {
+                locate::narrow(&reads.client, cx, &mut places, &exchange.read, exchange.filter.as_deref())
+                    .await
+            }
+            Some(_) => None,
         };
         let keep = !single_batch || pipeline.is_some();
         let mut scan = ScanCommand {
@@ -191,7 +199,7 @@ impl Opening<'_> {
         if plan.stages().any(|stage| matches!(stage, Stage::Sort { .. })) {
             cx.offload.record(|plans| plans.add_stage(PlanStage::Sort));
         }
-        let gather = Gather::new(&reads.client, cx, record, places, scan, exchange.merge);
+        let gather = Gather::new(&reads.client, cx, record, places, scan, exchange.merge).located_by(located);
         compile(self.scope, Box::new(chunk.into_iter().fold(gather, Gather::of_hashes)), plan)
     }
 
@@ -229,7 +237,7 @@ impl Opening<'_> {
             && let Some(resolved) = search::resolve_search(&self.cx.reads, &record, search).await?
         {
             *first = resolved;
-            return self.on_collection(&record);
+            return self.on_collection(&record).await;
         }
         self.on_nothing().await
     }

@@ -16,11 +16,11 @@ use query::tree::Summary;
 
 use super::context::{RouterContext, only_row};
 use crate::OperationContext;
-use crate::cluster::resolve::{Place, places_of_read};
+use crate::cluster::resolve::{Place, all_places, places_of_read};
 use crate::cluster::retry::is_stale;
 use crate::command::{CountCommand, DistinctCommand, JointOutcome, JointWork, ReadSource, ReadSpec};
 use crate::coordinator::route::{Scatter, route};
-use crate::coordinator::together;
+use crate::coordinator::{locate, together};
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{ShardClient, unexpected};
 
@@ -136,12 +136,11 @@ impl Summaries<'_> {
         record: &Arc<CollectionRecord>,
         command: CountCommand,
     ) -> Result<OperationReply> {
-        let places = places_of_read(record, &command.read)?;
         let (skip, limit) = (command.read.skip, command.read.limit);
         let read = ReadSpec { skip: 0, limit: limit.map(|limit| limit.saturating_add(skip)), ..command.read };
         let part = CountCommand { read, ..command };
         let mut total = 0_u64;
-        for reply in self.ask_readers(cx, places, Operation::Count(part)).await? {
+        for reply in self.ask_holders(cx, record, Operation::Count(part)).await? {
             match reply {
                 OperationReply::Count(count) => total += count,
                 other => return Err(unexpected(&other)),
@@ -157,14 +156,43 @@ impl Summaries<'_> {
         record: &Arc<CollectionRecord>,
         command: DistinctCommand,
     ) -> Result<OperationReply> {
-        let places = places_of_read(record, &command.read)?;
         let mut distinct = Distinct::new(Path::parse_bounded(&command.key)?);
         let context = self.client.cluster().eval_context(cx, command.read.parse_variables());
-        for reply in self.ask_readers(cx, places, Operation::Distinct(command)).await? {
+        for reply in self.ask_holders(cx, record, Operation::Distinct(command)).await? {
             let OperationReply::Values(found) = reply else { return Err(unexpected(&reply)) };
             found.iter().try_for_each(|value| distinct.add_value(value, &context))?;
         }
         Ok(OperationReply::Values(distinct.into_values()))
+    }
+
+    /// Executes a `count` or `distinct` in the shards that may have its documents.
+    async fn ask_holders(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        operation: Operation,
+    ) -> Result<Vec<OperationReply>> {
+        let (Operation::Count(CountCommand { read, .. }) | Operation::Distinct(DistinctCommand { read, .. })) =
+            &operation
+        else {
+            unreachable!("{operation:?} has no summary")
+        };
+        let mut places = places_of_read(record, read)?;
+        if let Some(located) = locate::narrow(self.client, cx, &mut places, read, None).await {
+            let replies = self.ask_readers(cx, places, operation.clone()).boxed().await?;
+            let found = replies
+                .iter()
+                .map(|reply| match reply {
+                    OperationReply::Count(count) => usize::try_from(*count).unwrap_or(0),
+                    _ => 0,
+                })
+                .fold(0, usize::saturating_add);
+            if located.confirm(self.client, cx, found).await {
+                return Ok(replies);
+            }
+            places = all_places(record);
+        }
+        self.ask_readers(cx, places, operation).await
     }
 
     /// Executes the parts of a `count` or `distinct`, on this node's replicas if it has their leases.

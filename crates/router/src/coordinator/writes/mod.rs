@@ -77,7 +77,7 @@ impl Writes {
     /// `insert`, `update` or `delete`. Creates the collection if it does not exist and a statement may insert. On
     /// return, the writes are fsynced on a majority.
     pub(crate) async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
-        let cx = &self.identified(cx);
+        let cx = &self.identified(cx, command.statements.len());
         let mut tried = None;
         if let Some(place) = self.cluster.led(&command.namespace) {
             command.use_default_collation(&place.record);
@@ -109,7 +109,7 @@ impl Writes {
         cx: &OperationContext,
         mut command: FindAndModifyCommand,
     ) -> Result<FindAndModifyReply> {
-        let cx = &self.identified(cx);
+        let cx = &self.identified(cx, 1);
         let mut tried = None;
         if let Some(place) = self.cluster.led(&command.namespace) {
             let target = command.statement.target_mut();
@@ -211,11 +211,12 @@ impl Writes {
 
     /// The context with an identity for a write, unless the client has identified it. Then the write ends an older
     /// transaction of its session.
-    fn identified(&self, cx: &OperationContext) -> OperationContext {
+    fn identified(&self, cx: &OperationContext, statements: usize) -> OperationContext {
         let mut cx = cx.clone();
         match cx.session.zip(cx.txn_number) {
             Some((session, number)) => self.transactions.supersede(session, number),
-            None => cx.identity = Some(self.cluster.next_request()),
+            // One attempt at a longer command may send a statement twice.
+            None => (cx.identity, cx.is_first_attempt) = (Some(self.cluster.next_request()), statements == 1),
         }
         cx
     }
@@ -233,10 +234,12 @@ impl Writes {
         Box::pin(async move {
             let mut cx = cx.clone();
             cx.identity.get_or_insert_with(|| self.cluster.next_request());
-            let (cx, mut attempts) = (&cx, Attempts::new());
+            let (mut attempts, mut is_first) = (Attempts::new(), tried.is_none());
             let in_transaction = cx.at.writes().is_some();
             let unavailable = |error| unavailable(namespace, error);
             loop {
+                cx.is_first_attempt &= std::mem::take(&mut is_first);
+                let cx = &cx;
                 if create && in_transaction {
                     self.cluster.check_not_gone(cx, namespace).boxed().await?;
                 }
@@ -318,6 +321,7 @@ impl Writes {
         let Writes { cluster, shards, client, transactions, seeker, .. } = self;
         let sender = Sender { client, seeker, cx, command: destinations.command };
         let mut reply = WriteReply::default();
+        super::locate::note_inserts(client, destinations.record, &destinations.command.statements);
         let done = match schedule {
             Schedule::InOrder => sender.run_in_order(destinations, &mut reply).await,
             Schedule::Concurrent | Schedule::SharedSearches => {

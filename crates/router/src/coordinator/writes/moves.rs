@@ -84,6 +84,7 @@ impl Writes {
         operation: &Operation,
         statement_id: i32,
     ) -> Result<OperationReply> {
+        let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
         loop {
             cx.check(self.cluster.clock.monotonic())?;
             let snapshot = self.transactions.snapshot_for_write(cx).await?;

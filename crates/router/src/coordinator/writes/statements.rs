@@ -16,6 +16,7 @@ use crate::OperationContext;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::{ends_command, is_refusal};
 use crate::command::{WriteCommand, WriteReply, WriteStatement};
+use crate::coordinator::locate;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, ShardClient, unexpected};
 use crate::shard_service::write::{UPSERT_ATTEMPTS_MAX, upsert_collision};
@@ -206,6 +207,31 @@ impl Sender<'_> {
         Ok(())
     }
 
+    /// Sends the only statement of the command to those of these shards that may have its documents. A later attempt asks all of them,
+    /// because a shard that has executed it may no longer have its keys.
+    async fn send_to_holders(&self, places: Vec<Place>) -> Result<WriteReply> {
+        let (mut reply, mut named, mut located) = (WriteReply::default(), places.clone(), None);
+        if let Some(target) = self.command.statements.first().and_then(WriteStatement::target)
+            && (self.cx.is_first_attempt || self.cx.at.writes().is_some())
+        {
+            located = locate::narrow(self.client, self.cx, &mut named, target, None).await;
+        }
+        let runs = |places: Vec<Place>| places.into_iter().map(|place| (place, vec![0])).collect();
+        self.send_runs(runs(named), &mut reply).await?;
+        if let Some(located) = located
+            && reply.write_errors.is_empty()
+            && !located.confirm(self.client, self.cx, usize::try_from(reply.n).unwrap_or(usize::MAX)).await
+        {
+            // The retry records of the named shards repeat their counts.
+            let earlier = std::mem::take(&mut reply);
+            self.send_runs(runs(places), &mut reply)
+                .await
+                .map_err(|error| not_as_refused(error, &earlier))?;
+            reply.retried_statement_ids.clear();
+        }
+        Ok(reply)
+    }
+
     async fn try_everywhere(&self, at: usize, places: Vec<Place>, reply: &mut WriteReply) -> Result<()> {
         let mut alone = self.command.part(&[at]);
         let upsert = match alone.statements.first_mut() {
@@ -216,9 +242,7 @@ impl Sender<'_> {
             }
             _ => None,
         };
-        let runs = places.into_iter().map(|place| (place, vec![0])).collect();
-        let mut all = WriteReply::default();
-        Sender { command: &alone, ..*self }.send_runs(runs, &mut all).await?;
+        let mut all = Sender { command: &alone, ..*self }.send_to_holders(places).await?;
         all.write_errors.truncate(1);
         let nothing = all.n == 0 && all.write_errors.is_empty();
         merge(reply, all, &[at]);

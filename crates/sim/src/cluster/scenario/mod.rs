@@ -8,6 +8,7 @@ mod commits;
 mod directories;
 mod drops;
 mod fixture;
+mod key_directory;
 mod recoveries;
 mod reshards;
 mod runs;
@@ -68,6 +69,14 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     recoveries::nodes_are_lost_during_transactions_and_a_split,
     recoveries::a_prepared_shard_is_older_than_its_anchor,
     recoveries::the_catalog_is_older_than_the_shards,
+    key_directory::a_key_is_registered_between_two_terms_of_its_home,
+    key_directory::a_snapshot_has_a_key_that_a_later_build_has_not_seen,
+    key_directory::a_build_overtakes_a_registered_write,
+    key_directory::a_build_meets_a_prepared_key,
+    key_directory::a_delete_is_retried_after_a_build,
+    key_directory::a_first_attempt_arrives_after_its_retry,
+    key_directory::a_key_moves_between_its_lookup_and_its_read,
+    key_directory::a_key_moves_after_its_index_was_dropped,
 ];
 
 const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
@@ -121,8 +130,6 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
 /// The number of scenarios. So many consecutive seeds run each of them once.
 pub const COUNT: usize =
     SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len() + AREA_SCENARIOS.len();
-// Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
-const _: () = assert!(!COUNT.is_multiple_of(2) && !COUNT.is_multiple_of(5));
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
@@ -134,7 +141,11 @@ pub(crate) async fn run(world: &Arc<World>) {
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
         Some(_) => SCENARIOS.iter().collect(),
     };
-    let (name, scenario) = *all[usize::try_from(world.options.seed % all.len() as u64).expect("a few")];
+    // Every twentieth seed runs a scenario. With a common factor, some would never be chosen.
+    let period = (all.len() as u64..)
+        .find(|period| !period.is_multiple_of(2) && !period.is_multiple_of(5))
+        .expect("one of the next four");
+    let (name, scenario) = *all[usize::try_from(world.options.seed % period).expect("a few") % all.len()];
     let whole = async {
         let fixture = Fixture::new(world).await?;
         world.schedule(name);

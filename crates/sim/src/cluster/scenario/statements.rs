@@ -42,7 +42,7 @@ pub(super) async fn create_halves(fixture: &Fixture) -> Outcome<[i32; 2]> {
     Ok([0, 1].map(|wanted| (0..100).find(|side| half(*side) == Ok(wanted)).expect("one of many")))
 }
 
-fn seated(side: i32, seat: i32) -> WriteStatement {
+pub(super) fn seated(side: i32, seat: i32) -> WriteStatement {
     insertion(&doc! { "_id": side, "side": side, "seat": seat, "n": 0 })
 }
 

@@ -4,6 +4,8 @@
 //! covers all of them, and each shard then gets its statements in one request. Whatever does not go smoothly is left to `seek`, which
 //! recognises the statements that were executed. Always holds: no statement is left to it while a request with it is awaited.
 
+mod by_keys;
+
 use std::collections::BTreeMap;
 
 use base::{Code, Error, Result, ShardId};
@@ -191,7 +193,7 @@ impl Seeker {
         upserted_key(&filter, &statement.parse_update(&context.variables).ok()?, id, &context)
     }
 
-    /// Probes and searches all shards. `None` if an earlier attempt has executed one of the statements.
+    /// Searches all shards that may have the documents. `None` if an earlier attempt has executed one of the statements.
     async fn search_all(
         &self,
         cx: &OperationContext,
@@ -199,11 +201,15 @@ impl Seeker {
         positions: &[usize],
         places: &[Place],
     ) -> Result<Option<Sought>> {
+        if let Some(sought) = Box::pin(self.search_by_keys(cx, command, positions, places)).await? {
+            return Ok(Some(sought));
+        }
         let (mut higher, mut attempts) = (None, 0);
         loop {
             self.begin_attempt(cx, &mut attempts).await?;
             let ballot = self.next_ballot(higher.take());
             let mut sought = Sought { ballot, fences: BTreeMap::new(), matches: vec![None; positions.len()] };
+            let began = self.fences.now();
             let work = seek_work(command, positions, ballot);
             for (group, outcome) in together::ask_groups(&self.client, cx, places, &work).await? {
                 match outcome {
@@ -215,7 +221,7 @@ impl Seeker {
                     other => return Err(unexpected(&other)),
                 }
             }
-            if higher.is_none() {
+            if self.round_counts(cx, began, &sought.fences) && higher.is_none() {
                 return Ok(Some(sought));
             }
             tokio::task::yield_now().await;
@@ -231,7 +237,10 @@ impl Seeker {
         places: &[Place],
         ballot: Ballot,
     ) -> Result<bool> {
-        if positions.is_empty() || places.iter().all(|place| place.record.shard_key == ["_id"]) {
+        if positions.is_empty()
+            || ballot == Ballot::FIRST
+            || places.iter().all(|place| place.record.shard_key == ["_id"])
+        {
             return Ok(true);
         }
         let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? else { return Ok(false) };

@@ -7,27 +7,33 @@
 //!
 //! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
 //! snapshot tells that nothing matches.
+//!
+//! The first attempt at a write by a unique key asks fewer shards (`by_key`).
 
 pub(super) mod batch;
+mod by_key;
+mod fences;
 mod line;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::versions::Feature;
-use base::{Code, Result};
+use base::{Code, Result, ShardId};
 use bson::Bson;
 use catalog::CollectionRecord;
 use futures::FutureExt;
-use query::evaluate::Ballot;
+use query::evaluate::{Ballot, Fence};
 
+use self::fences::{KnownFences, Moment};
 pub(super) use self::line::line_of_seek;
 use super::reply::{error_of, merge};
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::{Place, place_of, shard_key};
 use crate::cluster::retry::aborts_transaction;
-use crate::command::{Found, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
+use crate::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
 use crate::coordinator::transactions::Transactions;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{ShardClient, unexpected};
@@ -44,11 +50,43 @@ struct Best {
     found: Found,
 }
 
+/// A statement whose document is sought.
+struct Wanted<'a> {
+    record: &'a Arc<CollectionRecord>,
+    id: i32,
+    statement: &'a WriteStatement,
+    target: &'a ReadSpec,
+    /// The command with only this statement.
+    operation: &'a Operation,
+}
+
+impl Wanted<'_> {
+    fn search(&self, ballot: Ballot) -> Operation {
+        Operation::Seek(SeekCommand {
+            namespace: self.record.namespace.clone(),
+            target: self.target.clone(),
+            statement_id: self.id,
+            ballot,
+        })
+    }
+}
+
+/// The replies of some shards to a search.
+#[derive(Default)]
+struct Round {
+    best: Option<Best>,
+    /// A shard in which an earlier attempt was executed.
+    executed: Option<Place>,
+    outranked: Option<Ballot>,
+    fences: BTreeMap<ShardId, Fence>,
+}
+
 /// Finds the shard that has the document of a statement, and executes it there.
 pub(super) struct Seeker {
     cluster: Arc<Cluster>,
     client: Arc<ShardClient>,
     transactions: Arc<Transactions>,
+    fences: KnownFences,
     /// The highest ballot round that this node has used.
     ballots: AtomicU64,
 }
@@ -63,6 +101,7 @@ impl Seeker {
             cluster: Arc::clone(cluster),
             client: Arc::clone(client),
             transactions: Arc::clone(transactions),
+            fences: KnownFences::default(),
             ballots: AtomicU64::new(0),
         }
     }
@@ -98,40 +137,22 @@ impl Seeker {
     ) -> Result<OperationReply> {
         let record = &places.first().expect("a collection has a shard").record;
         let target = statement.target().expect("the document of an insert determines its shard");
-        let seek = |ballot| {
-            let (namespace, target) = (record.namespace.clone(), target.clone());
-            Operation::Seek(SeekCommand { namespace, target, statement_id, ballot })
-        };
+        let wanted = Wanted { record, id: statement_id, statement, target, operation };
+        let claim = self.claim(cx, &places, &wanted).await;
+        if let Some(claim) = &claim
+            && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
+        {
+            return Ok(reply);
+        }
+        let seek = |ballot| wanted.search(ballot);
         let mut ballot = self.next_ballot(None);
         let mut may_lose_upsert = cx.at.writes().is_none();
         let mut attempts = 0;
         loop {
             self.begin_attempt(cx, &mut attempts).await?;
-            let replies = self.client.ask_all(cx, places.clone(), &seek(ballot)).await?;
-            let mut best: Option<Best> = None;
-            let (mut executed, mut outranked, mut fences) = (None, None, Vec::new());
-            for (place, reply) in places.iter().zip(replies) {
-                let (fence, found) = match reply {
-                    OperationReply::Seek(SeekReply::Executed) => {
-                        executed = Some(place.clone());
-                        continue;
-                    }
-                    OperationReply::Seek(SeekReply::Outranked(higher)) => {
-                        outranked = outranked.max(Some(higher));
-                        continue;
-                    }
-                    OperationReply::Seek(SeekReply::Fenced { fence, found }) => (Some(fence), found),
-                    OperationReply::Seek(SeekReply::Found(found)) => (None, found),
-                    other => return Err(unexpected(&other)),
-                };
-                fences.push((place.shard, fence));
-                let Some((sort_key, key)) = found else { continue };
-                let rank = (sort_key, key.clone());
-                if best.as_ref().is_none_or(|best| rank < best.rank) {
-                    let found = Found { fence, key: Some(key), upsert_id: None };
-                    best = Some(Best { rank, place: place.clone(), found });
-                }
-            }
+            let began = self.fences.now();
+            let Round { best, executed, outranked, fences } = self.search(cx, &places, &seek(ballot)).await?;
+            let counts = self.round_counts(cx, began, &fences);
             if let Some(place) = executed {
                 // This shard recognises the retry and returns the recorded result.
                 return self.client.attempt(cx, &place, operation.clone()).await;
@@ -141,7 +162,7 @@ impl Seeker {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if best.is_none() && !self.nothing_matches(cx, &places, &seek(ballot)).boxed().await? {
+            if !counts || best.is_none() && !self.nothing_matches(cx, &places, &seek(ballot)).boxed().await? {
                 ballot = self.next_ballot(Some(ballot));
                 continue;
             }
@@ -155,12 +176,14 @@ impl Seeker {
                         // Nothing matches, so any shard can reply.
                         None => (places.first().cloned().expect("a collection has a shard"), None),
                     };
-                    let fence =
-                        fences.iter().find(|(shard, _)| *shard == place.shard).and_then(|(_, fence)| *fence);
+                    let fence = fences.get(&place.shard).copied();
                     (place, Found { fence, key: None, upsert_id })
                 }
             };
             let inserts = found.key.is_none();
+            if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
+                claim.located.note_found(&self.client, &place);
+            }
             let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
             match self.client.attempt(&here, &place, operation.clone()).await {
                 Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
@@ -172,6 +195,40 @@ impl Seeker {
                 done => return done,
             }
         }
+    }
+
+    /// Asks shards for their best match, and for permission.
+    async fn search(&self, cx: &OperationContext, places: &[Place], seek: &Operation) -> Result<Round> {
+        let mut round = Round::default();
+        for (place, reply) in places.iter().zip(self.client.ask_all(cx, places.to_vec(), seek).boxed().await?)
+        {
+            let (fence, found) = match reply {
+                OperationReply::Seek(SeekReply::Executed) => {
+                    round.executed = Some(place.clone());
+                    continue;
+                }
+                OperationReply::Seek(SeekReply::Outranked(higher)) => {
+                    round.outranked = round.outranked.max(Some(higher));
+                    continue;
+                }
+                OperationReply::Seek(SeekReply::Fenced { fence, found }) => (Some(fence), found),
+                OperationReply::Seek(SeekReply::Found(found)) => (None, found),
+                other => return Err(unexpected(&other)),
+            };
+            round.fences.extend(fence.map(|fence| (place.shard, fence)));
+            let Some((sort_key, key)) = found else { continue };
+            let rank = (sort_key, key.clone());
+            if round.best.as_ref().is_none_or(|best| rank < best.rank) {
+                let found = Found { fence, key: Some(key), upsert_id: None };
+                round.best = Some(Best { rank, place: place.clone(), found });
+            }
+        }
+        Ok(round)
+    }
+
+    /// Notes the fences of a round of probes. Returns false if a shard may have lost the ballot of another router during the round.
+    fn round_counts(&self, cx: &OperationContext, began: Moment, fences: &BTreeMap<ShardId, Fence>) -> bool {
+        self.fences.learn(began, fences) || cx.txn_number.is_none()
     }
 
     /// Counts an attempt, and pauses if several have failed. Two routers with the same command would otherwise outrank each other for
