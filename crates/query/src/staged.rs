@@ -32,8 +32,8 @@ const PREFIX_BYTES: usize = 10;
 /// The longest key that can be staged. A displaced version has the number of its piece too.
 pub(crate) const KEY_BYTES_MAX: usize = storage::KEY_BYTES_MAX - PREFIX_BYTES - size_of::<u32>();
 
-/// The transaction of an area.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+/// The transaction of an area or a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub struct Owner {
     /// The transaction.

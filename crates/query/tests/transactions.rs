@@ -55,6 +55,7 @@ pub(crate) fn step(
     changes: Option<TransactionChanges>,
 ) -> base::Result<ShardReply> {
     let command = TransactionCommand {
+        settled: Vec::new(),
         namespace: namespace(),
         epoch: Epoch(1),
         id: id(number),
@@ -148,8 +149,15 @@ fn the_steps_of_a_transaction_do_not_write_the_definition_of_the_shard_again() {
     let mut run = |number: i32, step, stores_apart| {
         let written = changes(&shard, &[(number, Some(doc! { "_id": number, "a": number }))]);
         let (id, changes) = (id(number.into()), Some(written));
-        let command =
-            TransactionCommand { namespace: namespace(), epoch: Epoch(1), id, step, changes, stores_apart };
+        let command = TransactionCommand {
+            namespace: namespace(),
+            epoch: Epoch(1),
+            id,
+            step,
+            changes,
+            stores_apart,
+            settled: Vec::new(),
+        };
         let batch = shard.run(&ShardCommand::Transaction(Box::new(command))).batch;
         shard.forget();
         (batch.last_write(query::encoding::STATE_KEY).is_some(), shard.state().prepared.len())

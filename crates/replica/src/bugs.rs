@@ -125,6 +125,10 @@ pub enum Bug {
     RemoveWithCommitRecord,
     /// A router sends a statement of a transaction again, and keeps what some shards have answered to the first attempt.
     StatementEvaluatedTwice,
+    /// A primary that lacks the cached writes of a transaction goes on with only the newer ones.
+    CacheMissIgnored,
+    /// A transaction reads its router's replica before that has applied the entries of the snapshot.
+    LaggingReplicaRead,
     /// The commit of a transaction does not ask the other shards for its keys of global unique indexes.
     UniqueCheckedAtSnapshot,
     /// A home of the key directory that leads again answers from the tables of its earlier term.
@@ -205,7 +209,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 91] = [
+    pub const ALL: [(&'static str, Bug); 93] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -259,6 +263,8 @@ impl Bug {
         ("complete-with-prepared", Bug::CompleteWithPrepared),
         ("remove-with-commit-record", Bug::RemoveWithCommitRecord),
         ("statement-evaluated-twice", Bug::StatementEvaluatedTwice),
+        ("cache-miss-ignored", Bug::CacheMissIgnored),
+        ("lagging-replica-read", Bug::LaggingReplicaRead),
         ("unique-checked-at-snapshot", Bug::UniqueCheckedAtSnapshot),
         ("table-of-earlier-term", Bug::TableOfEarlierTerm),
         ("table-newer-than-snapshot", Bug::TableNewerThanSnapshot),
@@ -319,6 +325,8 @@ impl Bug {
                 | Bug::CompleteWithPrepared
                 | Bug::RemoveWithCommitRecord
                 | Bug::StatementEvaluatedTwice
+                | Bug::CacheMissIgnored
+                | Bug::LaggingReplicaRead
                 | Bug::UniqueCheckedAtSnapshot
                 | Bug::TableOfEarlierTerm
                 | Bug::TableNewerThanSnapshot

@@ -36,6 +36,8 @@ mod metrics;
 mod moves;
 #[path = "router/nesting.rs"]
 mod nesting;
+#[path = "router/open_transactions.rs"]
+mod open_transactions;
 #[path = "router/options.rs"]
 mod options;
 #[path = "router/ordered.rs"]

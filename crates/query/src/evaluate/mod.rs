@@ -75,6 +75,8 @@ pub use verify::{Verified, Verifier};
 pub enum ShardCommand {
     /// A client's writes.
     Write(WriteRequest),
+    /// Does nothing. Its reply tells that all earlier commands are committed.
+    Noop,
     /// A step at the end of a transaction.
     Transaction(Box<TransactionCommand>),
     /// Changes the area of a large transaction.
@@ -458,6 +460,7 @@ fn evaluate(
 ) -> Result<Evaluation, Fault> {
     match command {
         ShardCommand::Write(request) => write::evaluate(state, records, derived, cx, reader, request),
+        ShardCommand::Noop => Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done))),
         ShardCommand::Transaction(command) => {
             transaction::evaluate(state, records, derived, cx, reader, command)
         }

@@ -70,6 +70,8 @@ pub struct TransactionCommand {
     pub changes: Option<TransactionChanges>,
     /// Whether the cluster's version allows the shard to store its open transactions apart from its state.
     pub stores_apart: bool,
+    /// For a `Commit` on several shards: earlier transactions that the anchor forgets in the same entry.
+    pub settled: Vec<TransactionId>,
 }
 
 /// What a transaction has changed in a shard.
@@ -214,6 +216,7 @@ pub(super) fn evaluate(
     }?;
     if let Some(new) = &mut evaluation.new_state {
         new.transactions_apart |= command.stores_apart;
+        new.committed.retain(|known| !command.settled.contains(&known.id));
     }
     Ok(evaluation)
 }

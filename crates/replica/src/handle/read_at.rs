@@ -4,6 +4,8 @@
 //! every replica that has applied the entries until then can answer. Always holds: a view at a time contains exactly the
 //! entries up to that time, or there is none.
 
+use std::sync::Arc;
+
 use base::{Code, Error, LogIndex, NodeId, ReplicaId, Timestamp};
 use tokio::sync::oneshot;
 
@@ -49,6 +51,15 @@ impl<M: StateMachine> ReplicaHandle<M> {
     pub fn kept_at(&self, time: Timestamp) -> Option<ReadView<M::State>> {
         self.context.read_times.renew(time, self.context.options.clock.monotonic());
         self.context.read_times.kept(self.shard(), time)
+    }
+
+    /// The published state that [`ReplicaHandle::read_at`] would return now.
+    pub fn state_at(&self, time: Timestamp) -> Option<Arc<M::State>> {
+        let current = self.state();
+        match self.shared.applied_time.time() <= time {
+            true => Some(current),
+            false => self.kept_at(time).map(|(_, state)| state),
+        }
     }
 
     /// The state at a time. The shard must be closed at it, and this replica must have applied the index until then.

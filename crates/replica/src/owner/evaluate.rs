@@ -222,7 +222,7 @@ impl<M: StateMachine> Owner<M> {
         };
         self.trace(|| Event::Proposed { index, commands, bytes, timestamp });
         if let Some(leader) = self.role.leader_mut() {
-            leader.note_proposed(index, expanded_bytes);
+            leader.note_proposed(index, timestamp, expanded_bytes);
         }
         let metrics = &self.context.metrics;
         count(&metrics.entries_proposed, 1);

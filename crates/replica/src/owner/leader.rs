@@ -23,8 +23,8 @@ pub(super) struct Leader<M: StateMachine> {
     pub(super) machine: Option<M>,
     /// The changes of the entries that are proposed and not applied.
     pub(super) overlay: Overlay,
-    /// The sizes of these entries.
-    unapplied: VecDeque<(LogIndex, usize)>,
+    /// The times and sizes of these entries.
+    unapplied: VecDeque<(LogIndex, Timestamp, usize)>,
     pub(super) unapplied_bytes: usize,
     /// Answers that wait until an entry is committed, in log order.
     pub(super) awaiting_commit: VecDeque<AwaitingCommit<M::Reply>>,
@@ -103,14 +103,21 @@ impl<M: StateMachine> Leader<M> {
     }
 
     /// Counts a proposed entry until it is applied.
-    pub(super) fn note_proposed(&mut self, index: LogIndex, bytes: usize) {
-        self.unapplied.push_back((index, bytes));
+    pub(super) fn note_proposed(&mut self, index: LogIndex, time: Timestamp, bytes: usize) {
+        self.unapplied.push_back((index, time, bytes));
         self.unapplied_bytes += bytes;
+    }
+
+    /// The index before the first unapplied entry that is later than this time. `None` if there is no such entry.
+    pub(super) fn before_later_entry(&self, time: Timestamp) -> Option<LogIndex> {
+        let (later, ..) =
+            self.unapplied.get(self.unapplied.partition_point(|(_, proposed, _)| *proposed <= time))?;
+        Some(LogIndex(later.get() - 1))
     }
 
     pub(super) fn note_applied(&mut self, applied: LogIndex) {
         self.overlay.remove_applied(applied);
-        while let Some((_, bytes)) = self.unapplied.pop_front_if(|(index, _)| *index <= applied) {
+        while let Some((.., bytes)) = self.unapplied.pop_front_if(|(index, ..)| *index <= applied) {
             self.unapplied_bytes -= bytes;
         }
     }

@@ -92,7 +92,7 @@ impl<M: StateMachine> Owner<M> {
         }
         let clock = &self.context.options.clock;
         let is_promised = self.memberships.current().nodes.values().all(|node| promised.contains(node));
-        let (since, time) = match self.group.is_sole_voter() {
+        let (since, reached) = match self.group.is_sole_voter() {
             true => (None, clock.now()),
             false if is_promised && (self.holds_lease() || self.context.has_bug(Bug::CloseWithoutLease)) => {
                 (None, time)
@@ -104,6 +104,8 @@ impl<M: StateMachine> Owner<M> {
             let error = Error::new(Code::NOT_WRITABLE_PRIMARY, "this replica is not the primary");
             return super::send(answer, Err(error));
         };
+        // The reader does not wait for entries that it will not see.
+        let (time, index) = leader.before_later_entry(time).map_or((reached, index), |index| (time, index));
         leader.awaiting_close.push(AwaitingClose { since, time, index, answer });
         match since {
             Some(since) => self.group.prove(since, true),

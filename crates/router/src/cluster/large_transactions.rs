@@ -1,4 +1,4 @@
-//! What all roles know of large transactions: when they are staged, and whether a router still runs one.
+//! What all roles know of open transactions: when they are staged, and whether a router still runs one.
 //!
 //! Always holds: if the router of a transaction says that it does not run it, it never sends a commit for it.
 
@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
-use base::{CollectionId, MonoTime};
+use base::{CollectionId, MonoTime, NodeId};
 use futures::future::join_all;
 use query::staged::Owner;
+use tokio::sync::watch;
 
 use super::Cluster;
-use crate::peer::{PeerReply, PeerRequest};
+use crate::peer::{Liveness, PeerReply, PeerRequest};
 
 /// The memory that a transaction keeps for a shard before the shard stages it.
 const THRESHOLD_BYTES: usize = 4 * 1024 * 1024;
@@ -21,13 +22,16 @@ const PARTS_MAX: usize = 64;
 /// The number of entries in which that much is staged.
 const PIECES: usize = 2;
 /// For how long a router may fail to answer before its transactions count as abandoned, and the pause between two attempts.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The transactions of this node's clients. The coordinator has them.
 pub(crate) trait RunningTransactions: Send + Sync {
     /// Whether the transaction may get further statements, or its commit is in progress.
     fn is_running(&self, owner: Owner, now: MonoTime) -> bool;
+
+    /// Whether the transaction still needs its locks. Unless it has ended, the channel closes when that may have changed.
+    fn liveness(&self, owner: Owner, now: MonoTime) -> (Liveness, Option<watch::Receiver<()>>);
 }
 
 /// See the module's comment.
@@ -58,6 +62,44 @@ impl Cluster {
     /// About the size of an entry for an area.
     pub(crate) fn piece_bytes(&self) -> usize {
         self.large_transactions.threshold_bytes.load(Ordering::Relaxed) / PIECES
+    }
+
+    /// Asks a router about its transactions, see [`PeerRequest::Liveness`]. They count as ended if its answer is late by `silence`.
+    pub(crate) async fn ask_liveness(
+        &self,
+        router: NodeId,
+        owners: &[Owner],
+        wait_ms: u16,
+        silence: Duration,
+    ) -> Vec<Liveness> {
+        if router == self.node {
+            return self.liveness_here(owners, wait_ms).await;
+        }
+        let request = PeerRequest::Liveness { owners: owners.to_vec(), wait_ms };
+        match self.ask_node_within(router, request, Duration::from_millis(wait_ms.into()) + silence).await {
+            Ok(PeerReply::Liveness(each)) if each.len() == owners.len() => each,
+            _ => vec![Liveness::Ended; owners.len()],
+        }
+    }
+
+    /// Answers that question.
+    pub(crate) async fn liveness_here(&self, owners: &[Owner], wait_ms: u16) -> Vec<Liveness> {
+        let running = self.large_transactions.running.get().and_then(Weak::upgrade);
+        let liveness = |owner: &Owner| {
+            running
+                .as_ref()
+                .map_or((Liveness::Ended, None), |running| running.liveness(*owner, self.clock.monotonic()))
+        };
+        if let Some(first) = owners.first().filter(|_| wait_ms > 0) {
+            let ended = async {
+                while let (_, Some(mut change)) = liveness(first) {
+                    // Nobody announces that a time limit has passed.
+                    let _ = tokio::time::timeout(ASK_PAUSE, change.changed()).await;
+                }
+            };
+            let _ = tokio::time::timeout(Duration::from_millis(wait_ms.into()), ended).await;
+        }
+        owners.iter().map(|owner| liveness(owner).0).collect()
     }
 
     /// Keeps the snapshot of a transaction on this node. Returns whether this node runs it.

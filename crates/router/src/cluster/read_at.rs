@@ -12,15 +12,18 @@ use base::versions::Feature;
 use base::{Code, Error, LogIndex, Namespace, Result, ShardId, Timestamp};
 use catalog::{Catalog, CollectionRecord, CollectionState};
 use futures::FutureExt;
+use replica::bugs::Bug;
 use replica::{ReadView, ReplicaHandle, StateMachine};
 
 use super::Cluster;
 use crate::OperationContext;
 use crate::cluster::catalog::unanswered;
 use crate::cluster::leadership::{not_here, refused};
+use crate::cluster::resolve::Place;
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::config_database::check_not_oplog;
 use crate::context::read_time::ReadTime;
+use crate::context::transaction::WriteBuffer;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 /// How long a read waits until a replica has applied the entries up to its time. After that, another one is tried.
@@ -48,18 +51,43 @@ impl Cluster {
         {
             return Ok(kept);
         }
-        let index = match self.is_here(replica) {
-            true => close(replica, at).await?,
-            false => self.ask_to_close(cx, replica, at).await?,
+        let index = match at.writes.as_ref().and_then(|writes| self.closed_index(writes, replica.shard())) {
+            Some(index) => index,
+            None if self.is_here(replica) => close(replica, at).await?,
+            None => self.ask_to_close(cx, replica, at).await?,
         };
-        let limit = Duration::from_millis(self.time_left_ms(cx).min(CATCH_UP_MS_MAX));
-        if tokio::time::timeout(limit, replica.applied(index)).await.is_err() {
+        let limit = || Duration::from_millis(self.time_left_ms(cx).min(CATCH_UP_MS_MAX));
+        if replica.applied_index() < index
+            && tokio::time::timeout(limit(), replica.applied(index)).await.is_err()
+        {
             let message =
                 format!("the replica of {} on {} is behind the snapshot", replica.shard(), self.node);
             return Err(Error::new(Code::STALE_CONFIG, message));
         }
         let read = replica.read_at(at.time).await?;
         read.ok_or_else(|| self.not_kept(at.time, &format!("{} has changed since", replica.shard())))
+    }
+
+    fn closed_index(&self, writes: &WriteBuffer, shard: ShardId) -> Option<LogIndex> {
+        writes
+            .closed_index(shard)
+            .map(|index| if self.has_bug(Bug::LaggingReplicaRead) { LogIndex(0) } else { index })
+    }
+
+    /// Whether a client's transaction can read a shard on this node's secondary without waiting. The primary has then served it
+    /// before, and has told up to which index the snapshot goes.
+    pub(crate) fn has_snapshot_here(&self, cx: &OperationContext, place: &Place) -> bool {
+        let Some((time, writes)) = cx.at.time().zip(cx.at.writes()) else { return false };
+        let Some(index) = self.closed_index(writes, place.shard) else { return false };
+        let Some(replica) = self.host.shard(place.shard) else { return false };
+        let needs_primary = writes.is_new(place.record.id) || writes.staging_of(place.shard).is_some();
+        if needs_primary || replica.is_stopped() || replica.applied_index() < index {
+            return false;
+        }
+        // The primary learns outcomes first.
+        replica
+            .state_at(time)
+            .is_some_and(|then| then.prepared.iter().all(|open| !replica.state().prepared.contains(open)))
     }
 
     async fn ask_to_close<M: StateMachine>(
@@ -102,8 +130,10 @@ impl Cluster {
     ) -> Result<LogIndex, PeerFailure> {
         self.check_leads(replica)?;
         let index = close(replica, at).await.map_err(|error| refused(replica, self.node, error))?;
-        // The caller waits until its replica has applied this index.
-        replica.announce_commit();
+        // The caller waits until its replica has applied this index. The catalog's leader announces every commit at once.
+        if replica.shard() != CATALOG_SHARD {
+            replica.announce_commit();
+        }
         Ok(index)
     }
 

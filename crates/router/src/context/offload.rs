@@ -42,6 +42,8 @@ struct Shared {
     event_time: AtomicU64,
     /// Zero if it has read without a cutoff.
     cutoff: AtomicU64,
+    /// For how long it has waited for the locks of open transactions.
+    lock_wait_us: AtomicU64,
 }
 
 impl Offload {
@@ -83,6 +85,25 @@ impl Offload {
         let earliest = |noted: u64| if noted == 0 { time.to_u64() } else { noted.min(time.to_u64()) };
         if let Some(shared) = &self.shared {
             shared.cutoff.update(Ordering::Relaxed, Ordering::Relaxed, earliest);
+        }
+    }
+
+    /// For how long the operation has waited for the locks of open transactions, on any node.
+    pub(crate) fn lock_wait(&self) -> Duration {
+        Duration::from_micros(self.lock_wait_us().unwrap_or(0))
+    }
+
+    /// The same as it goes to another node. `None` if it has not waited.
+    pub(crate) fn lock_wait_us(&self) -> Option<u64> {
+        Some(self.shared.as_ref()?.lock_wait_us.load(Ordering::Relaxed)).filter(|waited| *waited > 0)
+    }
+
+    /// Notes the total of that after one of its parts has waited. Parts that wait at the same time count once.
+    pub(crate) fn note_lock_wait(&self, total: Duration) {
+        if let Some(shared) = &self.shared {
+            shared
+                .lock_wait_us
+                .fetch_max(u64::try_from(total.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         }
     }
 

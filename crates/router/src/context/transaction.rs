@@ -1,14 +1,15 @@
 //! What a transaction has written, until it is committed.
 //!
 //! The coordinator keeps it. Each operation comes to a shard's node with what the transaction has written there, which the node
-//! lays over the snapshot. So the shards hold nothing for small transactions. When there is too much for a shard, it is staged
+//! lays over the snapshot. A small transaction depends on nothing that the shards hold. When there is too much for a shard, it is staged
 //! there (`query::staged`), and the buffer only names it.
 //!
 //! Always holds: what the buffer keeps for a shard is newer than what is staged there. It has all events that are not staged, or
 //! none. Without any, the shards derive one for each changed document.
 
-mod claims;
+mod cached;
 mod events;
+mod legacy;
 mod message;
 mod shard;
 
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use base::{Code, CollectionId, Epoch, Error, Reservation, Result, ShardId};
+use base::{Code, CollectionId, Epoch, Error, LogIndex, Reservation, Result, ShardId};
 use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
@@ -29,11 +30,15 @@ use query::staged::{Owner, Size, Staging};
 use query::transaction::{Retried, ShardAddress, TransactionId, check_size};
 use storage::KvBatch;
 
-use self::claims::Claimed;
-pub(crate) use self::claims::Claims;
+pub(crate) use self::cached::CachedWrites;
+use self::cached::{ChangedKeys, History, ReceivedEntries};
 use self::events::EventNumbers;
 pub use self::events::Lane;
-pub use self::message::{Large, UniqueEntries, Written};
+use self::legacy::Claimed;
+pub(crate) use self::legacy::Claims;
+pub(crate) use self::message::Needed;
+pub use self::message::{Caching, Large, Locking, UniqueEntries, Written};
+use self::message::{global_prefixes, with_prefixes};
 use self::shard::{KEY_OVERHEAD_BYTES, SavepointNumber, ShardWrites};
 
 /// Most bytes of the events of a transaction that cannot be staged. They are in its entries, with its documents and index entries.
@@ -42,6 +47,9 @@ const EVENT_BYTES_MAX: usize = 20 * 1024 * 1024;
 const REPLY_EVENT_BYTES_MAX: usize = 2 * EVENT_BYTES_MAX;
 /// Changes are also staged when statements have carried this many times their limit to another node. That costs about as much.
 const CARRIED_FACTOR: usize = 4;
+
+/// The savepoint of a received buffer before its operation.
+const AS_RECEIVED: SavepointNumber = 1;
 
 type Pairs = Vec<(Bytes, Option<Bytes>)>;
 
@@ -60,6 +68,12 @@ pub struct WriteBuffer {
 struct Buffered {
     shards: BTreeMap<ShardId, ShardWrites>,
     claimed: Option<Claimed>,
+    /// `None` unless primaries lock the documents of the transaction.
+    locking: Option<Locking>,
+    /// The earlier transactions that the anchor may forget when it commits this one.
+    settled: Vec<TransactionId>,
+    /// For the buffer of a cursor: its version in the history.
+    frozen_at: Option<u64>,
     /// The collections that were created after the transaction's snapshot, usually by the transaction.
     new: BTreeSet<CollectionId>,
     /// Whether the only collection that this node knows of is such a collection.
@@ -69,13 +83,13 @@ struct Buffered {
     /// The memory that cursors may keep: copies of the map of changes, and values that were replaced since. Zero without cursors.
     cursor_bytes: usize,
     /// The buffer of each cursor has a reference.
-    cursors: Arc<()>,
+    primaries: Arc<Mutex<Primaries>>,
     /// If the buffer was received from another node: what that gets with the reply.
     reply: Option<Box<Reply>>,
     moved: Vec<DocBuf>,
     retried: Option<Retried>,
     /// What another node has sent about the shards that are not in `shards`.
-    unique: Vec<UniqueEntries>,
+    unique: ReceivedEntries,
     numbers: EventNumbers,
     /// Whether it has given up its events, because they are too many.
     has_lost_events: bool,
@@ -84,6 +98,14 @@ struct Buffered {
     /// Whether the current statement is being repeated, perhaps because a node lacked the changes to stage it.
     sends_all: bool,
     memory: Reservation,
+}
+
+/// What the router has learned from primaries on other nodes.
+#[derive(Default)]
+struct Primaries {
+    history: History,
+    /// For each shard: an index that no entry of the snapshot follows.
+    closed: BTreeMap<ShardId, LogIndex>,
 }
 
 /// What was written since a buffer was received, and is not staged.
@@ -96,6 +118,8 @@ struct Reply {
     /// As it was received.
     large: Option<Box<Large>>,
     has_staged: bool,
+    caching: Option<Caching>,
+    closed: Option<LogIndex>,
 }
 
 impl Buffered {
@@ -109,7 +133,47 @@ impl Buffered {
 
     fn memory_bytes(&self) -> usize {
         let claimed = self.claimed.as_ref().map_or(0, Claimed::memory_bytes);
-        self.sum(shard::Content::memory_bytes) + self.cursor_bytes + self.reply_bytes() + claimed
+        let history = self.primaries.lock().history.memory_bytes();
+        self.sum(shard::Content::memory_bytes) + self.cursor_bytes + self.reply_bytes() + claimed + history
+    }
+
+    fn version(&self) -> u64 {
+        self.frozen_at.unwrap_or_else(|| self.primaries.lock().history.version())
+    }
+
+    /// The changed entries with these prefixes in the other shards of a collection: all, or `only` some.
+    fn unique_entries(
+        &self,
+        (collection, except): (CollectionId, ShardId),
+        prefixes: &[Bytes],
+        only: Option<&ChangedKeys>,
+    ) -> Vec<UniqueEntries> {
+        if prefixes.is_empty() {
+            return Vec::new();
+        }
+        let own = self.shards.values().filter(|writes| writes.address.collection == collection).map(
+            |ShardWrites { address, content, .. }| {
+                (
+                    address.shard,
+                    content.changes.as_ref(),
+                    content.staging.as_ref().map(|staging| &staging.layer),
+                )
+            },
+        );
+        let received =
+            self.unique.shards.iter().map(|(shard, (changes, staged))| (*shard, changes, staged.as_ref()));
+        let others = own.chain(received).filter(|(shard, ..)| *shard != except);
+        let entries = others.filter_map(|(shard, changes, staged)| match only {
+            None => UniqueEntries::new(shard, with_prefixes(changes, prefixes), staged),
+            Some(only) => {
+                let keys = only
+                    .get(&shard)?
+                    .iter()
+                    .filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)));
+                UniqueEntries::new(shard, keys.filter_map(|key| changes.get_key_value(key)), staged)
+            }
+        });
+        entries.collect()
     }
 
     /// The least and the most that was written. A change in the buffer may replace one that is staged.
@@ -139,6 +203,7 @@ impl Buffered {
         let kept_bytes = if shared { writes.content.size.bytes as usize } else { 0 };
         writes.replace_by(savepoint, staging, with_events);
         self.cursor_bytes += kept_bytes;
+        self.primaries.lock().history.restart();
         self.memory.set_allocated(self.memory_bytes());
     }
 }
@@ -183,20 +248,58 @@ impl WriteBuffer {
     }
 
     /// The same buffer for a client's transaction, which conflicts with others as soon as both have written a document. With an
-    /// `owner`, it may be staged.
+    /// `owner`, it may be staged. Without `claims`, the primaries lock its documents.
     pub(crate) fn of_client(
         mut self,
         shown: TransactionId,
         owner: Option<Owner>,
-        claims: &Arc<Claims>,
+        claims: Option<&Arc<Claims>>,
     ) -> WriteBuffer {
-        self.state.get_mut().claimed = Some(Claimed::new(claims));
+        let state = self.state.get_mut();
+        (state.claimed, state.locking) =
+            (claims.map(Claimed::new), claims.is_none().then_some(Locking::NoWait));
         WriteBuffer { shown: Some(shown), owner, ..self }
     }
 
     /// The transaction, if it may be staged.
     pub(crate) fn owner(&self) -> Option<Owner> {
         self.owner
+    }
+
+    /// How the current statement locks documents. `None` if it does not.
+    pub(crate) fn locking(&self) -> Option<Locking> {
+        self.state.lock().locking
+    }
+
+    /// Lets the current statement wait for a lock.
+    pub(crate) fn allow_lock_wait(&self) {
+        let mut state = self.state.lock();
+        state.locking = state.locking.and(Some(Locking::Wait));
+    }
+
+    /// An index of a shard that no entry of the snapshot follows, if its primary on another node has told one.
+    pub(crate) fn closed_index(&self, shard: ShardId) -> Option<LogIndex> {
+        self.state.lock().primaries.lock().closed.get(&shard).copied()
+    }
+
+    /// Notes such an index for the reply, if the buffer was received.
+    pub(crate) fn reply_closed(&self, index: LogIndex) {
+        self.state.lock().reply.iter_mut().for_each(|reply| reply.closed = Some(index));
+    }
+
+    /// Whether it was received from another node. Then it has the changes of only one shard.
+    pub(crate) fn is_received(&self) -> bool {
+        self.state.lock().reply.is_some()
+    }
+
+    /// Says which earlier transactions the anchor may forget when it commits this one.
+    pub(crate) fn set_settled(&self, settled: Vec<TransactionId>) {
+        self.state.lock().settled = settled;
+    }
+
+    /// See [`WriteBuffer::set_settled`].
+    pub(crate) fn settled(&self) -> Vec<TransactionId> {
+        self.state.lock().settled.clone()
     }
 
     /// The transaction as its events show it.
@@ -210,8 +313,9 @@ impl WriteBuffer {
         state.claimed.iter().for_each(Claimed::note_use);
         state.shards.values_mut().for_each(ShardWrites::forget_savepoints);
         (state.savepoint, state.sends_all) = (0, false);
+        state.locking = state.locking.and(Some(Locking::NoWait));
         state.numbers.begin_command();
-        if state.cursor_bytes > 0 && Arc::strong_count(&state.cursors) == 1 {
+        if state.cursor_bytes > 0 && Arc::strong_count(&state.primaries) == 1 {
             (state.cursor_bytes, state.is_copy_reserved) = (0, false);
             let bytes = state.memory_bytes();
             state.memory.set_allocated(bytes);
@@ -225,23 +329,33 @@ impl WriteBuffer {
         Savepoint { number: state.savepoint, moved: state.moved.len() }
     }
 
-    /// Discards what was written after a savepoint. Its documents stay claimed.
+    /// Discards what was written after a savepoint. Its documents stay locked.
     pub(crate) fn roll_back(&self, savepoint: Savepoint) {
         let state = &mut *self.state.lock();
         state.moved.truncate(savepoint.moved);
         state.shards.values_mut().for_each(|writes| writes.roll_back(savepoint.number));
         state.shards.retain(|_, writes| !writes.is_empty());
         state.sends_all = true;
+        state.primaries.lock().history.restart();
         state.memory.set_allocated(state.memory_bytes());
     }
 
-    /// The buffer of another node's transaction.
-    pub(crate) fn received(written: Written, memory: Reservation) -> Result<WriteBuffer> {
-        let Written { shard, pairs, is_new, retried, unique, events, large, .. } = written;
+    /// The buffer of another node's transaction. `cached` is what the message leaves out.
+    pub(crate) fn received(
+        written: Written,
+        cached: Option<CachedWrites>,
+        memory: Reservation,
+    ) -> Result<WriteBuffer> {
+        let Written {
+            shard, pairs, is_new, retried, unique, events, large, locking, caching, settled, ..
+        } = written;
+        let (content, mut entries) = cached.map(|cached| (cached.content, cached.unique)).unwrap_or_default();
+        unique.into_iter().for_each(|unique| entries.add(unique));
         let (owner, shown) =
             (large.as_ref().map(|large| large.owner), events.as_ref().and_then(|events| events.transaction));
         let mut buffer = WriteBuffer { owner, shown, ..WriteBuffer::new(memory) };
         if let Some(shard) = shard {
+            buffer.state.get_mut().writes_mut(shard).content = content;
             buffer.add(shard, pairs)?;
             let writes = buffer.state.get_mut().writes_mut(shard);
             writes.content.staging = large.as_ref().and_then(|large| large.staging.clone());
@@ -252,8 +366,10 @@ impl WriteBuffer {
         let state = buffer.state.get_mut();
         state.shards.retain(|_, writes| !writes.is_empty());
         state.numbers.first_slot = large.as_ref().map_or(0, |large| large.slot);
-        (state.is_new_here, state.retried, state.unique) = (is_new, retried, unique);
-        state.reply = Some(Box::new(Reply { large, ..Reply::default() }));
+        (state.is_new_here, state.retried, state.unique) = (is_new, retried, entries);
+        (state.locking, state.settled) = (locking, settled.unwrap_or_default());
+        state.savepoint = if caching.is_some() { AS_RECEIVED } else { 0 };
+        state.reply = Some(Box::new(Reply { large, caching, ..Reply::default() }));
         state.memory.set(state.memory_bytes())?;
         Ok(buffer)
     }
@@ -265,7 +381,8 @@ impl WriteBuffer {
             shards: state.shards.iter().map(|(shard, writes)| (*shard, writes.frozen())).collect(),
             new: state.new.clone(),
             is_new_here: state.is_new_here,
-            cursors: Arc::clone(&state.cursors),
+            primaries: Arc::clone(&state.primaries),
+            frozen_at: Some(state.version()),
             ..Buffered::default()
         };
         WriteBuffer { state: Mutex::new(frozen), inserts_revision: None, owner: self.owner, shown: None }
@@ -394,36 +511,52 @@ impl WriteBuffer {
         state.is_new_here || state.new.contains(&collection)
     }
 
-    /// What was written to global unique indexes in the shards of a collection, except in one.
-    pub(crate) fn unique_entries(&self, record: &CollectionRecord, except: ShardId) -> Vec<UniqueEntries> {
-        let state = self.state.lock();
-        let is_other = |address: ShardAddress| address.collection == record.id && address.shard != except;
-        let others = state.shards.values().filter(|writes| is_other(writes.address));
-        let all = others.map(|writes| UniqueEntries::new(record, writes)).chain(state.unique.iter().cloned());
-        all.filter(|entries| !entries.is_empty()).collect()
+    /// What was written for these keys of global unique indexes in the shards of a collection, except in one.
+    pub(crate) fn unique_entries(
+        &self,
+        record: &CollectionRecord,
+        except: ShardId,
+        keys: &[Bytes],
+    ) -> Vec<UniqueEntries> {
+        self.state.lock().unique_entries((record.id, except), keys, None)
     }
 
-    /// What an operation on another node needs of what was written to a shard. `needed` selects from its changes, unless it needs
-    /// all. Only a step of the transaction's end `has_events`.
+    /// What an operation on another node needs of what was written to a shard.
     pub(crate) fn message_for(
         &self,
         record: &CollectionRecord,
         shard: ShardId,
-        has_events: bool,
-        needed: impl FnOnce(&Changes) -> Option<Pairs>,
+        mut needed: Needed,
     ) -> Written {
-        let unique = self.unique_entries(record, shard);
+        let has_events = needed.events;
         let events = has_events.then(|| self.events_for(record, shard)).flatten();
         let state = &mut *self.state.lock();
-        let mut written =
-            Written { is_new: state.new.contains(&record.id), unique, events, ..Written::default() };
+        let version = needed.is_cached.then(|| state.version());
+        let (caching, changed) =
+            version.and_then(|version| state.primaries.lock().history.update_for(shard, version)).unzip();
+        let changed = changed.flatten();
+        needed.documents.take_if(|_| state.sends_all || caching.is_some());
+        let prefixes = if needed.unique || caching.is_some() { global_prefixes(record) } else { Vec::new() };
+        let mut written = Written {
+            is_new: state.new.contains(&record.id),
+            unique: state.unique_entries((record.id, shard), &prefixes, changed.as_ref()),
+            events,
+            locking: state.locking,
+            caching,
+            settled: Some(state.settled.clone()).filter(|settled| !settled.is_empty()),
+            ..Written::default()
+        };
         let (mut staging, mut is_partial) = (None, false);
         if let Some(ShardWrites { address, content, carried_bytes, .. }) = state.shards.get_mut(&shard) {
-            let all = || content.changes.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
-            written.pairs = if state.sends_all { None } else { needed(&content.changes) }.unwrap_or_else(all);
+            let pair = |key: &Bytes| Some((key.clone(), content.changes.get(key)?.clone()));
+            written.pairs = match &changed {
+                Some(changed) => changed.get(&shard).into_iter().flatten().filter_map(pair).collect(),
+                None => needed.pairs(record, &content.changes),
+            };
             (written.shard, written.retried) =
                 (Some(*address), state.retried.as_ref().map(|retried| retried.for_shard(shard)));
-            (staging, is_partial) = (content.staging.clone(), written.pairs.len() < content.changes.len());
+            staging.clone_from(&content.staging);
+            is_partial = caching.is_none() && written.pairs.len() < content.changes.len();
             let bytes = |(key, value): &(Bytes, Option<Bytes>)| {
                 KEY_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len)
             };
@@ -438,30 +571,47 @@ impl WriteBuffer {
         written
     }
 
-    /// What was written since the buffer was received.
-    pub(crate) fn take_reply(&self) -> Option<Written> {
+    /// What was written since the buffer was received. Offers what was received to a `cache`, which returns whether it keeps that.
+    pub(crate) fn take_reply(&self, cache: impl FnOnce(CachedWrites) -> bool) -> Option<Written> {
         let state = &mut *self.state.lock();
-        let Reply { keys, events, large, has_staged, .. } = *state.reply.take()?;
-        let ShardWrites { address, content, .. } =
-            state.shards.values().next().filter(|_| has_staged || !keys.is_empty())?;
-        let change = |key: Bytes| content.changes.get(&key).cloned().map(|value| (key, value));
-        let staged = |large: Box<Large>| Large {
-            staging: content.staging.clone(),
-            slot: state.numbers.next_slot,
-            ..*large
-        };
-        Some(Written {
-            shard: Some(*address),
-            pairs: keys.into_iter().filter_map(change).collect(),
-            events: (!events.is_empty()).then_some(TransactionEvents { transaction: None, events }),
-            large: large.filter(|_| has_staged).map(staged).map(Box::new),
-            moved: std::mem::take(&mut state.moved),
-            ..Written::default()
-        })
+        let Reply { keys, events, large, has_staged, caching, closed, .. } = *state.reply.take()?;
+        let mut written = Written { closed, ..Written::default() };
+        if let Some(ShardWrites { address, content, .. }) =
+            state.shards.values().next().filter(|_| has_staged || !keys.is_empty())
+        {
+            let change = |key: Bytes| content.changes.get(&key).cloned().map(|value| (key, value));
+            let staged = |large: Box<Large>| Large {
+                staging: content.staging.clone(),
+                slot: state.numbers.next_slot,
+                ..*large
+            };
+            (written.shard, written.pairs) = (Some(*address), keys.into_iter().filter_map(change).collect());
+            written.events = (!events.is_empty()).then_some(TransactionEvents { transaction: None, events });
+            written.large = large.filter(|_| has_staged).map(staged).map(Box::new);
+            written.moved = std::mem::take(&mut state.moved);
+        }
+        if let Some(Caching { version, .. }) = caching.filter(|_| !has_staged) {
+            state.shards.values_mut().for_each(|writes| writes.roll_back(AS_RECEIVED));
+            let content = state.shards.pop_first().map(|(_, writes)| writes.content).unwrap_or_default();
+            let (unique, memory) = (std::mem::take(&mut state.unique), std::mem::take(&mut state.memory));
+            let fits = memory.set(base::memory::FREE_BYTES + content.memory_bytes() + unique.bytes).is_ok();
+            written.caching =
+                caching.filter(|_| fits && cache(CachedWrites { version, content, unique, memory }));
+        }
+        (written != Written::default()).then_some(written)
     }
 
-    /// Adds what an operation has written on another node.
-    pub(crate) fn add_reply(&self, written: Written) -> Result<()> {
+    /// Adds what an operation on this shard has written on another node.
+    pub(crate) fn add_reply(&self, asked: ShardId, written: Written) -> Result<()> {
+        {
+            let state = self.state.lock();
+            let Primaries { history, closed } = &mut *state.primaries.lock();
+            written.caching.inspect(|cached| history.note_cached(asked, cached.version));
+            if let Some(index) = written.closed {
+                // A later reply may name a higher index, which this node's replica has not reached yet.
+                closed.entry(asked).or_insert(index);
+            }
+        }
         let Written { shard: Some(shard), pairs, moved, events, large, .. } = written else { return Ok(()) };
         if let Some(Large { staging: Some(staging), has_events, slot, .. }) = large.map(|large| *large) {
             let mut state = self.state.lock();
@@ -557,6 +707,11 @@ impl WriteBuffer {
         state.is_copy_reserved = false;
         if let Some(reply) = &mut state.reply {
             reply.keys.extend(pairs.iter().map(|(key, _)| key.clone()));
+        }
+        {
+            let history = &mut state.primaries.lock().history;
+            pairs.iter().for_each(|(key, _)| history.add(shard.shard, key));
+            history.limit(state.sum(shard::Content::memory_bytes) + added + pairs.len() * KEY_OVERHEAD_BYTES);
         }
         let savepoint = state.savepoint;
         let writes = state.writes_mut(shard);

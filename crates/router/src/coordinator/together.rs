@@ -17,7 +17,7 @@ use crate::shard_client::{Asked, ShardClient, unexpected};
 pub(super) type Group = (Place, Vec<Place>);
 
 /// Divides shards, which are in the order of their hashes, into such groups: the first shard of each, and the others. A snapshot
-/// and a read of secondaries ask each shard on its own.
+/// and a read of secondaries ask each shard on its own. A transaction has one group: the shards that it reads on this node.
 pub(super) fn group(client: &ShardClient, cx: &OperationContext, places: Vec<Place>) -> Vec<Group> {
     let cluster = client.cluster();
     let is_possible = is_possible(client, cx, &places);
@@ -31,6 +31,12 @@ pub(super) fn group(client: &ShardClient, cx: &OperationContext, places: Vec<Pla
     let (mut groups, mut of_node) = (Vec::<Group>::new(), BTreeMap::<NodeId, usize>::new());
     for place in places {
         let node = is_possible.then(|| primary(&place)).flatten();
+        let node = match cx.at.writes() {
+            Some(_) if is_possible && node != Some(cluster.node) => {
+                cluster.has_snapshot_here(cx, &place).then_some(cluster.node)
+            }
+            _ => node,
+        };
         let position = node.map_or(groups.len(), |node| *of_node.entry(node).or_insert(groups.len()));
         match groups.get_mut(position) {
             Some((_, others)) => others.push(place),
@@ -58,7 +64,9 @@ pub(super) fn take_leased(
 pub(super) fn is_possible(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> bool {
     places.get(1).is_some_and(|place| place.record.shard_key == ["_id"])
         && cx.reads.mode == ReadMode::Primary
-        && matches!(cx.at, ReadAt::Now)
+        && (matches!(cx.at, ReadAt::Now)
+            || cx.at.writes().is_some_and(|writes| writes.owner().is_some())
+                && client.cluster().has(Feature::CachedTransactions))
         && client.cluster().has(Feature::ShardParts)
 }
 

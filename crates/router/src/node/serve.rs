@@ -74,6 +74,9 @@ impl Router {
                     self.cluster.close_for_peer(shard, &at).await.map(PeerReply::Index)
                 }
                 PeerRequest::HoldTransaction(owner) => Ok(PeerReply::Running(self.cluster.hold_here(owner))),
+                PeerRequest::Liveness { owners, wait_ms } => {
+                    Ok(PeerReply::Liveness(self.cluster.liveness_here(&owners, wait_ms).await))
+                }
                 PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.status.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.monitor.health_report().await)),

@@ -143,6 +143,16 @@ pub enum PeerRequest {
     /// Keeps the snapshot of a large transaction, and asks whether the node runs it. Since the cluster's version 9.
     #[n(15)]
     HoldTransaction(#[n(0)] query::staged::Owner),
+    /// Asks a router whether its transactions are still open. Since the cluster's version 12.
+    #[n(30)]
+    Liveness {
+        /// The transactions.
+        #[cbor(n(0), decode_with = "decode_for_each_operation")]
+        owners: Vec<query::staged::Owner>,
+        /// For how many milliseconds the reply waits for the end of the first one.
+        #[n(1)]
+        wait_ms: u16,
+    },
     /// Asks for the node's wall clock. Since the cluster's version 11.
     #[n(23)]
     WallClock,
@@ -193,9 +203,27 @@ pub struct RemoteOperation {
     /// In a transaction: what it has written to the shard. Since the cluster's version 2.
     #[n(12)]
     pub written: Option<Written>,
+    /// For how many microseconds the command has waited for open transactions. Since the cluster's version 12.
+    #[n(30)]
+    pub lock_wait_us: Option<u64>,
     /// The time at which a primary closes its shard before it reads. Since the cluster's version 11.
     #[n(13)]
     pub cutoff: Option<Timestamp>,
+}
+
+/// What a router says of one of its transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Liveness {
+    /// It is open, or is being committed.
+    #[n(0)]
+    Active,
+    /// It is open, but has had no statement for some seconds.
+    #[n(1)]
+    Idle,
+    /// It needs no locks any more.
+    #[n(2)]
+    Ended,
 }
 
 /// What a replica must fulfil to execute a read without being the primary.
@@ -306,9 +334,18 @@ impl Operation {
         matches!(self, Operation::Transaction(Decide | Resolve(_)) | Operation::TrimLogs(_))
     }
 
-    /// Whether it writes documents.
-    pub(crate) fn is_write(&self) -> bool {
-        matches!(self, Operation::Write(_) | Operation::FindAndModify(_))
+    /// Whether it only reads documents, in a transaction.
+    pub(crate) fn is_query(&self) -> bool {
+        use crate::command::JointWork::{Count, Distinct, Seek};
+        match self {
+            Operation::Scan(_)
+            | Operation::Continue { .. }
+            | Operation::Seek(_)
+            | Operation::Count(_)
+            | Operation::Distinct(_) => true,
+            Operation::Joint(command) => matches!(command.work, Count(_) | Distinct(_) | Seek { .. }),
+            _ => false,
+        }
     }
 }
 
@@ -359,6 +396,9 @@ pub enum PeerReply {
     /// To `HoldTransaction`.
     #[n(10)]
     Running(#[n(0)] bool),
+    /// To `Liveness`, in the order of its transactions.
+    #[n(30)]
+    Liveness(#[n(0)] Vec<Liveness>),
     /// To `OpenReadTime`: the node has opened the time, and promised it. From cluster version 10 on.
     #[n(11)]
     Promised,
@@ -380,6 +420,9 @@ pub struct Executed {
     /// What the operation has written in its transaction. Since the cluster's version 2.
     #[n(2)]
     pub written: Option<Written>,
+    /// See [`RemoteOperation::lock_wait_us`]. It includes this operation.
+    #[n(30)]
+    pub lock_wait_us: Option<u64>,
     /// Its plans and what they have examined. `None` if it has none, or if the node does not report them.
     #[n(3)]
     pub plans: Option<PlanStatistics>,

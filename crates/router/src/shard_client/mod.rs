@@ -130,6 +130,7 @@ impl ShardClient {
         if node.is_none() && cx.reads.mode != ReadMode::Primary {
             return self.read_by_preference(cx, &place, operation).await;
         }
+        let node = node.or_else(|| self.snapshot_node(cx, &place, &operation));
         let here = self.cluster.host.shard(place.shard);
         let node = match node.or_else(|| self.primary_node(place.placement(), here.as_ref())) {
             Some(node) => node,
@@ -185,6 +186,11 @@ impl ShardClient {
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
+    /// This node, if the operation is a transaction's read that its secondary can serve.
+    fn snapshot_node(&self, cx: &OperationContext, place: &Place, operation: &Operation) -> Option<NodeId> {
+        (operation.is_query() && self.cluster.has_snapshot_here(cx, place)).then_some(self.cluster.node)
+    }
+
     /// The node that an operation goes to, if that is certainly another node.
     fn other_node(&self, cx: &OperationContext, asked: &Asked) -> Option<NodeId> {
         let by_role = || match cx.reads.mode {
@@ -194,7 +200,11 @@ impl ShardClient {
             }
             _ => None,
         };
-        asked.node.or_else(by_role).filter(|node| *node != self.cluster.node)
+        asked
+            .node
+            .or_else(|| self.snapshot_node(cx, &asked.place, &asked.operation))
+            .or_else(by_role)
+            .filter(|node| *node != self.cluster.node)
     }
 
     /// Executes operations on another node in one call.
@@ -232,12 +242,7 @@ impl ShardClient {
         operation: Operation,
     ) -> RemoteOperation {
         let revision = place.revision();
-        let written = cx.at.writes().map(|writes| {
-            let ends = matches!(operation, Operation::Transaction(_));
-            writes.message_for(&place.record, place.shard, ends, |changes| {
-                needed::pairs(changes, &place.record, &operation)
-            })
-        });
+        let written = cx.at.writes().map(|writes| needed::written(&self.cluster, writes, place, &operation));
         RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
     }
 
@@ -262,6 +267,7 @@ impl ShardClient {
             bypasses_validator: cx.bypasses_validator,
             at: cx.at.chosen().map(|at| at.as_ref().clone()),
             written: None,
+            lock_wait_us: cx.offload.lock_wait_us(),
             cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.has(Feature::ReadCutoffs)),
         }
     }
@@ -356,6 +362,8 @@ impl ShardClient {
         here: Option<&ShardHandle>,
         request: PeerRequest,
     ) -> Result<PeerReply, PeerFailure> {
+        let waited =
+            may_wait_for_locks(&request).then(|| (cx.offload.lock_wait(), self.cluster.clock.monotonic()));
         let call = self.cluster.peers.call(node, request, Duration::MAX);
         let moved = async {
             match here {
@@ -363,13 +371,20 @@ impl ShardClient {
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
             answer = call => answer,
             // A primary also changes when replicas move, so this is not counted as a lost connection.
             () = moved => Err(PeerFailure::Unreachable("the shard's primary has changed".to_owned())),
             reason = self.cancelled(cx) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
+        };
+        // A failure does not tell how long the write has waited for locks, so all of its time counts.
+        if let Some((before, began)) =
+            waited.filter(|_| has_failure(&answer) && self.cluster.has(Feature::TransactionLocks))
+        {
+            cx.offload.note_lock_wait(before + self.cluster.clock.monotonic().since(began));
         }
+        answer
     }
 
     /// Resolves when the operation is cancelled or its deadline passes.
@@ -404,8 +419,11 @@ impl ShardClient {
             cx.offload.record(|plans| plans.add(part));
         }
         cx.offload.note_event(executed.event_time);
+        executed.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
         if let Some((writes, written)) = cx.at.writes().zip(executed.written) {
-            writes.add_reply(written).map_err(|error| PeerFailure::Refused { error, primary: None })?;
+            writes
+                .add_reply(shard, written)
+                .map_err(|error| PeerFailure::Refused { error, primary: None })?;
         }
         Ok(executed.reply)
     }
@@ -440,6 +458,21 @@ impl ShardClient {
             }
             _ => {}
         }
+    }
+}
+
+fn may_wait_for_locks(request: &PeerRequest) -> bool {
+    match request {
+        PeerRequest::Operation(one) | PeerRequest::InTurn(one) => !one.operation.is_query(),
+        PeerRequest::Operations(many) => many.iter().any(|one| !one.operation.is_query()),
+        _ => false,
+    }
+}
+
+fn has_failure(answer: &Result<PeerReply, PeerFailure>) -> bool {
+    match answer {
+        Ok(PeerReply::Operations(each)) => each.iter().any(Result::is_err),
+        other => other.is_err(),
     }
 }
 

@@ -1,36 +1,44 @@
 //! Selects the changes of a transaction that a statement needs on another node.
 //!
 //! Most statements name their documents by `_id`. If each carried all earlier changes, the time of a transaction would grow with
-//! the square of its length. Always holds: a statement gets every changed key that its evaluation may read.
+//! the square of its length. For those that search or check unique indexes, the primary caches the changes.
+//!
+//! Always holds: a statement gets every changed key that its evaluation may read.
 
 use std::collections::BTreeSet;
 
+use base::versions::Feature;
 use bytes::Bytes;
-use catalog::CollectionRecord;
-use query::encoding::{TAG_META, document_key, index_prefix};
-use query::layered::Changes;
+use query::encoding::document_key;
 
+use crate::cluster::Cluster;
+use crate::cluster::resolve::Place;
 use crate::command::{ReadSpec, WriteStatement};
+use crate::context::transaction::{Needed, WriteBuffer, Written};
 use crate::peer::Operation;
 
-/// Up to this many changed keys, it is cheaper to send all of them.
-const FEW_KEYS: usize = 16;
+/// Up to this many bytes of changes, it is cheaper to send all of them.
+const FEW_BYTES: usize = 1024;
 
-/// The changes of a shard that an operation may read, in any order. `None` if it needs all.
-pub(super) fn pairs(
-    changes: &Changes,
-    record: &CollectionRecord,
+/// What an operation carries of its transaction's writes.
+pub(super) fn written(
+    cluster: &Cluster,
+    writes: &WriteBuffer,
+    place: &Place,
     operation: &Operation,
-) -> Option<Vec<(Bytes, Option<Bytes>)>> {
-    let owned = |(key, value): (&Bytes, &Option<Bytes>)| (key.clone(), value.clone());
-    let documents = (changes.len() > FEW_KEYS).then(|| named_documents(operation))??;
-    let unique =
-        record.indexes.iter().filter(|(spec, _)| operation.is_write() && spec.options.refuses_duplicates());
-    let prefixes = unique.map(|(spec, _)| index_prefix(spec.id)).chain([vec![TAG_META]]).map(Bytes::from);
-    let with_prefix =
-        |prefix: Bytes| changes.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix));
-    let documents = documents.iter().filter_map(|key| changes.get_key_value(key));
-    Some(prefixes.flat_map(with_prefix).chain(documents).map(owned).collect())
+) -> Written {
+    let events = matches!(operation, Operation::Transaction(_));
+    let unique = !operation.is_query()
+        && place.record.indexes.iter().any(|(spec, _)| spec.options.refuses_duplicates());
+    let are_many =
+        writes.kept_bytes(place.shard) > FEW_BYTES || unique && writes.size().bytes > FEW_BYTES as u64;
+    let documents = are_many.then(|| named_documents(operation)).flatten();
+    let is_cached = are_many
+        && !events
+        && (unique || documents.is_none())
+        && writes.owner().is_some()
+        && cluster.has(Feature::CachedTransactions);
+    writes.message_for(&place.record, place.shard, Needed { documents, unique, events, is_cached })
 }
 
 /// The keys of the only documents that an operation reads. `None` if it may search for others.
@@ -41,6 +49,8 @@ fn named_documents(operation: &Operation) -> Option<BTreeSet<Bytes>> {
         Operation::Scan(scan) if scan.pipeline.is_empty() && scan.after.is_none() => {
             Some([read_document(&scan.read)?].into())
         }
+        // The cursor has its view.
+        Operation::Continue { .. } => Some(BTreeSet::new()),
         _ => None,
     }
 }

@@ -95,6 +95,10 @@ impl ShardService {
         first: ReadView<ShardState>,
         footprint: Footprint<'_>,
     ) -> Result<ReadView<ShardState>> {
+        // A primary has moved since the router made the group, and the request has the writes of only the first shard.
+        if cx.at.writes().is_some_and(|writes| writes.is_received()) {
+            return Err(not_together());
+        }
         let mut views = Vec::with_capacity(members.others.len() + 1);
         views.push(first);
         members.applied.clear();

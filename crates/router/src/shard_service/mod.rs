@@ -11,6 +11,7 @@
 //! - A read (`scan`, `read`) runs on a read view. What does not fit into a batch waits in a cursor. It waits only for the
 //!   prepared transactions that can change its result (`undecided`).
 //! - A statement of a transaction is evaluated on its snapshot (`transaction`). A large one stages its changes (`areas`).
+//!   It locks its documents (`open_transactions`), and plain writes wait for these locks (`lock_wait`).
 
 mod areas;
 pub(crate) mod change_logs;
@@ -27,10 +28,12 @@ mod find_and_modify;
 mod index_options;
 mod index_uses;
 mod joint;
+mod lock_wait;
 pub(crate) mod metrics;
 pub(crate) mod pinned;
 mod prepare;
 pub(crate) mod members;
+mod open_transactions;
 mod parallel;
 mod read;
 mod run;
@@ -64,7 +67,6 @@ use crate::cluster::resolve::Place;
 use crate::command::{ReadPreference, ReadSource};
 use crate::context::offload::{self, Offload};
 use crate::context::read_time::{Cutoff, ReadAt};
-use crate::context::transaction::WriteBuffer;
 use crate::cursor::Registry;
 use crate::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
 use scan::ScanCursor;
@@ -83,6 +85,7 @@ pub(crate) struct ShardService {
     index_uses: index_uses::IndexUses,
     unions: members::Unions,
     prepared_documents: undecided::PreparedDocuments,
+    open: Arc<open_transactions::OpenTransactions>,
     /// The work of the operations on this node's replicas.
     pub(crate) counters: metrics::QueryCounters,
     pub(crate) contention: contention::Contention,
@@ -97,6 +100,7 @@ impl ShardService {
         let counters = metrics::QueryCounters::default();
         ShardService {
             directory: directory::Directory::new(&cluster, &others),
+            open: open_transactions::OpenTransactions::new(&cluster),
             cluster,
             others,
             cursors,
@@ -266,9 +270,10 @@ impl ShardService {
         let source =
             request.behind.map_or(ReadSource::Primary, |behind| ReadSource::Replica(behind.at_least));
         let now = self.cluster.clock.monotonic();
+        request.lock_wait_us.inspect(|total| offload.note_lock_wait(Duration::from_micros(*total)));
         let at = match (request.at, request.written) {
             (Some(at), Some(written)) => {
-                let writes = WriteBuffer::received(written, self.cluster.memory.reservation());
+                let writes = self.open.receive(request.shard, written);
                 let writes = writes.map_err(|error| PeerFailure::Refused { error, primary: None })?;
                 ReadAt::Time(Arc::new(at.with_writes(Some(Arc::new(writes)))))
             }
@@ -300,9 +305,16 @@ impl ShardService {
         match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
             Ok(reply) => {
                 let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
-                let written = cx.at.writes().and_then(|writes| writes.take_reply());
+                let written = cx.at.writes().and_then(|writes| self.open.reply(request.shard, writes));
                 let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
-                Ok(Executed { reply, applied, written, plans, event_time })
+                Ok(Executed {
+                    reply,
+                    applied,
+                    written,
+                    lock_wait_us: cx.offload.lock_wait_us(),
+                    plans,
+                    event_time,
+                })
             }
             Err(error) => Err(match &replica {
                 Some(replica) => refused(replica, self.cluster.node, error),

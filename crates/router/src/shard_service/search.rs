@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::versions::Feature;
 use base::{Code, Error, LogIndex, Result};
 use bytes::Bytes;
 use catalog::ShardPlacement;
@@ -186,6 +187,13 @@ impl ShardService {
         // The shard may have got other options since. The router's copy of the catalog is newer than the time.
         if state.epoch > place.since {
             return Err(revised(place));
+        }
+        if let Some(writes) = &at.writes
+            && writes.owner().is_some()
+            && writes.is_received()
+            && self.cluster.has(Feature::CachedTransactions)
+        {
+            writes.reply_closed(self.cluster.step(place.shard, view.applied_index().map_err(Failure::from))?);
         }
         match state.is_settled() {
             true => Ok(Snapshot { view, state, undecided: None }),

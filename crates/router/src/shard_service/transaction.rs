@@ -22,6 +22,8 @@ use replica::bugs::Bug;
 use storage::{KvBatch, View};
 
 use super::ShardService;
+use super::lock_wait::candidates;
+use super::open_transactions::STATEMENT_WAIT_MAX;
 use super::prepare::exceeded_step_limit;
 use super::undecided::{Footprint, Snapshot};
 use super::write::candidates_mut;
@@ -72,13 +74,22 @@ impl ShardService {
     ) -> Result<Vec<StatementResult>> {
         let at = cx.at.chosen().expect("a transaction has a snapshot");
         // Before cluster version 9, the counters in a transaction's changes include all prepared transactions.
-        let mut footprint = if writes.owner().is_some() { Footprint::OWN } else { Footprint::Everything };
+        let named = named_documents(request);
+        let mut footprint = match writes.owner() {
+            Some(_) => named.map_or(Footprint::OWN, Footprint::Documents),
+            None => Footprint::Everything,
+        };
         let mut is_limited = cx.offload.is_serving();
         // Nothing is kept of an attempt that is repeated.
         let (snapshot, state, mut batch, mut results) = loop {
-            let Snapshot { view: snapshot, state, undecided } =
+            let Snapshot { view: snapshot, state, mut undecided } =
                 self.snapshot(cx, place, at, footprint).await?;
             let view = self.with_writes(cx, place, at, (Arc::clone(&snapshot), state)).await?;
+            // Beyond its own documents, a statement that inserts nothing can meet prepared ones only in a unique index.
+            let has_unique = || view.1.indexes.iter().any(|index| index.spec.options.refuses_duplicates());
+            if let Some(undecided) = undecided.as_mut().filter(|_| named.is_some() && !has_unique()) {
+                undecided.prepared.clear();
+            }
             let request = WriteRequest { epoch: view.1.epoch, ..request.clone() };
             let interrupt = (!is_limited).then(|| cx.interrupt.clone());
             let (batch, results) =
@@ -96,9 +107,14 @@ impl ShardService {
                 break (snapshot, view.1, batch, results);
             }
         };
-        if !writes.is_new(place.record.id) {
-            self.check_unchanged(place, snapshot.as_ref(), writes, &batch).await?;
-        } else if !writes.only_inserts() && !batch.is_empty() && writes.changes_of(place.shard).is_none() {
+        if !writes.only_inserts() {
+            self.take_documents(cx, place, snapshot.as_ref(), writes, &batch).await?;
+        }
+        if writes.is_new(place.record.id)
+            && !writes.only_inserts()
+            && !batch.is_empty()
+            && writes.changes_of(place.shard).is_none()
+        {
             // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
             batch.ops.splice(..0, state.initial_batch().ops);
         }
@@ -182,28 +198,75 @@ impl ShardService {
         }
     }
 
-    /// Fails with `WriteConflict` (112) if a document has another version now than in the snapshot. The commit checks this
-    /// again.
-    async fn check_unchanged(
+    /// Locks the documents that a transaction writes for the first time. Fails with `WriteConflict` (112) if another one has one of
+    /// them, or if one was changed since the snapshot.
+    async fn take_documents(
         &self,
+        cx: &OperationContext,
         place: &Place,
         snapshot: &dyn View,
         writes: &WriteBuffer,
         batch: &KvBatch,
     ) -> Result<()> {
-        let (now, _) = self.with_committed(self.cluster.shard_of(place)?.read().await?);
         let written = writes.changes_of(place.shard);
-        let is_new = |key: &Bytes| {
+        let is_new = move |key: &&Bytes| {
             key.first() == Some(&TAG_DOCUMENT)
-                && written.as_ref().is_none_or(|written| !written.contains_key(key))
+                && written.as_ref().is_none_or(|written| !written.contains_key(*key))
         };
-        let differs = |key| Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
-        for key in batch.ops.iter().map(storage::KvOp::key).filter(|key| is_new(key)) {
-            if self.cluster.step(place.shard, differs(key))? {
+        let keys = Vec::from_iter(batch.ops.iter().map(storage::KvOp::key).filter(is_new).cloned());
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let replica = self.cluster.shard_of(place)?;
+        let locker =
+            writes.owner().zip(writes.locking()).filter(|_| !self.cluster.has_bug(Bug::VersionsNotCompared));
+        if let Some((owner, locking)) = locker {
+            let contended = self.open.try_lock(owner, place.shard, &keys);
+            if !contended.is_empty() {
+                self.open.lock(cx, (owner, locking), place.shard, contended).boxed().await?;
+            }
+            if self.open.may_be_written(place.shard, &keys) {
+                // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
+                replica.write_internal(ShardCommand::Noop).boxed().await?;
+            }
+        } else if writes.owner().is_none() {
+            // The router executes a plain command in this transaction.
+            for key in &keys {
+                if self.open.may_wait(cx, place.shard) && self.open.is_locked(place.shard, key) {
+                    self.open.await_turn(cx, place.shard, key.clone()).boxed().await?;
+                }
+            }
+        }
+        if writes.is_new(place.record.id) {
+            return Ok(());
+        }
+        let mut now = replica.read().await?;
+        if let Some((owner, _)) = locker {
+            // The previous holder may be committed, although this shard does not know that yet.
+            let writers = self.later_writers(place, &now, owner.since, &keys)?;
+            if !writers.is_empty() {
+                let decided =
+                    tokio::time::timeout(STATEMENT_WAIT_MAX, self.await_decisions(cx, &replica, &writers));
+                decided.boxed().await.unwrap_or(Ok(()))?;
+                now = replica.read_internal().await?;
+            }
+        }
+        let (now, _) = self.with_committed(now);
+        for key in &keys {
+            let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
+            if self.cluster.step(place.shard, differs())? {
                 return Err(conflict());
             }
         }
         Ok(())
+    }
+
+    /// Whether a plain command that is executed as a transaction would write a locked document. It cannot wait, because it may have
+    /// prepared other shards. After the conflict, its router sends statements that do.
+    fn meets_lock(&self, cx: &OperationContext, shard: ShardId, changes: &TransactionChanges) -> bool {
+        changes.retried.is_some()
+            && self.open.may_wait(cx, shard)
+            && changes.documents.iter().any(|change| self.open.is_locked(shard, &change.key))
     }
 
     /// A step at the end of a transaction. Returns the decision if the step has one.
@@ -236,6 +299,15 @@ impl ShardService {
             }
             _ => None,
         };
+        let is_prepare = matches!(step, TransactionStep::Prepare(_));
+        let is_last = matches!(step, TransactionStep::Commit(_) | TransactionStep::Resolve(_));
+        let changes = match changes.as_ref().is_some_and(|changes| self.meets_lock(cx, place.shard, changes))
+        {
+            true if is_prepare => return Err(conflict()),
+            // Without its changes, the transaction is aborted, unless an earlier attempt has committed it.
+            true => None,
+            false => changes,
+        };
         let command = TransactionCommand {
             namespace: place.record.namespace.clone(),
             epoch: place.since,
@@ -243,6 +315,7 @@ impl ShardService {
             step,
             changes,
             stores_apart: self.cluster.has(Feature::TransactionsRecord),
+            settled: cx.at.writes().map(|writes| writes.settled()).unwrap_or_default(),
         };
         let shard = self.cluster.shard_of(place)?;
         if let Some(changes) = &command.changes {
@@ -251,7 +324,11 @@ impl ShardService {
         if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
             shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;
         }
-        match self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await? {
+        let reply = self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await;
+        if is_last {
+            self.open.end(id, place.shard);
+        }
+        match reply? {
             ShardReply::Decided(decision) => Ok(Some(decision)),
             ShardReply::Done => Ok(None),
             other => unreachable!("a shard replied to a step of a transaction with {other:?}"),
@@ -295,6 +372,14 @@ impl ShardService {
             retried: writes.retried(place.shard),
             events,
         }))
+    }
+}
+
+/// The only documents that a request reads, if it is one statement that inserts nothing.
+fn named_documents(request: &WriteRequest) -> Option<&[Bytes]> {
+    match &request.statements[..] {
+        [only] if !matches!(only.op, WriteOp::Update { upsert: Some(_), .. }) => candidates(only),
+        _ => None,
     }
 }
 

@@ -19,6 +19,7 @@ use query::demand::Demand;
 use query::encoding::{TAG_DOCUMENT, decode_document};
 use query::evaluate::resolve_apart;
 use query::execute::{Output, Progress, ShardRead, Slice};
+use query::layered::Changes;
 use query::plan::plan;
 use query::position::Position;
 use query::read::{IndexRange, ReadRequest};
@@ -97,6 +98,16 @@ struct PreparedInView<'a> {
 }
 
 impl PreparedInView<'_> {
+    /// Whether it writes a document that another transaction has changed. The work depends on the smaller of the two.
+    fn overlaps(&self, other: &Changes) -> std::result::Result<bool, Failure> {
+        match &self.pending {
+            Pending::Documents(changes) if changes.len() < other.len() => {
+                Ok(changes.iter().any(|change| other.contains_key(&change.key)))
+            }
+            _ => self.writes_any(other.keys()),
+        }
+    }
+
     /// Whether it writes one of these keys, as a document.
     fn writes_any<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) -> std::result::Result<bool, Failure> {
         for key in keys {
@@ -219,8 +230,8 @@ impl ShardService {
         for prepared in all {
             let undecided =
                 PreparedInView { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
-            let mut is_met =
-                self.cluster.step(place.shard, undecided.writes_any(keys.iter().chain(own.keys())))?;
+            let mut is_met = self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?
+                || self.cluster.step(place.shard, undecided.overlaps(&own))?;
             if let (Pending::Documents(changes), [_, _, ..]) = (&undecided.pending, requests) {
                 is_met |= changes.len().saturating_mul(requests.len()) > TESTS_MAX;
             }
@@ -230,6 +241,25 @@ impl ShardService {
             met.extend(is_met.then_some(*prepared));
         }
         Ok(met)
+    }
+
+    /// The transactions of a view that were prepared after a time, and write one of these documents.
+    pub(super) fn later_writers(
+        &self,
+        place: &Place,
+        read: &ReadView<ShardState>,
+        time: Timestamp,
+        keys: &[Bytes],
+    ) -> Result<Vec<Prepared>> {
+        let mut writers = Vec::new();
+        for prepared in read.1.prepared.iter().filter(|prepared| prepared.time > time) {
+            let undecided =
+                PreparedInView { place, read, prepared, pending: self.pending(place.shard, read, prepared)? };
+            writers.extend(
+                self.cluster.step(place.shard, undecided.writes_any(keys.iter()))?.then_some(*prepared),
+            );
+        }
+        Ok(writers)
     }
 
     fn pending<'a>(

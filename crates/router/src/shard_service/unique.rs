@@ -119,7 +119,7 @@ impl ShardService {
         let catalog = self.cluster.catalog_copy();
         let (record, placement) =
             catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
-        let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard()));
+        let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard(), &keys));
         let written = written.unwrap_or_default();
         let mut taken =
             Vec::from_iter(keys.iter().filter(|key| written.iter().any(|shard| shard.adds(key))).cloned());

@@ -534,11 +534,15 @@ impl ShardService {
             prepared,
             bypasses_validator: context.cx.bypasses_validator,
         };
+        let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(place.shard, &request));
         let written = match (self.cluster.shard_of(place), context.cx.at.writes()) {
             (_, Some(writes)) => {
                 self.write_apart(context.cx, place, request, writes).boxed().await.map(ShardReply::Write)
             }
             (Ok(shard), None) => match shard.check_space(|| super::disk_space::of_request(&request)) {
+                Ok(()) if self.first_locked(context.cx, place.shard, &request, 0).is_some() => {
+                    self.write_in_turn(context, &shard, request).boxed().await
+                }
                 Ok(()) => match shard.write(ShardCommand::Write(request)).await {
                     Ok(ShardReply::Reserved(reserved)) => {
                         self.write_reserved(context.cx, &shard, reserved).boxed().await

@@ -161,6 +161,7 @@ async fn an_orphaned_prepare_is_aborted_although_the_hybrid_clock_is_ahead() {
     let anchor =
         ShardAddress { collection: state.collection, hashes: state.hash_range, shard: shard.shard() };
     let prepare = TransactionCommand {
+        settled: Vec::new(),
         namespace: things(),
         epoch: state.epoch,
         id: TransactionId { session: SessionId([1; 16]), number: 1 },

@@ -75,7 +75,7 @@ async fn a_staged_transaction_loses_against_an_earlier_write_and_is_removed() {
     for other in others {
         let node = filled().await;
         let (cx, _) = node.begin(1, migration()).await;
-        assert_eq!(node.write(vec![other]).await.n, 1, "it does not wait");
+        assert_eq!(node.write(vec![other]).await.n, 1, "it does not wait for the commit");
         let refused = node.router.commit_transaction(&cx, None).await.expect_err("conflicts");
         assert_eq!(refused.code, Code::WRITE_CONFLICT);
         assert_eq!(count(&node, &node.cx, doc! { "n": { "$lt": 1_000 } }).await, 300);

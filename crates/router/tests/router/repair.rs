@@ -1,7 +1,7 @@
 //! Damaged replicas in a cluster: how they are found, what clients and the status see, and when they are replaced.
 
 #[path = "repair/cluster.rs"]
-mod cluster;
+pub(crate) mod cluster;
 #[path = "repair/definitions.rs"]
 mod definitions;
 #[path = "repair/full_disks.rs"]

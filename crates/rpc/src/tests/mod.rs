@@ -63,8 +63,16 @@ fn a_reply_that_cannot_be_encoded_becomes_an_error() {
 
 #[test]
 fn a_reply_that_cannot_be_encoded_does_not_affect_other_operations() {
-    let executed =
-        |reply| Ok(Executed { reply, applied: LogIndex(1), written: None, plans: None, event_time: None });
+    let executed = |reply| {
+        Ok(Executed {
+            reply,
+            applied: LogIndex(1),
+            written: None,
+            lock_wait_us: None,
+            plans: None,
+            event_time: None,
+        })
+    };
     let outcomes =
         [OperationReply::Count(1), OperationReply::Document(doc! { "a\0b": 1 }), OperationReply::Count(2)];
     let answer = Ok(PeerReply::Operations(outcomes.map(executed).into()));

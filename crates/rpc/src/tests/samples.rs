@@ -28,7 +28,7 @@ use router::command::{
     WriteCommand, WriteReply, WriteStatement,
 };
 use router::peer::{
-    Behind, CopyReply, CopyRequest, DigestReport, Executed, GroupReport, NodeReport, Operation,
+    Behind, CopyReply, CopyRequest, DigestReport, Executed, GroupReport, Liveness, NodeReport, Operation,
     OperationReply, PeerFailure, PeerReply, PeerRequest, PrimaryReport, RemoteOperation,
 };
 use router::read_time::ReadTime;
@@ -385,6 +385,10 @@ fn written(outcome: fn(DocBuf) -> RetriedOutcome) -> Written {
         }],
         large: Some(Box::new(large)),
         events: Some(changes::transaction_events()),
+        locking: Some(router::transaction::Locking::Wait),
+        caching: Some(router::transaction::Caching { since: Some(1), version: u64::MAX }),
+        closed: Some(LogIndex(COUNTER_MAX)),
+        settled: Some(vec![owner().id]),
     }
 }
 
@@ -411,6 +415,7 @@ pub(super) fn remote_operations() -> Vec<RemoteOperation> {
             bypasses_validator: session.is_some(),
             at: None,
             written: None,
+            lock_wait_us: None,
             cutoff: None,
         }
     };
@@ -464,6 +469,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let operation = operations.find(|remote| matches!(remote.operation, Operation::Reconcile));
     let operation = operation.expect("one of them reconciles");
     let operation = RemoteOperation {
+        lock_wait_us: Some(u64::MAX),
         at: Some(read_time()),
         cutoff: Some(read_time().time),
         written: Some(written(|document| RetriedOutcome::Updated(Some(document)))),
@@ -482,6 +488,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
         command,
     }));
     requests.push(PeerRequest::HoldTransaction(owner()));
+    requests.push(PeerRequest::Liveness { owners: vec![owner()], wait_ms: u16::MAX });
     let history = ClientRequest::ListHistory { age_ms: 1, step_ms: 2_000, points: 300 };
     let log =
         ClientRequest::ListLog { level: "warn".to_owned(), limit: 200, after: vec![(NodeId(2), i64::MAX)] };
@@ -664,6 +671,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         reply,
         applied: LogIndex(COUNTER_MAX),
         written: None,
+        lock_wait_us: None,
         plans: None,
         event_time: None,
     };
@@ -694,6 +702,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         Ok(PeerReply::Opened(true)),
         Ok(PeerReply::Freed(u64::MAX)),
         Ok(PeerReply::Running(true)),
+        Ok(PeerReply::Liveness(vec![Liveness::Active, Liveness::Idle, Liveness::Ended])),
         Ok(PeerReply::Promised),
         Ok(PeerReply::WallClock(i64::MAX)),
         Ok(PeerReply::ReadLeases(vec![
@@ -708,6 +717,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             reply: OperationReply::Reconciled,
             applied: LogIndex(1),
             written: Some(written(|id| RetriedOutcome::Upserted(id, None))),
+            lock_wait_us: Some(u64::MAX),
             plans: Some(PlanStatistics {
                 keys_examined: 1,
                 docs_examined: 2,

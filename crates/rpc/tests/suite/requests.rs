@@ -42,6 +42,7 @@ fn insert(megabytes: usize) -> PeerRequest {
         at: None,
         cutoff: None,
         written: None,
+        lock_wait_us: None,
     }))
 }
 

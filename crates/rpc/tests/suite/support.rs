@@ -138,6 +138,7 @@ impl Service for Recorder {
                 | PeerRequest::Compact(_)
                 | PeerRequest::OpenReadTime(_)
                 | PeerRequest::HoldTransaction(_)
+                | PeerRequest::Liveness { .. }
                 | PeerRequest::CloseShard { .. } => {
                     panic!("a request that this service cannot do")
                 }

@@ -1,17 +1,20 @@
 //! The part of a transaction's writes that goes to another node with an operation, and comes back with its reply.
 
-use base::ShardId;
+use std::collections::BTreeSet;
+
+use base::{LogIndex, ShardId};
 use bytes::Bytes;
 use catalog::CollectionRecord;
 use document::DocBuf;
 use minicbor::{Decode, Encode};
 use query::change_log::TransactionEvents;
-use query::encoding::index_prefix;
+use query::encoding::{TAG_META, index_prefix};
+use query::layered::Changes;
 use query::staged::{Layer, Owner, Staging};
-use query::transaction::{Retried, ShardAddress};
+use query::transaction::{Retried, ShardAddress, TransactionId};
 
+use super::Pairs;
 use super::events::Lane;
-use super::shard::ShardWrites;
 
 /// What a transaction has written to a shard, in messages between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -47,6 +50,84 @@ pub struct Written {
     /// the cluster's version 9.
     #[n(7)]
     pub large: Option<Box<Large>>,
+    /// In a request: that the primary locks the documents that the statement writes. Since the cluster's version 12, as all below.
+    #[n(30)]
+    pub locking: Option<Locking>,
+    /// In a request: that the primary should cache `pairs` and `unique`. In a reply: that it has.
+    #[n(31)]
+    pub caching: Option<Caching>,
+    /// In a reply: a replica that has applied this index has all entries of the snapshot.
+    #[n(32)]
+    pub closed: Option<LogIndex>,
+    /// With a commit: earlier transactions that the anchor may forget.
+    #[n(33)]
+    pub settled: Option<Vec<TransactionId>>,
+}
+
+/// What a statement does if another transaction has locked a document that it writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Locking {
+    /// It fails, because waiting could be a deadlock.
+    #[n(0)]
+    NoWait,
+    /// It waits a moment. The document is the first one of its transaction.
+    #[n(1)]
+    Wait,
+}
+
+/// The versions of a transaction's writes in a message (`cached`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Caching {
+    /// The message has only what was changed since this version. `None` if it has all.
+    #[n(0)]
+    pub since: Option<u64>,
+    /// The version with these changes.
+    #[n(1)]
+    pub version: u64,
+}
+
+/// What an operation on another node needs of a transaction's writes.
+pub(crate) struct Needed {
+    /// The only documents that it reads. `None` if it may read any.
+    pub(crate) documents: Option<BTreeSet<Bytes>>,
+    /// Whether it checks unique indexes.
+    pub(crate) unique: bool,
+    /// Whether it commits or stages the events.
+    pub(crate) events: bool,
+    /// Whether the primary should cache what it gets.
+    pub(crate) is_cached: bool,
+}
+
+impl Needed {
+    /// The changes of the operation's shard that it may read, in any order.
+    pub(super) fn pairs(&self, record: &CollectionRecord, changes: &Changes) -> Pairs {
+        let owned = |(key, value): (&Bytes, &Option<Bytes>)| (key.clone(), value.clone());
+        let Some(documents) = &self.documents else { return changes.iter().map(owned).collect() };
+        let unique =
+            record.indexes.iter().filter(|(spec, _)| self.unique && spec.options.refuses_duplicates());
+        let prefixes = Vec::from_iter(
+            unique.map(|(spec, _)| index_prefix(spec.id)).chain([vec![TAG_META]]).map(Bytes::from),
+        );
+        let documents = documents.iter().filter_map(|key| changes.get_key_value(key));
+        with_prefixes(changes, &prefixes).chain(documents).map(owned).collect()
+    }
+}
+
+/// The prefixes of the entries of a collection's global unique indexes.
+pub(super) fn global_prefixes(record: &CollectionRecord) -> Vec<Bytes> {
+    record.global_indexes().map(|index| index_prefix(index.id).into()).collect()
+}
+
+/// The changes whose keys begin with one of these.
+pub(super) fn with_prefixes<'a>(
+    changes: &'a Changes,
+    prefixes: &'a [Bytes],
+) -> impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)> {
+    prefixes.iter().flat_map(|prefix| {
+        changes.range::<Bytes, _>(prefix..).take_while(move |(key, _)| key.starts_with(prefix))
+    })
 }
 
 /// What another node needs to read and to extend the area of a transaction.
@@ -92,30 +173,20 @@ pub struct UniqueEntries {
 }
 
 impl UniqueEntries {
-    pub(super) fn new(record: &CollectionRecord, writes: &ShardWrites) -> UniqueEntries {
+    /// `None` if there is nothing.
+    pub(super) fn new<'a>(
+        shard: ShardId,
+        entries: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
+        staged: Option<&Layer>,
+    ) -> Option<UniqueEntries> {
         let (mut added, mut removed) = (Vec::new(), Vec::new());
-        for index in record.global_indexes() {
-            let prefix = Bytes::from(index_prefix(index.id));
-            let entries = writes
-                .content
-                .changes
-                .range(prefix.clone()..)
-                .take_while(|(key, _)| key.starts_with(&prefix));
-            for (key, value) in entries {
-                if value.is_some() { &mut added } else { &mut removed }.push(key.clone());
-            }
+        for (key, value) in entries {
+            if value.is_some() { &mut added } else { &mut removed }.push(key.clone());
         }
-        let staging = writes.content.staging.as_ref().filter(|_| record.global_indexes().next().is_some());
-        UniqueEntries {
-            shard: writes.address.shard,
-            added,
-            removed,
-            staged: staging.map(|staging| staging.layer.clone()),
-        }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.added.is_empty() && self.removed.is_empty() && self.staged.is_none()
+        added.sort_unstable();
+        removed.sort_unstable();
+        let is_empty = added.is_empty() && removed.is_empty() && staged.is_none();
+        (!is_empty).then(|| UniqueEntries { shard, added, removed, staged: staged.cloned() })
     }
 
     /// Whether a new entry has this index and these fields.

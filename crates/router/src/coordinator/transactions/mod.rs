@@ -2,7 +2,8 @@
 //!
 //! The first statement chooses a snapshot (`read_times`). All statements read it, with the transaction's own writes on top
 //! (`crate::context::transaction`). At the end, the shards commit them, if their documents have not changed since (`query::transaction`).
-//! Until then, the transaction exists only here, unless it is so large that shards stage its writes (`large`).
+//! Until then, its writes exist only here, unless they are so many that shards stage them (`large`). The primaries lock its
+//! documents, and ask this node when it has ended (`crate::shard_service::open_transactions`).
 //!
 //! Always holds: a transaction runs one statement at a time. One whose statement fails or is cancelled is aborted. After its
 //! commit was sent, only the shard knows the outcome.
@@ -11,6 +12,7 @@ mod large;
 mod own;
 mod registry;
 mod repeats;
+mod settled;
 
 use std::sync::Arc;
 
@@ -24,6 +26,7 @@ use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep}
 use replica::bugs::Bug;
 
 use self::registry::{CloseCursor, Phase, Running, TransactionRegistry};
+use self::settled::Settled;
 use super::read_times::ReadTimes;
 use crate::OperationContext;
 use crate::cluster::Cluster;
@@ -32,7 +35,7 @@ use crate::cluster::retry::{Attempts, aborts_transaction, ends_command, is_refus
 use crate::command::{CursorId, ReadPreference};
 use crate::context::read_time::{Cutoff, ReadAt, ReadTime, TransactionStatement};
 use crate::context::transaction::{Claims, WriteBuffer};
-use crate::peer::OperationReply;
+use crate::peer::{Operation, OperationReply};
 use crate::shard_client::settle::Found;
 use crate::shard_client::{ShardClient, unexpected};
 
@@ -63,6 +66,22 @@ impl std::ops::Deref for Chosen {
 }
 
 impl Chosen {
+    /// Lets a write wait for a lock, if it begins its transaction and has one document. It then holds no lock that could close a cycle.
+    pub(crate) fn allow_lock_wait(&self, write: &Operation) {
+        let is_for_one = match write {
+            Operation::Write(command) => matches!(&command.statements[..], [only] if !only.is_multi()),
+            _ => true,
+        };
+        if is_for_one && self.running.as_ref().is_some_and(|running| running.is_first) {
+            self.cx.at.writes().inspect(|writes| writes.allow_lock_wait());
+        }
+    }
+
+    /// The statement has failed, and keeps its locks for its next attempt, which follows at once.
+    pub(crate) fn repeat(mut self) {
+        self.running.iter_mut().for_each(|running| running.is_repeated = true);
+    }
+
     /// The statement has succeeded, so its transaction goes on.
     pub(crate) fn complete(self) {
         if let Some(running) = self.running {
@@ -78,6 +97,7 @@ pub(crate) struct Transactions {
     read_times: ReadTimes,
     registry: Arc<TransactionRegistry>,
     claims: Arc<Claims>,
+    settled: Arc<Settled>,
 }
 
 impl Transactions {
@@ -92,7 +112,7 @@ impl Transactions {
         let running = Arc::downgrade(&registry);
         assert!(cluster.large_transactions.running.set(running).is_ok(), "a node has one coordinator");
         let claims = Arc::new(Claims::new(Arc::clone(&cluster.clock)));
-        Transactions { cluster, client, read_times, registry, claims }
+        Transactions { cluster, client, read_times, registry, claims, settled: Arc::default() }
     }
 
     /// Lets a new cursor end with the transaction of the context, if there is one.
@@ -186,7 +206,7 @@ impl Transactions {
         let writes = Arc::new(WriteBuffer::new(self.cluster.memory.reservation()).of_client(
             shown,
             owner,
-            &self.claims,
+            (!self.cluster.has(Feature::TransactionLocks)).then_some(&self.claims),
         ));
         let at = Arc::new(chosen.with_writes(Some(writes)));
         self.registry.open(id, Arc::clone(&at))?;
@@ -399,13 +419,20 @@ impl Transactions {
         others: &[ShardAddress],
         at: &Arc<ReadTime>,
     ) -> std::result::Result<Decision, NotCommitted> {
+        let settled = if others.is_empty() { Vec::new() } else { self.settled.of(anchor.shard) };
+        at.writes.iter().for_each(|writes| writes.set_settled(settled.clone()));
         let (mut attempts, mut may_be_executed) = (Attempts::new(), false);
         let error = loop {
             let error = match self.find_written(anchor, at).await {
                 Ok(Found::Same(place)) => {
                     let step = TransactionStep::Commit(others.to_vec());
                     match self.client.step_transaction(cx, id, &place, step, Some(at)).await {
-                        Ok(Some(decision)) => return Ok(decision),
+                        Ok(Some(decision)) => {
+                            if matches!(decision, Decision::Committed(_)) && !may_be_executed {
+                                self.settled.note_forgotten(anchor.shard, &settled);
+                            }
+                            return Ok(decision);
+                        }
                         Ok(None) => {
                             return Err(NotCommitted::Unknown(unexpected(&OperationReply::Reconciled)));
                         }
@@ -468,11 +495,13 @@ impl Transactions {
         if others.is_empty() {
             return;
         }
-        let client = Arc::clone(&self.client);
+        let (client, waiting) = (Arc::clone(&self.client), Arc::clone(&self.settled));
+        let shares_entry = self.cluster.has(Feature::TransactionLocks);
         self.cluster.spawner.spawn(Box::pin(async move {
             let settled = async {
                 client.resolve_all(id, &others, committed).await?;
                 match anchor {
+                    Some(anchor) if shares_entry && waiting.await_commit(anchor.shard, id).await => Ok(()),
                     Some(anchor) => client.forget(id, &anchor).await,
                     None => Ok(()),
                 }

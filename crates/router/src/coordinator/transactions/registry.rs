@@ -9,13 +9,14 @@ use base::{Code, CollectionId, Error, MonoTime, Reservation, Result, SessionId, 
 use parking_lot::Mutex;
 use query::staged::Owner;
 use query::transaction::TransactionId;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::{aborted, committed};
 use crate::OperationContext;
 use crate::cluster::large_transactions::RunningTransactions;
 use crate::command::CursorId;
 use crate::context::read_time::ReadTime;
+use crate::peer::Liveness;
 
 /// Closes a client's cursor, if it is open.
 pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
@@ -24,6 +25,8 @@ pub(super) type CloseCursor = Box<dyn Fn(CursorId) + Send + Sync>;
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a transaction may take that shards have staged.
 const LARGE_LIFETIME: Duration = Duration::from_secs(10 * 60);
+/// How long a transaction without statements keeps other transactions from its documents. Then the first one that commits wins.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// The memory that is counted for each session, also after its transaction has ended.
 const SESSION_BYTES: usize = 256;
 /// The memory that is counted in addition until the transaction ends: what its own reservation does not take from the budget.
@@ -108,6 +111,12 @@ struct Transaction {
     phase: Phase,
     /// Whether its first statement has failed, and the client does not know that yet.
     may_restart: bool,
+    /// Whether this router is about to repeat that statement.
+    is_repeated: bool,
+    /// Whether its first statement has succeeded, so that its snapshot is final.
+    has_started: bool,
+    /// It is dropped to wake those who wait for the transaction's locks.
+    watched: Option<watch::Sender<()>>,
     /// Held by the statement that runs.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -179,7 +188,8 @@ pub(in crate::coordinator) struct Running {
     transactions: Arc<TransactionRegistry>,
     session: SessionId,
     number: i64,
-    is_first: bool,
+    pub(super) is_first: bool,
+    pub(super) is_repeated: bool,
     is_complete: bool,
     _turn: OwnedMutexGuard<()>,
 }
@@ -193,13 +203,18 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if self.is_complete {
+        if self.is_complete && !self.is_first {
             return;
         }
         let mut sessions = self.transactions.sessions.lock();
         if let Some(known) = sessions.get_mut(&self.session).filter(|known| known.number == self.number) {
+            if self.is_complete {
+                (known.has_started, known.watched) = (true, None);
+                return;
+            }
             let was_open = self.transactions.abort_if_open(known);
             known.may_restart = was_open && self.is_first;
+            known.is_repeated = self.is_repeated;
         }
     }
 }
@@ -228,6 +243,7 @@ impl TransactionRegistry {
             session: id.session,
             number: id.number,
             is_first: false,
+            is_repeated: false,
             is_complete: false,
             _turn: turn,
         }
@@ -263,6 +279,9 @@ impl TransactionRegistry {
             used: now,
             phase: Phase::Starting,
             may_restart: false,
+            is_repeated: false,
+            has_started: false,
+            watched: None,
             turn: Arc::default(),
         };
         let turn = Arc::clone(&transaction.turn).try_lock_owned().expect("the lock is new");
@@ -362,6 +381,7 @@ impl TransactionRegistry {
         if let Some(counter) = counter {
             counter.fetch_add(1, Ordering::Relaxed);
             self.memory.set_allocated(self.memory.used() - OPEN_BYTES);
+            known.watched = None;
         }
         known.phase = phase;
         for cursor in std::mem::take(&mut known.cursors) {
@@ -394,7 +414,7 @@ impl TransactionRegistry {
     /// Aborts a transaction whose commit was not sent.
     pub(super) fn abort(&self, session: SessionId, number: i64) {
         if let Some(known) = self.sessions.lock().get_mut(&session).filter(|known| known.number == number) {
-            known.may_restart = false;
+            (known.may_restart, known.watched) = (false, None);
             self.abort_if_open(known);
         }
     }
@@ -459,6 +479,31 @@ impl TransactionRegistry {
 }
 
 impl RunningTransactions for TransactionRegistry {
+    fn liveness(
+        &self,
+        Owner { id, since, .. }: Owner,
+        now: MonoTime,
+    ) -> (Liveness, Option<watch::Receiver<()>>) {
+        let mut sessions = self.sessions.lock();
+        let Some(known) = sessions.get_mut(&id.session).filter(|known| known.number == id.number) else {
+            return (Liveness::Ended, None);
+        };
+        self.abort_if_old(known, now);
+        // A first statement keeps its locks while it is repeated with a newer snapshot.
+        let needs_locks = match &known.phase {
+            Phase::Starting => true,
+            Phase::Open(at) => at.time == since || !known.has_started,
+            Phase::Committing(at) => at.time == since && known.turn.try_lock().is_err(),
+            Phase::Aborted => known.may_restart && known.is_repeated,
+            Phase::Committed => false,
+        };
+        if !needs_locks {
+            return (Liveness::Ended, None);
+        }
+        let liveness = if now.since(known.used) < IDLE_AFTER { Liveness::Active } else { Liveness::Idle };
+        (liveness, Some(known.watched.get_or_insert_default().subscribe()))
+    }
+
     fn is_running(&self, Owner { id, since, .. }: Owner, now: MonoTime) -> bool {
         let mut sessions = self.sessions.lock();
         let Some(known) = sessions.get_mut(&id.session).filter(|known| known.number == id.number) else {

@@ -20,8 +20,9 @@ impl Repeats {
     pub(crate) const NONE: Repeats = Repeats(REPEATS_MAX);
 
     /// Waits before the first statement of a transaction is repeated: the transaction that writes the same document may end.
+    /// After one conflict, the statement usually has the lock, and needs only a newer snapshot.
     pub(crate) async fn pause(&self, error: &Error) {
-        if error.code == Code::WRITE_CONFLICT {
+        if error.code == Code::WRITE_CONFLICT && self.0 > 1 {
             tokio::time::sleep(Duration::from_millis(1 << self.0)).await;
         }
     }

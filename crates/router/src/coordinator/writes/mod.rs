@@ -192,6 +192,7 @@ impl Writes {
         let mut repeats = Repeats::default();
         loop {
             let chosen = self.transactions.at_read_time(cx).await?;
+            chosen.allow_lock_wait(&operation);
             let count_conflict = |error: &Error| self.transactions.count_conflict(error);
             match self
                 .execute(&chosen, namespace, create, None, operation.clone())
@@ -203,7 +204,10 @@ impl Writes {
                     self.transactions.between_statements(&chosen).await?;
                     return Ok((chosen, reply));
                 }
-                Err(error) if repeats.allow(cx, &error) => repeats.pause(&error).await,
+                Err(error) if repeats.allow(cx, &error) => {
+                    repeats.pause(&error).await;
+                    chosen.repeat();
+                }
                 Err(error) => return Err(error),
             }
         }

@@ -119,6 +119,7 @@ impl Writes {
         let (writes, write) = (Arc::clone(self), request.operation);
         let serve = |offload| async move {
             let (cx, Writes { cluster, shards, .. }) = (OperationContext { offload, ..cx }, &*writes);
+            request.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
             if write.has_regex() {
                 cluster.offload(&cx).await;
             }
@@ -127,7 +128,14 @@ impl Writes {
             let reply = writes.take_turn(&cx, &record, write, line.unwrap_or_default()).await?;
             shards.check_nesting(&reply)?;
             let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
-            Ok(Executed { reply, applied: LogIndex(0), written: None, plans, event_time })
+            Ok(Executed {
+                reply,
+                applied: LogIndex(0),
+                written: None,
+                lock_wait_us: cx.offload.lock_wait_us(),
+                plans,
+                event_time,
+            })
         };
         match offload::run(|task| self.cluster.spawn_query(task), interrupt, serve).await {
             Some(served) => {

@@ -27,23 +27,25 @@ use tokio::time::{Instant, sleep};
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// The nodes n1, n2, ... and the network between them.
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     running: Mutex<BTreeMap<NodeId, Arc<Process>>>,
     disks: Mutex<BTreeMap<NodeId, MemoryDisk>>,
     started: Instant,
     random: AtomicU64,
     versions: Versions,
     /// The number of Raft messages so far, for each group.
-    pub(super) messages: Mutex<BTreeMap<ShardId, usize>>,
+    pub(crate) messages: Mutex<BTreeMap<ShardId, usize>>,
     /// Whether messages take no time, so that time passes only while everything waits for a timer.
-    pub(super) is_instant: AtomicBool,
+    pub(crate) is_instant: AtomicBool,
+    /// The bytes of each request with operations so far.
+    pub(crate) operations: Mutex<Vec<usize>>,
 }
 
 /// A running node.
-pub(super) struct Process {
+pub(crate) struct Process {
     cluster: Arc<Cluster>,
     node: NodeId,
-    pub(super) store: Arc<FaultyStore>,
+    pub(crate) store: Arc<FaultyStore>,
     host: OnceLock<Host>,
     router: OnceLock<Arc<Router>>,
     tasks: Mutex<Vec<AbortHandle>>,
@@ -52,14 +54,14 @@ pub(super) struct Process {
 type Change = Box<dyn Fn(&mut KvBatch) + Send>;
 
 /// A store that can apply something else than it is told to.
-pub(super) struct FaultyStore {
-    pub(super) inner: MemoryStore,
-    pub(super) change: Mutex<Option<Change>>,
+pub(crate) struct FaultyStore {
+    pub(crate) inner: MemoryStore,
+    pub(crate) change: Mutex<Option<Change>>,
 }
 
 impl Cluster {
     /// A cluster whose programs support these versions.
-    pub(super) async fn start(nodes: u32, versions: Versions) -> Arc<Cluster> {
+    pub(crate) async fn start(nodes: u32, versions: Versions) -> Arc<Cluster> {
         let (running, disks, random, messages, is_instant) = Default::default();
         let cluster = Arc::new(Cluster {
             running,
@@ -69,6 +71,7 @@ impl Cluster {
             versions,
             messages,
             is_instant,
+            operations: Mutex::default(),
         });
         cluster.start_node(1).await;
         for number in 2..=nodes {
@@ -81,7 +84,7 @@ impl Cluster {
     }
 
     /// Starts a node on its disk.
-    pub(super) async fn start_node(self: &Arc<Self>, number: u32) {
+    pub(crate) async fn start_node(self: &Arc<Self>, number: u32) {
         let node = NodeId(number);
         let (inner, log) = self.disks.lock().entry(node).or_default().open().expect("the disk opens");
         let (store, log) = (Arc::new(FaultyStore { inner, change: Mutex::default() }), Arc::new(log));
@@ -125,23 +128,23 @@ impl Cluster {
     }
 
     /// Ends the process of a node without a warning.
-    pub(super) fn kill(&self, number: u32) {
+    pub(crate) fn kill(&self, number: u32) {
         let process = self.running.lock().remove(&NodeId(number)).expect("it runs");
         process.tasks.lock().iter().for_each(AbortHandle::abort);
         self.disks.lock()[&process.node].crash(&mut |_| 0);
         self.running.lock().values().for_each(|other| other.host().peer_lost(process.node));
     }
 
-    pub(super) fn set_free_mib(&self, number: u32, mebibytes: u64) {
+    pub(crate) fn set_free_mib(&self, number: u32, mebibytes: u64) {
         self.disks.lock()[&NodeId(number)].set_free_bytes(mebibytes << 20);
     }
 
     /// Starts the balancer on the nodes that run.
-    pub(super) fn balance(&self) {
+    pub(crate) fn balance(&self) {
         self.running.lock().values().for_each(|process| process.spawn(process.router().keep_balanced()));
     }
 
-    pub(super) fn node(&self, number: u32) -> Arc<Process> {
+    pub(crate) fn node(&self, number: u32) -> Arc<Process> {
         self.running.lock().get(&NodeId(number)).cloned().expect("it runs")
     }
 
@@ -174,7 +177,7 @@ impl Cluster {
 }
 
 /// Waits for a condition, for at most five minutes of simulated time.
-pub(super) async fn until(holds: impl Fn() -> bool) {
+pub(crate) async fn until(holds: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(300);
     while !holds() {
         assert!(Instant::now() < end, "the condition does not come true");
@@ -183,11 +186,11 @@ pub(super) async fn until(holds: impl Fn() -> bool) {
 }
 
 impl Process {
-    pub(super) fn host(&self) -> &Host {
+    pub(crate) fn host(&self) -> &Host {
         self.host.get().expect("it has started")
     }
 
-    pub(super) fn router(&self) -> &Router {
+    pub(crate) fn router(&self) -> &Router {
         self.router.get().expect("it has started")
     }
 }
@@ -266,6 +269,9 @@ impl Peers for Process {
         limit: Duration,
     ) -> BoxFuture<'_, std::result::Result<PeerReply, PeerFailure>> {
         Box::pin(async move {
+            if matches!(request, PeerRequest::Operation(_) | PeerRequest::Operations(_)) {
+                self.cluster.operations.lock().push(base::cbor::encode(&request).expect("encodes").len());
+            }
             let down = || PeerFailure::Unreachable(format!("{to} does not answer"));
             let receiver = self.cluster.reach(self.node, to).await.ok_or_else(down)?;
             let served =

@@ -39,7 +39,7 @@ async fn stage_everything(fixture: &Fixture) -> Outcome {
     Ok(())
 }
 
-fn set_threshold(fixture: &Fixture, bytes: usize) {
+pub(super) fn set_threshold(fixture: &Fixture, bytes: usize) {
     let routers = fixture.world.processes().into_iter().filter_map(|(_, process)| process.router());
     routers.for_each(|router| router.set_staging_threshold(bytes));
 }

@@ -77,6 +77,8 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     key_directory::a_first_attempt_arrives_after_its_retry,
     key_directory::a_key_moves_between_its_lookup_and_its_read,
     key_directory::a_key_moves_after_its_index_was_dropped,
+    statements::a_primary_changes_while_it_caches_the_writes,
+    statements::a_transaction_reads_on_a_secondary_that_is_behind,
 ];
 
 const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![

@@ -9,6 +9,7 @@ use futures::join;
 use query::transaction::TransactionStep;
 use router::command::{CreateIndexesCommand, WriteCommand, WriteStatement};
 use router::peer::Operation;
+use router::read_time::{ReadAt, TransactionStatement};
 use router::{
     DefinitionBackend, FIRST_NODE, ShardRequest, ShardingBackend, TransactionBackend, WriteBackend,
 };
@@ -80,6 +81,36 @@ pub(super) async fn an_abort_overtakes_a_statement(fixture: &Fixture) -> Outcome
     expect("a commit after the abort", transaction.outcome().await, false)?;
     fixture.increment_both(2).await?.commit().await?;
     fixture.expect_both(1).await
+}
+
+/// The new primary has no cache, and later the first one has an old one.
+pub(super) async fn a_primary_changes_while_it_caches_the_writes(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    super::areas::set_threshold(fixture, 1 << 20);
+    let mut transaction = fixture.begin(1).await?;
+    transaction.write(PARTICIPANT, insertion(&doc! { "_id": 1, "n": 0, "text": "x".repeat(2_000) })).await?;
+    for (count, node) in [(1, FIRST_NODE), (2, PARTICIPANT_NODE)] {
+        transaction.write(PARTICIPANT, increment()).await?;
+        expect("the counters", transaction.read(PARTICIPANT).await?, vec![count; 2])?;
+        fixture.move_primary(PARTICIPANT, 0, node).await?;
+    }
+    transaction.write(PARTICIPANT, increment()).await?;
+    transaction.commit().await?;
+    fixture.expect(PARTICIPANT, &[3, 3]).await
+}
+
+/// The router's own replica hears of a commit only with the next tick.
+pub(super) async fn a_transaction_reads_on_a_secondary_that_is_behind(fixture: &Fixture) -> Outcome {
+    fixture.upgrade().await?;
+    for count in 1..=10 {
+        fixture.write(PARTICIPANT, increment()).await?;
+        for (starts, pause_ms) in [(true, 0), (false, 150), (false, 0)] {
+            let at = ReadAt::Transaction(TransactionStatement { number: count.into(), starts });
+            expect("the counter", fixture.read(FIRST_NODE, at, PARTICIPANT).await?, vec![count])?;
+            fixture.world.pause(pause_ms).await;
+        }
+    }
+    Ok(())
 }
 
 /// Each of two internal transactions needs the shard that the other begins with.

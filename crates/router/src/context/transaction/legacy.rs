@@ -1,5 +1,5 @@
 //! The documents that the open transactions of this node's clients have written, so that a transaction learns early that it cannot
-//! be committed.
+//! be committed. From cluster version 12 on, the locks of the primaries do this.
 //!
 //! Only the commit decides: transactions of other nodes' clients are not here, and of a large one only the first documents are.
 
