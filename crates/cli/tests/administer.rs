@@ -56,7 +56,7 @@ fn the_suggested_key_is_taken_and_ids_stay_unique() {
     assert!(node.ok(&["reshard", "test.posts", "--suggest", "--json"]).contains(r#""verdict":"keep""#));
     for user in 0..4 {
         assert!(
-            node.run(&["insert", "test.posts", &format!("{{_id: 7, user: {user}}}")])
+            node.run(&["insert", "test.posts", &format!("{{_id: 7, user: {user}}}")], "")
                 .stderr
                 .contains("E11000")
         );

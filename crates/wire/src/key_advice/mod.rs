@@ -246,11 +246,14 @@ impl Analysis {
             let mends = !present.drawbacks.is_empty() && rating.drawbacks.is_empty() && count > -GAIN_MIN;
             count >= GAIN_MIN || (count >= SLOW_GAIN_MIN && time >= SLOW_TIME_GAIN_MIN) || mends
         };
-        let flaw = present
+        let mut remarks = present
             .drawbacks
             .first()
             .map(|flaw| format!(" The present key has a drawback: {flaw}."))
             .unwrap_or_default();
+        if self.layout.shards == 1 {
+            remarks += " The collection has only one shard so far; these shares apply once it has several.";
+        }
         let keep = format!(
             "Keep the present key {}, which sends {} of the operations to one shard.",
             name(present),
@@ -264,7 +267,7 @@ impl Analysis {
                     false => format!("Reshard by {}", name(best)),
                 };
                 let summary = format!(
-                    "{change}: {} of the operations would reach one shard, against {} now.{flaw}",
+                    "{change}: {} of the operations would reach one shard, against {} now.{remarks}",
                     reach(best),
                     reach(present)
                 );
@@ -273,15 +276,15 @@ impl Analysis {
                 return doc! { "verdict": "reshard", "summary": summary, "suggestion": suggestion };
             }
             Some(other) => format!(
-                "{keep} {} would send {}, but {}.{flaw}",
+                "{keep} {} would send {}, but {}.{remarks}",
                 name(other),
                 reach(other),
                 other.drawbacks.join(", and ")
             ),
             None if ratings.iter().all(|rating| rating.one_shard.count <= present.one_shard.count) => {
-                format!("{keep} No other key sends more.{flaw}")
+                format!("{keep} No other key sends more.{remarks}")
             }
-            None => format!("{keep} No other key gains enough to be worth a reshard.{flaw}"),
+            None => format!("{keep} No other key gains enough to be worth a reshard.{remarks}"),
         };
         doc! { "verdict": "keep", "summary": summary }
     }
