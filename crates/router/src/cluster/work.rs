@@ -10,6 +10,7 @@ use base::CollectionId;
 use catalog::balance::Work;
 use catalog::{Catalog, CollectionRecord};
 use parking_lot::Mutex;
+use query::directory::Keys;
 use query::read::ReadSpec;
 
 use super::resolve::places_of;
@@ -42,8 +43,10 @@ impl WorkCounters {
 
     fn add(&self, record: &Arc<CollectionRecord>, read: Option<&ReadSpec>, operations: u64) {
         let filter = read.and_then(|read| read.parse_filter(&read.parse_variables()).ok());
-        let scatters =
-            filter.is_some_and(|filter| places_of(record, &filter).len() == record.shard_map.shards.len());
+        let scatters = filter.is_some_and(|filter| {
+            places_of(record, &filter).len() == record.shard_map.shards.len()
+                && Keys::of_filter(record, &filter).is_none()
+        });
         let mut collections = self.collections.lock();
         let work = collections.entry(record.id).or_default();
         *(if scatters { &mut work.scattered } else { &mut work.targeted }) += operations;

@@ -9,7 +9,9 @@ use minicbor::{Decode, Encode};
 use query::evaluate::{Ballot, Fence};
 use query::transaction::RunOutcome;
 
-use super::{CountCommand, DistinctCommand, Found, ReadSpec, WriteCommand, WriteReply};
+use super::{
+    CountCommand, DistinctCommand, Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply,
+};
 
 /// Work for the shard of its request, and for others that are read as one with it (`query::union`).
 #[derive(Clone, Debug, Encode, Decode)]
@@ -56,6 +58,9 @@ pub enum JointWork {
     /// Evaluates one shard's part of a run in the run's transaction. From cluster version 12 on.
     #[n(10)]
     Run(#[n(0)] RunCommand),
+    /// Like `Seek` for one statement outside of transactions, which may have a sort. From cluster version 12 on.
+    #[n(11)]
+    SeekOne(#[n(0)] SeekCommand),
 }
 
 /// Those statements of a run of ordered updates or deletes that go to one shard.
@@ -143,6 +148,9 @@ pub enum JointOutcome {
     /// To `Run`.
     #[n(10)]
     Run(#[n(0)] RunReply),
+    /// To `SeekOne`: the reply of each shard. Only the one with the best match names a document.
+    #[n(11)]
+    Sought(#[n(0)] Vec<SeekReply>),
 }
 
 /// The result of the search for one statement.

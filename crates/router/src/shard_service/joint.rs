@@ -35,6 +35,7 @@ impl ShardService {
         let may_take_long = match &command.work {
             JointWork::Count(count) => has_regex(&count.read),
             JointWork::Distinct(distinct) => has_regex(&distinct.read),
+            JointWork::SeekOne(seek) => has_regex(&seek.target),
             JointWork::Seek { .. } | JointWork::Write { .. } | JointWork::Run(_) => true,
         };
         if may_take_long {
@@ -49,6 +50,9 @@ impl ShardService {
                 JointOutcome::Values(self.distinct_in(cx, Some(&mut members), distinct).await?)
             }
             JointWork::Seek { targets, ballot } => self.seek_each(cx, &mut members, targets, *ballot).await?,
+            JointWork::SeekOne(seek) => {
+                JointOutcome::Sought(Box::pin(self.seek_together(cx, &mut members, seek)).await?)
+            }
             JointWork::Run(run) => JointOutcome::Run(self.evaluate_run(cx, place, run).await?),
             JointWork::Write { command, found } => {
                 JointOutcome::Written(self.write_located(cx, place, command, found).await?)

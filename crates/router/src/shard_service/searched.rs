@@ -125,10 +125,7 @@ pub(crate) fn upserted_key(
 
 /// The keys of the documents that a statement tries.
 pub(super) fn candidates(statement: &Statement) -> &[Bytes] {
-    match &statement.op {
-        WriteOp::Update { candidates, .. } | WriteOp::Delete { candidates, .. } => &candidates.keys,
-        WriteOp::Insert { .. } => &[],
-    }
+    super::lock_wait::candidates(statement).unwrap_or_default()
 }
 
 fn has_array(mut document: DocRef<'_>, path: &Path) -> bool {

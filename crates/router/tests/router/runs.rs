@@ -1,5 +1,7 @@
 //! Ordered updates and deletes, which are committed in runs, and writes that want the same documents.
 
+use std::time::Duration;
+
 use base::{Code, SessionId};
 use bson::{Bson, Document, bson, doc};
 use futures::future::join_all;
@@ -165,6 +167,14 @@ async fn a_condition_sees_what_was_written_under_another_element_of_an_array() {
 async fn a_run_with_repeated_keys_takes_two_entries_in_each_shard() {
     for (shards, field) in [(1, "mail"), (4, "mail"), (4, "_id")] {
         let node = users("_id", shards).await;
+        // The first new keys start builds of the key directory, which make a run begin again.
+        node.write(vec![increment("mail", 99)]).await;
+        let built = async {
+            while shards > 1 && node.router.directory_metrics().builds < 2 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), built).await.expect("the directory is built");
         let before = entries(&node);
         let reply = node.write((0..200).map(|at| increment(field, 100 + at % 20)).collect()).await;
         assert_eq!((reply.n, reply.upserted.len(), node.all(doc! { "n": 10 }).await.len()), (200, 20, 20));

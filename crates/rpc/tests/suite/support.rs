@@ -129,6 +129,7 @@ impl Service for Recorder {
                 }
                 PeerRequest::CatalogWrite(_)
                 | PeerRequest::ClientOperations(_)
+                | PeerRequest::InTurn(_)
                 | PeerRequest::Loads
                 | PeerRequest::Health
                 | PeerRequest::WallClock

@@ -5,13 +5,13 @@ use base::{Epoch, LogIndex, ShardId};
 use query::transaction::{RetriedOutcome, RunOutcome, RunPart};
 use router::command::{
     CountCommand, DistinctCommand, Found, JointCommand, JointOutcome, JointReply, JointWork, Match,
-    RunCommand, RunReply, WriteCommand, WriteReply,
+    RunCommand, RunReply, SeekCommand, SeekReply, WriteCommand, WriteReply,
 };
 use router::peer::{Operation, OperationReply};
 
 use super::{ballot, everything, fence, index_keys, key, namespace, read, updates};
 
-pub(super) fn operations() -> [Operation; 5] {
+pub(super) fn operations() -> [Operation; 6] {
     let command = WriteCommand::new(namespace(), updates());
     let found =
         vec![Found { fence: Some(fence()), key: Some(key()), upsert_id: None }; command.statements.len()];
@@ -20,6 +20,12 @@ pub(super) fn operations() -> [Operation; 5] {
         JointWork::Distinct(DistinctCommand { namespace: namespace(), key: "a.b".to_owned(), read: read() }),
         JointWork::Seek { targets: vec![(i32::MAX, read())], ballot: ballot() },
         JointWork::Write { command: command.clone(), found: found.clone() },
+        JointWork::SeekOne(SeekCommand {
+            namespace: namespace(),
+            target: read(),
+            statement_id: 1,
+            ballot: ballot(),
+        }),
         JointWork::Run(RunCommand { command, found, is_conditional: true, bytes_max: u64::MAX }),
     ];
     works.map(|work| {
@@ -27,7 +33,7 @@ pub(super) fn operations() -> [Operation; 5] {
     })
 }
 
-pub(super) fn replies() -> [OperationReply; 8] {
+pub(super) fn replies() -> [OperationReply; 9] {
     let outcomes = [
         JointOutcome::Count(9),
         JointOutcome::Values(everything().into_iter().map(|(_, value)| value).collect()),
@@ -38,6 +44,7 @@ pub(super) fn replies() -> [OperationReply; 8] {
         JointOutcome::Executed,
         JointOutcome::Outranked(ballot()),
         JointOutcome::Written(WriteReply::default()),
+        JointOutcome::Sought(vec![SeekReply::Executed]),
         JointOutcome::Run(RunReply::Evaluated { outcomes: run_outcomes(), new_keys: index_keys() }),
         JointOutcome::Run(RunReply::EndsBefore(3)),
     ];

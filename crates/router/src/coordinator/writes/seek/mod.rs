@@ -13,6 +13,7 @@
 pub(super) mod batch;
 mod by_key;
 mod fences;
+mod joint;
 mod line;
 
 use std::collections::BTreeMap;
@@ -200,11 +201,10 @@ impl Seeker {
     /// Asks shards for their best match, and for permission.
     async fn search(&self, cx: &OperationContext, places: &[Place], seek: &Operation) -> Result<Round> {
         let mut round = Round::default();
-        for (place, reply) in places.iter().zip(self.client.ask_all(cx, places.to_vec(), seek).boxed().await?)
-        {
+        for (place, reply) in self.ask_shards(cx, places, seek).boxed().await? {
             let (fence, found) = match reply {
                 OperationReply::Seek(SeekReply::Executed) => {
-                    round.executed = Some(place.clone());
+                    round.executed = Some(place);
                     continue;
                 }
                 OperationReply::Seek(SeekReply::Outranked(higher)) => {
@@ -220,7 +220,7 @@ impl Seeker {
             let rank = (sort_key, key.clone());
             if round.best.as_ref().is_none_or(|best| rank < best.rank) {
                 let found = Found { fence, key: Some(key), upsert_id: None };
-                round.best = Some(Best { rank, place: place.clone(), found });
+                round.best = Some(Best { rank, place, found });
             }
         }
         Ok(round)
