@@ -10,7 +10,6 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::id::CATALOG_SHARD;
 use base::{LogIndex, Timestamp};
 use bytes::Bytes;
 use storage::{Fault, KeyspaceName, KvBatch, Store};
@@ -106,11 +105,10 @@ impl<M: StateMachine> Applier<M> {
         self.context.options.spawner.apply(self.shared.name.replica, work);
     }
 
-    /// Each change of the catalog decodes its records, which may be large. The base of a delta may be on the disk.
+    /// The base of a delta may be on the disk.
     fn is_quick(&self, entries: &[Committed]) -> bool {
         let name = self.shared.name;
-        name.shard != CATALOG_SHARD
-            && self.queued.load(Ordering::SeqCst) == 0
+        self.queued.load(Ordering::SeqCst) == 0
             && entries.iter().map(|entry| entry.change.len()).sum::<usize>() <= AT_ONCE_BYTES_MAX
             && !entries.iter().any(|entry| entry.change.has_deltas())
             && self.context.options.store.has_room(name)

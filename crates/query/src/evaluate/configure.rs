@@ -16,19 +16,19 @@ use super::locks::busy;
 use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, WriteContext, split};
-use crate::encoding;
+use crate::encoding::{self, Count};
 use crate::staged::Area;
 use crate::state::{ShardIndex, ShardState};
 
-pub(super) fn change(state: &ShardState, change: &ConfigChange) -> Evaluation {
+pub(super) fn change(state: &ShardState, count: Count, change: &ConfigChange) -> Evaluation {
     let mut new = state.clone();
-    match apply(&mut new, change) {
+    match apply(&mut new, count, change) {
         Ok(()) => with_state(state, new, KvBatch::default(), ShardReply::Configured),
         Err(error) => Evaluation::refused(error),
     }
 }
 
-fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
+fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::Result<()> {
     match change {
         ConfigChange::AddIndex(spec) => {
             if state.index(spec.id).is_none() {
@@ -40,6 +40,14 @@ fn apply(state: &mut ShardState, change: &ConfigChange) -> base::Result<()> {
                 indexes.push(ShardIndex::new(spec.clone(), IndexState::Building));
                 indexes.sort_by_key(|index| index.spec.id);
                 state.adopt_sort_keys();
+            }
+        }
+        ConfigChange::BeginIndex(spec) => {
+            let is_complete =
+                count.documents == 0 && state.staged.is_empty() && state.index(spec.id).is_none();
+            apply(state, count, &ConfigChange::AddIndex(spec.clone()))?;
+            if is_complete {
+                apply(state, count, &ConfigChange::MarkReady(spec.id))?;
             }
         }
         ConfigChange::MarkReady(id) => {

@@ -193,7 +193,10 @@ impl Evaluator {
     ) -> Result<(KvBatch, base::Result<ShardReply>)> {
         let has_indexes = || {
             !self.state.indexes.is_empty()
-                || matches!(command, ShardCommand::Configure(ConfigChange::AddIndex(_)))
+                || matches!(
+                    command,
+                    ShardCommand::Configure(ConfigChange::AddIndex(_) | ConfigChange::BeginIndex(_))
+                )
         };
         if cx.allows_rich_entries && !self.state.has_rich_entries && has_indexes() {
             (self.state.has_rich_entries, self.state_changed) = (true, true);

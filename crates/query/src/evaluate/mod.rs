@@ -239,6 +239,8 @@ pub enum ReturnDocument {
 pub enum ConfigChange {
     /// Adds an index, which writes maintain from now on. Has no effect if the index exists.
     AddIndex(IndexSpec),
+    /// The same, but in a shard without documents the new index is ready at once, which saves an entry.
+    BeginIndex(IndexSpec),
     /// Marks an index as complete. From now on, reads may use it.
     MarkReady(IndexId),
     /// Replaces the options of an index. Has no effect if the shard has these options or newer ones.
@@ -479,7 +481,7 @@ fn evaluate(
             records.fences.renew();
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))
         }
-        ShardCommand::Configure(change) => Ok(configure::change(state, change)),
+        ShardCommand::Configure(change) => Ok(configure::change(state, derived.count, change)),
         ShardCommand::Watch(changed) => {
             records.watches.add(changed);
             Ok(Evaluation::new(KvBatch::default(), Ok(ShardReply::Done)))

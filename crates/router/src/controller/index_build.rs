@@ -2,7 +2,7 @@
 //!
 //! `reconcile` starts a build on the node of the shard's primary, and a new primary starts it again. Each of these
 //! steps can be repeated:
-//! 1. The shard commits that writes maintain the index.
+//! 1. The shard commits that writes maintain the index. If it has no documents, it needs no further entry.
 //! 2. The entries of the older documents are made of read views and sorted, one run after the other (`query::index::Run`).
 //! 3. They go through the owner loop in pieces. Documents that have changed meanwhile get a backfill, which uses their current version.
 //! 4. The shard commits that the index is ready, and then the catalog does.
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::index::{ChangedDocuments, Run, RunBuilder};
+use query::state::ShardState;
 use storage::Purpose;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -179,13 +180,8 @@ impl IndexBuilds {
         record: &Arc<CollectionRecord>,
         replica: &ShardHandle,
     ) -> Result<()> {
-        let has = |spec: &IndexSpec| {
-            let state = replica.state();
-            let index = state.index(spec.id);
-            // The keys of the index on `_id` are those of the documents, which have no sort keys.
-            spec.id == IndexId(0)
-                || index.is_some_and(|index| index.state == IndexState::Ready && index.has_known_keys())
-        };
+        // The keys of the index on `_id` are those of the documents, which have no sort keys.
+        let has = |spec: &IndexSpec| spec.id == IndexId(0) || is_ready(&replica.state(), spec.id);
         for (spec, state) in &record.indexes {
             match state {
                 IndexState::Building if !is_built(record, spec.id, replica) => {
@@ -209,8 +205,11 @@ impl IndexBuilds {
 /// Whether the catalog knows that the shard has an index which other shards are still building. After a recovery, the shard may
 /// be older than the catalog.
 fn is_built(record: &CollectionRecord, index: IndexId, shard: &ShardHandle) -> bool {
-    record.built.contains(&(index, shard.shard()))
-        && shard.state().index(index).is_some_and(|index| index.state == IndexState::Ready)
+    record.built.contains(&(index, shard.shard())) && is_ready(&shard.state(), index)
+}
+
+fn is_ready(state: &ShardState, index: IndexId) -> bool {
+    state.index(index).is_some_and(|index| index.state == IndexState::Ready && index.has_known_keys())
 }
 
 /// What a build needs.
@@ -226,7 +225,10 @@ struct Builder {
 impl Builder {
     async fn run(&self) -> Result<()> {
         let shard = &self.shard;
-        self.write_unlocked(ShardCommand::Configure(ConfigChange::AddIndex(self.spec.clone()))).await?;
+        self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(self.spec.clone()))).await?;
+        if is_ready(&shard.read_internal().await?.1, self.spec.id) {
+            return Ok(());
+        }
         let mut rest = Some(query::encoding::document_range());
         while let Some(documents) = rest {
             let _permit = self.runs.acquire().await;

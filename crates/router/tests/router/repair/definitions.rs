@@ -96,3 +96,24 @@ async fn no_definition_waits_for_a_timer() {
     }
     assert!(delayed.is_empty(), "{delayed:#?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_index_takes_one_entry_in_each_empty_shard() {
+    let (cluster, cx) = (Cluster::start(3, SUPPORTED).await, OperationContext::default());
+    let (node, namespace) = (cluster.node(2), named("a"));
+    let request = ShardRequest {
+        namespace: namespace.clone(),
+        key: doc! { "_id": 1 },
+        shards: Some(4),
+        unique_ids: None,
+    };
+    node.router().shard_collection(&cx, request).await.expect("shards");
+    let entries = async || {
+        sleep(Duration::from_secs(1)).await;
+        node.host().shards().iter().map(|shard| shard.commit_index().get()).sum::<u64>()
+    };
+    let (before, indexes) =
+        (entries().await, vec![IndexSpec::new(vec![("x".to_owned(), KeyKind::Ascending)], false)]);
+    node.router().create_indexes(&cx, CreateIndexesCommand { namespace, indexes }).await.expect("builds");
+    assert_eq!(entries().await - before, 4);
+}
