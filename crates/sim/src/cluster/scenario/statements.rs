@@ -83,18 +83,24 @@ pub(super) async fn an_abort_overtakes_a_statement(fixture: &Fixture) -> Outcome
     fixture.expect_both(1).await
 }
 
-/// The new primary has no cache, and later the first one has an old one.
+/// The new primary has no cache. Later, a delayed duplicate leaves an old one at the first primary.
 pub(super) async fn a_primary_changes_while_it_caches_the_writes(fixture: &Fixture) -> Outcome {
     fixture.upgrade().await?;
     super::areas::set_threshold(fixture, 1 << 20);
     let mut transaction = fixture.begin(1).await?;
     transaction.write(PARTICIPANT, insertion(&doc! { "_id": 1, "n": 0, "text": "x".repeat(2_000) })).await?;
+    let gate = fixture.gate(Effect::Hold, |to, _| to == PARTICIPANT_NODE);
+    let (read, request) = join!(transaction.read(PARTICIPANT), async move { gate.reached().await });
+    read?;
     for (count, node) in [(1, FIRST_NODE), (2, PARTICIPANT_NODE)] {
         transaction.write(PARTICIPANT, increment()).await?;
         expect("the counters", transaction.read(PARTICIPANT).await?, vec![count; 2])?;
         fixture.move_primary(PARTICIPANT, 0, node).await?;
     }
     transaction.write(PARTICIPANT, increment()).await?;
+    transaction.read(PARTICIPANT).await?;
+    fixture.deliver_late(request).await;
+    expect("the counters after the duplicate", transaction.read(PARTICIPANT).await?, vec![3, 3])?;
     transaction.commit().await?;
     fixture.expect(PARTICIPANT, &[3, 3]).await
 }
