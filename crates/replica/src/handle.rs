@@ -200,7 +200,7 @@ impl<M: StateMachine> ReplicaHandle<M> {
     /// Waits until this replica knows another leader than `leader`, or has ended.
     pub async fn leader_changed(&self, leader: Option<ReplicaId>) {
         loop {
-            let mut notified = std::pin::pin!(self.shared.readers.notified());
+            let mut notified = std::pin::pin!(self.shared.leader_changes.notified());
             notified.as_mut().enable();
             if self.leader() != leader || self.shared.is_over() {
                 return;

@@ -121,6 +121,8 @@ pub(crate) struct Shared<S> {
     pub(crate) owner: Notify,
     /// Wakes tasks that wait for the store, for a leader, or for the end of the replica.
     pub(crate) readers: Notify,
+    /// Wakes tasks that wait for another leader. Every forwarded operation does, so applied entries must not wake them.
+    pub(crate) leader_changes: Notify,
     /// Wakes tasks that wait for the end of the owner loop.
     pub(crate) ended: Notify,
     state: ArcSwap<S>,
@@ -169,6 +171,7 @@ impl<S> Shared<S> {
             stopped: AtomicBool::new(false),
             owner: Notify::new(),
             readers: Notify::new(),
+            leader_changes: Notify::new(),
             ended: Notify::new(),
             state: ArcSwap::from_pointee(state),
             state_version: AtomicU64::new(0),
@@ -264,6 +267,7 @@ impl<S> Shared<S> {
         self.faults.end();
         self.stopped.store(true, Ordering::SeqCst);
         self.ended.notify_waiters();
+        self.leader_changes.notify_waiters();
         self.readers.notify_waiters();
     }
 }

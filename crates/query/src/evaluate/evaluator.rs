@@ -2,7 +2,7 @@
 //! records. It includes all proposed changes.
 //!
 //! The state machine of a shard owns it, and loads it when its replica becomes the leader. Always holds: it equals what
-//! [`Evaluator::load`] would return for the same reader. There is one exception: changed counters, events and change notes are
+//! [`Evaluator::load`] would return for the same reader. There is one exception: changed counters, open transactions, events and change notes are
 //! in no batch before [`Evaluator::complete`] adds them. It must therefore be called before the entry with these
 //! batches is proposed.
 
@@ -36,6 +36,8 @@ pub struct Evaluator {
     state: ShardState,
     /// Whether the state differs from the stored one.
     state_changed: bool,
+    /// The same for only its open transactions.
+    transactions_changed: bool,
     count: Count,
     count_changed: bool,
     /// Whether the view lacks a prepared transaction. Then the counters may be below zero, and only their change is used.
@@ -126,6 +128,7 @@ impl Evaluator {
             state_changed,
             count,
             count_changed: false,
+            transactions_changed: false,
             lacks_prepared: false,
             changed,
             records,
@@ -229,7 +232,15 @@ impl Evaluator {
             self.log(reader)?.add(cx, events, &mut batch);
         }
         if let Some(state) = new_state {
-            self.change_state(*state, reader, &mut batch)?;
+            // The steps of an entry share one record, which lists all open transactions.
+            let is_shared = matches!(command, ShardCommand::Transaction(_))
+                && !batch.is_empty()
+                && state.keeps_definition(&self.state);
+            match is_shared {
+                true => self.transactions_changed = true,
+                false => state.write_changes(&self.state, &mut batch),
+            }
+            self.change_state(*state, reader, &batch)?;
         }
         if counted.documents != 0 || counted.bytes != 0 {
             self.count = match self.lacks_prepared {
@@ -247,8 +258,8 @@ impl Evaluator {
         Ok((batch, reply))
     }
 
-    /// Adopts the state after a batch, and adds it to the batch.
-    fn change_state(&mut self, state: ShardState, reader: &dyn Reader, batch: &mut KvBatch) -> Result<()> {
+    /// Adopts the state after a batch.
+    fn change_state(&mut self, state: ShardState, reader: &dyn Reader, batch: &KvBatch) -> Result<()> {
         if state.options != self.state.options {
             self.check = DocumentCheck::new(&state.options);
         }
@@ -259,16 +270,18 @@ impl Evaluator {
             Some(value) => Ok(value.cloned()),
             None => reader.get(key),
         })?;
-        state.write_changes(&self.state, batch);
         self.state = state;
         Ok(())
     }
 
-    /// Adds the changed counters, the events and the change note to an entry, once for all commands that were evaluated since the
+    /// Adds the changed counters and open transactions, the events and the change note to an entry, once for all commands that were evaluated since the
     /// last call.
     pub fn complete(&mut self, batch: &mut KvBatch) {
         if std::mem::take(&mut self.state_changed) {
             self.state.write(batch);
+        }
+        if std::mem::take(&mut self.transactions_changed) {
+            self.state.write_transactions(batch);
         }
         if std::mem::take(&mut self.count_changed) {
             batch.put(encoding::COUNT_KEY, self.count.encode());

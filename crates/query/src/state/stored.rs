@@ -100,12 +100,17 @@ impl ShardState {
         }
     }
 
+    /// Whether at most the record of the open transactions differs from those of the stored state.
+    pub(crate) fn keeps_definition(&self, stored: &ShardState) -> bool {
+        stored.transactions_apart && self.without_transactions() == stored.without_transactions()
+    }
+
     /// Adds to a batch the records that differ from those of the stored state.
     pub(crate) fn write_changes(&self, stored: &ShardState, batch: &mut KvBatch) {
         if !stored.transactions_apart {
             return self.write(batch);
         }
-        if self.without_transactions() != stored.without_transactions() {
+        if !self.keeps_definition(stored) {
             batch.put(STATE_KEY, self.to_record());
         }
         if self.prepared != stored.prepared
@@ -116,7 +121,7 @@ impl ShardState {
         }
     }
 
-    fn write_transactions(&self, batch: &mut KvBatch) {
+    pub(crate) fn write_transactions(&self, batch: &mut KvBatch) {
         let (prepared, committed) = (self.prepared.as_slice().into(), self.committed.as_slice().into());
         let staged = (!self.staged.is_empty()).then(|| self.staged.as_slice().into());
         batch.put(TRANSACTIONS_KEY, OpenTransactions { prepared, committed, staged }.to_record());

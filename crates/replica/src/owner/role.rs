@@ -114,6 +114,7 @@ impl<M: StateMachine> Owner<M> {
         let leader = if self.group.leads() { Some(own) } else { self.group.other_leader() };
         let number = leader.map_or(0, ReplicaId::get);
         if self.shared.leader.swap(number, Ordering::SeqCst) != number {
+            self.shared.leader_changes.notify_waiters();
             self.shared.readers.notify_waiters();
         }
     }
