@@ -50,7 +50,7 @@ pub enum Bug {
     LeasedReadBeforeApply,
     /// A leader reads without committed entries that are not on its own disk yet, although a holder of a read lease shows them.
     LeaderBehindLeaseHolder,
-    /// A leader hands over while read leases run.
+    /// A leader hands over, and votes, while read leases run.
     TransferDuringReadLease,
     /// A replica that has just restarted grants votes.
     VoteAfterRestart,

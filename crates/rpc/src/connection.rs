@@ -18,10 +18,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::codegen::{Service, http::Uri};
-use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::security::{Caller, Security};
+use crate::task_group::TaskGroup;
 
 /// How long the first bytes and the handshake of a connection may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,6 +58,7 @@ impl Destination {
     pub(crate) async fn connect(&self, endpoint: &Endpoint, patience: Duration) -> Result<Channel, String> {
         let open = async |expected: Option<Expected>| {
             let (address, security) = (self.address.clone(), self.security.clone());
+            let endpoint = endpoint.clone().executor(TaskGroup::start());
             let opened =
                 endpoint.connect_with_connector(Dialer { address, security, expected, patience }).await;
             opened.map_err(|error| innermost(&error))
@@ -148,16 +149,13 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
 /// A connection that was accepted.
 pub(crate) struct PeerStream {
     stream: tls::Stream,
-    caller: Caller,
+    pub(crate) caller: Caller,
     security: Arc<Security>,
 }
 
 /// The connections of other nodes after their handshakes. A slow handshake delays no others, and a failed one only ends
 /// its own connection.
-pub(crate) fn accepted(
-    listener: TcpListener,
-    security: Arc<Security>,
-) -> impl Stream<Item = io::Result<PeerStream>> {
+pub(crate) fn accepted(listener: TcpListener, security: Arc<Security>) -> impl Stream<Item = PeerStream> {
     let state = (listener, security, FuturesUnordered::new(), Machines::default());
     futures::stream::unfold(state, |(listener, security, mut handshakes, mut machines)| async move {
         loop {
@@ -176,7 +174,7 @@ pub(crate) fn accepted(
                 Some((from, done)) = handshakes.next() => {
                     machines.end(from);
                     match done {
-                        Ok(stream) => return Some((Ok(stream), (listener, security, handshakes, machines))),
+                        Ok(stream) => return Some((stream, (listener, security, handshakes, machines))),
                         Err(error) => tracing::debug!(%error, "a connection to the port for other nodes was refused"),
                     }
                 }
@@ -238,14 +236,6 @@ impl PeerStream {
         let (stream, peer) = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
         let caller = Caller { address, is_plain: !stream.is_tls(), peer };
         Ok(PeerStream { stream, caller, security })
-    }
-}
-
-impl Connected for PeerStream {
-    type ConnectInfo = Caller;
-
-    fn connect_info(&self) -> Caller {
-        self.caller.clone()
     }
 }
 

@@ -19,6 +19,7 @@ use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Status, Streaming};
 
+use crate::batching::Batching;
 use crate::clock::{first_frame, hear, tell};
 use crate::fence::Admitted;
 use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
@@ -301,14 +302,13 @@ impl Answers {
 
     /// The frames to send. Only one stream may be created from this queue.
     pub(crate) fn frames(self: Arc<Answers>) -> impl Stream<Item = Result<Frame, Status>> + Send + 'static {
-        futures::stream::unfold(self, |answers| async move {
+        futures::stream::unfold((self, Batching::new()), |(answers, mut batching)| async move {
             loop {
                 if let Some(next) = answers.take() {
-                    break next.map(|frame| (frame, answers));
+                    break next.map(|frame| (frame, (answers, batching)));
                 }
                 answers.bell.notified().await;
-                // As in a lane, other ready tasks can share the frame.
-                tokio::task::yield_now().await;
+                batching.gather(|| answers.state.lock().queue.len()).await;
             }
         })
     }

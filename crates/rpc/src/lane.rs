@@ -20,6 +20,7 @@ use router::peer::PeerFailure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use crate::batching::Batching;
 use crate::clock::{first_frame, tell};
 use crate::messages::frame::{Frame, Numbered, RaftMessages};
 use crate::messages::hello::Hello;
@@ -212,36 +213,38 @@ impl Lane {
     /// The frames to send until the lane is closed. Only one stream may be created from a lane.
     pub(crate) fn frames(self: Arc<Lane>) -> impl Stream<Item = Frame> + Send + 'static {
         let timer = Box::pin(sleep_until(Instant::now()));
-        futures::stream::unfold((self, timer), |(lane, mut timer)| async move {
-            loop {
-                let taken = lane.state.lock().take();
-                match taken {
-                    Taken::Hello(hello) => {
-                        break Some((first_frame(&lane.clock, hello), (lane, timer)));
-                    }
-                    Taken::Some { raft, requests, cancelled } => {
-                        lane.counts.add(raft.len(), requests.len());
-                        let (raft, clock) = (group(raft), tell(&lane.clock));
-                        let frame = Frame { raft, requests, cancelled, clock, ..Frame::default() };
-                        break Some((frame, (lane, timer)));
-                    }
-                    Taken::Nothing => lane.bell.notified().await,
-                    Taken::Later(due) => {
-                        if timer.deadline() != due {
-                            timer.as_mut().reset(due);
+        futures::stream::unfold(
+            (self, timer, Batching::new()),
+            |(lane, mut timer, mut batching)| async move {
+                loop {
+                    let taken = lane.state.lock().take();
+                    match taken {
+                        Taken::Hello(hello) => {
+                            break Some((first_frame(&lane.clock, hello), (lane, timer, batching)));
                         }
-                        tokio::select! {
-                            biased;
-                            () = lane.bell.notified() => {}
-                            () = &mut timer => {}
+                        Taken::Some { raft, requests, cancelled } => {
+                            lane.counts.add(raft.len(), requests.len());
+                            let (raft, clock) = (group(raft), tell(&lane.clock));
+                            let frame = Frame { raft, requests, cancelled, clock, ..Frame::default() };
+                            break Some((frame, (lane, timer, batching)));
                         }
+                        Taken::Nothing => lane.bell.notified().await,
+                        Taken::Later(due) => {
+                            if timer.deadline() != due {
+                                timer.as_mut().reset(due);
+                            }
+                            tokio::select! {
+                                biased;
+                                () = lane.bell.notified() => {}
+                                () = &mut timer => {}
+                            }
+                        }
+                        Taken::End => break None,
                     }
-                    Taken::End => break None,
+                    batching.gather(|| lane.state.lock().queued()).await;
                 }
-                // The runtime would run this task right after the one that woke it. Other ready tasks can share the frame.
-                tokio::task::yield_now().await;
-            }
-        })
+            },
+        )
     }
 }
 
@@ -314,6 +317,10 @@ impl State {
     fn has_entries_of(&self, shard: ShardId, message: &Message) -> bool {
         let place = |message: &Message| (message.to, message.term, message.index, message.entries.len());
         self.raft.iter().any(|(of, waiting, _)| *of == shard && place(waiting) == place(message))
+    }
+
+    fn queued(&self) -> usize {
+        self.raft.len() + self.requests.len()
     }
 
     /// The number of the first request that was not sent.

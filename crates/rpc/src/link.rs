@@ -210,13 +210,16 @@ impl Link {
     }
 
     async fn connected(&self) -> Result<Arc<Lane>, PeerFailure> {
-        let mut state = self.state.subscribe();
         if self.context.is_removed.load(Ordering::Relaxed) {
             // Clients have to go to another node, so waiting or retrying here would only delay them.
             let message = "this node was removed from the cluster: connect to another one";
             let error = Error::new(Code::SHUTDOWN_IN_PROGRESS, message);
             return Err(PeerFailure::Refused { error, primary: None });
         }
+        if let State::Up(lanes) = &*self.state.borrow() {
+            return Ok(lanes.data.clone());
+        }
+        let mut state = self.state.subscribe();
         let up = timeout(CONNECTED_WAIT, state.wait_for(|state| matches!(state, State::Up(_)))).await;
         drop(up);
         match &*self.state.borrow() {

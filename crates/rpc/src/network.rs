@@ -221,8 +221,14 @@ impl Peers for Network {
             // One round trip for the request, and one for the quorum that the other node may have to ask.
             let timeout = timeout.saturating_add(link.round_trip.times(2));
             let late = || format!("{to} did not answer within {} ms", timeout.as_millis());
-            let answered = tokio::time::timeout(timeout, link.call(request)).await;
-            answered.unwrap_or_else(|_| Err(PeerFailure::Unreachable(late())))
+            // Most calls have no limit, and need no timer.
+            tokio::select! {
+                biased;
+                answer = link.call(request) => answer,
+                () = async { tokio::time::sleep(timeout).await }, if timeout < Duration::MAX => {
+                    Err(PeerFailure::Unreachable(late()))
+                }
+            }
         })
     }
 

@@ -6,24 +6,27 @@
 mod dispatch;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::limits::{PEER_REQUEST_BYTES_MAX, SNAPSHOTS_AT_A_TIME};
 use base::{HybridClock, NodeId};
-use futures::Stream;
 use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
+use hyper::rt::Executor;
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
-use tonic::transport::Server;
 use tonic::{Status, Streaming};
 
 use self::dispatch::PeerServer;
 use crate::clock::{greet, hear};
-use crate::connection::{BULK_PATIENCE, CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, accepted, innermost};
+use crate::connection::{
+    BULK_PATIENCE, CONNECTION_WINDOW_BYTES, PeerStream, STREAM_WINDOW_BYTES, accepted, innermost,
+};
 use crate::incoming::{Answers, Incoming, stopping};
 use crate::link::ROOM_UNIT_BYTES;
 use crate::messages::frame::{Frame, Ping, Pong};
@@ -34,6 +37,7 @@ use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::presence::Presence;
 use crate::security::{Caller, Security, StreamCheck};
 use crate::service::Service;
+use crate::task_group::TaskGroup;
 use crate::{introduction, snapshot};
 
 /// How long the first message of a stream may take.
@@ -46,8 +50,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 const STREAMS_MAX: u32 = 64;
 
 /// Serves other nodes on `listener` until `stop` resolves. Answers [`crate::greet`] and [`crate::join`] at once, also
-/// while the node belongs to no cluster, and everything else as soon as `identity` has a value. Fails if the listener
-/// fails.
+/// while the node belongs to no cluster, and everything else as soon as `identity` has a value.
 pub fn serve(
     listener: TcpListener,
     identity: watch::Receiver<Option<Identity>>,
@@ -56,7 +59,7 @@ pub fn serve(
     security: Arc<Security>,
     service: Arc<dyn Service>,
     stop: BoxFuture<'static, ()>,
-) -> BoxFuture<'static, io::Result<()>> {
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (stopping, stopped) = watch::channel(false);
         let node = Node {
@@ -65,32 +68,52 @@ pub fn serve(
             presence,
             security: security.clone(),
             service,
-            stopped: stopped.clone(),
+            stopped,
             rooms: Mutex::default(),
             snapshots: Semaphore::new(SNAPSHOTS_AT_A_TIME),
         };
-        let serving = Server::builder()
-            .http2_keepalive_interval(Some(KEEPALIVE))
-            .http2_keepalive_timeout(Some(BULK_PATIENCE))
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_concurrent_streams(STREAMS_MAX)
-            .serve_with_incoming_shutdown(
-                PeerServer(Arc::new(node)),
-                accepted(listener, security),
-                wait_for_stop(stopped),
-            );
-        let mut serving = std::pin::pin!(serving);
+        // Each connection has a receiver until it ends.
+        let (node, connections) = (Arc::new(node), watch::Sender::new(()));
+        accepted(listener, security)
+            .take_until(stop)
+            .for_each(|stream| {
+                serve_connection(node.clone(), stream, connections.subscribe());
+                std::future::ready(())
+            })
+            .await;
+        stopping.send_replace(true);
+        // Connections that are still open then end with the process.
+        let _ = tokio::time::timeout(STOP_WAIT, connections.closed()).await;
+    })
+}
+
+/// Serves a connection in the background. When the node stops, it accepts no more streams.
+fn serve_connection(node: Arc<Node>, stream: PeerStream, open: watch::Receiver<()>) {
+    let (tasks, stopped) = (TaskGroup::start(), node.stopped.clone());
+    let service = PeerServer { node, caller: stream.caller.clone() };
+    let connection = http2::Builder::new(tasks.clone())
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(BULK_PATIENCE)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(STREAMS_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    tasks.execute(async move {
+        let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
-            ended = &mut serving => ended,
-            () = stop => {
-                stopping.send_replace(true);
-                // Connections that are still open then end with the process.
-                tokio::time::timeout(STOP_WAIT, serving).await.unwrap_or(Ok(()))
+            biased;
+            ended = &mut connection => ended,
+            () = wait_for_stop(stopped) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
             }
         };
-        ended.map_err(|error| io::Error::other(innermost(&error)))
-    })
+        if let Err(error) = ended {
+            tracing::debug!(reason = innermost(&error), "a connection of another node has ended");
+        }
+        drop(open);
+    });
 }
 
 async fn wait_for_stop(mut stopped: watch::Receiver<bool>) {

@@ -56,7 +56,7 @@ pub struct Server {
     background: Vec<JoinHandle<()>>,
     /// Stops the service for other nodes when it is dropped.
     stop_peers: oneshot::Sender<()>,
-    serving_peers: JoinHandle<std::io::Result<()>>,
+    serving_peers: JoinHandle<()>,
 }
 
 impl Server {

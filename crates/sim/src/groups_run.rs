@@ -86,6 +86,9 @@ async fn inject(world: Arc<World>) {
         24 => targeted::alternate_leaders(&world).await,
         25 => targeted::return_leadership(&world).await,
         26 => targeted::remove_voters_in_two_terms(&world).await,
+        27..=28 if read_leases::are_held(&world) => {
+            read_leases::transfer_without_holder(&world).await.unwrap_or_default()
+        }
         _ => targeted::isolate_leader_during_reads(&world).await,
     }
 }

@@ -123,7 +123,7 @@ impl<M: StateMachine> Owner<M> {
                 self.grants.delayed.insert(message.from, message);
             }
             self.release_acknowledgements();
-        } else if !begins_election(&message) {
+        } else if !begins_election(&message) || self.context.has_bug(Bug::TransferDuringReadLease) {
             self.group.step(message, self.context.options.entropy.as_ref());
         }
     }

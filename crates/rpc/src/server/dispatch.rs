@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use base::limits::PEER_MESSAGE_BYTES_MAX;
 use futures::future::BoxFuture;
+use hyper::body::Incoming;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::{Request, Response, Status};
@@ -19,23 +20,19 @@ use crate::messages::member::{GreetRequest, Greeting, JoinAnswer, JoinRequest, R
 use crate::messages::snapshot::{SnapshotAnswer, SnapshotPart};
 use crate::security::Caller;
 
-/// The server of the service.
-#[derive(Clone)]
-pub(crate) struct PeerServer(pub(crate) Arc<Node>);
+/// The server of the service on one connection.
+pub(crate) struct PeerServer {
+    pub(crate) node: Arc<Node>,
+    pub(crate) caller: Caller,
+}
 
-impl Service<http::Request<Body>> for PeerServer {
+impl hyper::service::Service<http::Request<Incoming>> for PeerServer {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let node = self.0.clone();
-        // Without it, the caller counts as one without a certificate.
-        let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
+    fn call(&self, request: http::Request<Incoming>) -> Self::Future {
+        let (node, caller, request) = (self.node.clone(), self.caller.clone(), request.map(Body::new));
         Box::pin(async move {
             Ok(match request.uri().path() {
                 EXCHANGE => {

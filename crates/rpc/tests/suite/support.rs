@@ -131,6 +131,9 @@ impl Service for Recorder {
                 | PeerRequest::ClientOperations(_)
                 | PeerRequest::InTurn(_)
                 | PeerRequest::Loads
+                | PeerRequest::ReadLeases { .. }
+                | PeerRequest::FollowerIndexUses(_)
+                | PeerRequest::InTurn(_)
                 | PeerRequest::Health
                 | PeerRequest::WallClock
                 | PeerRequest::Report(_)
@@ -203,7 +206,7 @@ pub(crate) struct Node<S = Recorder> {
     pub(crate) security: Arc<Security>,
     pub(crate) identity: watch::Sender<Option<Identity>>,
     stop: oneshot::Sender<()>,
-    serving: JoinHandle<std::io::Result<()>>,
+    serving: JoinHandle<()>,
 }
 
 pub(crate) fn identity(cluster_id: &str, node: u32, boot: u64) -> Identity {
@@ -310,7 +313,7 @@ impl<S: Service> Node<S> {
     pub(crate) async fn stop(self) {
         self.network.stop();
         self.stop.send(()).expect("it serves");
-        self.serving.await.expect("no panic").expect("the listener did not fail");
+        self.serving.await.expect("no panic");
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) struct Foundation {
     pub(super) service: Arc<PeerService>,
     pub(super) identified: watch::Sender<Option<rpc::Identity>>,
     pub(super) stop_peers: oneshot::Sender<()>,
-    pub(super) serving_peers: JoinHandle<std::io::Result<()>>,
+    pub(super) serving_peers: JoinHandle<()>,
 }
 
 impl Foundation {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use base::{LogIndex, NodeId};
 use replica::bugs::Bug;
 
-use crate::groups::SHARD;
+use crate::faults::isolation;
+use crate::groups::{self, SHARD};
 use crate::rpc::call;
 use crate::world::{World, sleep_ms};
 
@@ -22,9 +23,29 @@ const BUGS: [Bug; 4] = [
 const RENEWAL_MS: u64 = 150;
 const CHECK_MS: u64 = 10;
 
-/// Keeps leases and checks them in a third of the seeds. Never returns.
+/// Whether the run has leases: a third of the seeds do.
+pub(super) fn are_held(world: &World) -> bool {
+    world.options.bug.0.map_or(world.options.seed % 3 == 1, |bug| BUGS.contains(&bug))
+}
+
+/// A fault: the leader hands over to one follower, while another one is cut off with its lease.
+pub(super) async fn transfer_without_holder(world: &World) -> Option<()> {
+    let leader = groups::leader(world, SHARD)?;
+    let members = leader.membership();
+    let mut followers = members.voters.iter().filter(|voter| **voter != leader.replica());
+    let (holder, successor) = (*members.nodes.get(followers.next()?)?, *followers.next()?);
+    world.schedule(&format!("{holder} is cut off while {successor} takes over"));
+    let cut = isolation(world, holder);
+    world.network.block(&cut);
+    groups::transfer(world, SHARD, successor).await;
+    sleep_ms(3 * RENEWAL_MS).await;
+    world.network.unblock(&cut);
+    Some(())
+}
+
+/// Keeps leases and checks them, if the run has any. Never returns.
 pub(super) async fn hold_and_check(world: &Arc<World>) {
-    if world.options.bug.0.map_or(world.options.seed % 3 == 1, |bug| BUGS.contains(&bug)) {
+    if are_held(world) {
         let hold = |node: NodeId| async move {
             loop {
                 sleep_ms(1 + world.choose(RENEWAL_MS)).await;

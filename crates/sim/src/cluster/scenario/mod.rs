@@ -9,6 +9,7 @@ mod directories;
 mod drops;
 mod fixture;
 mod key_directory;
+mod read_leases;
 mod recoveries;
 mod reshards;
 mod runs;
@@ -107,9 +108,11 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
 ];
 
 /// No known bug is about these.
-const DROP_SCENARIOS: &[(&str, Scenario)] = scenarios![
+const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_has_caught_up,
-    drops::a_source_is_dropped_when_it_is_sealed
+    drops::a_source_is_dropped_when_it_is_sealed,
+    read_leases::a_holder_reads_between_writes_and_during_a_split,
+    read_leases::a_holder_is_cut_off
 ];
 
 const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
@@ -131,13 +134,13 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
 
 /// The number of scenarios. So many consecutive seeds run each of them once.
 pub const COUNT: usize =
-    SCENARIOS.len() + STREAM_SCENARIOS.len() + DROP_SCENARIOS.len() + AREA_SCENARIOS.len();
+    SCENARIOS.len() + STREAM_SCENARIOS.len() + OTHER_SCENARIOS.len() + AREA_SCENARIOS.len();
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
     let all: Vec<_> = match world.options.bug.0 {
         None => {
-            SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(DROP_SCENARIOS).chain(AREA_SCENARIOS).collect()
+            SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(OTHER_SCENARIOS).chain(AREA_SCENARIOS).collect()
         }
         Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
