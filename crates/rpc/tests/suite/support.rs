@@ -133,7 +133,6 @@ impl Service for Recorder {
                 | PeerRequest::Loads
                 | PeerRequest::ReadLeases { .. }
                 | PeerRequest::FollowerIndexUses(_)
-                | PeerRequest::InTurn(_)
                 | PeerRequest::Health
                 | PeerRequest::WallClock
                 | PeerRequest::Report(_)
