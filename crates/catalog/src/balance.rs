@@ -63,6 +63,8 @@ pub struct Observed {
     pub resharding: BTreeSet<CollectionId>,
     /// Collections whose primaries stay together, in the order in which that began ([`Gathering`]).
     pub gathered: Vec<CollectionId>,
+    /// Collections whose primaries stayed together until a moment ago.
+    pub spreading: BTreeSet<CollectionId>,
 }
 
 /// One change.
@@ -148,7 +150,7 @@ pub fn plan(catalog: &Catalog, observed: &Observed) -> Vec<Proposal> {
         if proposals.is_empty() && !waits {
             proposals.extend(spread::even_replicas(&mut model));
         }
-        proposals.extend(gather::plan(&mut model, &observed.gathered));
+        proposals.extend(gather::plan(&mut model, observed));
         proposals.extend(primaries::even_primaries(&mut model));
         // The balance of load is only known once the other figures are balanced and no replica is moving.
         if proposals.is_empty() && !model.is_moving() {

@@ -1,4 +1,4 @@
-//! Keeps the primaries of some collections on few nodes (`docs/decisions/074-gathered-primaries.md`).
+//! Keeps the primaries of some collections on few nodes, and spreads them afterwards (`docs/decisions/074-gathered-primaries.md`).
 //!
 //! The nodes are a greedy set cover: the one with replicas of the most shards leads all of these, and so on for the rest. Invariants:
 //! no replica moves for it. The transfers of a plan do not change the cover, so they end.
@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use base::CollectionId;
 
 use super::primaries::transfer;
-use super::{Model, Proposal};
+use super::{Model, Observed, Proposal};
 
 /// Most transfers of a plan. Each makes the operations of its shard wait for an election.
 const TRANSFERS_MAX: usize = 16;
 
 /// Earlier collections choose first, and later ones avoid their nodes.
-pub(super) fn plan(model: &mut Model<'_>, collections: &[CollectionId]) -> Vec<Proposal> {
+pub(super) fn plan(model: &mut Model<'_>, observed: &Observed) -> Vec<Proposal> {
     let mut shards: BTreeMap<CollectionId, Vec<usize>> = BTreeMap::new();
-    for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| shard.is_gathered) {
+    for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| shard.is_pinned) {
         shards.entry(shard.record.id).or_default().push(at);
     }
     let (mut proposals, mut taken) = (Vec::new(), vec![0; model.nodes.len()]);
-    for mut rest in collections.iter().filter_map(|collection| shards.remove(collection)) {
+    for mut rest in observed.gathered.iter().filter_map(|collection| shards.remove(collection)) {
         let is_settled =
             rest.iter().map(|at| &model.shards[*at]).all(|shard| !shard.is_busy && shard.primary.is_some());
         while let Some(node) = best_node(model, &rest, &taken) {
@@ -38,7 +38,29 @@ pub(super) fn plan(model: &mut Model<'_>, collections: &[CollectionId]) -> Vec<P
             }
         }
     }
+    shards.values().for_each(|spreading| spread(model, spreading, &mut proposals));
     proposals
+}
+
+/// Evens out the primaries of one collection. Even totals would not: each node could lead all shards of another collection.
+fn spread(model: &mut Model<'_>, shards: &[usize], proposals: &mut Vec<Proposal>) {
+    let mut led = vec![0_usize; model.nodes.len()];
+    shards.iter().filter_map(|at| model.shards[*at].primary).for_each(|node| led[node] += 1);
+    for &at in shards {
+        let shard = &model.shards[at];
+        let nodes = shard.replicas.iter().copied().filter(|node| model.nodes[*node].accepts_replicas);
+        if let Some((from, to)) =
+            shard.primary.zip(nodes.min_by_key(|node| (led[*node], model.nodes[*node].primaries)))
+            && !shard.is_busy
+            && led[to] + 2 <= led[from]
+            && proposals.len() < TRANSFERS_MAX
+        {
+            (led[from], led[to]) = (led[from] - 1, led[to] + 1);
+            let why = format!("the work of {} no longer suits few nodes", shard.record.namespace);
+            model.lead(at, to);
+            proposals.push(transfer(model, at, to, &why));
+        }
+    }
 }
 
 /// The node that can lead the most of these shards. `taken` counts the gathered primaries of each node.

@@ -27,7 +27,7 @@ pub(crate) struct NodeLoad<'a> {
     pub(super) replicas: usize,
     /// Number of shards whose first replica is on the node.
     pub(super) first_replicas: usize,
-    /// Number of its primaries, without gathered ones.
+    /// Number of its primaries, without pinned ones.
     pub(super) primaries: usize,
     pub(super) bytes: u64,
     /// Operations per second of the shards whose primary is on the node.
@@ -52,8 +52,8 @@ pub(crate) struct Shard<'a> {
     pub(super) primary: Option<usize>,
     /// Whether the shard is changing or one of its nodes is unreachable, so that it must not be moved for the balance.
     pub(super) is_busy: bool,
-    /// Whether the primaries of its collection stay together.
-    pub(super) is_gathered: bool,
+    /// Whether the primaries of its collection stay together or are being spread, so that only `gather` transfers them.
+    pub(super) is_pinned: bool,
 }
 
 /// The model of a cluster.
@@ -145,7 +145,7 @@ impl<'a> Model<'a> {
             placement,
             load,
             is_known: known.is_some(),
-            is_gathered: observed.gathered.contains(&record.id),
+            is_pinned: observed.gathered.contains(&record.id) || observed.spreading.contains(&record.id),
             is_busy: is_moving || is_resharded || !replicas.iter().all(answers),
             replicas,
             leaving,
@@ -162,7 +162,7 @@ impl<'a> Model<'a> {
             self.nodes[first].first_replicas += 1;
         }
         if let Some(primary) = primary {
-            self.nodes[primary].primaries += usize::from(!shard.is_gathered);
+            self.nodes[primary].primaries += usize::from(!shard.is_pinned);
             self.nodes[primary].operations += load.operations_per_s;
         }
         if is_moving {
@@ -258,7 +258,7 @@ impl<'a> Model<'a> {
         carries.moves += 1;
         carries.hosted.retain(|other| *other != shard);
         if was_primary {
-            carries.primaries -= usize::from(!held.is_gathered);
+            carries.primaries -= usize::from(!held.is_pinned);
             carries.operations -= load.operations_per_s;
         }
     }
@@ -279,10 +279,10 @@ impl<'a> Model<'a> {
         let held = &mut self.shards[shard];
         let load = held.load;
         if let Some(from) = held.primary.replace(to) {
-            self.nodes[from].primaries -= usize::from(!held.is_gathered);
+            self.nodes[from].primaries -= usize::from(!held.is_pinned);
             self.nodes[from].operations -= load.operations_per_s;
         }
-        self.nodes[to].primaries += usize::from(!held.is_gathered);
+        self.nodes[to].primaries += usize::from(!held.is_pinned);
         self.nodes[to].operations += load.operations_per_s;
     }
 

@@ -55,8 +55,7 @@ pub(super) fn even_primaries(model: &mut Model<'_>) -> Vec<Proposal> {
 /// For each node, the shards that it leads and can give away.
 fn led(model: &Model<'_>) -> Vec<Vec<usize>> {
     let mut led = vec![Vec::new(); model.nodes.len()];
-    for (at, shard) in
-        model.shards.iter().enumerate().filter(|(_, shard)| !shard.is_busy && !shard.is_gathered)
+    for (at, shard) in model.shards.iter().enumerate().filter(|(_, shard)| !shard.is_busy && !shard.is_pinned)
     {
         if let Some(primary) = shard.primary {
             led[primary].push(at);
@@ -113,7 +112,7 @@ fn transfer_path(
     Some(way)
 }
 
-/// The shard whose transfer also evens out the primaries of its collection most, so that one which was gathered spreads again. Then the
+/// The shard whose transfer also evens out the primaries of its collection most. Then the
 /// one that gives the best balance of the two nodes' operations.
 fn best_to_hand_over(model: &Model<'_>, led: &[Vec<usize>], from: usize, to: usize) -> Option<usize> {
     let wanted = model.nodes[from].operations.saturating_sub(model.nodes[to].operations) / 2;

@@ -186,8 +186,8 @@ fn leading(cluster: &Cluster, collection: CollectionId) -> BTreeSet<NodeId> {
 fn gathered_collections_use_different_nodes_and_the_others_use_all() {
     let mut cluster = Cluster::new(3, &[None; 3]).with_shards(&vec![(1..=3).map(NodeId).collect(); 12]);
     let all = [1, 2, 3].map(CollectionId);
-    for (gathered, expected) in [(&all[1..], [3, 1, 1]), (&[], [3; 3])] {
-        cluster.gathered = gathered.to_vec();
+    for (gathered, expected) in [(&all[1..], [3, 1, 1]), (&[], [3; 3]), (&[], [3; 3])] {
+        cluster.spreading = std::mem::replace(&mut cluster.gathered, gathered.to_vec()).into_iter().collect();
         converge(&mut cluster);
         let nodes = all.map(|collection| leading(&cluster, collection));
         assert_eq!(nodes.each_ref().map(BTreeSet::len), expected);
@@ -220,7 +220,9 @@ proptest! {
             let is_possible = cluster.catalog.nodes().any(|node| has_all(node.id));
             prop_assert_eq!(leading(&cluster, record.id).len() == 1, is_possible);
         }
-        cluster.gathered.clear();
+        cluster.spreading = cluster.gathered.drain(..).collect();
+        cluster.converge(ROUNDS_MAX, |_, before, after, proposal| check_step(before, after, &proposal.action));
+        cluster.spreading.clear();
         converge(&mut cluster);
         prop_assert!(!primaries_could_be_more_even(&cluster));
     }

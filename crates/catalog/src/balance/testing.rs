@@ -26,6 +26,7 @@ pub(super) struct Cluster {
     /// Unreachable nodes.
     pub(super) down: BTreeSet<NodeId>,
     pub(super) gathered: Vec<CollectionId>,
+    pub(super) spreading: BTreeSet<CollectionId>,
 }
 
 pub(super) fn facts(name: &str, zone: Option<&str>) -> NodeFacts {
@@ -47,6 +48,7 @@ impl Cluster {
             loads: BTreeMap::new(),
             down: BTreeSet::new(),
             gathered: Vec::new(),
+            spreading: BTreeSet::new(),
         };
         for zone in zones {
             cluster.add_node(factor, *zone);
@@ -111,7 +113,13 @@ impl Cluster {
         let answers = |node: &NodeId| !self.down.contains(node);
         let nodes = self.catalog.nodes().filter(|node| node.is_member() && !node.dead).map(|node| node.id);
         let alive = nodes.filter(answers).collect();
-        Observed { shards: self.loads.clone(), alive, gathered: self.gathered.clone(), ..Observed::default() }
+        Observed {
+            shards: self.loads.clone(),
+            alive,
+            gathered: self.gathered.clone(),
+            spreading: self.spreading.clone(),
+            ..Observed::default()
+        }
     }
 
     pub(super) fn plan(&self) -> Vec<Proposal> {

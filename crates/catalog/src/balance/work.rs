@@ -12,6 +12,8 @@ const DELAY_MIN: Duration = Duration::from_secs(3);
 const DELAY_MAX: Duration = Duration::from_secs(600);
 /// After this time without enough scattered work, a collection is like any other.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+/// For this long after a gathering, the primaries of a collection are evened out on their own.
+const SPREADING_TIME: Duration = Duration::from_secs(30);
 /// A scattered operation costs as much as a targeted one for this many of its shards.
 const SHARDS_PER_OPERATION: u64 = 4;
 /// A slice costs as much as this many targeted operations.
@@ -56,6 +58,8 @@ pub struct Gathering {
     suited_for: Duration,
     unsuited_for: Duration,
     spreadings: u32,
+    /// What is left of the time in which its primaries are spread.
+    spreading_left: Duration,
 }
 
 impl Gathering {
@@ -69,8 +73,10 @@ impl Gathering {
             true => (self.suited_for + interval, Duration::ZERO),
             false => (Duration::ZERO, self.unsuited_for + interval),
         };
+        self.spreading_left =
+            self.gathered_for.map_or(self.spreading_left.saturating_sub(interval), |_| SPREADING_TIME);
         match self.gathered_for {
-            _ if self.unsuited_for >= FORGOTTEN_AFTER => *self = Gathering::default(),
+            _ if self.unsuited_for >= FORGOTTEN_AFTER => (self.gathered_for, self.spreadings) = (None, 0),
             Some(_) if harms => {
                 (self.gathered_for, self.spreadings) = (None, self.spreadings.saturating_add(1))
             }
@@ -80,6 +86,11 @@ impl Gathering {
                 self.gathered_for = (self.suited_for >= delay).then_some(Duration::ZERO);
             }
         }
+    }
+
+    /// Whether a gathering has just ended.
+    pub fn is_spreading(&self) -> bool {
+        self.gathered_for.is_none() && !self.spreading_left.is_zero()
     }
 
     /// For how long its primaries have been meant to stay together. `None` if they are not.
@@ -115,7 +126,8 @@ mod tests {
                     && after(gathering, 1, SCATTERED)
             );
             assert_eq!(after(gathering, 1, work), stays, "{work:?}");
-            assert!(!after(gathering, 300, work));
+            assert_eq!(gathering.is_spreading(), !stays);
+            assert!(!after(gathering, 320, work) && !gathering.is_spreading());
         }
     }
 

@@ -71,11 +71,14 @@ impl Memory {
         });
     }
 
-    /// See [`Observed::gathered`].
-    fn gathered(&self) -> Vec<CollectionId> {
+    /// The collections that are gathered, or were a moment ago.
+    fn observed(&self) -> Observed {
         let ages =
             self.gatherings.iter().filter_map(|(id, gathering)| Some((gathering.gathered_for()?, *id)));
-        BTreeSet::from_iter(ages).into_iter().rev().map(|(_, id)| id).collect()
+        let gathered = BTreeSet::from_iter(ages).into_iter().rev().map(|(_, id)| id).collect();
+        let spreading =
+            self.gatherings.iter().filter(|(_, gathering)| gathering.is_spreading()).map(|(id, _)| *id);
+        Observed { gathered, spreading: spreading.collect(), ..Observed::default() }
     }
 }
 
@@ -198,8 +201,8 @@ impl Balancer {
     /// A node whose disk is nearly full gets no more replicas, as if it were not there.
     fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
         let resharding = catalog.active().filter(|record| record.reshard.is_some()).map(|record| record.id);
-        let gathered = self.memory.lock().gathered();
-        let mut observed = Observed { resharding: resharding.collect(), gathered, ..Observed::default() };
+
+        let mut observed = Observed { resharding: resharding.collect(), ..self.memory.lock().observed() };
         let mut led = BTreeSet::new();
         for (&node, answer) in loads {
             if answer.has_room {
