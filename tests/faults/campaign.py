@@ -9,7 +9,7 @@ Each round of a fault has these steps: clients work for a while, the fault is in
 all replicas become complete again. With `--work`, a round combines one kind of administrative work with one fault. In the middle
 of the work, the fault is injected into the node of the affected shard's primary, or into that of the catalog's leader. At the end
 of a round, every document must be in the shard that owns it, and in no other one. The copy that a follower keeps from the
-collection's change stream must equal the collection.
+collection's change stream must equal the collection. Unique keys must be unique, and their directory must answer.
 
 The histories are in DIRECTORY/history-*.jsonl and transactions-*.jsonl, for the checker in this directory. The exit code is 1 if an operation or a check
 failed, if work was not completed, or if a primary stayed on a disk that accepts no writes, and otherwise 0. Faults that need
@@ -27,6 +27,7 @@ import threading
 import time
 
 import faults
+import unique_keys
 import work
 from cluster import await_complete, await_primaries, connect, primaries, status
 from faults import percentile
@@ -60,12 +61,13 @@ class Round:
         self.name, self.number, self.node = name, number, node
         self.must_move, self.stayed = fault in faults.MOVE_THE_PRIMARY, False
         self.operations, self.by_rust, self.longest, self.failed, self.violations = 0, 0, 0, [], []
-        self.transactions, self.committed = 0, 0
+        self.transactions, self.committed, self.by_key = 0, 0, 0
         self.work_s, self.description, self.refusals = 0, "", []
 
     def add(self, entry):
         self.operations += 1
-        self.by_rust += entry["process"] > CLIENT_PROCESSES
+        self.by_key += "by_key" in entry
+        self.by_rust += entry["process"] > CLIENT_PROCESSES and "by_key" not in entry
         self.longest = max(self.longest, entry["end"] - entry["start"])
         if entry["outcome"] != "ok":
             self.failed.append(entry)
@@ -111,7 +113,7 @@ class Round:
             print("    THE PRIMARY STAYED, although its disk accepted no writes", flush=True)
 
 
-def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly_transactions=False, transactions=True):
+def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly_transactions=False, transactions=True, keys=False):
     """Starts the client processes and returns them with their history files. Some use pymongo. If `rust_client` is given, the
     others use the Rust driver."""
     programs = [[sys.executable, os.path.join(HERE, "workload.py")]] * CLIENT_PROCESSES
@@ -121,6 +123,9 @@ def start_clients(cluster, routers, directory, tag, seconds, rust_client, mostly
         programs += [[os.path.abspath(rust_client)]] * RUST_CLIENT_PROCESSES
     if transactions:
         programs += [[sys.executable, os.path.join(HERE, "transactions.py")]] * TRANSACTION_PROCESSES
+    if keys:
+        # It is the last one, because its threads take the next numbers.
+        programs += [[sys.executable, os.path.join(HERE, "unique_keys.py")]]
     clients = []
     for process, program in enumerate(programs, start=1):
         kind = TRANSACTIONS if program[-1].endswith("transactions.py") else "history"
@@ -179,14 +184,14 @@ def collect(clients, result):
                 add(json.loads(line))
 
 
-def run_fault_round(cluster, follower, fault, number, options, directory, random_source):
+def run_fault_round(cluster, checks, fault, number, options, directory, random_source):
     client = connect(cluster.uri())
     await_complete(client, cluster.replicas_wanted())
     shard, before = random_source.choice(sorted(await_primaries(client, NAMESPACE).items()))
     node = before[1]
     result = Round(fault.__name__, number, fault, node)
     clients = start_clients(cluster, routers_of(cluster, fault, node), directory, f"{fault.__name__}-{number}", options.seconds,
-                            options.rust_client, options.mostly_transactions)
+                            options.rust_client, options.mostly_transactions, keys=True)
     warm_up(client, clients, routers_of(cluster, fault, node), options.seconds / 4)
     # Without the spare node, because `rolling` restarts all of them.
     others = [other for other in cluster.numbers() if other != node]
@@ -195,13 +200,13 @@ def run_fault_round(cluster, follower, fault, number, options, directory, random
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())
     result.note_primary(before, primaries(status(client), NAMESPACE).get(shard))
-    result.violations += violations(client, NAMESPACE) + follower.violations(client)
+    result.violations += violations(client, NAMESPACE) + [wrong for check in checks for wrong in check.violations(client)]
     result.show()
     client.close()
     return result
 
 
-def run_work_round(cluster, follower, kind, fault, number, options, directory, random_source, by_catalog):
+def run_work_round(cluster, checks, kind, fault, number, options, directory, random_source, by_catalog):
     """Runs a round with work, and injects the fault into the node of the catalog's leader or of the shard's primary."""
     client = connect(cluster.uri())
     await_complete(client, cluster.replicas_wanted())
@@ -212,13 +217,13 @@ def run_work_round(cluster, follower, kind, fault, number, options, directory, r
     name = f"{kind.__name__.lower()}+{fault.__name__}"
     result = Round(name, number, fault, node)
     clients = start_clients(cluster, routers_of(cluster, fault, node), directory, f"{name}-{number}", options.seconds,
-                            options.rust_client, options.mostly_transactions)
+                            options.rust_client, options.mostly_transactions, keys=True)
     warm_up(client, clients, routers_of(cluster, fault, node), options.seconds / 4)
     client.close()
     moment = work_and_fault(cluster, task, fault, node, random_source.uniform(0, task.usual_s))
     collect(clients, result)
     result.note_work(task, role, moment)
-    finish_work(cluster, follower, task, result)
+    finish_work(cluster, checks, task, result)
     result.show()
     return result
 
@@ -239,11 +244,11 @@ def work_and_fault(cluster, task, fault, node, delay):
     return moment
 
 
-def finish_work(cluster, follower, task, result):
+def finish_work(cluster, checks, task, result):
     """Waits for complete replicas, checks the documents, and restores the number of nodes."""
     client = connect(cluster.uri())
     await_complete(client, cluster.replicas_wanted())
-    result.violations += violations(client, NAMESPACE) + follower.violations(client)
+    result.violations += violations(client, NAMESPACE) + [wrong for check in checks for wrong in check.violations(client)]
     task.undo()
     task.client.close()
     client.close()
@@ -259,17 +264,22 @@ def faulted_node(client, task, by_catalog):
 def run_all(cluster, possible, kinds, options, directory):
     client, random_source = connect(cluster.uri()), random.Random(options.seed)
     await_complete(client, cluster.replicas_wanted())
+    unique_keys.create_index(client)
     shard_collection(client, NAMESPACE)
     client.close()
-    rounds = []
+    rounds, keys = [], unique_keys.DirectoryCheck(cluster)
     with Follower(cluster.uri(), NAMESPACE) as follower:
+        checks = (follower, keys)
         for number in range(options.rounds):
             if not kinds:
-                rounds += [run_fault_round(cluster, follower, fault, number, options, directory, random_source) for fault in possible]
+                rounds += [run_fault_round(cluster, checks, fault, number, options, directory, random_source) for fault in possible]
             for each, (kind, fault) in enumerate((kind, fault) for kind in kinds for fault in possible):
                 by_catalog = (each + number) % 2 == 1
-                rounds.append(run_work_round(cluster, follower, kind, fault, number, options, directory, random_source, by_catalog))
+                rounds.append(run_work_round(cluster, checks, kind, fault, number, options, directory, random_source, by_catalog))
     print(f"the follower has applied {follower.events} events, with {len(follower.ended_transactions)} transactions")
+    print(f"{sum(each.by_key for each in rounds)} operations were by a unique key, and the directory has answered {keys.lookups} lookups")
+    if not keys.lookups:
+        rounds[-1].violations.append("the clients have not used the directory of keys")
     return rounds
 
 

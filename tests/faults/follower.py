@@ -12,7 +12,7 @@ from cluster import connect
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
 # Everything except the documents of `shards.shard_collection`.
-WRITTEN = {"$or": [{"_id": {"$lt": "fill-"}}, {"_id": {"$gte": "fill."}}]}
+WRITTEN = {"$or": [{"_id": {"$lt": "fill-"}}, {"_id": {"$gte": "fill."}}, {"_id": {"$type": "objectId"}}]}
 # The stream moves to another node if its own is silent for this long.
 SILENCE_S = 3
 AWAIT_MS = 500
@@ -115,7 +115,7 @@ def is_resumable(error):
 
 
 def update(document, description):
-    """The clients' documents have numbers and lists of numbers, and nothing is removed from them."""
+    """The clients' documents have keys, numbers and lists of numbers, and nothing is removed from them."""
     assert not description["removedFields"] and not description.get("truncatedArrays"), f"nobody has done this: {description}"
     for path, value in description["updatedFields"].items():
         name, _, index = path.partition(".")
