@@ -123,7 +123,8 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
     if let Some(bytes) = world.options.staging_threshold() {
         router.set_staging_threshold(bytes);
     }
-    if !world.options.seed.is_multiple_of(3) {
+    // Calls are counted with the settings of a server.
+    if !world.options.seed.is_multiple_of(3) && !matches!(world.options.kind(), Kind::Calls(_)) {
         router.use_directory_eagerly();
     }
     router

@@ -54,6 +54,8 @@ pub(crate) struct History {
     pub(crate) transactions: u64,
     /// Snapshot reads that were answered.
     pub(crate) snapshots: u64,
+    /// Lookups that the directory of keys has answered, in the processes that have outlived the faults.
+    pub(crate) lookups: u64,
     /// Number of retries.
     pub(crate) resent: u64,
     /// What operations have taken, in a run that counts it.

@@ -246,11 +246,21 @@ fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::
         report.tail.iter().try_for_each(|line| writeln!(out, "{line}"))?;
     }
     report.figures.iter().try_for_each(|figure| writeln!(out, "{figure}"))?;
-    let Report { seed, faults, trace_hash, trace_lines, answered, resent, snapshots, transactions, .. } =
-        report;
+    let Report {
+        seed,
+        faults,
+        trace_hash,
+        trace_lines,
+        answered,
+        resent,
+        snapshots,
+        transactions,
+        lookups,
+        ..
+    } = report;
     writeln!(
         out,
-        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions"
+        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions, {lookups} lookups"
     )?;
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;

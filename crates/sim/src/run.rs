@@ -31,6 +31,8 @@ pub struct Report {
     pub transactions: u64,
     /// Number of answered snapshot reads.
     pub snapshots: u64,
+    /// Number of lookups that the directory of keys has answered at least, in a run with operations by a unique key.
+    pub lookups: u64,
     /// What must not have happened.
     pub violations: Vec<String>,
     /// The measurements of a large cluster as text.
@@ -85,6 +87,7 @@ fn report(world: &World) -> Report {
         resent: history.resent,
         transactions: history.transactions,
         snapshots: history.snapshots,
+        lookups: history.lookups,
         violations: history.violations.clone(),
         figures: world.figures(),
         costs: history.costs.clone(),

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replica::bugs::{Bug, InjectedBug};
-use sim::{Kind, Options, SCENARIOS, Size, run};
+use sim::{CostTable, Kind, Options, Pattern, SCENARIOS, Size, run};
 
 /// Number of seeds in every test run.
 const SEEDS: u64 = 200;
@@ -61,6 +61,36 @@ fn most_snapshot_reads_and_transactions_succeed() {
     let snapshots: u64 = reports.iter().map(|report| report.snapshots).sum();
     let transactions: u64 = reports.iter().map(|report| report.transactions).sum();
     assert!(snapshots >= 4 && transactions >= 4, "{snapshots} snapshots, {transactions} transactions");
+}
+
+#[test]
+fn operations_by_a_unique_key_use_the_directory_and_can_be_replayed() {
+    let options = Options { kind: Some(Kind::Keys), faults: 0, ..Options::new(1) };
+    let report = run(options);
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+    assert!(
+        report.lookups > report.answered / 2,
+        "{} lookups for {} operations",
+        report.lookups,
+        report.answered
+    );
+    assert_eq!(report, run(options));
+}
+
+#[test]
+fn operations_by_a_unique_key_take_no_more_calls_in_a_larger_cluster() {
+    let costs = |nodes| {
+        let report = run(Options { kind: Some(Kind::Calls(nodes)), operations: 60, ..Options::new(1) });
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        (nodes, report.costs)
+    };
+    let mut table = CostTable([9, 12].map(costs).into());
+    assert!(table.violations().is_empty(), "{table}");
+    // A read that asks all nodes exceeds the limit.
+    for costs in table.0.values_mut() {
+        costs.insert(Pattern::ReadByKey, costs[&Pattern::NewestTen]);
+    }
+    assert_eq!(table.violations().len(), 1, "{table}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
 use router::command::ReadMode;
-use router::{FIRST_NODE, OperationContext, ShardRequest, ShardingBackend};
+use router::{FIRST_NODE, MonitoringBackend, OperationContext, ShardRequest, ShardingBackend};
 
 use self::client::KeyClient;
 use self::model::Key;
@@ -61,6 +61,8 @@ pub(crate) async fn run(world: &Arc<World>) {
             end_in_time(world, working),
             run_faults(world, |world| Box::pin(faults::inject(world)))
         );
+        let routers = world.processes().into_iter().filter_map(|(_, process)| process.router());
+        world.history.lock().lookups = routers.map(|router| router.directory_metrics().answered).sum();
         end_in_time(world, read_all(&mut first)).await;
         records.check().unwrap_or_else(|what| world.violation(what));
         check::check(world).await;
