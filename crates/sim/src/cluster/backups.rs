@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use super::check;
 use super::client::{THINGS, namespace};
+use crate::request::padding;
 use crate::rpc::{CallFailure, call_router};
 use crate::world::{World, sleep_ms};
 
@@ -176,7 +177,9 @@ impl Backups {
 
 /// With small files, a base has many ranges.
 fn options(world: &World) -> Options {
-    let bytes_per_second_max = world.pick(&[None, Some(300)]);
+    // About three documents a second.
+    let slow = 300 + 3 * padding(world.options.seed).len() as u64;
+    let bytes_per_second_max = world.pick(&[None, Some(slow)]);
     Options { file_bytes: world.pick(&[1, 500, 1 << 20]), bytes_per_second_max, ..Options::default() }
 }
 

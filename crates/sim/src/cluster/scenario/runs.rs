@@ -15,6 +15,7 @@ use super::fixture::{
 use super::statements::{HALVES, create_halves};
 use crate::cluster::client::{encode, namespace, update_statement};
 use crate::world::gates::Effect;
+use crate::world::sleep_ms;
 
 const PAIRS: i32 = 7;
 
@@ -29,6 +30,14 @@ async fn fill_pairs(fixture: &Fixture) -> Outcome<[i32; 2]> {
                 insertion(&doc! { "_id": id, "side": side, "seat": id, "pair": id % PAIRS, "n": 0 }),
             )
             .await?;
+    }
+    // A build of the key directory would refuse the run, and a router that does not know the fences probes twice.
+    for node in [ROUTER, OTHER_ROUTER, ROUTER, OTHER_ROUTER] {
+        for absent in 100..110 {
+            let update = update_statement(doc! { "_id": absent }, doc! { "$set": { "n": 1 } }, false);
+            fixture.write_with(node, OperationContext::default(), HALVES, update).await?;
+        }
+        sleep_ms(1_000).await;
     }
     Ok(sides)
 }

@@ -107,6 +107,8 @@ pub(super) async fn a_primary_is_lost_after_it_has_closed_its_shard_alone(fixtur
     first.await?;
     fixture.write(PARTICIPANT, increment()).await?;
     world.network.unblock(&isolation(world, node));
+    // The transaction may read its node's own replica, which must have the write by then.
+    sleep_ms(1_000).await;
     match fixture.read(node, read(false), PARTICIPANT).await {
         Ok(second) => expect("the second read of a snapshot", second, vec![0]),
         Err(_) => Ok(()),

@@ -93,6 +93,8 @@ pub(super) async fn a_write_follows_a_commit_at_once(fixture: &Fixture) -> Outco
         let mut transaction = fixture.begin(round.into()).await?;
         transaction.write(PARTICIPANT, increment()).await?;
         transaction.write(ANCHOR, insertion(&doc! { "_id": round })).await?;
+        // This finds nothing, but takes away the lock for which the second delete would wait.
+        fixture.write(ANCHOR, deletion(round)).await?;
         let held = fixture.gate_steps(Effect::Hold, |step| matches!(step, TransactionStep::Commit(_)));
         let process = fixture.world.node(ANCHOR_NODE).process().ok_or("the node is down")?;
         let (committed, deleted) = join!(transaction.commit(), async move {
