@@ -379,8 +379,11 @@ fn when_tables_cannot_be_written_every_later_write_fails_with_the_same_fault() {
     store.create_keyspace(keyspace(1)).expect("created");
     std::fs::remove_dir_all(directory.path().join("lsm")).expect("removed");
     // Writers wait for the flush when the memtables are full.
-    let write = |index| store.apply(keyspace(1), &put("key", vec![7; 64 << 10]), LogIndex(index)).err();
-    let fault = (1..10).find_map(write).expect("the failure is noticed");
+    let write = |(index, key)| store.apply(keyspace(1), &put(key, vec![7; 64 << 10]), LogIndex(index)).err();
+    let fault = (1..)
+        .zip(["a", "b", "c", "d", "e", "f", "g", "h", "i"])
+        .find_map(write)
+        .expect("the failure is noticed");
     assert_eq!(fault.kind, FaultKind::Io, "{fault}");
     assert_eq!(store.flush(), Err(fault.clone()));
     assert_eq!(store.create_keyspace(keyspace(2)), Err(fault));
