@@ -7,8 +7,9 @@ use std::time::Duration;
 
 /// Fewer scattered operations a second do not pay for the elections.
 const RATE_MIN: u64 = 40;
-/// How long work must scatter before the first gathering, and at most before later ones.
-const DELAY_MIN: Duration = Duration::from_secs(3);
+/// How long work must scatter before the first gathering, and at most before later ones. A burst is not worth the
+/// elections and the builds of the key directory.
+const DELAY_MIN: Duration = Duration::from_secs(15);
 const DELAY_MAX: Duration = Duration::from_secs(600);
 /// After this time without enough scattered work, a collection is like any other.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
@@ -122,7 +123,7 @@ mod tests {
             let gathering = &mut Gathering::default();
             assert!(
                 !after(gathering, 10, work)
-                    && !after(gathering, 1, SCATTERED)
+                    && !after(gathering, 7, SCATTERED)
                     && after(gathering, 1, SCATTERED)
             );
             assert_eq!(after(gathering, 1, work), stays, "{work:?}");
@@ -136,6 +137,6 @@ mod tests {
         let gathering = &mut Gathering::default();
         let gatherings =
             (0..100).filter(|_| !after(gathering, 15, TARGETED) && after(gathering, 15, SCATTERED));
-        assert_eq!(gatherings.count(), 4);
+        assert_eq!(gatherings.count(), 2);
     }
 }

@@ -39,9 +39,11 @@ struct Memory {
     /// their mean per second.
     operations: BTreeMap<(ShardId, NodeId), (u64, MonoTime, u64)>,
     /// The time of the last round, and the work that each node had counted then.
-    counted: Option<(MonoTime, BTreeMap<NodeId, BTreeMap<CollectionId, Work>>)>,
+    counted: Option<(MonoTime, WorkByNode)>,
     gatherings: BTreeMap<CollectionId, Gathering>,
 }
+
+type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
 
 impl Memory {
     /// Notes the work of each collection since the last round.
