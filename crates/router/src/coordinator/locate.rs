@@ -79,12 +79,7 @@ pub(super) async fn narrow(
     filter: Option<&Filter>,
 ) -> Option<Box<Located>> {
     let record = eligible(client, cx, places)?;
-    let requests = match client.service().directory.is_eager() {
-        true => usize::MAX,
-        false => {
-            Some(requests(client, cx, places)).filter(|requests| *requests > REQUESTS_WITHOUT_LOOKUP_MAX)?
-        }
-    };
+    let requests = requests_worth_a_lookup(client, cx, places)?;
     let located =
         Located::look_up(client, cx, record, &keys_of(record, read, filter, requests)?, Intent::Read).await?;
     if !located.places.is_empty() {
@@ -93,6 +88,20 @@ pub(super) async fn narrow(
         *places = vec![located.any_place()];
     }
     Some(Box::new(located))
+}
+
+/// Whether a read of these shards by a unique key would ask the directory.
+pub(super) fn would_narrow(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> bool {
+    eligible(client, cx, places).is_some() && requests_worth_a_lookup(client, cx, places).is_some()
+}
+
+fn requests_worth_a_lookup(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> Option<usize> {
+    match client.service().directory.is_eager() {
+        true => Some(usize::MAX),
+        false => {
+            Some(requests(client, cx, places)).filter(|requests| *requests > REQUESTS_WITHOUT_LOOKUP_MAX)
+        }
+    }
 }
 
 /// The cost of a read of these shards, in requests.

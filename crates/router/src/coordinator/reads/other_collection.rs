@@ -25,7 +25,7 @@ use crate::OperationContext;
 use crate::cluster::resolve::all_places;
 use crate::cluster::retry::is_stale;
 use crate::command::ReadSource;
-use crate::coordinator::together;
+use crate::coordinator::{locate, together};
 use crate::shard_service::members::Members;
 use crate::shard_service::undecided::Footprint;
 
@@ -192,6 +192,9 @@ async fn access_of(
         Relation::View | Relation::Catalog => return Ok(Access::Elsewhere),
         Relation::Missing => return Ok(Access::Absent),
     };
+    if locate::would_narrow(&reads.client, operation, &places) {
+        return Ok(Access::Elsewhere);
+    }
     let mut groups = together::take_leased(&reads.client, operation, &mut places, true);
     if !places.iter().all(|place| reads.cluster.leads(place)) {
         return Ok(Access::Elsewhere);
