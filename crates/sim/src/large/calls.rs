@@ -57,6 +57,11 @@ async fn measure(world: &Arc<World>, size: u32) -> Outcome {
     let fill =
         WriteCommand { ordered: false, ..WriteCommand::new(namespace(ACCOUNTS), insertions.collect()) };
     call(world, FIRST_NODE, |router, cx| async move { router.write(&cx, fill).await }).await?;
+    // A node builds its part of the directory at the first lookup, and the counts must not include that.
+    for number in 0..count {
+        send(world, FIRST_NODE, Pattern::ReadByKey, number).await?;
+    }
+    tokio::time::sleep(SETTLING).await;
     for _ in 0..WARM_UP_ROUNDS {
         for (number, node) in (0..count).cycle().zip(world.members()) {
             for pattern in [Pattern::NewestTen, Pattern::ReadByKey, Pattern::UpdateByKey] {
