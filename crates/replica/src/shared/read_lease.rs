@@ -26,9 +26,9 @@ pub struct ReadLease {
 }
 
 impl ReadLease {
-    /// For how long after its request the follower relies on it. The follower's clock may be slower.
+    /// For how long after its request the follower relies on it. Its clock may be a tenth slow, and the leader's a tenth fast.
     pub fn usable(&self) -> Duration {
-        Duration::from_millis(self.duration_ms).min(READ_LEASE_MAX) * 7 / 8
+        Duration::from_millis(self.duration_ms).min(READ_LEASE_MAX) * 4 / 5
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
         held.accept(lease, MonoTime::default());
         assert_eq!(held.current_until(&applied), None);
         applied.raise(5);
-        assert_eq!(held.current_until(&applied), Some(MonoTime(Duration::from_millis(175))));
+        assert_eq!(held.current_until(&applied), Some(MonoTime(Duration::from_millis(160))));
         held.acknowledged.raise(6);
         assert_eq!(held.current_until(&applied), None);
         held.members_changed.raise(6);
