@@ -92,8 +92,8 @@ pub enum Feature {
     CachedTransactions,
     /// Runs of the updates and deletes of an ordered write are committed together.
     OrderedRuns,
-    /// A search for the document of a write skips those that other writes are about to change.
-    SeekClaims,
+    /// Writes that compete for a document take turns at one node, and a node searches its shards as one for a single write.
+    WriteTurns,
     /// The primaries of a collection can be kept together.
     GatheredPrimaries,
     /// Nodes report their statistics of query shapes.
@@ -135,7 +135,7 @@ impl Feature {
             | Feature::TransactionLocks
             | Feature::CachedTransactions
             | Feature::OrderedRuns
-            | Feature::SeekClaims
+            | Feature::WriteTurns
             | Feature::GatheredPrimaries
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,

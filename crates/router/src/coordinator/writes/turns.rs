@@ -57,7 +57,7 @@ impl Writes {
         Box::pin(async move {
             let first = place_of(record, 0);
             match self.client.primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref()) {
-                Some(node) if node != self.cluster.node && self.cluster.has(Feature::SeekClaims) => {
+                Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteTurns) => {
                     self.client.ask_in_turn(cx, node, &first, write).await
                 }
                 _ => self.take_turn(cx, record, write, line).await,

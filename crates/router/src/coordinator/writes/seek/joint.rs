@@ -21,7 +21,7 @@ impl Seeker {
     ) -> Result<Vec<(Place, OperationReply)>> {
         let is_joint = cx.at.writes().is_none()
             && together::is_possible(&self.client, cx, places)
-            && self.cluster.has(Feature::SeekClaims);
+            && self.cluster.has(Feature::WriteTurns);
         let (true, Operation::Seek(command)) = (is_joint, seek) else {
             let replies = self.client.ask_all(cx, places.to_vec(), seek).await?;
             return Ok(places.iter().cloned().zip(replies).collect());
