@@ -82,6 +82,8 @@ def check(cluster, disk):
         disk.fill()
         if stop:
             cluster.start(1)
+        # A node that has not noticed would archive the change log of the dropped collection, which leaves the next round no room.
+        wait_until("writes are refused", lambda: disk.fill() or not accepts(db.small))
         assert db.large.count_documents({}) == 30
         frees_space(db)
         os.remove(disk.foreign)
