@@ -205,6 +205,10 @@ impl Store for DiskStore {
         }
     }
 
+    fn lend_cache(&self, bytes: u64) {
+        self.current.get().inspect(|store| store.lend_cache(bytes));
+    }
+
     fn pinned_bytes(&self) -> u64 {
         self.current.get().map_or(0, LsmStore::pinned_bytes)
     }

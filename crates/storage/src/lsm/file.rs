@@ -116,6 +116,10 @@ impl Files {
         })
     }
 
+    pub(super) fn resize_cache(&self, bytes: u64) {
+        self.blocks.set_capacity(bytes);
+    }
+
     /// The size of the cached blocks, and the capacity of the cache.
     pub(super) fn cache_bytes(&self) -> (u64, u64) {
         (self.blocks.weight(), self.blocks.capacity())
