@@ -1,1 +1,5 @@
 //! Full-text search in segments.
+
+mod search;
+
+pub use search::*;
