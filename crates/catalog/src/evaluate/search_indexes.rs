@@ -6,10 +6,17 @@ use base::{Code, CollectionId, Error, Result};
 use storage::KvBatch;
 
 use super::moved_on;
+use crate::settings::APPROXIMATE_VECTOR_SEARCH;
 use crate::state::put_collection;
 use crate::{Catalog, IndexState, Reply, SearchIndexRecord};
 
 impl Catalog {
+    /// Whether searches of a vector index may miss some of the best documents.
+    pub fn is_approximate(&self, index: &SearchIndexRecord) -> bool {
+        let by_default = || self.settings().flag(APPROXIMATE_VECTOR_SEARCH);
+        index.kind.is_vector() && index.approximate().unwrap_or_else(by_default)
+    }
+
     /// Replaces the search indexes of a collection.
     pub(super) fn change_search_indexes(
         &self,

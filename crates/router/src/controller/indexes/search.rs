@@ -22,9 +22,10 @@ impl Indexes {
         let created = match &change {
             SearchIndexChange::Create(indexes) => indexes
                 .iter()
-                .map(|(name, definition)| SearchIndexRecord {
+                .map(|(name, kind, definition)| SearchIndexRecord {
                     id: self.new_search_index_id(),
                     name: name.clone(),
+                    kind: *kind,
                     version: 0,
                     definition: definition.clone(),
                 })

@@ -1,11 +1,11 @@
 //! `createSearchIndexes`, `dropSearchIndex`, `listSearchIndexes` and `updateSearchIndex`: the search indexes of a collection.
 //!
-//! Only those of the type `vectorSearch` are supported. `$text` searches for words, with an index of `createIndexes`.
+//! The router checks definitions, because an update does not name the kind of its index.
 
 use access::action;
-use base::{Code, Error, Result};
+use base::{Error, Result};
 use bson::{Bson, Document, doc};
-use document::vector::VectorIndex;
+use catalog::SearchIndexKind;
 use document::{DocBuf, DocRef, RawDoc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -74,27 +74,17 @@ fn create<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-/// The name and the definition of an index.
-fn read(index: &DocBuf) -> Result<(String, Document)> {
+/// The name, the kind and the definition of an index.
+fn read(index: &DocBuf) -> Result<(String, SearchIndexKind, Document)> {
     let fields = Fields::read("createSearchIndexes.indexes", INDEX, index.as_raw())?;
-    match fields.str("type") {
-        Some("vectorSearch") => {}
-        None | Some("search") => {
-            let message =
-                "text search indexes are not supported: create an index of the kind \"text\", and use $text";
-            return Err(Error::new(Code::NOT_IMPLEMENTED, message));
-        }
-        Some(other) => return Err(Error::bad_value(format!("unknown type of a search index: {other}"))),
-    }
+    let kind = match fields.str("type") {
+        None => SearchIndexKind::Text,
+        Some(name) => SearchIndexKind::find(name)
+            .ok_or_else(|| Error::bad_value(format!("unknown type of a search index: {name}")))?,
+    };
     let name = fields.str("name").unwrap_or(DEFAULT_NAME).to_owned();
     let definition = fields.element("definition").map(|element| DocRef::Raw(RawDoc::new(element.value)));
-    Ok((name, checked(definition.map(DocRef::to_document).unwrap_or_default())?))
-}
-
-/// Fails with `UnknownError` (8) if the definition is not valid.
-fn checked(definition: Document) -> Result<Document> {
-    VectorIndex::parse(DocRef::Tree(&definition))?;
-    Ok(definition)
+    Ok((name, kind, definition.map(DocRef::to_document).unwrap_or_default()))
 }
 
 fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
@@ -108,7 +98,7 @@ fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 fn update<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let definition = call.document("definition").map(|definition| definition.to_document());
-        let definition = checked(definition.unwrap_or_default())?;
+        let definition = definition.unwrap_or_default();
         change_indexes(call, SearchIndexChange::Update(selector(call)?, definition)).await?;
         Ok(Reply::new().ok())
     }
