@@ -1,6 +1,6 @@
 //! The definition of a search index of the type `vectorSearch`: which fields have vectors, and how they are compared.
 //!
-//! Every search is exact. Options that tune the indexes of MongoDB are accepted, and change nothing.
+//! Options that tune the indexes of MongoDB are accepted, and change nothing.
 
 use std::collections::BTreeSet;
 
@@ -22,6 +22,7 @@ pub struct VectorIndex {
     filters: Vec<String>,
     /// Whether a search can ask for the stored fields only. It gets the whole documents then, too.
     stores_source: bool,
+    approximate: Option<bool>,
 }
 
 /// A field with vectors.
@@ -39,7 +40,8 @@ impl VectorIndex {
     /// Reads a definition: `{fields: [{type: "vector", path, numDimensions, similarity}, {type: "filter", path}]}`. Fails with
     /// `UnknownError` (8), or with `CommandFailed` (125) for the option `nestedRoot`, which is not supported.
     pub fn parse(definition: DocRef<'_>) -> Result<VectorIndex> {
-        let mut index = VectorIndex { fields: Vec::new(), filters: Vec::new(), stores_source: false };
+        let mut index =
+            VectorIndex { fields: Vec::new(), filters: Vec::new(), stores_source: false, approximate: None };
         for (name, value) in definition.iter() {
             match (name, value) {
                 ("fields", Value::Array(_)) | ("numPartitions", _) => {}
@@ -51,6 +53,8 @@ impl VectorIndex {
                         "\"storedSource\" must be false, or a document with \"include\" or \"exclude\"",
                     ));
                 }
+                ("approximate", Value::Boolean(flag)) => index.approximate = Some(flag),
+                ("approximate", _) => return Err(refused("\"approximate\" must be a boolean")),
                 ("nestedRoot", _) => {
                     let message = "vectorSearch indexes do not support \"nestedRoot\": keep each vector in a document of its own";
                     return Err(Error::new(Code::COMMAND_FAILED, message));
@@ -96,6 +100,21 @@ impl VectorIndex {
             }
         }
         Ok(())
+    }
+
+    /// Whether searches with `numCandidates` may miss documents. `None` leaves that to the cluster's parameter.
+    pub fn approximate(&self) -> Option<bool> {
+        self.approximate
+    }
+
+    /// Its fields with vectors.
+    pub fn fields(&self) -> &[VectorField] {
+        &self.fields
+    }
+
+    /// The paths that the filter of a search can use.
+    pub fn filters(&self) -> &[String] {
+        &self.filters
     }
 
     /// The paths of its vectors.
