@@ -28,13 +28,13 @@ pub enum MetadataField {
     RandomValue,
     /// `sortKey`: the values by which the document was sorted. An array.
     SortKey,
-    /// `searchScore`: the score of an Atlas Search. Always missing.
+    /// `searchScore`: how well the document matches a `$search`. A double.
     SearchScore,
-    /// `searchHighlights`: the highlights of an Atlas Search. Always missing.
+    /// `searchHighlights`: the passages that match a `$search` with `highlight`. An array.
     SearchHighlights,
-    /// `searchScoreDetails`: the explanation of an Atlas Search's score. Always missing.
+    /// `searchScoreDetails`: what a `$search` with `scoreDetails` computed the score from. A document.
     SearchScoreDetails,
-    /// `searchSequenceToken`: the position of a result of an Atlas Search. Always missing.
+    /// `searchSequenceToken`: the position in the results of a `$search`, for `searchAfter` and `searchBefore`. A string.
     SearchSequenceToken,
     /// `vectorSearchScore`: how similar the document's vector is to that of a `$vectorSearch`. A double.
     VectorSearchScore,
@@ -83,9 +83,15 @@ impl Metadata {
         self
     }
 
-    /// The value of a field.
+    /// The value of a field. `score` is that of the search, until a stage sets another.
     pub fn get(&self, field: MetadataField) -> Option<&Bson> {
-        self.values.iter().find(|(known, _)| *known == field).map(|(_, value)| value)
+        use MetadataField::{Score, SearchScore, TextScore, VectorSearchScore};
+        let find = |field| self.values.iter().find(|(known, _)| *known == field).map(|(_, value)| value);
+        match field {
+            Score => [Score, SearchScore, VectorSearchScore, TextScore].into_iter().find_map(find),
+            MetadataField::ScoreDetails => find(field).or_else(|| find(MetadataField::SearchScoreDetails)),
+            _ => find(field),
+        }
     }
 
     /// The fields with their values.

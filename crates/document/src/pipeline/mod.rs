@@ -25,8 +25,9 @@ pub use needs::{NeededFields, fields_of_read, needed_fields};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
     CollectionStatistics, Facet, FieldMatch, GraphLookup, Lookup, Merge, Out, OutputCollection,
-    OutputTimeSeries, PipelineTarget, RankFusion, RouterStage, RowVariables, SessionUsers, Source,
-    SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents, referenced_collections,
+    OutputTimeSeries, PipelineTarget, RankFusion, RouterStage, RowVariables, SEARCH_META, SearchStage,
+    SessionUsers, Source, SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents,
+    mentions_search_meta, referenced_collections,
 };
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
@@ -76,6 +77,11 @@ impl Pipeline {
             let message =
                 format!("Pipeline length must be no longer than {} stages.", limits::PIPELINE_STAGES_MAX);
             return Err(Error::new(Code(7_749_501), message));
+        }
+        if let Some(declared) = router_stage::search::declare_search_meta(stages, vars) {
+            let pipeline = declared.folding.parse(|| Pipeline::parse_unchecked(stages, &declared))?;
+            vars.hold(declared.memory.used())?;
+            return Ok(pipeline);
         }
         let (mut parsed, mut origins) = (Vec::with_capacity(stages.len()), Vec::with_capacity(stages.len()));
         for (origin, stage) in stages.iter().enumerate() {
@@ -128,8 +134,13 @@ fn check_sorts(stages: &[Stage]) -> Result<()> {
         Some(Stage::GeoNear(stage)) => stage.filter(),
         _ => Filter::everything(),
     };
-    let has_score =
-        matches!(stages.first(), Some(Stage::VectorSearch(_) | Stage::Router(RouterStage::RankFusion(_))));
+    let has_score = matches!(
+        stages.first(),
+        Some(
+            Stage::VectorSearch(_)
+                | Stage::Router(RouterStage::RankFusion(_) | RouterStage::Source(Source::Search(_)))
+        )
+    );
     let keeps_rows = |stage: &&Stage| !matches!(stage, Stage::Group(_) | Stage::Count(_));
     let kept = stages.iter().take_while(keeps_rows).count();
     for (position, stage) in stages.iter().enumerate() {

@@ -87,7 +87,7 @@ fn input_of(name: &str, value: &Value<'_>, variables: &Variables) -> Result<SubP
     let pipeline = SubPipeline::parse(value, None, variables, |_| None)?;
     if !is_ranked(&pipeline) {
         let message = format!(
-            "$rankFusion pipeline '{name}' has no order: it must begin with $vectorSearch or $geoNear, or have a $sort"
+            "$rankFusion pipeline '{name}' has no order: it must begin with $search, $vectorSearch or $geoNear, or have a $sort"
         );
         return Err(Error::new(Code(9_191_100), message));
     }
@@ -106,7 +106,7 @@ fn check_selects(stages: ArrayRef<'_>) -> Result<()> {
                 return Err(Error::new(Code(10_473_002), message));
             }
             "$rankFusion" | "$scoreFusion" => return Err(super::position::not_first(name)),
-            "$limit" | "$match" | "$sample" | "$skip" | "$sort" | "$vectorSearch" => true,
+            "$limit" | "$match" | "$sample" | "$search" | "$skip" | "$sort" | "$vectorSearch" => true,
             "$geoNear" => argument.as_document().is_none_or(|options| {
                 options.get("distanceField").is_none() && options.get("includeLocs").is_none()
             }),
@@ -124,7 +124,7 @@ fn check_selects(stages: ArrayRef<'_>) -> Result<()> {
 fn is_ranked(pipeline: &SubPipeline) -> bool {
     let mut names = pipeline.stages.iter().filter_map(|stage| stage.as_document()?.keys().next());
     let first = names.next().map_or("", String::as_str);
-    matches!(first, "$vectorSearch" | "$geoNear" | "$sort") || names.any(|name| name == "$sort")
+    matches!(first, "$search" | "$vectorSearch" | "$geoNear" | "$sort") || names.any(|name| name == "$sort")
 }
 
 fn set_weights(weights: DocRef<'_>, inputs: &mut [FusionInput]) -> Result<()> {

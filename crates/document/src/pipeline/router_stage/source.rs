@@ -3,7 +3,7 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 
-use super::{RouterStage, fields};
+use super::{RouterStage, SearchStage, fields};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::expression::Expression;
@@ -17,6 +17,8 @@ use crate::value::{ArrayRef, DocRef, Value};
 pub enum Source {
     /// `$documents`: the elements of an array
     Documents(Expression),
+    /// `$search` and `$searchMeta`
+    Search(Box<SearchStage>),
     /// `$collStats`
     CollectionStatistics(CollectionStatistics),
     /// `$indexStats`
@@ -94,7 +96,8 @@ pub(crate) enum Requirement {
 /// What a stage runs on. `None` if it is no source.
 pub(crate) fn requirement(name: &str) -> Option<Requirement> {
     Some(match name {
-        "$collStats" | "$indexStats" | "$listSearchIndexes" | "$planCacheStats" => Requirement::Collection,
+        "$collStats" | "$indexStats" | "$listSearchIndexes" | "$planCacheStats" | "$search"
+        | "$searchMeta" => Requirement::Collection,
         "$documents" | "$querySettings" => Requirement::Database,
         "$currentOp" | "$shardedDataDistribution" => Requirement::AdminDatabase,
         "$listSessions" => Requirement::Sessions,
@@ -109,6 +112,7 @@ impl Source {
     pub fn name(&self) -> &'static str {
         match self {
             Source::Documents(_) => "$documents",
+            Source::Search(search) => search.name(),
             Source::CollectionStatistics(_) => "$collStats",
             Source::IndexStatistics => "$indexStats",
             Source::PlanCache => "$planCacheStats",

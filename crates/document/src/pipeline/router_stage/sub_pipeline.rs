@@ -78,7 +78,7 @@ pub(crate) fn first_stage(stages: &[Bson]) -> Option<&str> {
 }
 
 /// Whether a string in the value is one of these variables, or a path within one.
-fn mentions(value: &Bson, wanted: &BTreeSet<&str>) -> bool {
+pub(super) fn mentions(value: &Bson, wanted: &BTreeSet<&str>) -> bool {
     match value {
         Bson::String(text) => {
             let name = text.strip_prefix("$$").and_then(|path| path.split('.').next());

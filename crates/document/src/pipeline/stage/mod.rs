@@ -174,6 +174,8 @@ static STAGES: &[(&str, Parse)] = &[
     ("$replaceRoot", replace_root::parse_root),
     ("$replaceWith", replace_root::parse_with),
     ("$sample", sample::parse),
+    ("$search", |argument, vars, out| router_stage::search::parse(argument, false, vars, out)),
+    ("$searchMeta", |argument, vars, out| router_stage::search::parse(argument, true, vars, out)),
     ("$set", set::parse),
     ("$setWindowFields", window::parse),
     ("$shardedDataDistribution", router_stage::source::parse_distribution),
@@ -222,7 +224,6 @@ fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
         "$listCatalog" => "use $listClusterCatalog, listCollections or listIndexes",
         "$listSampledQueries" | "$queryStats" => "use the command psdbSlowQueries, or the profiler",
-        "$search" | "$searchMeta" => "create a text index and use $text in a $match stage",
         _ => return None,
     })
 }

@@ -15,6 +15,7 @@ use crate::context::EvalContext;
 use crate::metadata::{Metadata, MetadataField};
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::router_stage::rank_fusion::RankFusion;
+use crate::pipeline::router_stage::{RouterStage, Source};
 use crate::sort::SortSpec;
 use crate::value::Value;
 
@@ -45,6 +46,9 @@ impl Rank {
             Stage::Sort { spec, .. } => Some(Some(spec.clone())),
             Stage::GeoNear(_) => Some(Some(SortSpec::by_distance())),
             Stage::VectorSearch(_) => Some(Some(SortSpec::by_vector_score())),
+            Stage::Router(RouterStage::Source(Source::Search(search))) => {
+                Some((!search.argument.contains_key("sort")).then(SortSpec::by_search_score))
+            }
             Stage::Sample(_) => Some(None),
             _ => None,
         });
@@ -82,8 +86,7 @@ impl RankStep {
 impl RowStep for RankStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let rank = self.next_rank(&row, cx)?;
-        let score =
-            row.metadata().and_then(|metadata| metadata.get(MetadataField::VectorSearchScore).cloned());
+        let score = row.metadata().and_then(|metadata| metadata.get(MetadataField::Score).cloned());
         let row = row.into_tree();
         let mut ranked = Document::new();
         ranked.insert(ranked::ID, row.get("_id").cloned().unwrap_or(Bson::Null));

@@ -23,6 +23,7 @@ pub(super) async fn source_rows(
 ) -> Result<Vec<Row>> {
     let rows = match (source, collection) {
         (Source::Documents(expression), _) => return documents(expression, context),
+        (Source::Search(_), _) => Vec::new(),
         (Source::Operations(options), _) => operation_rows(reads, cx, options).await?,
         (Source::Sessions { local, users }, _) => session_rows(reads, cx, *local, users).await?,
         (Source::DataDistribution, _) => reads.statistics.data_distribution(cx).await?,
