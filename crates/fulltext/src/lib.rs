@@ -3,3 +3,6 @@
 mod search;
 
 pub use search::*;
+
+pub mod analysis;
+pub mod highlight;
