@@ -395,6 +395,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.options.bug
     }
 
+    /// The store of its replicas.
+    pub fn store(&self) -> &dyn storage::Store {
+        self.inner.context.options.store.as_ref()
+    }
+
     /// The budget of the node's disk space.
     pub fn disk(&self) -> &storage::DiskBudget {
         &self.inner.context.disk

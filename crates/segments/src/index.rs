@@ -91,7 +91,7 @@ impl Index {
     /// How far it is.
     pub fn status(&self) -> Status {
         let state = self.state.lock().clone();
-        let is_ready = state.sound_at().is_some();
+        let is_ready = state.sound_at().is_some_and(|applied| self.journal.lock().reaches(applied));
         let sum = |of: fn(&Segment) -> u64| state.segments.iter().map(of).sum();
         Status {
             is_ready,

@@ -76,6 +76,11 @@ impl Journal {
         is_known.then(|| self.batches.range(after(from)..after(to)).map(|(_, keys)| keys.clone()).collect())
     }
 
+    /// Whether it has all changes after an applied index.
+    pub(crate) fn reaches(&self, applied: LogIndex) -> bool {
+        self.since <= applied
+    }
+
     /// Whether it may soon have to forget what the segments lack.
     pub(crate) fn is_filling(&self) -> bool {
         self.bytes > BYTES_MAX / 4

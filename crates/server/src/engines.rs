@@ -16,6 +16,7 @@ use crate::options::Settings;
 #[derive(Clone)]
 pub(crate) struct Engines {
     pub(crate) store: Arc<DiskStore>,
+    pub(crate) segments: Arc<segments::Segments>,
     pub(crate) raft_log: Arc<EngineRaftLog>,
     pub(crate) writer: Arc<GroupCommitWriter>,
 }
@@ -35,6 +36,11 @@ impl Engines {
             budget: budget.clone(),
             ..StoreOptions::default()
         };
+        let folder = storage::derived::DerivedFolder {
+            system: store_options.file_system.clone(),
+            path: directory.derived_path(),
+            budget: budget.clone(),
+        };
         let log_options = LogOptions { progress, budget, ..LogOptions::default() };
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
         let store = Arc::new(DiskStore::open(&directory.store_path(), store_options)?);
@@ -45,7 +51,13 @@ impl Engines {
         let commit_options =
             GroupCommitOptions { fsync_delay_us: settings.fsync_delay_us, ..GroupCommitOptions::default() };
         let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), commit_options)?);
-        Ok(Engines { store, raft_log, writer })
+        let segments = router::open_segments(
+            &(store.clone() as _),
+            Some(folder),
+            settings.cache_bytes,
+            Default::default(),
+        );
+        Ok(Engines { store, segments, raft_log, writer })
     }
 }
 

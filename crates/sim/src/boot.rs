@@ -66,7 +66,7 @@ fn found(world: &Arc<World>, process: &Process, node: NodeId) {
 /// Lets a process serve clients as soon as it has a copy of the catalog.
 fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
     let (world, own) = (world.clone(), Arc::downgrade(process));
-    let (host, spawner) = (process.host.clone(), process.spawner());
+    let (host, segments, spawner) = (process.host.clone(), process.segments.clone(), process.spawner());
     let is_newer = world.node(node).is_upgraded.swap(true, Ordering::SeqCst);
     process.spawn(Box::pin(async move {
         // If the process ends before the cluster is created, the node's next process continues.
@@ -76,7 +76,7 @@ fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
         while host.catalog().is_none() {
             tokio::time::sleep(CATALOG_CHECK_INTERVAL).await;
         }
-        let router = router(&world, node, host.clone(), spawner);
+        let router = router(&world, node, host.clone(), segments, spawner);
         world.trace(&format!("{node} serves"));
         if let Some(process) = own.upgrade() {
             process.serve(router.clone());
@@ -91,6 +91,7 @@ fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
             router.clone().keep_reconciled(),
             router.clone().keep_balanced(),
             router.clone().keep_expired(),
+            router.keep_indexed(),
         );
     }));
 }
@@ -109,7 +110,13 @@ async fn introduce(router: &Router, host: &Host, node: NodeId) {
 }
 
 /// Creates the router of a process.
-pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<dyn Spawner>) -> Arc<Router> {
+pub(crate) fn router(
+    world: &Arc<World>,
+    node: NodeId,
+    host: Host,
+    segments: Arc<segments::Segments>,
+    spawner: Arc<dyn Spawner>,
+) -> Arc<Router> {
     let router = Router::new(RouterOptions {
         node,
         host: Arc::new(host),
@@ -119,6 +126,7 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
         spawner,
         memory: MemoryBudget::default(),
         spill: None,
+        segments,
     });
     if let Some(bytes) = world.options.staging_threshold() {
         router.set_staging_threshold(bytes);

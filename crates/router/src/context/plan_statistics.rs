@@ -25,6 +25,8 @@ pub(crate) enum PlanStage {
     /// A count from the shard's counter of documents.
     StoredCount = 8,
     Sort = 16,
+    /// The segments of a search index.
+    SearchIndex = 32,
 }
 
 /// The plans of an operation, summed over its statements and its shards.
@@ -52,6 +54,7 @@ impl PlanStatistics {
             (PlanStage::CollectionScan, "COLLSCAN"),
             (PlanStage::Lookup, "EXPRESS_IXSCAN { _id: 1 }"),
             (PlanStage::StoredCount, "RECORD_STORE_FAST_COUNT"),
+            (PlanStage::SearchIndex, "SEARCH_INDEX"),
         ];
         let others = names.into_iter().filter(|(stage, _)| self.has(*stage)).map(|(_, name)| name.to_owned());
         let paths: Vec<String> =

@@ -44,6 +44,7 @@ const LARGE_FSYNC_MS: u64 = 2;
 /// A running process.
 pub(crate) struct Process {
     pub(crate) host: Host,
+    pub(crate) segments: Arc<segments::Segments>,
     /// Identifies the process within the run.
     pub(crate) boot: u64,
     /// The history of its disk, in a whole cluster.
@@ -150,9 +151,10 @@ impl Process {
             Some(witness) => witness.clone(),
             None => environment.clone(),
         };
+        let segments = router::open_segments(&(store.clone() as _), None, 0, Default::default());
         let started = Host::start(HostOptions {
             node,
-            store,
+            store: segments.watch(store),
             raft_log: Arc::new(log),
             log_writer,
             clock: environment.clock.clone(),
@@ -171,6 +173,7 @@ impl Process {
         match started {
             Ok(host) => Ok(Process {
                 host,
+                segments,
                 boot: world.history.lock().now(),
                 witness,
                 router: OnceLock::new(),

@@ -10,7 +10,7 @@ use document::pipeline::{Row, SessionUsers, Source, documents, value_key};
 
 use super::Reads;
 use super::cluster_catalog::cluster_catalog_rows;
-use super::search::search_index_rows;
+use super::search_index_list::search_index_rows;
 use crate::{ClientRequest, OperationContext};
 
 /// The rows of a source. `database` and `collection` are the input of its pipeline.
@@ -23,7 +23,7 @@ pub(super) async fn source_rows(
 ) -> Result<Vec<Row>> {
     let rows = match (source, collection) {
         (Source::Documents(expression), _) => return documents(expression, context),
-        (Source::Search(_), _) => Vec::new(),
+        (Source::Search(_), _) => unreachable!("a search has an operator of its own"),
         (Source::Operations(options), _) => operation_rows(reads, cx, options).await?,
         (Source::Sessions { local, users }, _) => session_rows(reads, cx, *local, users).await?,
         (Source::DataDistribution, _) => reads.statistics.data_distribution(cx).await?,
@@ -34,7 +34,7 @@ pub(super) async fn source_rows(
         (Source::IndexStatistics, Some(namespace)) => index_rows(reads, cx, namespace).await?,
         (Source::PlanCache, Some(namespace)) => plan_cache_rows(reads, namespace).await?,
         (Source::SearchIndexes(wanted), Some(namespace)) => {
-            search_index_rows(reads, namespace, wanted.as_ref()).await?
+            search_index_rows(reads, cx, namespace, wanted.as_ref()).await?
         }
         (Source::ClusterCatalog { shards, balancing }, _) => {
             cluster_catalog_rows(reads, cx, database, *shards, *balancing).await?
