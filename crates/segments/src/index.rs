@@ -247,6 +247,6 @@ impl Index {
     }
 
     fn snapshot_of(&self, segments: Arc<[Segment]>, view: &Arc<dyn View>) -> Snapshot {
-        Snapshot { segments, view: Arc::clone(view), documents: self.node.documents.clone() }
+        Snapshot { segments, views: vec![Arc::clone(view)], documents: self.node.documents.clone() }
     }
 }

@@ -19,6 +19,8 @@ pub struct Segment {
     pub(crate) facts: Facts,
     pub(crate) live: Arc<Bitmap>,
     file: SegmentFile,
+    /// Which view of its snapshot has its documents.
+    pub(crate) view: usize,
 }
 
 /// What is known of a segment when it is built.
@@ -46,6 +48,7 @@ impl Segment {
             stored,
             facts,
             live: Arc::new(live),
+            view: 0,
         }
     }
 

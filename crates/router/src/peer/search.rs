@@ -1,5 +1,6 @@
 //! Requests to the search indexes of a shard. A shard keeps nothing between them, so any replica can continue a search.
 
+use base::{Epoch, LogIndex, ShardId};
 use bytes::Bytes;
 use document::DocBuf;
 use fulltext::{Statistics, Synonyms, Totals};
@@ -20,6 +21,9 @@ pub struct SearchCommand {
     /// What is wanted of it.
     #[n(2)]
     pub work: SearchWork,
+    /// Further shards that the node searches as one with the first, as in a scan.
+    #[n(3)]
+    pub others: Vec<(ShardId, Epoch)>,
 }
 
 /// See [`SearchCommand`].
@@ -74,9 +78,9 @@ pub struct PageRequest {
 #[derive(Clone, Debug, Encode, Decode)]
 #[cbor(map)]
 pub enum SearchReply {
-    /// To `Progress`.
+    /// To `Progress`, for each shard.
     #[n(0)]
-    Progress(#[n(0)] BuildProgress),
+    Progress(#[n(0)] Vec<BuildProgress>),
     /// To `Statistics`.
     #[n(1)]
     Statistics(#[n(0)] Statistics),
@@ -109,7 +113,7 @@ pub struct BuildProgress {
     pub failure: Option<String>,
 }
 
-/// The hits of one shard, in the order of their ranks.
+/// The hits of the shards of one request, in the order of their ranks.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct HitPage {
@@ -122,6 +126,9 @@ pub struct HitPage {
     /// See [`PageRequest::wants_totals`].
     #[n(2)]
     pub totals: Totals,
+    /// What the replicas of the other shards had applied.
+    #[n(4)]
+    pub others_applied: Vec<(ShardId, LogIndex)>,
     /// See [`SearchQuery::statistics`].
     #[n(3)]
     pub statistics: Option<Statistics>,

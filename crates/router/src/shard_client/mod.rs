@@ -411,6 +411,10 @@ impl ShardClient {
         self.note_seen(shard, executed.applied);
         let others = match &executed.reply {
             OperationReply::Scan(reply) => reply.others_applied.as_deref().unwrap_or_default(),
+            OperationReply::Search(reply) => match reply.as_ref() {
+                crate::peer::SearchReply::Page(page) => &page.others_applied[..],
+                _ => &[],
+            },
             OperationReply::Joint(reply) => &reply.others_applied,
             _ => &[],
         };

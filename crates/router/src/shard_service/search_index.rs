@@ -1,4 +1,4 @@
-//! One shard's part of `$search` and `$vectorSearch`, on the segments of this node's replica.
+//! This node's part of `$search` and `$vectorSearch`, on the segments of one replica, or of several as one.
 //!
 //! Always holds: a search gets its view as any other read does, and segments that fit this view. So it is as fresh as a `find`.
 
@@ -11,10 +11,11 @@ use document::EvalContext;
 use document::pipeline::{Pipeline, Stage};
 use futures::FutureExt;
 use query::execute::collection_count;
-use segments::{DefinitionHash, Failure, Index, Snapshot};
+use segments::{DefinitionHash, Failure, Index, Kind, Snapshot};
 use storage::View;
 
 use super::ShardService;
+use super::members::Members;
 use super::search::gone;
 use super::undecided::Footprint;
 use crate::OperationContext;
@@ -29,12 +30,12 @@ use crate::peer::{
 const BUILD_WAIT: Duration = Duration::from_secs(60);
 /// A shard with no more bytes of documents is indexed at once, instead of being reported as unfinished.
 const AT_ONCE_BYTES_MAX: u64 = 256 << 10;
-/// How many damaged segments one search replaces.
+/// How many damaged segments of a shard one search replaces.
 const REPAIRS_MAX: usize = 16;
 
 /// A search index on one view of its shard.
 struct Opened {
-    definition: Definition,
+    kind: Arc<dyn Kind>,
     index: Arc<Index>,
     view: Arc<dyn View>,
 }
@@ -54,17 +55,25 @@ impl ShardService {
         };
         let footprint =
             if matches!(command.work, SearchWork::Page(..)) { Footprint::Everything } else { Footprint::OWN };
-        let (view, _) = self.view(cx, place, footprint).boxed().await?.ok_or_else(|| gone(place))?;
-        let index = self.cluster.search.segments.index(self.cluster.shard_of(place)?.keyspace(), hash);
-        let (opened, mut repairs) = (Opened { definition, index, view }, 0);
+        let mut members = Members::new(place, Some(&command.others));
+        let first = self.view(cx, place, footprint).boxed().await?.ok_or_else(|| gone(place))?;
+        let views = self.views_with_others(cx, &mut members, first, footprint).boxed().await?;
+        let (mut shards, mut repairs) = (Vec::new(), 0);
+        for (place, (view, _)) in members.places()?.iter().zip(views) {
+            let index = self.cluster.search.segments.index(self.cluster.shard_of(place)?.keyspace(), hash);
+            shards.push(Opened { kind: definition.kind(), index, view });
+        }
         loop {
-            return match self.work_on(cx, &opened, &command.work).await {
+            return match self.work_on(cx, &definition, &shards, &command.work).await {
+                Ok(SearchReply::Page(page)) => {
+                    Ok(SearchReply::Page(HitPage { others_applied: members.applied, ..page }))
+                }
                 Ok(reply) => Ok(reply),
-                Err(Failure::Store(fault)) => self.cluster.step(place.shard, Err(fault.into())),
-                Err(_) if opened.index.has_ended() => {
+                Err(Failure::Store(fault)) => self.step_of(&members, Err(fault.into())),
+                Err(_) if shards.iter().any(|shard| shard.index.has_ended()) => {
                     Err(Error::new(Code::STALE_CONFIG, "this replica has given up the search index"))
                 }
-                Err(Failure::Damage(_)) if repairs < REPAIRS_MAX => {
+                Err(Failure::Damage(_)) if repairs < REPAIRS_MAX * shards.len() => {
                     repairs += 1;
                     continue;
                 }
@@ -99,32 +108,37 @@ impl ShardService {
     async fn work_on(
         &self,
         cx: &OperationContext,
-        opened: &Opened,
+        definition: &Definition,
+        shards: &[Opened],
         work: &SearchWork,
     ) -> segments::Result<SearchReply> {
         let (query, request) = match work {
-            SearchWork::Progress => return self.progress(cx, opened).await.map(SearchReply::Progress),
+            SearchWork::Progress => {
+                let mut each = Vec::new();
+                for shard in shards {
+                    each.push(self.progress(cx, shard).await?);
+                }
+                return Ok(SearchReply::Progress(each));
+            }
             SearchWork::Statistics(query) => (query, None),
             SearchWork::Page(query, request) => (query, Some(request)),
         };
-        let can_scan = matches!(opened.definition, Definition::Vector(_))
+        let can_scan = matches!(definition, Definition::Vector(_))
             && request.is_some_and(|request| request.after.is_none());
-        if can_scan && !opened.index.status().is_ready && self.progress(cx, opened).await?.passed.is_some() {
-            return Ok(SearchReply::NeedsScan);
+        for shard in shards {
+            if can_scan && !shard.index.status().is_ready && self.progress(cx, shard).await?.passed.is_some()
+            {
+                return Ok(SearchReply::NeedsScan);
+            }
         }
         let eval = self.cluster.read_context(cx, None, &query.read);
-        let outcome =
-            self.segments_for(cx, opened).await.and_then(|snapshot| match (&opened.definition, request) {
-                (Definition::Text(definition), _) => {
-                    search_text(definition, &snapshot, query, request, &eval)
-                }
-                (Definition::Vector(definition), Some(request)) => {
-                    search_vectors(definition, &snapshot, query, request, &eval)
-                }
-                (Definition::Vector(_), None) => {
-                    Err(Error::bad_value("a vector index has no statistics").into())
-                }
-            });
+        let outcome = self.union_of(cx, shards).await.and_then(|snapshot| match (definition, request) {
+            (Definition::Text(definition), _) => search_text(definition, &snapshot, query, request, &eval),
+            (Definition::Vector(definition), Some(request)) => {
+                search_vectors(definition, &snapshot, query, request, &eval)
+            }
+            (Definition::Vector(_), None) => Err(Error::bad_value("a vector index has no statistics").into()),
+        });
         match &outcome {
             Ok(SearchReply::Page(page)) => {
                 cx.offload.record(|plans| plans.add_stage(PlanStage::SearchIndex));
@@ -141,15 +155,23 @@ impl ShardService {
         outcome
     }
 
+    async fn union_of(&self, cx: &OperationContext, shards: &[Opened]) -> segments::Result<Snapshot> {
+        let mut snapshots = Vec::with_capacity(shards.len());
+        for shard in shards {
+            snapshots.push(self.segments_for(cx, shard).await?);
+        }
+        Ok(snapshots.remove(0).union(snapshots))
+    }
+
     async fn segments_for(
         &self,
         cx: &OperationContext,
-        Opened { definition, index, view }: &Opened,
+        Opened { kind, index, view }: &Opened,
     ) -> segments::Result<Snapshot> {
         if let Some(snapshot) = index.current(view)? {
             return Ok(snapshot);
         }
-        let (kind, clock) = (definition.kind(), &self.cluster.clock);
+        let clock = &self.cluster.clock;
         tokio::select! {
             biased;
             snapshot = index.snapshot(kind.as_ref(), view, &cx.interrupt).boxed() => snapshot,

@@ -25,10 +25,11 @@ use crate::OperationContext;
 use crate::cluster::resolve::{all_places, places_of, shard_key};
 use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::ScanSize;
+use crate::coordinator::together;
 use crate::peer::{
     Operation, OperationReply, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
-use crate::shard_client::unexpected;
+use crate::shard_client::{Asked, unexpected};
 
 /// Each page searches again, so each is this many times as large as the last.
 const GROWTH: u64 = 4;
@@ -53,7 +54,7 @@ impl IndexShards {
         IndexShards { record: Arc::clone(record), id: index.id.clone(), version: index.version, filter: None }
     }
 
-    /// The replies of all shards of one shard map. `work` gets their number.
+    /// The replies of all shards of one shard map. Those that a node leads reply as one, if they can. `work` gets the number of replies.
     pub(super) fn ask<'a>(
         &'a mut self,
         reads: &'a Reads,
@@ -61,22 +62,28 @@ impl IndexShards {
         work: &'a (dyn Fn(u64) -> SearchWork + Sync),
     ) -> BoxFuture<'a, Result<Vec<SearchReply>>> {
         Box::pin(async move {
-            let (cluster, mut attempts) = (&reads.cluster, Attempts::of_read());
+            let (cluster, mut attempts, mut is_first) = (&reads.cluster, Attempts::of_read(), true);
             loop {
                 let places = self
                     .filter
                     .as_ref()
                     .map_or_else(|| all_places(&self.record), |filter| places_of(&self.record, filter));
-                let command = SearchCommand {
-                    index: self.id.clone(),
-                    version: self.version,
-                    work: work(places.len() as u64),
+                // On its own, each shard finds its primary or reports its fault.
+                let groups = match std::mem::take(&mut is_first) {
+                    true => together::group(&reads.client, cx, places),
+                    false => places.into_iter().map(|place| (place, Vec::new())).collect(),
                 };
-                let error =
-                    match reads.client.ask_all(cx, places, &Operation::Search(Box::new(command))).await {
-                        Ok(replies) => return replies.into_iter().map(search_reply).collect(),
-                        Err(error) => error,
-                    };
+                let works = std::iter::repeat_n(work(groups.len() as u64), groups.len());
+                let asked = Vec::from_iter(groups.into_iter().zip(works).map(|((place, others), work)| {
+                    let others = others.iter().map(|place| (place.shard, place.since)).collect();
+                    let command =
+                        SearchCommand { index: self.id.clone(), version: self.version, work, others };
+                    Asked { place, node: None, operation: Operation::Search(Box::new(command)) }
+                }));
+                let error = match reads.client.ask_each(cx, asked).await {
+                    Ok(replies) => return replies.into_iter().map(search_reply).collect(),
+                    Err(error) => error,
+                };
                 let namespace = &self.record.namespace;
                 cluster.note_unserved(&error).await.map_err(|error| unavailable(namespace, error))?;
                 attempts.again(cluster, cx, error).await.map_err(|error| unavailable(namespace, error))?;
@@ -155,7 +162,7 @@ impl Hits {
             let needs_statistics = query.statistics.is_none()
                 && matches!(wanted, Wanted::Text(_, search) if search.needs_statistics());
             let work = |shards: u64| {
-                // A single shard has the statistics of the collection.
+                // Whoever searches all shards has the statistics of the collection.
                 if needs_statistics && shards > 1 {
                     return SearchWork::Statistics(query.clone());
                 }

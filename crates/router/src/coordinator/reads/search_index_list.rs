@@ -80,7 +80,7 @@ async fn progress(
         SearchReply::Progress(progress) => Ok(progress),
         other => Err(unexpected(&other)),
     };
-    replies.into_iter().map(of_shard).collect()
+    Ok(replies.into_iter().map(of_shard).collect::<Result<Vec<_>>>()?.concat())
 }
 
 fn described(shards: &[BuildProgress], is_approximate: bool) -> Document {
