@@ -182,3 +182,54 @@ impl<'a> Candidate<'a> {
         parts
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::analysis::{Analyzer, Autocomplete, GramKind, Grams};
+
+    fn standard(text: &str, emit: &mut dyn FnMut(Token<'_>)) -> u32 {
+        Analyzer::standard().analyze(text, emit)
+    }
+
+    fn marked(values: &[&str], options: Options, analyze: Analyze<'_>, terms: &[&str]) -> Vec<String> {
+        let mark =
+            |part: &Part<'_>| if part.is_hit { format!("[{}]", part.value) } else { part.value.to_owned() };
+        let found = passages(values, &options, analyze, &|term| terms.contains(&term));
+        found.iter().map(|passage| passage.parts.iter().map(mark).collect()).collect()
+    }
+
+    #[test]
+    fn a_passage_has_the_score_and_the_form_of_mongodb() {
+        let text = "Bananas are usually sold in bunches of five or six.";
+        let found = passages(&[text], &Options::default(), &standard, &|term| term == "bananas");
+        assert!((found[0].score - 1.284_19).abs() < 1e-5);
+        let texts =
+            [doc! { "value": "Bananas", "type": "hit" }, doc! { "value": &text[7..], "type": "text" }];
+        assert_eq!(
+            found[0].to_document("a"),
+            doc! { "score": found[0].score, "path": "a", "texts": texts.to_vec() }
+        );
+    }
+
+    #[test]
+    fn the_best_sentences_come_in_the_order_of_the_text() {
+        let values = ["Él. A red\nhat. No.", "", "It is red, they say. Red fox!"];
+        let found = |options| marked(&values, options, &standard, &["red", "fox"]);
+        assert_eq!(
+            found(Options { max_passages: 2, ..Options::default() }),
+            ["A [red]\nhat. ", "[Red] [fox]!"]
+        );
+        assert_eq!(found(Options { max_chars_to_examine: 9, ..Options::default() }), ["A [red]"]);
+        assert_eq!(found(Options { max_chars_to_examine: 0, ..Options::default() }), [""; 0]);
+    }
+
+    #[test]
+    fn overlapping_hits_are_merged_across_sentences() {
+        let grams = Grams { kind: GramKind::Edge, min: 2, max: 9 };
+        let field = Autocomplete { analyzer: Analyzer::standard(), grams, folds_diacritics: true };
+        let analyze: Analyze<'_> = &|text, emit| field.analyze(text, emit);
+        let found = marked(&["To St. Louis now. Go."], Options::default(), analyze, &["st", "lo", "st lo"]);
+        assert_eq!(found, ["To [St. Louis] now. "]);
+    }
+}

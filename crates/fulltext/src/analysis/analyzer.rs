@@ -5,11 +5,10 @@ use std::sync::Arc;
 use document::text::Language;
 
 use super::char_filter::CharFilter;
-use super::characters::push_ascii;
 use super::filter::TokenFilter;
-use super::languages;
 use super::token::{Quota, Sink, Token};
 use super::tokenizer::{DEFAULT_MAX_LENGTH, Tokenizer};
+use super::{languages, light_stemmers, porter};
 
 const STANDARD: Tokenizer = Tokenizer::Standard { max_length: DEFAULT_MAX_LENGTH };
 
@@ -117,28 +116,30 @@ pub(super) fn language_called(name: &str) -> Option<Language> {
 }
 
 fn language_filters(language: Language) -> Vec<TokenFilter> {
-    use TokenFilter::{Lowercase, Normalize, Porter, Remove, Shorten};
-    let (stop, stem) = (TokenFilter::LanguageStopWords(language), TokenFilter::Snowball(language));
-    // Lucene's own stemmers for the Romance languages remove accents, which Snowball's keep.
-    let fold = Normalize(push_ascii);
+    use TokenFilter::{Lowercase, Normalize, Remove, Shorten, Stem};
+    use languages::*;
+    let (stop, snowball) = (TokenFilter::LanguageStopWords(language), TokenFilter::Snowball(language));
     match language {
-        Language::English => vec![
-            Shorten(languages::without_possessive),
+        Language::English => {
+            vec![Shorten(without_possessive), Lowercase, Remove(is_english_stop_word), Stem(porter::stem)]
+        }
+        Language::French => vec![
             Lowercase,
-            Remove(languages::is_english_stop_word),
-            Porter,
+            Shorten(without_french_elision),
+            Remove(is_french_stop_word),
+            Stem(light_stemmers::french),
         ],
-        Language::French => vec![Lowercase, Shorten(languages::without_french_elision), stop, stem, fold],
-        Language::Italian => vec![Lowercase, Shorten(languages::without_italian_elision), stop, stem, fold],
-        Language::Portuguese | Language::Spanish => vec![Lowercase, stop, stem, fold],
-        Language::German => vec![Lowercase, stop, Normalize(languages::push_german), stem],
-        Language::Romanian => vec![Lowercase, Normalize(languages::push_romanian), stop, stem],
-        Language::Turkish => vec![
-            Shorten(languages::before_apostrophe),
-            Normalize(languages::push_turkish_lowercase),
-            stop,
-            stem,
-        ],
-        _ => vec![Lowercase, stop, stem],
+        Language::German => vec![Lowercase, stop, Normalize(push_german), Stem(light_stemmers::german)],
+        Language::Italian => {
+            vec![Lowercase, Shorten(without_italian_elision), stop, Stem(light_stemmers::italian)]
+        }
+        Language::Portuguese => vec![Lowercase, stop, Stem(light_stemmers::portuguese)],
+        Language::Spanish => vec![Lowercase, stop, Stem(light_stemmers::spanish)],
+        Language::Romanian => vec![Lowercase, Normalize(push_romanian), stop, snowball],
+        Language::Russian => vec![Lowercase, stop, Normalize(push_russian), snowball],
+        Language::Turkish => {
+            vec![Shorten(before_apostrophe), Normalize(push_turkish_lowercase), stop, snowball]
+        }
+        _ => vec![Lowercase, stop, snowball],
     }
 }

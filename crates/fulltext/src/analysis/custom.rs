@@ -12,9 +12,9 @@ use super::char_filter::CharFilter;
 use super::characters::{lowercase, push_ascii, push_folded};
 use super::filter::{Respell, TokenFilter};
 use super::grams::{GramKind, Grams};
-use super::languages;
 use super::token::MAX_TOKEN_BYTES;
 use super::tokenizer::{DEFAULT_MAX_LENGTH, Tokenizer, is_breaking_space};
+use super::{languages, porter};
 
 const MAX_ANALYZERS: usize = 64;
 const MAX_CHAR_FILTERS: usize = 4;
@@ -136,9 +136,9 @@ fn token_filter(spec: &mut Spec<'_>) -> Result<Option<TokenFilter>> {
         "removeDuplicates" => TokenFilter::RemoveDuplicates,
         // No token spans several positions, so every stream is flat.
         "flattenGraph" => return Ok(None),
-        "porterStemming" => TokenFilter::Porter,
+        "porterStemming" => TokenFilter::Stem(porter::stem),
         "snowballStemming" => match spec.text("stemmerName")? {
-            "porter" => TokenFilter::Porter,
+            "porter" => TokenFilter::Stem(porter::stem),
             name => TokenFilter::Snowball(
                 language_called(name).ok_or_else(|| spec.unsupported("stemmerName", name))?,
             ),

@@ -3,13 +3,13 @@
 use std::collections::{HashSet, VecDeque};
 use std::ops::RangeInclusive;
 
-use document::text::{Language, StopList};
+use document::text::Language;
 use regex_automata::meta::Regex;
 
 use super::characters::{is_lowercase_ascii, lowercase, push_ascii, push_lowercase};
 use super::grams::Grams;
+use super::languages;
 use super::token::{MAX_TOKEN_BYTES, Quota, Sink, Source, Token};
-use super::{languages, porter};
 
 /// Appends another spelling of a text to a buffer.
 pub(super) type Respell = fn(&str, &mut String);
@@ -23,7 +23,7 @@ pub(super) enum TokenFilter {
     AddAscii,
     Shorten(fn(&str) -> &str),
     Reverse,
-    Porter,
+    Stem(fn(&mut String)),
     Snowball(Language),
     Remove(fn(&str) -> bool),
     LanguageStopWords(Language),
@@ -86,16 +86,16 @@ impl TokenFilter {
             }
             TokenFilter::Shorten(shorten) => source(&mut |token| emit_as(token, shorten(token.text), emit)),
             TokenFilter::Reverse => rewrite(source, emit, |word, out| out.extend(word.chars().rev())),
-            TokenFilter::Porter => rewrite(source, emit, |word, out| {
+            TokenFilter::Stem(stem) => rewrite(source, emit, |word, out| {
                 out.push_str(word);
-                porter::stem(out);
+                stem(out);
             }),
             TokenFilter::Snowball(language) => {
-                source(&mut |token| emit_as(token, &language.stem(token.text), emit))
+                source(&mut |token| emit_as(token, &languages::snowball_stem(*language, token.text), emit))
             }
             TokenFilter::Remove(is_removed) => remove(source, emit, is_removed),
             TokenFilter::LanguageStopWords(language) => {
-                remove(source, emit, |word| language.is_stop_word(word, StopList::Nltk))
+                remove(source, emit, |word| languages::is_stop_word(*language, word))
             }
             TokenFilter::StopWords { words, ignores_case: true } => {
                 remove(source, emit, |word| words.contains(&*lowercase(word)))

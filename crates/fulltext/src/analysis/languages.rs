@@ -1,5 +1,8 @@
-//! The rules of single languages, other than their stemmers.
+//! The rules of single languages: stop words, apostrophes and spellings.
 
+use std::borrow::Cow;
+
+use document::text::{Language, StopList};
 use unicode_normalization::UnicodeNormalization;
 
 use super::characters::{CharClass, lower};
@@ -8,6 +11,16 @@ use super::token::{Sink, Source, Token};
 const APOSTROPHES: [char; 3] = ['\'', '’', '＇'];
 
 static CJK: CharClass = CharClass::new(r"[\p{Han}\p{Hiragana}\p{wb=Katakana}\p{Hangul}]");
+
+/// By the list of `$text` that is nearer to Lucene's.
+pub(super) fn is_stop_word(language: Language, word: &str) -> bool {
+    match language {
+        Language::Finnish | Language::Portuguese | Language::Spanish => {
+            language.is_stop_word(word, StopList::MongoDb)
+        }
+        _ => language.is_stop_word(word, StopList::Nltk),
+    }
+}
 
 pub(super) fn is_english_stop_word(word: &str) -> bool {
     match word.len() {
@@ -22,6 +35,21 @@ pub(super) fn is_english_stop_word(word: &str) -> bool {
 
 pub(super) fn is_cjk_stop_word(word: &str) -> bool {
     matches!(word, "s" | "t" | "www") || (word != "an" && is_english_stop_word(word))
+}
+
+/// Some forms of the auxiliary verbs are also nouns, such as "été" (summer).
+pub(super) fn is_french_stop_word(word: &str) -> bool {
+    match word {
+        "as" | "aura" | "auras" | "avions" | "est" | "fût" | "sommes" | "son" | "été" | "étés" => false,
+        "ceci" | "cela" | "cet" | "cette" | "ici" | "leurs" | "quel" | "quelle" | "quelles" | "quels"
+        | "sans" | "soi" => true,
+        _ => is_stop_word(Language::French, word),
+    }
+}
+
+/// The stemmers for Danish and Finnish take digits for consonants, and would shorten "100" to "10".
+pub(super) fn snowball_stem(language: Language, word: &str) -> Cow<'_, str> {
+    if word.ends_with(|c: char| c.is_ascii_digit()) { Cow::Borrowed(word) } else { language.stem(word) }
 }
 
 pub(super) fn without_possessive(word: &str) -> &str {
@@ -76,6 +104,10 @@ pub(super) fn push_romanian(word: &str, out: &mut String) {
         'ț' => 'ţ',
         _ => c,
     }));
+}
+
+pub(super) fn push_russian(word: &str, out: &mut String) {
+    out.extend(word.chars().map(|c| if c == 'ё' { 'е' } else { c }));
 }
 
 /// Replaces full-width Latin letters and half-width kana.

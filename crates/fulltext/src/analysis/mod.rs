@@ -11,6 +11,7 @@ mod grams;
 mod standard;
 mod tokenizer;
 mod porter;
+mod light_stemmers;
 mod languages;
 mod filter;
 mod char_filter;

@@ -45,10 +45,20 @@ pub(super) fn words(text: &str, part: Range<usize>, visit: &mut impl FnMut(Range
         } else {
             let end =
                 bytes[at..].iter().position(u8::is_ascii_whitespace).map_or(part.end, |length| at + length);
-            unicode_words(text, at..end, visit);
+            let word = text[at..end].trim_end_matches([',', '.']);
+            if word.chars().all(is_common_letter) {
+                visit(at..at + word.len())
+            } else {
+                unicode_words(text, at..end, visit)
+            }
             at = end;
         }
     }
+}
+
+/// Latin, Greek and Cyrillic letters, between which a word never ends.
+fn is_common_letter(c: char) -> bool {
+    matches!(c, 'a'..='z' | 'A'..='Z' | 'À'..='Ö' | 'Ø'..='ö' | 'ø'..='\u{24f}' | '\u{3ac}'..='\u{3ce}' | '\u{400}'..='\u{481}')
 }
 
 /// The end of the word that starts at `at`, unless that depends on a character outside of ASCII.
