@@ -9,7 +9,9 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bson::Bson;
+use bson::{Bson, Document};
+
+use crate::value::DocRef;
 
 /// A kind of metadata: an argument of `$meta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +40,9 @@ pub enum MetadataField {
     SearchSequenceToken,
     /// `vectorSearchScore`: how similar the document's vector is to that of a `$vectorSearch`. A double.
     VectorSearchScore,
-    /// `score`: the score by which a `$vectorSearch` or `$rankFusion` ordered the document. A double.
+    /// `score`: the score of a search, a fusion or a `$score`. A double.
     Score,
-    /// `scoreDetails`: what a `$rankFusion` computed the score from. A document.
+    /// `scoreDetails`: what that score was computed from. A document.
     ScoreDetails,
 }
 
@@ -92,6 +94,20 @@ impl Metadata {
             MetadataField::ScoreDetails => find(field).or_else(|| find(MetadataField::SearchScoreDetails)),
             _ => find(field),
         }
+    }
+
+    /// The values under the names that `$meta` has for them.
+    pub(crate) fn to_document(&self) -> Document {
+        let name =
+            |field| NAMES.iter().find(|(_, known)| *known == field).map(|(name, _)| (*name).to_owned());
+        self.iter().filter_map(|(field, value)| Some((name(field)?, value.clone()))).collect()
+    }
+
+    /// The metadata of [`Metadata::to_document`].
+    pub(crate) fn from_document(document: DocRef<'_>) -> Metadata {
+        let values =
+            document.iter().filter_map(|(name, value)| Some((MetadataField::find(name)?, value.to_bson())));
+        Metadata { values: values.collect() }
     }
 
     /// The fields with their values.

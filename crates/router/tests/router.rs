@@ -52,6 +52,8 @@ mod random;
 mod repair;
 #[path = "router/runs.rs"]
 mod runs;
+#[path = "router/scores.rs"]
+mod scores;
 #[path = "router/searches.rs"]
 mod searches;
 #[path = "../../document/tests/support/seed.rs"]

@@ -54,9 +54,12 @@ impl SubPipeline {
         Ok(SubPipeline { stages })
     }
 
-    /// Whether the first stage is `$documents`, so that the pipeline needs no collection.
-    pub fn has_own_documents(&self) -> bool {
-        first_stage(&self.stages) == Some("$documents")
+    /// Whether the first stage finds or creates the rows, so that no filter can come before it.
+    pub fn has_source(&self) -> bool {
+        matches!(
+            first_stage(&self.stages),
+            Some("$documents" | "$rankFusion" | "$scoreFusion" | "$search" | "$searchMeta")
+        )
     }
 
     /// Whether the text of the pipeline mentions one of these variables.

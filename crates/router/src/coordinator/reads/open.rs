@@ -10,7 +10,7 @@ use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, SearchIndexKind};
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{
-    Pipeline, RankFusion, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
+    Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
 };
 use document::{DocRef, Variables};
 use futures::FutureExt;
@@ -49,7 +49,7 @@ pub(super) struct Query {
     /// `None` for `find`, `count` and `distinct`.
     pub(super) pipeline: Option<Vec<Bson>>,
     pub(super) summary: Option<Summary>,
-    /// Its number, if it is an input of a `$rankFusion`.
+    /// Its number, if it is an input of a fusion.
     pub(super) fusion_input: Option<usize>,
     /// Whether the client takes only the first batch.
     pub(super) single_batch: bool,
@@ -90,7 +90,7 @@ impl Query {
             .transpose()?
             .unwrap_or_default();
         if let Some(input) = self.fusion_input {
-            RankFusion::rank(input, &mut parsed);
+            Fusion::rank(input, &mut parsed);
         }
         Ok(parsed)
     }
@@ -135,7 +135,7 @@ struct Opening<'a> {
 
 impl Opening<'_> {
     async fn tree(self, relation: Option<Relation>) -> Result<Tree<RouterContext>> {
-        if let Some(Stage::Router(RouterStage::Source(_) | RouterStage::RankFusion(_))) =
+        if let Some(Stage::Router(RouterStage::Source(_) | RouterStage::Fusion(_))) =
             self.parsed.stages.first()
             && text_search(&self.parsed).is_none()
         {
@@ -234,7 +234,7 @@ impl Opening<'_> {
                 )
                 .await?,
             ),
-            Some(Stage::Router(RouterStage::RankFusion(fusion))) => {
+            Some(Stage::Router(RouterStage::Fusion(fusion))) => {
                 search::fuse(self.cx, self.scope, &self.query, &fusion).await?
             }
             other => unreachable!("{other:?} creates no rows"),
@@ -391,7 +391,7 @@ pub(super) fn compile(
         let Some(Stage::Router(stage)) = stages.pop_front() else { break };
         tree = match stage {
             // These come only first, where they are the leaf.
-            RouterStage::Source(_) | RouterStage::RankFusion(_) => tree,
+            RouterStage::Source(_) | RouterStage::Fusion(_) => tree,
             RouterStage::Lookup(lookup) => {
                 // The array that this would unwind is never built.
                 let unwind = match stages.pop_front_if(

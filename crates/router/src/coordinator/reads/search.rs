@@ -8,7 +8,7 @@ use bson::Document;
 use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};
 use document::DocBuf;
 use document::pipeline::operator::{Apply, Tree, Values};
-use document::pipeline::{RankFusion, Row, SearchStage, Stage, VectorSearch};
+use document::pipeline::{Fusion, Row, SearchStage, Stage, VectorSearch};
 use fulltext::Synonyms;
 
 use super::Reads;
@@ -175,12 +175,12 @@ pub(super) async fn vector_rows(
     Ok(hits.fetch(cx, false).await?.map(|_| Box::new(hits) as _))
 }
 
-/// Runs the pipelines of a `$rankFusion` on the collection of a query, and combines their results. Fails with 10557301 for a time series.
+/// Runs the pipelines of a fusion on the collection of a query, and combines their results. Fails with 10557301 for a time series.
 pub(super) async fn fuse(
     cx: &RouterContext,
     scope: &Arc<Scope>,
     query: &Query,
-    fusion: &RankFusion,
+    fusion: &Fusion,
 ) -> Result<Tree<RouterContext>> {
     if let Some(record) = cx.reads.cluster.collection_for(&cx.operation, &query.namespace).await? {
         check_no_time_series(&record)?;
@@ -197,8 +197,10 @@ fn check_no_time_series(record: &CollectionRecord) -> Result<()> {
     match record.options.time_series {
         None => Ok(()),
         Some(_) => {
-            let message =
-                format!("$rankFusion is not supported on time series collections: {}", record.namespace);
+            let message = format!(
+                "$rankFusion and $scoreFusion are not supported on time series collections: {}",
+                record.namespace
+            );
             Err(Error::new(Code(10_557_301), message))
         }
     }
