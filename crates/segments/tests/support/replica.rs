@@ -12,7 +12,8 @@ use storage::derived::DerivedFolder;
 use storage::memory::MemoryFileSystem;
 use storage::{DiskBudget, KeyRange, KeyspaceName, KvBatch, MemoryDisk, Store, View};
 
-pub(crate) const KEYSPACE: KeyspaceName = KeyspaceName { shard: ShardId(1), replica: ReplicaId(1), generation: Generation(0) };
+pub(crate) const KEYSPACE: KeyspaceName =
+    KeyspaceName { shard: ShardId(1), replica: ReplicaId(1), generation: Generation(0) };
 
 pub(crate) struct Replica {
     pub(crate) disk: MemoryDisk,
@@ -41,20 +42,37 @@ impl Replica {
         let store: Arc<dyn Store> = Arc::new(disk.open().expect("it opens").0);
         store.create_keyspace(KEYSPACE).expect("it is created");
         let options = Options {
-            documents: Documents { range: KeyRange::prefix(&b"d"[..]), decode: |_, value| Ok(DocBuf::from_validated(value.clone())) },
-            folder: Some(DerivedFolder { system: Arc::new(files.clone()), path: "/segments".into(), budget: DiskBudget::default() }),
+            documents: Documents {
+                range: KeyRange::prefix(&b"d"[..]),
+                decode: |_, value| Ok(DocBuf::from_validated(value.clone())),
+            },
+            folder: Some(DerivedFolder {
+                system: Arc::new(files.clone()),
+                path: "/segments".into(),
+                budget: DiskBudget::default(),
+            }),
             cache_bytes: 256 << 20,
             memory: MemoryBudget::default(),
         };
         let segments = Segments::open(&store, options);
-        Replica { disk, files, store: segments.watch(store), index: segments.index(KEYSPACE, DefinitionHash(1)), segments, kind }
+        Replica {
+            disk,
+            files,
+            store: segments.watch(store),
+            index: segments.index(KEYSPACE, DefinitionHash(1)),
+            segments,
+            kind,
+        }
     }
 
     /// Inserts or replaces documents, in one entry.
     pub(crate) fn put(&self, documents: impl IntoIterator<Item = Document>) {
         let mut batch = KvBatch::default();
         for document in documents {
-            batch.put(key_of(document.get("_id").expect("it has an id")), document.to_vec().expect("it is encoded"));
+            batch.put(
+                key_of(document.get("_id").expect("it has an id")),
+                document.to_vec().expect("it is encoded"),
+            );
         }
         self.apply(&batch);
     }
@@ -79,7 +97,8 @@ impl Replica {
 
     /// Changes since the last snapshot become a segment of their own, unless it absorbs smaller ones.
     pub(crate) fn snapshot(&self) -> Snapshot {
-        block_on(self.index.snapshot(self.kind.as_ref(), &self.view(), &Interrupt::default())).expect("it is built")
+        block_on(self.index.snapshot(self.kind.as_ref(), &self.view(), &Interrupt::default()))
+            .expect("it is built")
     }
 
     /// Does the background work of an idle half minute.
