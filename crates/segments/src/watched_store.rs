@@ -98,6 +98,10 @@ impl Store for WatchedStore {
         self.store.pinned_bytes()
     }
 
+    fn has_spare_cache(&self) -> bool {
+        self.store.has_spare_cache()
+    }
+
     fn lend_cache(&self, bytes: u64) {
         self.store.lend_cache(bytes);
     }

@@ -362,6 +362,12 @@ impl Store for LsmStore {
         self.shared.activity.changed.raise();
     }
 
+    fn has_spare_cache(&self) -> bool {
+        // The parts of the cache fill unevenly.
+        let (used, capacity) = self.shared.files.cache_bytes();
+        used < capacity - capacity / 4
+    }
+
     fn lend_cache(&self, bytes: u64) {
         self.shared.files.resize_cache(self.shared.options.cache_bytes.saturating_sub(bytes));
     }

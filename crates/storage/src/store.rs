@@ -106,6 +106,11 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 
+    /// Whether it has a cache, and could keep more there without evicting anything.
+    fn has_spare_cache(&self) -> bool {
+        false
+    }
+
     /// Leaves so many bytes of its cache to another cache, instead of those of the last call.
     fn lend_cache(&self, _bytes: u64) {}
 
