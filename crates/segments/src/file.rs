@@ -190,6 +190,18 @@ impl SegmentFile {
         self.stored()?.read_into(offset, bytes, buffer)
     }
 
+    /// What [`SegmentFile::read`] would return, if that is in memory.
+    pub fn cached(&self, offset: u64, bytes: usize) -> Option<Bytes> {
+        let stored = self.stored.upgrade()?;
+        if stored.resident.is_some() {
+            return stored.read(offset, bytes).ok();
+        }
+        match stored.files.cache.get(stored.number, Slot::Range { offset, bytes })? {
+            Entry::Range(cached) => Some(cached),
+            Entry::Decoded(..) => None,
+        }
+    }
+
     /// A value from the cache, by its type and a number. If it is not there, `decode` returns it with the memory that it holds.
     pub fn decoded<T: Any + Send + Sync>(
         &self,
