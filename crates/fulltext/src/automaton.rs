@@ -21,17 +21,19 @@ pub(crate) trait Automaton {
     fn next_byte(&mut self, state: Self::State, rejected: u8) -> base::Result<Option<u8>>;
 }
 
-/// Visits the terms that consist of `prefix` and an accepted rest.
-pub(crate) fn intersect(
+/// Visits the terms that consist of `prefix` and an accepted rest. The automaton begins in `state`, if there is one.
+pub(crate) fn intersect<A: Automaton>(
     reader: &Reader<'_>,
     field: FieldNumber,
     prefix: &[u8],
-    automaton: &mut impl Automaton,
+    automaton: &mut A,
+    state: Option<A::State>,
     visit: &mut TermVisitor<'_>,
 ) -> Result<()> {
     let mut terms = reader.terms(field, prefix)?;
     // The bytes that the automaton has taken, and its states before and after each.
-    let (mut taken, mut states, mut target) = (Vec::new(), vec![automaton.start()?], prefix.to_vec());
+    let (mut taken, mut states, mut target) =
+        (Vec::new(), vec![state.map_or_else(|| automaton.start(), Ok)?], prefix.to_vec());
     while let Some(term) = terms.term()? {
         let Some(rest) = term.strip_prefix(prefix) else { break };
         reader.cx.step(4 + rest.len() / 8)?;

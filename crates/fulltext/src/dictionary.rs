@@ -46,6 +46,11 @@ pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
+/// The first bytes as a number. If the heads of two keys differ, they have the order of the keys.
+pub(crate) fn head(key: &[u8]) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
+}
+
 pub(crate) struct DictionaryWriter<'a> {
     out: &'a mut Output,
     summary: Vec<u8>,
@@ -131,6 +136,8 @@ pub(crate) struct Summary {
     pub(crate) rows: Vec<u32>,
     keys: Vec<u8>,
     pages: Vec<PageSummary>,
+    /// Those of the pages' keys. A search in them misses the processor's cache less often.
+    heads: Vec<u64>,
 }
 
 struct PageSummary {
@@ -155,6 +162,7 @@ impl Summary {
             let summary = Summary::decode(&bytes, levels).ok_or_else(|| damage(file))?;
             let memory = size_of::<Summary>()
                 + summary.keys.capacity()
+                + size_of_val(&summary.heads[..])
                 + summary.pages.capacity() * size_of::<PageSummary>();
             Ok((summary, memory))
         })
@@ -179,7 +187,21 @@ impl Summary {
             });
             ordinal += entries;
         }
-        Some(Summary { has_omissions, rows, keys, pages })
+        let heads = pages.iter().map(|page| head(&keys[page.key.clone()])).collect();
+        Some(Summary { has_omissions, rows, keys, pages, heads })
+    }
+
+    /// The page for a key, unless it is before the page `first`.
+    fn find_page(&self, key: &[u8], first: usize) -> Option<usize> {
+        let (wanted, later) = (head(key), &self.heads[first..]);
+        if *later.first()? > wanted {
+            return None;
+        }
+        let start = first + later.partition_point(|head| *head < wanted);
+        let end = first + later.partition_point(|head| *head <= wanted);
+        let reached =
+            start + self.pages.get(start..end)?.partition_point(|page| self.keys[page.key.clone()] <= *key);
+        (reached > first).then(|| reached - 1)
     }
 }
 
@@ -253,12 +275,10 @@ impl<'a> Terms<'a> {
 
     pub(crate) fn seek(&mut self, term: &[u8]) -> Result<()> {
         self.field.write_key(term, &mut self.target);
-        let later = &self.summary.pages[self.next_page..];
-        let is_reached = |page: &PageSummary| self.summary.keys[page.key.clone()] <= self.target[..];
         // Automata mostly skip few terms, so the search gallops within the current page.
         let mut step = 1_u32;
-        if later.first().is_some_and(is_reached) {
-            self.next_page += later.partition_point(is_reached).saturating_sub(1);
+        if let Some(page) = self.summary.find_page(&self.target, self.next_page) {
+            self.next_page = page;
             self.load()?;
             step = u32::MAX;
         }

@@ -60,24 +60,24 @@ impl Expansion {
     }
 }
 
-pub(crate) struct Levenshtein<'a> {
+pub(crate) struct Levenshtein {
     /// What must match exactly. The automaton takes the rest.
-    pub(crate) prefix: &'a [u8],
+    pub(crate) prefix: Vec<u8>,
     chars: usize,
     dfa: DFA,
     /// The bytes of the word, ascending. A state that rejects any byte can only continue with these.
     alphabet: Vec<u8>,
 }
 
-impl Levenshtein<'_> {
-    pub(crate) fn new(word: &str, fuzzy: Fuzzy) -> Levenshtein<'_> {
+impl Levenshtein {
+    pub(crate) fn new(word: &str, fuzzy: Fuzzy) -> Levenshtein {
         let (prefix, rest) = word
             .split_at(word.char_indices().nth(fuzzy.prefix_chars as usize).map_or(word.len(), |(at, _)| at));
         let mut alphabet = rest.as_bytes().to_vec();
         alphabet.sort_unstable();
         let builder = if fuzzy.edits == 1 { &ONE_EDIT } else { &TWO_EDITS };
         Levenshtein {
-            prefix: prefix.as_bytes(),
+            prefix: prefix.into(),
             chars: word.chars().count(),
             dfa: builder.build_dfa(rest),
             alphabet,
@@ -95,7 +95,7 @@ impl Levenshtein<'_> {
     }
 }
 
-impl Automaton for &Levenshtein<'_> {
+impl Automaton for &Levenshtein {
     type State = u32;
 
     fn start(&mut self) -> Result<u32> {

@@ -122,13 +122,14 @@ impl Highlighter {
                 Tokens::Pattern { pattern, .. } => automata.push(RefCell::new(pattern.automaton())),
             }
         }
+        let memory = cx.memory.clone();
         let test = |term: &str| {
             cx.step(1 + ranges.len() + automata.len())?;
             let is_listed =
                 terms.contains(term) || ranges.iter().any(|range| range.contains(&term.as_bytes()));
-            automata
-                .iter()
-                .try_fold(is_listed, |is_hit, automaton| Ok(is_hit || automaton.borrow_mut().matches(term)?))
+            automata.iter().try_fold(is_listed, |is_hit, automaton| {
+                Ok(is_hit || automaton.borrow_mut().matches(term, &memory)?)
+            })
         };
         let failure = OnceCell::<base::Error>::new();
         let is_hit = |term: &str| {

@@ -6,9 +6,9 @@
 //! Invariant: what a document is charged does not depend on the other documents, so all replicas omit the same.
 
 use segments::{Output, Result};
-use tantivy_stacker::{ExpUnrolledLinkedList, MemoryArena, SharedArenaHashMap};
+use tantivy_stacker::{Addr, ExpUnrolledLinkedList, MemoryArena, SharedArenaHashMap};
 
-use crate::dictionary::{DictionaryWriter, FieldNumber};
+use crate::dictionary::{DictionaryWriter, FieldNumber, head};
 use crate::field::{FieldName, Level};
 use crate::mapping::Detail;
 use crate::postings::PostingsWriter;
@@ -31,7 +31,7 @@ const POSITION_GAP: u32 = 100;
 const POSITION_MAX: u32 = u32::MAX >> 1;
 
 /// The occurrences of a term, as varints: odd ones advance the row, and even ones the position.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Recorder {
     list: ExpUnrolledLinkedList,
     /// The last row plus one.
@@ -59,20 +59,20 @@ struct FieldRow {
     length: u32,
 }
 
-/// Orders the terms. Most comparisons end at `prefix`.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+/// Orders the terms. Most comparisons end at `head`.
 struct SortedTerm<'a> {
     field: FieldNumber,
-    prefix: u64,
+    head: u64,
     term: &'a [u8],
-    recorder: u32,
+    recorder: Addr,
 }
 
 pub(crate) struct Inverter {
-    /// From keys to indexes of `recorders`, or of `fields` for the directory. Fields are numbered as they appear.
+    /// From keys to recorders, or to indexes of `fields` for the directory. Fields are numbered as they appear.
     table: SharedArenaHashMap,
     arena: MemoryArena,
-    recorders: Vec<Recorder>,
+    /// The lists of the recorders.
+    lists: MemoryArena,
     fields: Vec<Field>,
     field_bytes: usize,
     key: Vec<u8>,
@@ -90,7 +90,7 @@ impl Inverter {
         Inverter {
             table: SharedArenaHashMap::with_capacity(256),
             arena: MemoryArena::default(),
-            recorders: Vec::new(),
+            lists: MemoryArena::default(),
             fields: Vec::new(),
             field_bytes: 0,
             key: Vec::new(),
@@ -111,7 +111,7 @@ impl Inverter {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        let terms = self.recorders.len() * (size_of::<Recorder>() + size_of::<SortedTerm<'_>>());
+        let terms = self.table.len() * size_of::<SortedTerm<'_>>() + self.lists.mem_usage();
         self.table.mem_usage() + self.arena.mem_usage() + terms + self.field_bytes >= FULL_BYTES
             || self.rows.iter().any(|rows| *rows >= ROWS_MAX)
     }
@@ -174,23 +174,22 @@ impl Inverter {
     #[inline]
     fn record(&mut self, field: FieldNumber, term: &[u8], row: u32, position: Option<u32>) -> u32 {
         field.write_key(term, &mut self.key);
-        let new = self.recorders.len() as u32;
-        let index = self.table.mutate_or_create(&self.key, &mut self.arena, |known| known.unwrap_or(new));
-        if index == new {
-            self.recorders.push(Recorder::default());
-        }
-        let recorder = &mut self.recorders[index as usize];
-        let rows_end = std::mem::replace(&mut recorder.rows_end, row + 1);
-        self.key.clear();
-        if rows_end <= row {
-            varint::write((row - rows_end) << 1 | 1, &mut self.key);
-            recorder.position = 0;
-        }
-        if let Some(position) = position {
-            varint::write(position.saturating_sub(recorder.position) << 1, &mut self.key);
-            recorder.position = recorder.position.max(position);
-        }
-        recorder.list.writer(&mut self.arena).extend_from_slice(&self.key);
+        let mut rows_end = 0;
+        self.table.mutate_or_create(&self.key, &mut self.arena, |known| {
+            let mut recorder: Recorder = known.unwrap_or_default();
+            let mut bytes = varint::Buffer::default();
+            rows_end = std::mem::replace(&mut recorder.rows_end, row + 1);
+            if rows_end <= row {
+                bytes.push((row - rows_end) << 1 | 1);
+                recorder.position = 0;
+            }
+            if let Some(position) = position {
+                bytes.push(position.saturating_sub(recorder.position) << 1);
+                recorder.position = recorder.position.max(position);
+            }
+            recorder.list.writer(&mut self.lists).extend_from_slice(bytes.as_slice());
+            recorder
+        });
         rows_end
     }
 
@@ -224,7 +223,7 @@ impl Inverter {
             }
             for term in terms {
                 recorded.clear();
-                self.recorders[term.recorder as usize].list.read_to_end(&self.arena, &mut recorded);
+                self.arena.read::<Recorder>(term.recorder).list.read_to_end(&self.lists, &mut recorded);
                 replay(
                     &recorded,
                     &norms,
@@ -244,21 +243,20 @@ impl Inverter {
         for ((_, index), ordinal) in fields.iter().zip(0..) {
             numbers[FieldNumber::of_ordinal(*index).0 as usize] = FieldNumber::of_ordinal(ordinal);
         }
-        let mut terms = Vec::with_capacity(self.recorders.len());
+        let mut terms = Vec::with_capacity(self.table.len());
         for (key, address) in self.table.iter(&self.arena) {
             let (number, term) =
                 (u32::from_be_bytes([0, key[0], key[1], key[2]]), &key[FieldNumber::BYTES..]);
             if FieldNumber(number) != FieldNumber::DIRECTORY {
-                let prefix = u64::from_be_bytes(std::array::from_fn(|at| term.get(at).copied().unwrap_or(0)));
                 terms.push(SortedTerm {
                     field: numbers[number as usize],
-                    prefix,
+                    head: head(term),
                     term,
-                    recorder: self.arena.read(address),
+                    recorder: address,
                 });
             }
         }
-        terms.sort_unstable();
+        terms.sort_unstable_by_key(|term| (term.field, term.head, term.term));
         terms
     }
 }

@@ -32,6 +32,7 @@ mod builder;
 
 // Queries.
 mod automaton;
+mod trie;
 mod fuzzy;
 mod pattern;
 mod score;

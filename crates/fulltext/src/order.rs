@@ -165,6 +165,23 @@ pub(crate) struct SortKeys<'a> {
 }
 
 impl SortKeys<'_> {
+    /// Whether the first field alone shows that a row comes after another, which is cheaper than comparing their keys.
+    #[inline]
+    pub(crate) fn is_surely_after(&self, row: u32, other: u32) -> bool {
+        let Some(column) = &self.columns[0] else { return false };
+        // The least value may be null, whose place depends on `noData`.
+        let (&[ours @ 1..=u32::MAX], &[theirs @ 1..=u32::MAX]) =
+            (column.ordinals(row), column.ordinals(other))
+        else {
+            return false;
+        };
+        if self.order.criteria[0].is_descending == self.order.is_reversed {
+            ours > theirs
+        } else {
+            ours < theirs
+        }
+    }
+
     /// Replaces `out` by a key that ascends in the direction of the search.
     #[inline]
     pub(crate) fn write(&self, row: u32, score: f32, out: &mut Vec<u8>) {

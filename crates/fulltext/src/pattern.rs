@@ -4,7 +4,7 @@
 
 use std::str::Chars;
 
-use base::{Error, Result};
+use base::{Error, Reservation, Result};
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
@@ -85,7 +85,14 @@ pub(crate) struct PatternAutomaton<'a> {
 }
 
 impl PatternAutomaton<'_> {
-    pub(crate) fn matches(&mut self, term: &str) -> Result<bool> {
+    /// Charges `memory` for the states that it adds.
+    pub(crate) fn matches(&mut self, term: &str, memory: &Reservation) -> Result<bool> {
+        let before = self.cache.memory_usage();
+        let is_match = self.run(term)?;
+        memory.grow(self.cache.memory_usage().saturating_sub(before)).map(|()| is_match)
+    }
+
+    fn run(&mut self, term: &str) -> Result<bool> {
         let mut state = self.start()?;
         for byte in term.bytes() {
             let Some(next) = self.step(state, byte)? else { return Ok(false) };

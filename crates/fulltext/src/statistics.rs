@@ -6,6 +6,7 @@
 //! Invariant: the merged answers depend only on the live documents, not on their shards or segments.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use minicbor::{Decode, Encode};
 use segments::Result;
@@ -16,7 +17,10 @@ use crate::field::{FieldName, Level, fits};
 use crate::fuzzy::{Expansion, Fuzzy, Levenshtein};
 use crate::postings::Counts;
 use crate::reader::Reader;
+use crate::trie;
 use crate::words::{TERMS_MAX, too_many_terms};
+
+const AUTOMATA_MAX: usize = 8;
 
 /// The counts and expansions that one search needs. With equal statistics, a document has the same score everywhere.
 #[derive(Clone, Debug, Default, Encode, Decode)]
@@ -102,6 +106,8 @@ impl Corpus for &Statistics {
 pub(crate) struct Survey<'a> {
     readers: &'a [Reader<'a>],
     fields: BTreeMap<FieldName, SurveyedField<'a>>,
+    /// Each word is sought in many fields.
+    automata: BTreeMap<(String, Fuzzy), Rc<Levenshtein>>,
     paths: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -113,7 +119,7 @@ struct SurveyedField<'a> {
 
 impl<'a> Survey<'a> {
     pub(crate) fn new(readers: &'a [Reader<'a>]) -> Survey<'a> {
-        Survey { readers, fields: BTreeMap::new(), paths: BTreeMap::new() }
+        Survey { readers, automata: BTreeMap::new(), fields: BTreeMap::new(), paths: BTreeMap::new() }
     }
 
     pub(crate) fn finish(self) -> Statistics {
@@ -176,20 +182,35 @@ impl Corpus for Survey<'_> {
     }
 
     fn expand(&mut self, name: &FieldName, word: &str, fuzzy: Fuzzy) -> Result<BTreeSet<Expansion>> {
-        let (field, automaton) = (self.field(name)?, Levenshtein::new(word, fuzzy));
+        if self.automata.len() >= AUTOMATA_MAX {
+            self.automata.clear();
+        }
+        let automaton = Rc::clone(
+            self.automata
+                .entry((word.to_owned(), fuzzy))
+                .or_insert_with(|| Levenshtein::new(word, fuzzy).into()),
+        );
+        let field = self.field(name)?;
         let best = field.statistics.expansions.entry((word.to_owned(), fuzzy)).or_default();
         for (reader, number) in &field.segments {
-            intersect(reader, *number, automaton.prefix, &mut &automaton, &mut |term, terms| {
+            let mut consider = |term: &[u8]| {
                 let expansion = automaton.expansion(term);
-                let is_better = best.len() < fuzzy.expansions as usize || Some(&expansion) < best.last();
-                if is_better
+                if !term.is_empty()
+                    && (best.len() < fuzzy.expansions as usize || Some(&expansion) < best.last())
                     && !best.contains(&expansion)
-                    && reader.live_counts(name.level(), &terms.entry()?)?.rows > 0
+                    && let Some(entry) = reader.entry(*number, term)?
+                    && reader.live_counts(name.level(), &entry)?.rows > 0
                 {
                     keep_best(best, expansion, fuzzy);
                 }
                 Ok(())
-            })?;
+            };
+            match &automaton.prefix[..] {
+                [] => trie::search(reader, *number, &mut &*automaton, &mut consider)?,
+                prefix => {
+                    intersect(reader, *number, prefix, &mut &*automaton, None, &mut |term, _| consider(term))?
+                }
+            }
         }
         Ok(best.clone())
     }

@@ -110,7 +110,9 @@ impl<'a> TopHits<'a> {
     pub(crate) fn add(&mut self, segment: usize, keys: &SortKeys<'_>, matches: &[Match]) -> Result<()> {
         let mut floor = self.floor();
         for found in matches {
-            if found.score < floor {
+            let is_before =
+                |last: &Candidate| keys.is_surely_after(found.row, last.row.unsigned_abs() as u32);
+            if found.score < floor || self.last_current().is_some_and(is_before) {
                 continue;
             }
             let (score, row) = (

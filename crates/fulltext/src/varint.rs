@@ -1,12 +1,39 @@
 //! Integers with seven bits in each byte, the lowest first. The high bit is set in all bytes but the last.
 
 #[inline]
-pub(crate) fn write(mut number: u32, out: &mut Vec<u8>) {
+fn encode(mut number: u32, mut push: impl FnMut(u8)) {
     while number >= 0x80 {
-        out.push(number as u8 | 0x80);
+        push(number as u8 | 0x80);
         number >>= 7;
     }
-    out.push(number as u8);
+    push(number as u8);
+}
+
+#[inline]
+pub(crate) fn write(number: u32, out: &mut Vec<u8>) {
+    encode(number, |byte| out.push(byte));
+}
+
+/// Room for two of them.
+#[derive(Default)]
+pub(crate) struct Buffer {
+    bytes: [u8; 10],
+    length: usize,
+}
+
+impl Buffer {
+    #[inline]
+    pub(crate) fn push(&mut self, number: u32) {
+        encode(number, |byte| {
+            self.bytes[self.length] = byte;
+            self.length += 1;
+        });
+    }
+
+    #[inline]
+    pub(crate) fn as_slice(&self) -> &[u8] {
+        &self.bytes[..self.length]
+    }
 }
 
 #[inline]

@@ -95,7 +95,7 @@ impl<'a> Opener<'a> {
             }
             Tokens::Between(range) => self.between(field, range),
             Tokens::Pattern { prefix, pattern } => self.set(&|rows| {
-                intersect(self.reader, field, prefix, &mut pattern.automaton(), &mut |_, terms| {
+                intersect(self.reader, field, prefix, &mut pattern.automaton(), None, &mut |_, terms| {
                     rows.add(&terms.entry()?)
                 })
             }),

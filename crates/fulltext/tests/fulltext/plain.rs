@@ -47,6 +47,7 @@ impl Item {
 
 /// The score of each item that matches.
 type Scores = Vec<Option<f64>>;
+type Rescoring<'a> = dyn Fn(f64, &Item) -> f64 + 'a;
 
 /// Makes operators together with their results.
 pub(crate) struct Generator<'a> {
@@ -64,7 +65,7 @@ impl Generator<'_> {
             _ => self.textual(rng),
         };
         let value = f64::from(rng.u8(1..50)) / 10.0;
-        let (score, change): (_, &dyn Fn(f64, &Item) -> f64) = match rng.u8(..12) {
+        let (score, change): (_, &Rescoring<'_>) = match rng.u8(..12) {
             0 | 1 => (doc! { "boost": { "value": value } }, &|score, _| score * value),
             2 => (doc! { "constant": { "value": value } }, &|_, _| value),
             3 => (doc! { "boost": { "path": self.path("n"), "undefined": 1 } }, &|score, item| {
@@ -146,7 +147,7 @@ impl Generator<'_> {
         let terms = |field| {
             Vec::from_iter(words.chunks(1).map(|word| self.bm25(field, word, self.idf(field, &word[0]))))
         };
-        match rng.u8(..8) {
+        match rng.u8(..9) {
             0 => (
                 "text",
                 doc! { "path": path, "query": query, "matchCriteria": "all" },
@@ -174,6 +175,15 @@ impl Generator<'_> {
                 let (edits, most) = (rng.usize(1..=2), rng.usize(1..8));
                 let options = doc! { "path": path, "query": first, "fuzzy": { "maxEdits": edits as i32, "maxExpansions": most as i32 } };
                 ("text", options, self.fuzzy(field, first, edits, most))
+            }
+            5 => {
+                let slop = rng.i32(1..5);
+                let phrase = doc! { "path": path, "query": query, "slop": slop, "score": { "constant": { "value": 1 } } };
+                (
+                    "compound",
+                    doc! { "must": { "phrase": phrase } },
+                    self.each(|item| has_sloppy(&item.texts[field], &words, slop, &[])),
+                )
             }
             _ => ("text", doc! { "path": path, "query": query }, self.sum(&terms(field), 1)),
         }
@@ -229,4 +239,17 @@ fn is_within(a: &[char], b: &[char], edits: usize) -> bool {
         ([w, x, a @ ..], [y, z, b @ ..]) if (w, x) == (z, y) && is_within(a, b, edits - 1) => true,
         _ => [(1, 0), (0, 1), (1, 1)].into_iter().any(|(x, y)| is_within(&a[x..], &b[y..], edits - 1)),
     }
+}
+
+/// Tries all positions for the words of a phrase after those that are `placed`.
+fn has_sloppy(text: &[String], phrase: &[String], slop: i32, placed: &[i32]) -> bool {
+    let Some(word) = phrase.get(placed.len()) else { return true };
+    let fits = |at: i32| {
+        placed.iter().zip(0..).all(|(other, number)| {
+            *other != at && (at - placed.len() as i32 - (other - number)).abs() <= slop
+        })
+    };
+    text.iter().zip(0..).any(|(found, at)| {
+        found == word && fits(at) && has_sloppy(text, phrase, slop, &[placed, &[at]].concat())
+    })
 }
