@@ -25,7 +25,10 @@ async fn sharded(key: &str) -> Node {
 
 async fn users(key: &str) -> Node {
     let node = sharded(key).await;
-    node.insert((0..30).map(|id| doc! { "_id": id, "team": id + 100, "mail": id })).await;
+    // A batch would be a transaction, whose cleanup reaches its anchor later.
+    for id in 0..30 {
+        node.insert([doc! { "_id": id, "team": id + 100, "mail": id }]).await;
+    }
     node.create_index("mail", true).await.expect("is built");
     await_named(&node, one(doc! { "mail": 0 }), 1).await;
     node
