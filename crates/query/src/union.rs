@@ -149,7 +149,7 @@ impl View for UnionView {
             checks_values: cursors.iter().all(|cursor| cursor.checks_values()),
             cursors,
             heap: Vec::with_capacity(self.members.len()),
-            spare: Vec::new(),
+            spare: Vec::with_capacity(self.members.len()),
             direction: Direction::Forward,
             unsought: None,
             end: None,

@@ -201,7 +201,7 @@ fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<Place> {
 impl Cluster {
     /// Whether this node's replica of the shard leads, as far as it knows.
     pub(crate) fn leads(&self, place: &Place) -> bool {
-        self.host.shard(place.shard).is_some_and(|replica| self.is_here(&replica))
+        self.host.with_shard(place.shard, |replica| self.is_here(replica)) == Some(true)
     }
 
     /// The collection's only shard, if this node's replica of it leads, as far as it knows.

@@ -142,7 +142,7 @@ impl PlanRecorder {
 
 /// The key of the scanned index, such as `{ a: 1, b: -1 }`.
 fn key_pattern(access: &IndexAccess) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(48);
     for (path, kind) in &access.index.spec.key {
         let separator = if text.is_empty() { "{ " } else { ", " };
         text.extend([separator, path, ": ", &show_bson(&kind.to_bson())]);

@@ -101,8 +101,13 @@ impl ShardClient {
             (follows, has_lease) = (follows || !leads, has_lease || is_leased);
             leads || is_leased
         };
-        let readable = places.iter().map(|place| self.cluster.host.with_shard(place.shard, &mut is_readable));
-        let Some(readable) = readable.collect::<Option<Vec<bool>>>() else { return Vec::new() };
+        let mut readable = Vec::with_capacity(places.len());
+        for place in &*places {
+            let Some(one) = self.cluster.host.with_shard(place.shard, &mut is_readable) else {
+                return Vec::new();
+            };
+            readable.push(one);
+        }
         if follows
             && let Some(reads) = self
                 .lease_demand
@@ -111,6 +116,9 @@ impl ShardClient {
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
             self.cluster.spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(&first.record), reads)));
+        }
+        if has_lease && !readable.contains(&false) {
+            return std::mem::take(places);
         }
         let mut readable = readable.into_iter();
         places.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()

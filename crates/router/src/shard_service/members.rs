@@ -104,6 +104,7 @@ impl ShardService {
         let mut views = Vec::with_capacity(members.others.len() + 1);
         views.push(first);
         members.applied.clear();
+        members.applied.reserve(members.others.len());
         if cx.reads.cutoff.time().is_some() {
             // All at once, because each takes a round of heartbeats.
             let closing =
