@@ -65,8 +65,33 @@ impl SearchIndexRecord {
         VectorIndex::parse(DocRef::Tree(&self.definition))
     }
 
-    /// The option [`APPROXIMATE`]. `None` if the cluster's parameter decides.
+    /// The option [`APPROXIMATE`], or else false if a field asks for MongoDB's exhaustive search. `None` if the cluster's parameter decides.
     pub fn approximate(&self) -> Option<bool> {
-        self.definition.get_bool(APPROXIMATE).ok()
+        let mut fields =
+            self.definition.get_array("fields").into_iter().flatten().filter_map(bson::Bson::as_document);
+        let is_flat = fields.any(|field| matches!(field.get_str("indexingMethod"), Ok("flat")));
+        self.definition.get_bool(APPROXIMATE).ok().or(is_flat.then_some(false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flat_field_keeps_an_index_exact_unless_it_has_the_option() {
+        let cases = [("hnsw", None, None), ("flat", None, Some(false)), ("flat", Some(true), Some(true))];
+        for (method, option, expected) in cases {
+            let mut definition = bson::doc! { "fields": [{ "indexingMethod": method }] };
+            definition.extend(option.map(|flag| (APPROXIMATE.to_owned(), bson::Bson::Boolean(flag))));
+            let index = SearchIndexRecord {
+                id: String::new(),
+                name: String::new(),
+                kind: SearchIndexKind::Vector,
+                version: 0,
+                definition,
+            };
+            assert_eq!(index.approximate(), expected);
+        }
     }
 }

@@ -9,10 +9,11 @@ use document::path::Path;
 use document::vector::{Elements, VectorField};
 use segments::{Builder, Output, Result};
 
-use crate::column::{ColumnWriter, ElementType, Layout};
+use crate::column::{ColumnWriter, Layout};
 use crate::directory::{ColumnId, Directory};
 use crate::lists::Lists;
 use crate::postings::PostingsWriter;
+use crate::query::ElementType;
 
 const ROWS_MAX: u32 = 1 << 20;
 const FILE_BYTES_MAX: u64 = 512 << 20;

@@ -15,36 +15,16 @@ use segments::{Output, Result, SegmentFile};
 
 use crate::kernels::LANES;
 use crate::quantized::{HEADER_BYTES, Quantized};
-use crate::query::{centered, point, point_of_bits};
+use crate::query::{ElementType, centered, point, point_of_bits};
 
 /// The center is the median of so many first vectors. Columns with fewer have none.
 const CENTER_SAMPLE: usize = 63;
 const BLOCK_BYTES: usize = 96 << 10;
-/// Reading a block costs about as much as reading so many single records.
-const BLOCK_COST: usize = 16;
-/// One of so many misses reads the whole block. So a column that fits gets into the cache, and a larger one wastes little.
-const MISSES_PER_BLOCK: usize = 4 * BLOCK_COST;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[cbor(index_only)]
-pub(crate) enum ElementType {
-    #[n(0)]
-    Float,
-    #[n(1)]
-    Byte,
-    #[n(2)]
-    Bit,
-}
-
-impl ElementType {
-    pub(crate) fn of(elements: &Elements) -> ElementType {
-        match elements {
-            Elements::Floats(_) => ElementType::Float,
-            Elements::Bytes(_) => ElementType::Byte,
-            Elements::Bits(_) => ElementType::Bit,
-        }
-    }
-}
+/// A read of the file costs about as much as so many further bytes.
+const READ_COST_BYTES: usize = 6 << 10;
+/// Single records are read until they have cost as much as so many blocks. Then one block is read. So a column that fits gets into the
+/// cache, and a larger one wastes little.
+const BLOCKS_DELAYED: usize = 4;
 
 /// The sizes that follow from the definition.
 #[derive(Clone, Copy)]
@@ -61,6 +41,11 @@ impl Layout {
         let quantized_bytes = HEADER_BYTES + dimensions.next_multiple_of(LANES);
         let record_bytes = if element_type == ElementType::Bit { dimensions / 8 } else { quantized_bytes };
         Layout { element_type, quantized_bytes, record_bytes, block_records: BLOCK_BYTES / record_bytes }
+    }
+
+    /// The single records that cost as much to read as a block.
+    fn block_cost(self) -> usize {
+        BLOCK_BYTES / (READ_COST_BYTES + self.record_bytes)
     }
 }
 
@@ -102,9 +87,10 @@ impl Column {
     /// The offset and the slots of the block that has a slot.
     fn block(&self, slot: usize, layout: Layout) -> Option<(u64, Range<usize>)> {
         let number = slot / layout.block_records;
+        let offset = *self.block_offsets.get(number)?;
         let slots =
             number * layout.block_records..((number + 1) * layout.block_records).min(self.count as usize);
-        slots.contains(&slot).then_some((*self.block_offsets.get(number)?, slots))
+        slots.contains(&slot).then_some((offset, slots))
     }
 
     /// The quantized vectors of rows in the order given, while the segment is being written. The file is read in sequence.
@@ -245,35 +231,44 @@ impl<'a> ColumnReader<'a> {
         file: &'a SegmentFile,
         ascending_rows: u32,
     ) -> ColumnReader<'a> {
-        let is_dense = ascending_rows as usize >= BLOCK_COST * column.block_offsets.len();
+        let is_dense = ascending_rows as usize >= layout.block_cost() * column.block_offsets.len();
         ColumnReader { column, layout, file, slots: 0..0, block: Bytes::new(), is_dense, single: Vec::new() }
     }
 
-    #[inline]
+    /// Counts a miss of the cache.
+    fn is_block_due(&self) -> bool {
+        self.is_dense
+            || self
+                .column
+                .misses
+                .fetch_add(1, Ordering::Relaxed)
+                .is_multiple_of(BLOCKS_DELAYED * self.layout.block_cost())
+    }
+
+    #[inline(always)]
     pub(crate) fn record(&mut self, row: u32) -> Result<&[u8]> {
-        let (missing, bytes) = (|| self.file.damage("a row has no vector"), self.layout.record_bytes);
-        let slot = self.column.slot(row).ok_or_else(missing)?;
-        if !self.slots.contains(&slot) {
-            let (offset, slots) = self.column.block(slot, self.layout).ok_or_else(missing)?;
-            self.block = match self.file.cached(offset, slots.len() * bytes) {
-                Some(block) => block,
-                None if self.is_dense
-                    || self
-                        .column
-                        .misses
-                        .fetch_add(1, Ordering::Relaxed)
-                        .is_multiple_of(MISSES_PER_BLOCK) =>
-                {
-                    self.file.read(offset, slots.len() * bytes)?
-                }
-                None => {
-                    let offset = offset.saturating_add(((slot - slots.start) * bytes) as u64);
-                    return self.file.read_into(offset, bytes, &mut self.single).map(|()| &self.single[..]);
-                }
-            };
-            self.slots = slots;
-        }
-        let start = (slot - self.slots.start) * bytes;
-        self.block.get(start..start + bytes).ok_or_else(missing)
+        let slot = self.column.slot(row).unwrap_or(usize::MAX);
+        if self.slots.contains(&slot) { Ok(self.loaded(slot)) } else { self.load(slot) }
+    }
+
+    #[inline]
+    fn loaded(&self, slot: usize) -> &[u8] {
+        &self.block[(slot - self.slots.start) * self.layout.record_bytes..][..self.layout.record_bytes]
+    }
+
+    fn load(&mut self, slot: usize) -> Result<&[u8]> {
+        let (offset, slots) =
+            self.column.block(slot, self.layout).ok_or_else(|| self.file.damage("a row has no vector"))?;
+        let bytes = self.layout.record_bytes;
+        self.block = match self.file.cached(offset, slots.len() * bytes) {
+            Some(block) => block,
+            None if self.is_block_due() => self.file.read(offset, slots.len() * bytes)?,
+            None => {
+                let offset = offset.saturating_add(((slot - slots.start) * bytes) as u64);
+                return self.file.read_into(offset, bytes, &mut self.single).map(|()| &self.single[..]);
+            }
+        };
+        self.slots = slots;
+        Ok(self.loaded(slot))
     }
 }

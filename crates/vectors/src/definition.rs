@@ -9,19 +9,20 @@ use document::EvalContext;
 use document::path::Path;
 use document::pipeline::VectorSearch;
 use document::vector::{VectorField, VectorIndex};
-use segments::{Bitmap, Builder, Kind, Result, Snapshot};
+use segments::{Bitmap, Builder, Kind, Result, Segment, Snapshot};
 
 use crate::builder::SegmentBuilder;
-use crate::column::{Column, ColumnReader, ElementType, Layout};
+use crate::column::{Column, ColumnReader, Layout};
 use crate::directory::{ColumnId, Directory};
 use crate::lists::{LISTED_ROWS_MIN, Lists};
 use crate::probe::{Effort, Target, probe};
 use crate::query::{Comparer, Confidence, Query};
-use crate::ranking::{Hit, Origin, Ranking};
+use crate::ranking::{Hit, Ranking};
 use crate::selection::{Condition, Selector, intersect};
 
 /// Reading one quantized vector costs as much as passing so many rows of the lists.
 const READ_COST_ROWS: u32 = 500;
+const BATCH_ROWS: usize = 64;
 
 /// See the module's comment.
 #[derive(Clone, Debug)]
@@ -45,16 +46,6 @@ impl Definition {
     ///
     /// Fails with `QueryPlanKilled` (175) if the search was resolved with another definition.
     pub fn search(&self, search: &VectorSearch, snapshot: &Snapshot, cx: &EvalContext) -> Result<Vec<Hit>> {
-        self.search_all(search, &[snapshot], cx)
-    }
-
-    /// The same for several shards as one, which scans and fetches much less than a search of each.
-    pub fn search_all(
-        &self,
-        search: &VectorSearch,
-        snapshots: &[&Snapshot],
-        cx: &EvalContext,
-    ) -> Result<Vec<Hit>> {
         let (query, id @ (_, element_type)) = self.query(search).ok_or_else(|| {
             Error::new(
                 Code::QUERY_PLAN_KILLED,
@@ -62,17 +53,16 @@ impl Definition {
             )
         })?;
         let (layout, limit) = (Layout::new(element_type, query.dimensions), search.limit() as usize);
-        let origins = snapshots
+        let directories = snapshot
+            .segments()
             .iter()
-            .flat_map(|snapshot| snapshot.segments().iter().map(|segment| Origin { snapshot, segment }));
-        let opened = origins
-            .map(|origin| Ok((origin, Directory::open(origin.segment.file())?)))
+            .map(|segment| Directory::open(segment.file()))
             .collect::<Result<Vec<_>>>()?;
         let condition = Condition::new(search.filter().root(), &self.filters, cx);
         let (mut selections, memory) = (Vec::new(), cx.memory.clone());
-        for (origin, directory) in &opened {
-            memory.grow(origin.segment.rows() as usize / 8)?;
-            selections.extend(Selection::new(*origin, directory, id, &condition, cx)?);
+        for (segment, directory) in snapshot.segments().iter().zip(&directories) {
+            memory.grow(segment.rows() as usize / 8)?;
+            selections.extend(Selection::new(segment, directory, id, &condition, cx)?);
         }
 
         let listed: usize = selections
@@ -84,19 +74,21 @@ impl Definition {
             .candidates()
             .map(|count| count as usize)
             .filter(|count| self.is_approximate && listed > LISTED_ROWS_MIN.max(*count));
-        let (mut ranking, mut targets) = (Ranking::new(&query, search.filter(), limit, cx), Vec::new());
+        let (mut ranking, mut targets) =
+            (Ranking::new(snapshot, &query, search.filter(), limit, cx), Vec::new());
         for selection in &selections {
-            let Selection { origin, column, rows, .. } = selection;
+            let Selection { segment, column, rows, .. } = selection;
             match candidates
                 .and(selection.lists)
-                .and_then(|lists| Target::new(&query, *origin, column, layout, lists, rows))
+                .and_then(|lists| Target::new(&query, segment, column, layout, lists, rows))
             {
                 Some(target) => targets.push(target),
                 None => selection.compare_all(&query, layout, &mut ranking, cx)?,
             }
         }
-        if let Some(candidates) = candidates {
-            probe(targets, &Effort::new(limit, candidates), &mut ranking, cx)?;
+        if let Some(candidates) = candidates.filter(|_| !targets.is_empty()) {
+            let effort = Effort::new(limit, candidates, &targets);
+            probe(targets, &effort, &mut ranking, cx)?;
         }
         ranking.finish()
     }
@@ -108,7 +100,7 @@ impl Definition {
             .fields
             .iter()
             .position(|field| (&field.path, field.similarity, field.dimensions) == wanted)?;
-        let id = (field, ElementType::of(query.wanted.elements()));
+        let id = (field, query.element_type);
         Some((query, id))
     }
 }
@@ -125,7 +117,7 @@ impl Kind for Definition {
 
 /// The live rows of a segment that have a vector and may match the filter.
 struct Selection<'a> {
-    origin: Origin<'a>,
+    segment: &'a Segment,
     column: &'a Column,
     /// Only if they are worth probing for these rows.
     lists: Option<&'a Lists>,
@@ -137,7 +129,7 @@ struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// `None` if there are no such rows.
     fn new(
-        origin: Origin<'a>,
+        segment: &'a Segment,
         directory: &'a Directory,
         id: ColumnId,
         condition: &Condition<'_>,
@@ -146,7 +138,7 @@ impl<'a> Selection<'a> {
         let Some((_, column, lists)) = directory.columns.iter().find(|(other, ..)| *other == id) else {
             return Ok(None);
         };
-        let segment = origin.segment;
+
         let mut selector = Selector { segment, filters: &directory.filters, cx, is_certain: true };
         let mut rows = Cow::Borrowed(segment.live());
         if !condition.is_always_true() || column.count < segment.rows() {
@@ -157,7 +149,7 @@ impl<'a> Selection<'a> {
         }
         let is_certain = selector.is_certain;
         let lists = lists.as_ref().filter(|_| is_certain && rows.count() > column.count / READ_COST_ROWS);
-        Ok((rows.count() > 0).then_some(Selection { origin, column, lists, rows, is_certain }))
+        Ok((rows.count() > 0).then_some(Selection { segment, column, lists, rows, is_certain }))
     }
 
     /// Exact search: offers each row with bounds that always hold.
@@ -169,11 +161,20 @@ impl<'a> Selection<'a> {
         cx: &EvalContext,
     ) -> Result<()> {
         let comparer = Comparer::new(query, &self.column.center, Confidence::Certain);
-        let mut reader =
-            ColumnReader::new(self.column, layout, self.origin.segment.file(), self.rows.count());
-        self.rows.iter().try_for_each(|row| {
-            cx.step(1 + layout.record_bytes / 512)?;
-            ranking.offer(self.origin, row, comparer.bounds(reader.record(row)?), self.is_certain)
-        })
+        let mut reader = ColumnReader::new(self.column, layout, self.segment.file(), self.rows.count());
+        let (mut rows, mut batch) = (self.rows.iter(), Vec::with_capacity(BATCH_ROWS));
+        loop {
+            // In two short loops, the processor works on several rows at once.
+            for row in rows.by_ref().take(BATCH_ROWS) {
+                batch.push((row, comparer.measure(reader.record(row)?)));
+            }
+            if batch.is_empty() {
+                return Ok(());
+            }
+            cx.step(batch.len() * (1 + layout.record_bytes / 512))?;
+            for (row, measurement) in batch.drain(..) {
+                ranking.offer(self.segment, row, comparer.bounds(measurement), self.is_certain)?;
+            }
+        }
     }
 }

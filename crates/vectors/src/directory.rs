@@ -5,9 +5,10 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 use segments::{Output, Result, SegmentFile};
 
-use crate::column::{Column, ElementType};
+use crate::column::Column;
 use crate::lists::Lists;
 use crate::postings::Run;
+use crate::query::ElementType;
 
 /// Changes whenever the bytes of segments would.
 pub const FORMAT: u32 = 1;

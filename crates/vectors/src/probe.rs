@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use document::EvalContext;
-use segments::{Bitmap, Result};
+use segments::{Bitmap, Result, Segment};
 
 use crate::codes::{Estimate, Estimator, Reach};
 use crate::column::{Column, ColumnReader, Layout};
@@ -18,7 +18,7 @@ use crate::kernels::dot;
 use crate::lists::{List, Lists, is_in_range};
 use crate::quantized::{Quantized, Wide};
 use crate::query::{Comparer, Confidence, Query, centered};
-use crate::ranking::{HORIZON_ROWS_MIN, Ordered, Origin, Ranking};
+use crate::ranking::{HORIZON_ROWS_MIN, Ordered, Ranking};
 
 /// A query near a border of its list has its neighbors in the next few, however long these are.
 const LISTS_MIN: usize = 8;
@@ -33,7 +33,10 @@ const RERANK_STEPS: usize = 16;
 /// What `numCandidates` buys. The constants give a recall of about 0.95 on embeddings of text with ten candidates for each result.
 pub(crate) struct Effort {
     limit: usize,
-    /// The selected rows that are scanned at least.
+    /// All selected rows.
+    rows: f64,
+    /// The lists and the selected rows that are scanned at least.
+    lists_min: usize,
     rows_min: f64,
     /// The share of the best candidates that the later half of a finished scan may have.
     late_share_max: f64,
@@ -44,13 +47,18 @@ pub(crate) struct Effort {
 }
 
 impl Effort {
-    pub(crate) fn new(limit: usize, candidates: usize) -> Effort {
+    pub(crate) fn new(limit: usize, candidates: usize, targets: &[Target<'_>]) -> Effort {
+        // Each segment has its own nearest lists, whose size grows with the root of its own. So several need a longer scan than one.
+        let counts = targets.iter().map(|target| f64::from(target.rows.count()));
+        let (rows, roots) = (counts.clone().sum::<f64>(), counts.map(f64::sqrt).sum::<f64>());
         let ratio = candidates as f64 / limit as f64;
         let limit = limit.max(HORIZON_ROWS_MIN);
         let candidates = candidates.max(limit * ratio.min(10.0) as usize);
         Effort {
             limit,
-            rows_min: 20.0 * candidates.max(50) as f64,
+            rows,
+            lists_min: (LISTS_MIN as f64 * roots / rows.sqrt()).round() as usize,
+            rows_min: (roots / 6.0).max(20.0) * candidates.max(50) as f64,
             late_share_max: (0.4 / ratio).min(0.25),
             deviations: (1.05 * ratio.sqrt().sqrt()).min(5.0),
             candidates_max: 6 * candidates.max(25),
@@ -60,7 +68,7 @@ impl Effort {
 
 /// The lists of one segment, prepared for a query.
 pub(crate) struct Target<'a> {
-    origin: Origin<'a>,
+    segment: &'a Segment,
     lists: &'a Lists,
     layout: Layout,
     rows: &'a Bitmap,
@@ -79,7 +87,7 @@ impl<'a> Target<'a> {
     /// `rows` all match the filter. `None` if the query is out of the range of the codes.
     pub(crate) fn new(
         query: &'a Query,
-        origin: Origin<'a>,
+        segment: &'a Segment,
         column: &'a Column,
         layout: Layout,
         lists: &'a Lists,
@@ -93,12 +101,12 @@ impl<'a> Target<'a> {
         };
         let point = centered(query.point.iter().map(|x| stretch * x).collect(), &column.center);
         (scale.is_normal() && is_in_range(dot(&point, &point))).then(|| Target {
-            origin,
+            segment,
             lists,
             layout,
             rows,
             share: f64::from(rows.count()) / f64::from(column.count),
-            reader: ColumnReader::new(column, layout, origin.segment.file(), 0),
+            reader: ColumnReader::new(column, layout, segment.file(), 0),
             comparer: Comparer::new(query, &column.center, Confidence::Likely),
             estimator: Estimator::new(&point),
             point: Wide::new(&point),
@@ -110,8 +118,10 @@ impl<'a> Target<'a> {
     /// Offers a row to the ranking, and returns its distance.
     fn rerank(&mut self, row: u32, ranking: &mut Ranking<'a>, cx: &EvalContext) -> Result<f64> {
         cx.step(RERANK_STEPS)?;
-        let bounds = self.comparer.bounds(self.reader.record(row)?);
-        ranking.offer(self.origin, row, bounds, true).map(|()| bounds.near.midpoint(bounds.far))
+        let measurement = self.comparer.measure(self.reader.record(row)?);
+        ranking
+            .offer(self.segment, row, self.comparer.bounds(measurement), true)
+            .map(|()| measurement.distance)
     }
 }
 
@@ -179,7 +189,7 @@ pub(crate) fn probe<'a>(
     }
     let mut probe =
         Probe { targets, effort, ranking, cx, scanned: 0.0, waiting: Vec::new(), reranked: Vec::new() };
-    let (mut order, mut round_end) = (BinaryHeap::from(order), effort.rows_min / 4.0);
+    let (mut order, mut round_end) = (BinaryHeap::from(order), 50.0 * effort.limit as f64);
     while let Some(Reverse((_, next))) = order.pop() {
         probe.scan(&visits[next])?;
         if probe.scanned >= round_end
@@ -190,7 +200,7 @@ pub(crate) fn probe<'a>(
                 fixed_bytes + (probe.waiting.capacity() + probe.reranked.capacity()) * size_of::<Candidate>(),
             )?;
             probe.end_round()?;
-            if visits.len() - order.len() >= LISTS_MIN && probe.is_done() {
+            if visits.len() - order.len() >= effort.lists_min && probe.is_done() {
                 break;
             }
             round_end = (GROWTH * probe.scanned).max(effort.rows_min);
@@ -203,7 +213,7 @@ impl Probe<'_, '_> {
     fn scan(&mut self, visit: &Visit<'_>) -> Result<()> {
         let target = &self.targets[visit.target];
         self.cx.step(visit.list.codes.bytes / 512)?;
-        let codes = visit.list.codes.read(target.origin.segment.file())?;
+        let codes = visit.list.codes.read(target.segment.file())?;
         let reach = Reach {
             rows: target.rows,
             is_sparse: target.share < SPARSE_SHARE,
@@ -265,7 +275,9 @@ impl Probe<'_, '_> {
             all += weight;
             late += if candidate.found_at >= self.scanned / 2.0 { weight } else { 0.0 };
         }
-        late <= self.effort.late_share_max * all
+        // Each further doubling of the scan would add less than the last one, but there may be many.
+        let doublings = (self.effort.rows / self.scanned).log2();
+        late * (0.7 * doublings).max(1.0) <= self.effort.late_share_max * all
     }
 
     fn finish(mut self) -> Result<()> {

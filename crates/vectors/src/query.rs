@@ -6,6 +6,7 @@
 //! Invariant: a greater distance never has a greater score.
 
 use document::vector::{Elements, Similarity, WantedVector};
+use minicbor::{Decode, Encode};
 
 use crate::kernels::{LANES, dot, hamming};
 use crate::quantized::{Quantized, Wide};
@@ -14,6 +15,27 @@ use crate::quantized::{Quantized, Wide};
 const ROUNDING: f64 = 1e-11;
 /// The standard deviations that [`Confidence::Likely`] covers.
 const LIKELY_DEVIATIONS: f64 = 3.0;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(index_only)]
+pub(crate) enum ElementType {
+    #[n(0)]
+    Float,
+    #[n(1)]
+    Byte,
+    #[n(2)]
+    Bit,
+}
+
+impl ElementType {
+    pub(crate) fn of(elements: &Elements) -> ElementType {
+        match elements {
+            Elements::Floats(_) => ElementType::Float,
+            Elements::Bytes(_) => ElementType::Byte,
+            Elements::Bits(_) => ElementType::Bit,
+        }
+    }
+}
 
 /// The padded vector whose distances count. `None` if it has no score.
 pub(crate) fn point(elements: &Elements, similarity: Similarity) -> Option<Vec<f64>> {
@@ -48,6 +70,8 @@ pub(crate) fn centered(mut point: Vec<f64>, center: &[f64]) -> Vec<f64> {
 
 pub(crate) struct Query {
     pub(crate) wanted: WantedVector,
+    similarity: Similarity,
+    pub(crate) element_type: ElementType,
     pub(crate) point: Vec<f64>,
     pub(crate) length: f64,
     pub(crate) dimensions: usize,
@@ -61,20 +85,27 @@ impl Query {
             Elements::Bytes(bytes) => bytes.len(),
             Elements::Bits(bits) => 8 * bits.len(),
         };
-        Some(Query { length: dot(&point, &point).sqrt(), point, wanted, dimensions })
+        Some(Query {
+            length: dot(&point, &point).sqrt(),
+            point,
+            similarity: wanted.similarity(),
+            element_type: ElementType::of(wanted.elements()),
+            wanted,
+            dimensions,
+        })
     }
 
     pub(crate) fn is_product(&self) -> bool {
-        self.wanted.similarity() == Similarity::DotProduct
+        self.similarity == Similarity::DotProduct
     }
 
     /// The score at a distance, rounded like those of documents. Different distances can tie.
     #[inline]
     pub(crate) fn score(&self, distance: f64) -> f32 {
         let dimensions = self.dimensions as f64;
-        let score = match (self.wanted.similarity(), self.wanted.elements()) {
-            (_, Elements::Bits(_)) => 1.0 - distance / dimensions,
-            (Similarity::DotProduct, Elements::Bytes(_)) => 0.5 - distance / (dimensions * 32_768.0),
+        let score = match (self.similarity, self.element_type) {
+            (_, ElementType::Bit) => 1.0 - distance / dimensions,
+            (Similarity::DotProduct, ElementType::Byte) => 0.5 - distance / (dimensions * 32_768.0),
             (Similarity::DotProduct, _) => (1.0 - distance) / 2.0,
             (Similarity::Cosine, _) => 1.0 - distance / 4.0,
             (Similarity::Euclidean, _) => 1.0 / (1.0 + distance),
@@ -98,6 +129,14 @@ pub(crate) enum Confidence {
     Likely,
 }
 
+/// The distance from a quantized vector, and what its bounds depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct Measurement {
+    pub(crate) distance: f64,
+    square: f64,
+    error: f64,
+}
+
 /// Compares a query with the records of one column.
 pub(crate) struct Comparer<'a> {
     query: &'a Query,
@@ -111,7 +150,7 @@ pub(crate) struct Comparer<'a> {
 impl<'a> Comparer<'a> {
     pub(crate) fn new(query: &'a Query, center: &[f64], confidence: Confidence) -> Comparer<'a> {
         let wide = Wide::new(&centered(query.point.clone(), if query.is_product() { &[] } else { center }));
-        let slack = match query.wanted.similarity() {
+        let slack = match query.similarity {
             Similarity::Cosine => ROUNDING,
             Similarity::DotProduct => ROUNDING * query.length * dot(center, center).sqrt(),
             Similarity::Euclidean => 0.0,
@@ -123,20 +162,31 @@ impl<'a> Comparer<'a> {
         Comparer { query, wide, center_product: dot(&query.point, center), slack, error_share }
     }
 
-    #[inline]
-    pub(crate) fn bounds(&self, record: &[u8]) -> Bounds {
-        if let Elements::Bits(bits) = self.query.wanted.elements() {
-            let distance = hamming(bits, record).into();
-            return Bounds { near: distance, far: distance };
+    #[inline(always)]
+    pub(crate) fn measure(&self, record: &[u8]) -> Measurement {
+        if self.query.element_type == ElementType::Bit
+            && let Elements::Bits(bits) = self.query.wanted.elements()
+        {
+            return Measurement { distance: hamming(bits, record).into(), square: 0.0, error: 0.0 };
         }
         let vector = Quantized::of(record);
-        let (near, far) = if self.query.is_product() {
-            let distance = -(self.center_product + self.wide.dot(vector));
-            let error = self.error_share
-                * (self.query.length * vector.error + self.wide.error * vector.square.sqrt());
+        let distance = if self.query.is_product() {
+            -(self.center_product + self.wide.dot(vector))
+        } else {
+            self.wide.squared_distance(vector)
+        };
+        Measurement { distance, square: vector.square, error: vector.error }
+    }
+
+    #[inline(always)]
+    pub(crate) fn bounds(&self, Measurement { distance, square, error }: Measurement) -> Bounds {
+        let (near, far) = if self.query.element_type == ElementType::Bit {
+            (distance, distance)
+        } else if self.query.is_product() {
+            let error = self.error_share * (self.query.length * error + self.wide.error * square.sqrt());
             (distance - error, distance + error)
         } else {
-            let (root, error) = (self.wide.squared_distance(vector).sqrt(), vector.error + self.wide.error);
+            let (root, error) = (distance.sqrt(), error + self.wide.error);
             // Between vectors that are nearly equal, the error is most of the difference, and so has its direction.
             let error = if root * self.error_share < error { error } else { self.error_share * error };
             ((root - error).max(0.0).powi(2), (root + error).powi(2))

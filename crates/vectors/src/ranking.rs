@@ -51,20 +51,14 @@ impl Ordered {
     }
 }
 
-/// Where a row is.
-#[derive(Clone, Copy)]
-pub(crate) struct Origin<'a> {
-    pub(crate) snapshot: &'a Snapshot,
-    pub(crate) segment: &'a Segment,
-}
-
 struct Pending<'a> {
     score_max: f32,
     row: u32,
-    origin: Origin<'a>,
+    segment: &'a Segment,
 }
 
 pub(crate) struct Ranking<'a> {
+    snapshot: &'a Snapshot,
     query: &'a Query,
     filter: &'a Filter,
     limit: usize,
@@ -83,12 +77,14 @@ pub(crate) struct Ranking<'a> {
 
 impl<'a> Ranking<'a> {
     pub(crate) fn new(
+        snapshot: &'a Snapshot,
         query: &'a Query,
         filter: &'a Filter,
         limit: usize,
         cx: &'a EvalContext,
     ) -> Ranking<'a> {
         Ranking {
+            snapshot,
             query,
             filter,
             limit,
@@ -109,10 +105,10 @@ impl<'a> Ranking<'a> {
     }
 
     /// Takes each row at most once. `is_match` says that it is known to pass the filter.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn offer(
         &mut self,
-        origin: Origin<'a>,
+        segment: &'a Segment,
         row: u32,
         bounds: Bounds,
         is_match: bool,
@@ -124,7 +120,7 @@ impl<'a> Ranking<'a> {
         if is_match && bounds.far < self.horizon {
             self.narrow(bounds.far);
         }
-        self.keep(Pending { score_max, row, origin })
+        self.keep(Pending { score_max, row, segment })
     }
 
     pub(crate) fn finish(mut self) -> Result<Vec<Hit>> {
@@ -167,12 +163,11 @@ impl<'a> Ranking<'a> {
 
     fn fetch(&mut self, pending: &Pending<'_>) -> Result<()> {
         self.cx.step(FETCH_STEPS)?;
-        let Origin { snapshot, segment } = pending.origin;
-        let key = segment.key(pending.row)?;
+        let key = pending.segment.key(pending.row)?;
         if self.last_hit().is_some_and(|(score, last_key)| pending.score_max <= score && key > last_key) {
             return Ok(());
         }
-        let document = snapshot.document(segment, &key)?;
+        let document = self.snapshot.document(pending.segment, &key)?;
         if !self.filter.matches(document.as_doc(), self.cx)? {
             return Ok(());
         }

@@ -83,6 +83,6 @@ fn several_shards_are_searched_as_one_even_with_equal_keys() {
     let search = a.parse(doc! { "queryVector": [0, 0, 0, 0] });
     let mut expected = [a.oracle(&search), b.oracle(&search)].concat();
     expected.sort_by(|x, y| y.0.total_cmp(&x.0).then(x.1.cmp(&y.1)));
-    let found = a.definition.search_all(&search, &[&a.replica.snapshot(), &b.replica.snapshot()], &a.cx);
+    let found = a.definition.search(&search, &a.replica.snapshot().union(vec![b.replica.snapshot()]), &a.cx);
     assert_eq!(ranks(found.expect("it succeeds")), expected[..10]);
 }
