@@ -2,13 +2,13 @@
 //!
 //! Invariant: builds that need much memory take turns, segment by segment. So their memory is bounded, and none starves.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
 
 use base::Interrupt;
 use bytes::Bytes;
 use document::DocBuf;
-use storage::{Cursor, View};
+use storage::{Cursor, Store, View};
 use tokio::sync::Semaphore;
 
 use crate::file::Files;
@@ -36,6 +36,7 @@ pub(crate) enum Lane {
 /// What all indexes of a node share.
 pub(crate) struct Node {
     pub(crate) files: Arc<Files>,
+    pub(crate) store: Weak<dyn Store>,
     pub(crate) documents: Documents,
     pub(crate) journal_bytes: Arc<AtomicUsize>,
     medium: Semaphore,
@@ -43,9 +44,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(files: Files, documents: Documents) -> Node {
+    pub(crate) fn new(files: Files, store: &Arc<dyn Store>, documents: Documents) -> Node {
         Node {
             files: Arc::new(files),
+            store: Arc::downgrade(store),
             documents,
             journal_bytes: Arc::default(),
             medium: Semaphore::new(2),

@@ -73,6 +73,10 @@ impl Draft {
         job: &Job<'_>,
         checkpoint: &(dyn Fn(&Draft) -> Result<()> + Sync),
     ) -> Result<()> {
+        // Each damaged segment that is found later would cost another scan.
+        if self.segments.iter().any(Segment::is_damaged) {
+            self.segments.iter().try_for_each(|segment| segment.stored.verify(&|| job.check()))?;
+        }
         self.segments.retain(|segment| !(segment.is_damaged() || job.needs_files && segment.is_resident()));
         let documents = &job.node.documents;
         let indexed_bytes = self.segments.iter().map(Segment::live_bytes).sum();

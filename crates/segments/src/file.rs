@@ -11,13 +11,13 @@ use std::sync::{Arc, Weak};
 use base::{Interrupt, MemoryBudget, Reservation};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::derived::{DerivedFolder, PageReader};
+use storage::derived::{DerivedFolder, PAYLOAD_BYTES, PageReader};
 
 use crate::cache::{Cache, Entry, SegmentNumber, Slot};
 use crate::{Failure, Result};
 
 const EXTENSION: &str = ".segment";
-const OPEN_FILES_MAX: usize = 256;
+const VERIFIED_BYTES: usize = 256 * PAYLOAD_BYTES;
 
 impl SegmentNumber {
     pub(crate) fn file_name(self) -> String {
@@ -42,13 +42,14 @@ pub(crate) struct Files {
 
 impl Files {
     pub(crate) fn new(folder: Option<DerivedFolder>, cache: Cache, memory: MemoryBudget) -> Files {
+        let open_files_max = folder.as_ref().map_or(0, |folder| folder.open_files_max);
         Files {
             folder,
             cache,
             memory,
             closed: Interrupt::new(),
             next_number: 1.into(),
-            readers: quick_cache::sync::Cache::new(OPEN_FILES_MAX),
+            readers: quick_cache::sync::Cache::new(open_files_max),
         }
     }
 
@@ -142,6 +143,23 @@ impl Stored {
             false => self.damage(&fault),
         })?;
         reader.read(offset, bytes, self.bytes, buffer).map_err(|fault| self.damage(&fault))
+    }
+
+    /// Reads the whole file, and marks it if it is damaged. `check` may end that.
+    pub(crate) fn verify(&self, check: &dyn Fn() -> Result<()>) -> Result<()> {
+        let mut buffer = Vec::new();
+        for offset in (0..self.bytes).step_by(VERIFIED_BYTES) {
+            check()?;
+            match self.read_into(
+                offset,
+                (self.bytes - offset).min(VERIFIED_BYTES as u64) as usize,
+                &mut buffer,
+            ) {
+                Err(Failure::Damage(_)) => break,
+                read => read?,
+            }
+        }
+        Ok(())
     }
 
     #[cold]

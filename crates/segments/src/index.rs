@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use storage::{KeyspaceName, View};
 
 use crate::build::{Job, Node};
+use crate::cache::SegmentNumber;
 use crate::draft::Draft;
 use crate::failure::unwritten;
 use crate::journal::{Journal, unpack};
@@ -37,19 +38,21 @@ pub struct Index {
     pub(crate) ended: Interrupt,
     pub(crate) scanned: AtomicU64,
     pub(crate) schedule: Mutex<Schedule>,
+    /// Held by the background tasks, so that one which is dropped leaves its work to the next.
+    pub(crate) catching_up: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) merging: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// When background work is due, in calls of [`Index::maintenance`].
 #[derive(Default)]
 pub(crate) struct Schedule {
-    pub(crate) is_catching_up: bool,
-    pub(crate) is_merging: bool,
-    /// The applied index of the manifest.
+    /// The applied index and the segments of the manifest.
     pub(crate) saved: Option<LogIndex>,
+    pub(crate) saved_segments: Vec<SegmentNumber>,
     /// The store's applied index in the last call, and the calls since it has changed.
     pub(crate) seen: Option<LogIndex>,
     pub(crate) quiet: u32,
-    /// The calls since the store is ahead of the manifest.
+    /// The calls since the manifest is out of date.
     pub(crate) behind: u32,
     /// Why the last work has failed, and the calls until it is tried again.
     pub(crate) failure: Option<Failure>,
@@ -83,7 +86,13 @@ impl Index {
             saved: Mutex::new(state.clone()),
             ended: Interrupt::new(),
             scanned: 0.into(),
-            schedule: Mutex::new(Schedule { saved: state.applied, ..Schedule::default() }),
+            catching_up: Arc::default(),
+            merging: Arc::default(),
+            schedule: Mutex::new(Schedule {
+                saved: state.applied,
+                saved_segments: state.numbers(),
+                ..Schedule::default()
+            }),
             state: Mutex::new(state),
         }
     }
@@ -123,6 +132,14 @@ impl Index {
         interrupt: &Interrupt,
     ) -> Result<Snapshot> {
         let (applied, overlaid) = (view.applied_index()?, self.overlaid(view)?);
+        // Only the writer's scan is progress of the index.
+        let own_progress = AtomicU64::new(0);
+        let mut job = Job { needs_files: false, scanned: &own_progress, ..self.job(kind, view, interrupt) };
+        // A view at index zero is that of a transaction which reads nothing from the store.
+        if applied == LogIndex(0) {
+            let state = self.derive(&job, &State::default(), overlaid, false).await?;
+            return Ok(self.snapshot_of(state.segments, view));
+        }
         let mut state = self.state.lock().clone();
         let has_few = |changes: Vec<Bytes>| changes.iter().map(Bytes::len).sum::<usize>() <= FEW_KEYS_BYTES;
         let mut writer = self.writer.try_lock().ok();
@@ -132,17 +149,12 @@ impl Index {
         if writer.is_some() {
             state = self.state.lock().clone();
         }
-        // A view at index zero is that of a transaction which reads nothing from the store.
-        let writer =
-            writer.filter(|_| overlaid.is_empty() && state.applied <= Some(applied) && applied > LogIndex(0));
-        let resident_bytes: u64 = state
-            .segments
-            .iter()
-            .filter(|segment| segment.is_resident())
-            .map(|segment| segment.stored.bytes)
-            .sum();
-        let mut job = self.job(kind, view, interrupt);
-        job.needs_files &= writer.is_some() && resident_bytes > RESIDENT_BYTES_MAX;
+        let writer = writer.filter(|_| overlaid.is_empty() && state.applied <= Some(applied));
+        if writer.is_some() {
+            let resident = state.segments.iter().filter(|segment| segment.is_resident());
+            job = self.job(kind, view, interrupt);
+            job.needs_files &= resident.map(|segment| segment.stored.bytes).sum::<u64>() > RESIDENT_BYTES_MAX;
+        }
         let state = self.derive(&job, &state, overlaid, writer.is_some()).await?;
         Ok(self.snapshot_of(state.segments, view))
     }
@@ -189,18 +201,17 @@ impl Index {
 
     /// Writes the manifest. The caller is the writer.
     pub(crate) fn save(&self) -> Result<()> {
-        let (state, mut saved) = (self.state.lock().clone(), self.saved.lock());
+        let (mut state, mut saved) = (self.state.lock().clone(), self.saved.lock());
         self.ended.check()?;
-        let mut applied = state.applied;
         if let Some(folder) = &self.node.files.folder {
-            let state = state.on_disk();
+            state = state.on_disk();
             Manifest::new(self.keyspace, self.hash, &state, None).save(folder).map_err(unwritten)?;
             saved.set_in_manifest(false);
             state.set_in_manifest(true);
-            applied = state.applied;
-            *saved = state;
+            *saved = state.clone();
         }
-        self.schedule.lock().saved = applied;
+        let mut schedule = self.schedule.lock();
+        (schedule.saved, schedule.saved_segments) = (state.applied, state.numbers());
         Ok(())
     }
 
@@ -237,7 +248,9 @@ impl Index {
     }
 
     fn changes(&self, state: &State, applied: LogIndex) -> Option<Vec<Bytes>> {
-        self.journal.lock().between(state.sound_at()?, applied).filter(|_| applied > LogIndex(0))
+        // At index zero a keyspace may be filled, which the journal does not see.
+        let from = state.sound_at().filter(|from| applied.min(*from) > LogIndex(0))?;
+        self.journal.lock().between(from, applied)
     }
 
     fn overlaid(&self, view: &Arc<dyn View>) -> Result<Vec<Bytes>> {

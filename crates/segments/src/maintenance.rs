@@ -8,7 +8,7 @@ use std::sync::Arc;
 use base::{Code, Error, Interrupt};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use storage::{Store, View};
+use tokio::sync::OwnedMutexGuard;
 
 use crate::build::{Job, Lane, MEDIUM_BYTES_MAX};
 use crate::draft::Draft;
@@ -22,15 +22,21 @@ const CATCH_UP_AFTER: u32 = 3;
 const IDLE_AFTER: u32 = 5;
 const RETRY_AFTER: u32 = 10;
 
+/// The permits of one background task. It catches up, and then it may merge.
+struct Task {
+    catching_up: OwnedMutexGuard<()>,
+    merging: Option<OwnedMutexGuard<()>>,
+    is_idle: bool,
+}
+
 impl Index {
     /// The work that is due, which may compute for long. Call it once a second. It fails only with a fault of the store.
     pub fn maintenance(
         self: &Arc<Index>,
         kind: &Arc<dyn Kind>,
-        store: &dyn Store,
     ) -> Option<BoxFuture<'static, storage::Result<()>>> {
         // The keyspace may have been dropped.
-        let applied = Some(store.applied_index(self.keyspace).ok()?);
+        let applied = Some(self.node.store.upgrade()?.applied_index(self.keyspace).ok()?);
         let (state, saved) = (self.state.lock().clone(), self.schedule.lock().saved);
         let is_filling = {
             let mut journal = self.journal.lock();
@@ -43,40 +49,29 @@ impl Index {
         } else {
             0
         };
-        let has_resident =
-            self.node.files.folder.is_some() && state.segments.iter().any(Segment::is_resident);
-        schedule.behind =
-            if saved == applied && !has_resident { 0 } else { schedule.behind.saturating_add(1) };
+        let is_saved = saved == applied && schedule.saved_segments == state.numbers();
+        schedule.behind = if is_saved { 0 } else { schedule.behind.saturating_add(1) };
         schedule.pause = schedule.pause.saturating_sub(1);
         let is_idle = schedule.quiet >= IDLE_AFTER;
-        let merges = !schedule.is_merging && !merge_inputs(&state.segments, is_idle).is_empty();
-        let is_due = merges || state.sound_at().is_none() || is_filling || schedule.behind >= CATCH_UP_AFTER;
-        if !is_due || schedule.is_catching_up || schedule.pause > 0 {
+        let merging = Arc::clone(&self.merging).try_lock_owned().ok();
+        let merging = merging.filter(|_| !merge_inputs(&state.segments, is_idle).is_empty());
+        let is_due = merging.is_some()
+            || state.sound_at().is_none()
+            || is_filling
+            || schedule.behind >= CATCH_UP_AFTER
+            || schedule.failure.is_some();
+        if !is_due || schedule.pause > 0 {
             return None;
         }
-        let view = store.view(self.keyspace).ok()?;
-        (schedule.is_catching_up, schedule.behind) = (true, 0);
-        schedule.is_merging |= merges;
-        Some(Arc::clone(self).maintain(Arc::clone(kind), view, merges.then_some(is_idle)).boxed())
+        let task =
+            Task { catching_up: Arc::clone(&self.catching_up).try_lock_owned().ok()?, merging, is_idle };
+        schedule.behind = 0;
+        Some(Arc::clone(self).maintain(Arc::clone(kind), task).boxed())
     }
 
-    async fn maintain(
-        self: Arc<Index>,
-        kind: Arc<dyn Kind>,
-        view: Arc<dyn View>,
-        merges_as_idle: Option<bool>,
-    ) -> storage::Result<()> {
-        let job = self.job(kind.as_ref(), &view, &Interrupt::default());
-        let caught_up = guarded(self.catch_up(&job).boxed()).await;
-        self.schedule.lock().is_catching_up = false;
-        let outcome = match (caught_up, merges_as_idle) {
-            (Ok(state), Some(is_idle)) => {
-                guarded(self.merge(&job, merge_inputs(&state.segments, is_idle)).boxed()).await
-            }
-            (caught_up, _) => caught_up.map(drop),
-        };
+    async fn maintain(self: Arc<Index>, kind: Arc<dyn Kind>, task: Task) -> storage::Result<()> {
+        let outcome = guarded(self.work(kind.as_ref(), task).boxed()).await;
         let mut schedule = self.schedule.lock();
-        schedule.is_merging &= merges_as_idle.is_none();
         match outcome {
             Err(Failure::Store(fault)) => return Err(fault),
             Err(failure @ Failure::Error(_)) if !self.has_ended() => {
@@ -90,12 +85,20 @@ impl Index {
         Ok(())
     }
 
-    /// Returns the state for the view of the job. A reader may have got further meanwhile, and the next one repeats that little work.
-    async fn catch_up(&self, job: &Job<'_>) -> Result<State> {
-        let _writer = self.writer.lock().await;
-        let from = self.state.lock().clone();
-        let state = self.derive(job, &from, Vec::new(), true).await?;
-        self.save().map(|()| state)
+    async fn work(&self, kind: &dyn Kind, task: Task) -> Result<()> {
+        let writer = self.writer.lock().await;
+        // A view from before the lock could be older than the state that a reader has left.
+        let Some(Ok(view)) = self.node.store.upgrade().map(|store| store.view(self.keyspace)) else {
+            return Ok(());
+        };
+        let (job, from) = (self.job(kind, &view, &Interrupt::default()), self.state.lock().clone());
+        let inputs = merge_inputs(&self.derive(&job, &from, Vec::new(), true).await?.segments, task.is_idle);
+        self.save()?;
+        drop((from, writer, task.catching_up));
+        match task.merging {
+            Some(_merging) if !inputs.is_empty() => self.merge(&job, inputs).await,
+            _ => Ok(()),
+        }
     }
 
     async fn merge(&self, job: &Job<'_>, inputs: Vec<Segment>) -> Result<()> {
@@ -116,7 +119,7 @@ impl Index {
     }
 }
 
-/// Without this, an index would wait for ever for a task that has panicked.
+/// Makes a failure of a panic, so that the status shows it and the next attempt waits.
 async fn guarded<T>(work: BoxFuture<'_, Result<T>>) -> Result<T> {
     let panicked =
         |_| Error::new(Code::INTERNAL_ERROR, "building a segment panicked; the node's log says where");

@@ -38,6 +38,12 @@ impl State {
         self.applied.filter(|_| !self.segments.iter().any(Segment::is_damaged))
     }
 
+    pub(crate) fn numbers(&self) -> Vec<SegmentNumber> {
+        let mut numbers = Vec::from_iter(self.segments.iter().map(|segment| segment.stored.number));
+        numbers.sort();
+        numbers
+    }
+
     /// What a restart keeps.
     pub(crate) fn on_disk(&self) -> State {
         let segments: Arc<[Segment]> = self

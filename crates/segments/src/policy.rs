@@ -26,13 +26,10 @@ pub(crate) fn take_absorbed(segments: &mut Vec<Segment>, mut bytes: u64, needs_f
 
 /// The inputs of the next merge in the background. Empty if none is worth it.
 pub(crate) fn merge_inputs(segments: &[Segment], is_idle: bool) -> Vec<Segment> {
-    let can_merge = |segment: &&Segment| {
-        !segment.is_resident()
-            && if segment.facts.is_full {
-                is_sparse(segment)
-            } else {
-                segment.facts.input_bytes >= SMALL_BYTES_MAX
-            }
+    let can_merge = |segment: &&Segment| match segment.facts.is_full {
+        true => is_sparse(segment),
+        // While the index is written to, new segments absorb the small ones.
+        false => is_idle || segment.facts.input_bytes >= SMALL_BYTES_MAX,
     };
     let mut candidates = Vec::from_iter(segments.iter().filter(can_merge).cloned());
     candidates.sort_by_key(Segment::live_bytes);

@@ -43,7 +43,7 @@ impl Segments {
     pub fn open(store: &Arc<dyn Store>, options: Options) -> Arc<Segments> {
         let files = Files::new(options.folder, Cache::new(store, options.cache_bytes), options.memory);
         let segments = Segments {
-            node: Arc::new(Node::new(files, options.documents)),
+            node: Arc::new(Node::new(files, store, options.documents)),
             indexes: RwLock::default(),
             is_used: false.into(),
         };

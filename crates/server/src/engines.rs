@@ -12,6 +12,9 @@ use crate::Failure;
 use crate::files::FileLimits;
 use crate::options::Settings;
 
+/// Segments of search indexes get this part of the open files for tables.
+const OPEN_SEGMENTS_SHARE: usize = 8;
+
 /// The node's engines.
 #[derive(Clone)]
 pub(crate) struct Engines {
@@ -29,9 +32,10 @@ impl Engines {
         budget: DiskBudget,
         progress: Arc<Progress>,
     ) -> Result<Engines, Failure> {
+        let open_segments_max = files.tables / OPEN_SEGMENTS_SHARE;
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
-            open_tables_max: files.tables,
+            open_tables_max: files.tables - open_segments_max,
             progress: progress.clone(),
             budget: budget.clone(),
             ..StoreOptions::default()
@@ -39,6 +43,7 @@ impl Engines {
         let folder = storage::derived::DerivedFolder {
             system: store_options.file_system.clone(),
             path: directory.derived_path(),
+            open_files_max: open_segments_max,
             budget: budget.clone(),
         };
         let log_options = LogOptions { progress, budget, ..LogOptions::default() };

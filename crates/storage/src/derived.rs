@@ -24,6 +24,8 @@ pub struct DerivedFolder {
     pub path: PathBuf,
     /// Its files count as background work.
     pub budget: DiskBudget,
+    /// How many of its files readers may keep open.
+    pub open_files_max: usize,
 }
 
 impl DerivedFolder {
@@ -42,7 +44,9 @@ impl DerivedFolder {
     pub fn save(&self, name: &str, contents: &[u8]) -> Result<()> {
         self.prepare()?.spend(contents.len() as u64)?;
         let stored = [contents, &checksum(name, 0, contents)].concat();
-        self.system.replace_file(&self.path.join(name), &stored, PRIVATE_FILE)
+        let saved = self.system.replace_file(&self.path.join(name), &stored, PRIVATE_FILE);
+        // If this fails too, the next attempt or the next start removes it.
+        saved.inspect_err(|_| drop(self.remove(&format!("{name}.new"))))
     }
 
     /// What [`DerivedFolder::save`] has written.

@@ -71,7 +71,7 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
             wanted.extend(shards.iter().map(|shard| (*shard, hash)));
             for replica in shards.iter().filter_map(|shard| cluster.host.shard(*shard)) {
                 let Some(work) =
-                    search.segments.index(replica.keyspace(), hash).maintenance(&definition.kind(), store)
+                    search.segments.index(replica.keyspace(), hash).maintenance(&definition.kind())
                 else {
                     continue;
                 };

@@ -7,10 +7,11 @@ use base::{Generation, Interrupt, LogIndex, MemoryBudget, ReplicaId, ShardId};
 use bson::{Bson, Document};
 use document::{DocBuf, Value};
 use futures::executor::block_on;
+use futures::future::BoxFuture;
 use segments::{DefinitionHash, Documents, Index, Kind, Options, Segments, Snapshot};
 use storage::derived::DerivedFolder;
 use storage::memory::MemoryFileSystem;
-use storage::{DiskBudget, KeyRange, KeyspaceName, KvBatch, MemoryDisk, Store, View};
+use storage::{KeyRange, KeyspaceName, KvBatch, MemoryDisk, RaftLog, Store, View};
 
 pub(crate) const KEYSPACE: KeyspaceName =
     KeyspaceName { shard: ShardId(1), replica: ReplicaId(1), generation: Generation(0) };
@@ -39,17 +40,28 @@ impl Replica {
     }
 
     pub(crate) fn open(kind: Arc<dyn Kind>, disk: MemoryDisk, files: MemoryFileSystem) -> Replica {
-        let store: Arc<dyn Store> = Arc::new(disk.open().expect("it opens").0);
+        Replica::open_with(kind, disk, files, true)
+    }
+
+    pub(crate) fn open_with(
+        kind: Arc<dyn Kind>,
+        disk: MemoryDisk,
+        files: MemoryFileSystem,
+        has_folder: bool,
+    ) -> Replica {
+        let (store, log) = disk.open().expect("it opens");
+        let store: Arc<dyn Store> = Arc::new(store);
         store.create_keyspace(KEYSPACE).expect("it is created");
         let options = Options {
             documents: Documents {
                 range: KeyRange::prefix(&b"d"[..]),
                 decode: |_, value| Ok(DocBuf::from_validated(value.clone())),
             },
-            folder: Some(DerivedFolder {
+            folder: has_folder.then(|| DerivedFolder {
                 system: Arc::new(files.clone()),
                 path: "/segments".into(),
-                budget: DiskBudget::default(),
+                budget: log.budget(),
+                open_files_max: 256,
             }),
             cache_bytes: 256 << 20,
             memory: MemoryBudget::default(),
@@ -101,9 +113,14 @@ impl Replica {
             .expect("it is built")
     }
 
+    /// The background work that is due after another second.
+    pub(crate) fn maintenance(&self) -> Option<BoxFuture<'static, storage::Result<()>>> {
+        self.index.maintenance(&self.kind)
+    }
+
     /// Does the background work of an idle half minute.
     pub(crate) fn settle(&self) {
-        for task in (0..30).filter_map(|_| self.index.maintenance(&self.kind, self.store.as_ref())) {
+        for task in (0..30).filter_map(|_| self.maintenance()) {
             block_on(task).expect("the store is sound");
         }
     }
