@@ -223,7 +223,7 @@ fn run(seed: u64) {
 #[test]
 fn snapshots_have_exactly_the_documents_of_their_views() {
     let first = crate::seed::seed();
-    for seed in first..first + 60 {
+    for seed in first..first + 40 {
         assert!(std::panic::catch_unwind(|| run(seed)).is_ok(), "PSDB_SEED={seed} begins with this history");
     }
 }

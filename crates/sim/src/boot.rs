@@ -27,6 +27,9 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.next() };
 /// What the last release without change logs supports.
 const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.since().previous() };
+/// What the last release without segments supports.
+const WITHOUT_SEGMENTS: Versions =
+    Versions { min: SUPPORTED.min, max: Feature::SearchSegments.since().previous() };
 /// What the previous release supports.
 const PREVIOUS: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
@@ -38,7 +41,7 @@ pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Proces
     match world.options.kind() {
         // The caller has already created its catalog.
         Kind::Large(_) | Kind::Calls(_) => {}
-        Kind::Cluster | Kind::Keys | Kind::Scenario => {
+        Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
             process.watch_peers();
             begin(world, &process, node);
         }
@@ -143,6 +146,7 @@ pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     match world.options.kind() {
         Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
+        Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
         _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
     }
 }

@@ -11,6 +11,7 @@ use document::EvalContext;
 use document::pipeline::{Pipeline, Stage};
 use futures::FutureExt;
 use query::execute::collection_count;
+use replica::bugs::Bug;
 use segments::{DefinitionHash, Failure, Index, Kind, Snapshot};
 use storage::View;
 
@@ -53,8 +54,13 @@ impl ShardService {
             Ok(found) => found,
             Err(_) => self.definition_in(&*self.cluster.catalog_now().await?, place, command)?,
         };
-        let footprint =
-            if matches!(command.work, SearchWork::Page(..)) { Footprint::Everything } else { Footprint::OWN };
+        let footprint = match command.work {
+            SearchWork::Progress => Footprint::OWN,
+            SearchWork::Page(..) if self.cluster.has_bug(Bug::SearchWithoutPrepared) => Footprint::OWN,
+            SearchWork::Statistics(_) if self.cluster.has_bug(Bug::TermsWithoutPrepared) => Footprint::OWN,
+            // Statistics have the terms that a fuzzy one stands for, so they too decide what matches.
+            SearchWork::Page(..) | SearchWork::Statistics(_) => Footprint::Everything,
+        };
         let mut members = Members::new(place, Some(&command.others));
         let first = self.view(cx, place, footprint).boxed().await?.ok_or_else(|| gone(place))?;
         let views = self.views_with_others(cx, &mut members, first, footprint).boxed().await?;

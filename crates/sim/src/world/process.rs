@@ -115,7 +115,9 @@ impl Process {
             store: store.clone(),
             log: log.clone(),
             fsync_ms: match world.options.kind() {
-                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
+                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
+                    world.pick(&[0, 2, 2, 20])
+                }
                 Kind::Large(_) | Kind::Calls(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
@@ -132,7 +134,7 @@ impl Process {
         world.ledger.lock().read_disk(&log)?;
         environment.start();
         let compaction = match world.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => CompactionPolicy {
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => CompactionPolicy {
                 entries_max: 3 + world.choose(40),
                 flush_interval_ms: 5 + world.choose(400),
                 upkeep_interval_ms: 20 + world.choose(400),
@@ -141,7 +143,7 @@ impl Process {
             Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
         };
         let witness = match world.options.kind() {
-            Kind::Cluster | Kind::Keys | Kind::Scenario => {
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
                 let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
@@ -151,7 +153,10 @@ impl Process {
             Some(witness) => witness.clone(),
             None => environment.clone(),
         };
-        let segments = router::open_segments(&(store.clone() as _), None, 0, Default::default());
+        // The cache holds nothing or everything, because what it would evict does not depend on the seed.
+        let cache_bytes = if world.options.kind() == Kind::Search { world.pick(&[0, 64 << 20]) } else { 0 };
+        let folder = Some(world.node(node).segment_folder());
+        let segments = router::open_segments(&(store.clone() as _), folder, cache_bytes, Default::default());
         let started = Host::start(HostOptions {
             node,
             store: segments.watch(store),

@@ -17,6 +17,7 @@ use document::pipeline::operator::{Flow, NextBatch, Operator};
 use document::{EvalContext, ShardKey, Value, key};
 use fulltext::{Statistics, Totals};
 use futures::future::BoxFuture;
+use replica::bugs::Bug;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::Reads;
@@ -181,13 +182,13 @@ impl Hits {
                 }
             }
         }
-        self.after = pages
+        let ends = pages
             .iter()
             .filter(|page| page.has_more)
             .filter_map(|page| page.hits.last())
-            .map(|hit| &hit.rank)
-            .min()
-            .map(|rank| Bytes::copy_from_slice(rank));
+            .map(|hit| &hit.rank);
+        let end = if cx.reads.cluster.has_bug(Bug::PageEndsTooLate) { ends.max() } else { ends.min() };
+        self.after = end.map(|rank| Bytes::copy_from_slice(rank));
         let (mut totals, mut hits) = (Totals::default(), Vec::new());
         for page in pages {
             totals.merge(page.totals);
@@ -200,6 +201,9 @@ impl Hits {
         }
         hits.sort_by(|one, other| one.rank.cmp(&other.rank));
         self.page_hits = (hits.len() as u64 * GROWTH).min(PAGE_HITS_MAX);
+        if cx.reads.cluster.has_bug(Bug::ChangedHitRepeated) && matches!(self.wanted, Wanted::Text(..)) {
+            self.seen.clear();
+        }
         self.accept(hits).map(|()| Some(totals))
     }
 
