@@ -143,29 +143,34 @@ impl<'a> PhraseMatcher<'a> {
         Ok(Some(self.frequency()?).filter(|frequency| *frequency > 0.0).map(score))
     }
 
-    /// The slot with the earliest beginning, and the spread. `None` when a word has no position left.
-    fn spread(&mut self) -> Option<(usize, i64)> {
-        let (mut earliest, mut latest) = ((i64::MAX, 0), i64::MIN);
+    /// The slot with the earliest beginning (`preferred` on a tie), and the spread. `None` when a word has no position left.
+    fn spread(&mut self, preferred: usize) -> Option<(usize, i64)> {
+        let (mut earliest, mut latest) = ((i64::MAX, false, 0), i64::MIN);
         for number in 0..self.slots.len() {
             let free = self.slots[number].twin.map_or(0, |twin| self.slots[twin].at + 1);
             let slot = &mut self.slots[number];
             slot.at = slot.at.max(free);
             let beginning = i64::from(*self.words[slot.word].positions.get(slot.at)?) - slot.offset;
-            (earliest, latest) = (earliest.min((beginning, number)), latest.max(beginning));
+            (earliest, latest) =
+                (earliest.min((beginning, number != preferred, number)), latest.max(beginning));
         }
-        Some((earliest.1, latest - earliest.0))
+        Some((earliest.2, latest - earliest.0))
     }
 
     fn frequency(&mut self) -> Result<f32> {
         self.slots.iter_mut().for_each(|slot| slot.at = 0);
-        let (mut frequency, mut current) = (0.0, self.spread());
+        let (mut frequency, mut current) = (0.0, self.spread(0));
         while let Some((earliest, spread)) = current {
             self.cx.step(self.slots.len())?;
             self.slots[earliest].at += 1;
-            current = self.spread();
-            let narrows =
-                current.is_some_and(|(slot, next)| next < spread && (slot == earliest || next == 0));
-            if !narrows && spread <= self.slop.into() {
+            current = self.spread(earliest);
+            // While one slot stays the earliest, only its narrowest match counts.
+            if let Some((slot, next)) = &mut current
+                && *slot == earliest
+                && spread > 0
+            {
+                *next = spread.min(*next);
+            } else if spread <= self.slop.into() {
                 frequency += 1.0 / (1.0 + spread as f32);
             }
         }
