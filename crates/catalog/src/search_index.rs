@@ -95,3 +95,10 @@ mod tests {
         }
     }
 }
+
+/// The collections from which the definition of a text index takes synonyms. They are in the database of the index.
+pub fn synonym_sources(definition: &Document) -> impl Iterator<Item = &str> {
+    let mappings = definition.get_array("synonyms").into_iter().flatten();
+    mappings
+        .filter_map(|mapping| mapping.as_document()?.get_document("source").ok()?.get_str("collection").ok())
+}

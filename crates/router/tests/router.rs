@@ -54,6 +54,8 @@ mod repair;
 mod runs;
 #[path = "router/scores.rs"]
 mod scores;
+#[path = "router/search_indexes.rs"]
+mod search_indexes;
 #[path = "router/searches.rs"]
 mod searches;
 #[path = "../../document/tests/support/seed.rs"]
