@@ -98,7 +98,12 @@ mod tests {
 
 /// The collections from which the definition of a text index takes synonyms. They are in the database of the index.
 pub fn synonym_sources(definition: &Document) -> impl Iterator<Item = &str> {
-    let mappings = definition.get_array("synonyms").into_iter().flatten();
-    mappings
-        .filter_map(|mapping| mapping.as_document()?.get_document("source").ok()?.get_str("collection").ok())
+    // One mapping can stand for an array.
+    let mappings = definition
+        .get("synonyms")
+        .map(|given| given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice));
+    mappings.into_iter().flatten().filter_map(|mapping| {
+        let source = mapping.as_document()?.get_document("source").ok()?;
+        DocRef::Tree(source).get("collection")?.as_str()
+    })
 }
