@@ -79,7 +79,7 @@ class SearchNode:
         return self.with_background("build", lambda: self.create_index(kind, definition))
 
     def index(self) -> Document:
-        return dict(next(self.collection.list_search_indexes(INDEX)))
+        return dict(next(self.collection.aggregate([{"$listSearchIndexes": {"name": INDEX, "psdbDetails": True}}])))
 
     def index_size(self) -> str:
         facts = self.index()["psdb"]

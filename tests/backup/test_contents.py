@@ -100,7 +100,7 @@ def test_search_indexes_answer_after_a_restore_and_stay_approximate(source, targ
     backup.ok("create", source)
 
     def shown(collection):
-        listed = [collection.list_search_indexes(name).next() for name in options]
+        listed = [collection.aggregate([{"$listSearchIndexes": {"name": name, "psdbDetails": True}}]).next() for name in options]
         return [(index["latestDefinition"].get("approximate"), index["psdb"]["approximate"]) for index in listed]
 
     backup.ok("restore", target)

@@ -31,8 +31,9 @@ export function useSearchIndexes(db, collection, version) {
   const [settledVersion, setSettledVersion] = useState(-1);
   /** @param {AbortSignal} signal */
   async function load(signal) {
+    const command = { aggregate: collection, pipeline: [{ $listSearchIndexes: { psdbDetails: true } }], cursor: {} };
     /** @type {SearchIndex[]} */
-    const indexes = toPlain(await readAll(db, { listSearchIndexes: collection }, signal), ["latestDefinition"]);
+    const indexes = toPlain(await readAll(db, command, signal), ["latestDefinition"]);
     return { indexes, version };
   }
   const polled = usePoll(load, [version], settledVersion === version);

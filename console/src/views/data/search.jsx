@@ -26,7 +26,8 @@ const PASSAGES_MAX = 3;
 
 /** @type {(index: SearchIndex) => string} */
 const firstVectorPath = (index) =>
-  toPlain(index.latestDefinition).fields.find((/** @type {{type: string}} */ { type }) => type === "vector").path;
+  toPlain(index.latestDefinition).fields.find((/** @type {{type: string}} */ { type }) => type === "vector")?.path ??
+  "";
 
 /** @type {(index: SearchIndex, wanted: Wanted) => string} */
 function textStages(index, { query, field, isFuzzy }) {

@@ -67,7 +67,7 @@ impl VectorIndex {
             let field = field.as_document().ok_or_else(|| refused("\"fields\" must have documents"))?;
             index.add(field, &mut paths)?;
         }
-        match index.fields.is_empty() {
+        match paths.is_empty() {
             true => Err(refused("\"fields\" must have a field of the type \"vector\"")),
             false => Ok(index),
         }

@@ -80,3 +80,18 @@ async fn an_index_survives_out_and_a_rename_but_its_synonyms_stay_in_their_datab
     let found = node.try_aggregate(named("renamed"), vec![search]).await.expect("searched");
     assert_eq!(found, [doc! { "_id": 1, "text": "new" }]);
 }
+
+#[tokio::test]
+async fn a_ready_index_is_listed_with_figures_only_on_request() {
+    let node = Node::new().await;
+    node.insert([doc! { "_id": 1 }]).await;
+    create(&node, Text, words()).await.expect("is new");
+    // Waits for the build.
+    node.aggregate(vec![doc! { "$search": { "exists": { "path": "a" } } }]).await;
+    let list = async |options: Document| {
+        node.aggregate(vec![doc! { "$listSearchIndexes": options }]).await.remove(0)
+    };
+    let fields = ["id", "name", "type", "status", "queryable", "latestVersion", "latestDefinition"];
+    assert_eq!(Vec::from_iter(list(doc! {}).await.keys()), fields);
+    assert_eq!(list(doc! { "psdbDetails": true }).await.get_i64("numDocs").ok(), Some(1));
+}

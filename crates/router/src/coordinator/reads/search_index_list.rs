@@ -26,6 +26,7 @@ pub(super) async fn search_index_rows(
     cx: &OperationContext,
     namespace: &Namespace,
     wanted: Option<&(String, String)>,
+    wants_details: bool,
 ) -> Result<Vec<Document>> {
     check_not_buckets(namespace)?;
     let catalog = &reads.cluster.catalog_now().await?;
@@ -40,7 +41,7 @@ pub(super) async fn search_index_rows(
             let mut row = doc! {
                 "id": &index.id,
                 "name": &index.name,
-                "type": if is_text { "search" } else { "vectorSearch" },
+                "type": index.kind.name(),
                 "status": "READY",
                 "queryable": true,
                 "latestVersion": index.version,
@@ -49,6 +50,8 @@ pub(super) async fn search_index_rows(
             if catalog.has(Feature::SearchSegments) {
                 row.extend(
                     match tokio::time::timeout(PROGRESS_WAIT, progress(reads, cx, record, index)).await {
+                        // Clients compare the whole row of a ready index with MongoDB's.
+                        Ok(Ok(shards)) if is_built(&shards) && !wants_details => Document::new(),
                         Ok(Ok(shards)) => described(&shards, catalog.is_approximate(index)),
                         Ok(Err(error)) => doc! { "status": "PENDING", "message": error.message },
                         Err(_) => {
@@ -83,13 +86,17 @@ async fn progress(
     Ok(replies.into_iter().map(of_shard).collect::<Result<Vec<_>>>()?.concat())
 }
 
+fn is_built(shards: &[BuildProgress]) -> bool {
+    shards.iter().all(|shard| shard.passed.is_none())
+}
+
 fn described(shards: &[BuildProgress], is_approximate: bool) -> Document {
     let sum = |of: fn(&BuildProgress) -> u64| {
         i64::try_from(shards.iter().map(of).fold(0, u64::saturating_add)).unwrap_or(i64::MAX)
     };
     let indexed = sum(|shard| shard.passed.unwrap_or(shard.documents));
     let failure = shards.iter().find_map(|shard| shard.failure.as_deref());
-    let (status, progress) = match shards.iter().all(|shard| shard.passed.is_none()) {
+    let (status, progress) = match is_built(shards) {
         true => ("READY", 1.0),
         // The last segment is written after its last document.
         false => (

@@ -33,8 +33,8 @@ pub(super) async fn source_rows(
         }
         (Source::IndexStatistics, Some(namespace)) => index_rows(reads, cx, namespace).await?,
         (Source::PlanCache, Some(namespace)) => plan_cache_rows(reads, namespace).await?,
-        (Source::SearchIndexes(wanted), Some(namespace)) => {
-            search_index_rows(reads, cx, namespace, wanted.as_ref()).await?
+        (Source::SearchIndexes { wanted, details }, Some(namespace)) => {
+            search_index_rows(reads, cx, namespace, wanted.as_ref(), *details).await?
         }
         (Source::ClusterCatalog { shards, balancing }, _) => {
             cluster_catalog_rows(reads, cx, database, *shards, *balancing).await?
@@ -43,7 +43,7 @@ pub(super) async fn source_rows(
             Source::CollectionStatistics(_)
             | Source::IndexStatistics
             | Source::PlanCache
-            | Source::SearchIndexes(_),
+            | Source::SearchIndexes { .. },
             None,
         ) => {
             let message = format!("{} needs a collection", source.name());
