@@ -74,6 +74,18 @@ impl SearchIndexRecord {
     }
 }
 
+/// The collections from which the definition of a text index takes synonyms. They are in the database of the index.
+pub fn synonym_sources(definition: &Document) -> impl Iterator<Item = &str> {
+    // One mapping can stand for an array.
+    let mappings = definition
+        .get("synonyms")
+        .map(|given| given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice));
+    mappings.into_iter().flatten().filter_map(|mapping| {
+        let source = mapping.as_document()?.get_document("source").ok()?;
+        DocRef::Tree(source).get("collection")?.as_str()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,16 +106,4 @@ mod tests {
             assert_eq!(index.approximate(), expected);
         }
     }
-}
-
-/// The collections from which the definition of a text index takes synonyms. They are in the database of the index.
-pub fn synonym_sources(definition: &Document) -> impl Iterator<Item = &str> {
-    // One mapping can stand for an array.
-    let mappings = definition
-        .get("synonyms")
-        .map(|given| given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice));
-    mappings.into_iter().flatten().filter_map(|mapping| {
-        let source = mapping.as_document()?.get_document("source").ok()?;
-        DocRef::Tree(source).get("collection")?.as_str()
-    })
 }

@@ -48,7 +48,7 @@ fn approximation(record: &CollectionRecord, index: &SearchIndexRecord, documents
         "documents": number(documents),
         "what": format!("The vector index '{name}' of {collection} is exact, so a search compares up to {documents} vectors."),
         "advice": "An approximate search is faster, but may miss some of the best documents. Add `approximate: true` to the index's \
-                   definition, or `approximate: false` to keep it exact. This makes all indexes without the option approximate:",
+                   definition, or `approximate: false` to keep it exact. This command changes the default for all indexes:",
         "command": "psdb shell --eval 'db.adminCommand({setParameter: 1, approximateVectorSearch: true})'",
     }
 }
