@@ -18,7 +18,7 @@ use storage::derived::DerivedFolder;
 
 use self::client::SearchClient;
 use self::model::{TEXT_INDEX, VECTOR_INDEX};
-use super::client::{Client, THINGS, namespace};
+use super::client::{Client, THINGS, TIMEOUT_MS_MAX, namespace};
 use super::invariants::InvariantChecker;
 use super::shards::{self, Layout, ReshardChoices};
 use super::{check, faults, keys, nodes};
@@ -58,6 +58,8 @@ pub(crate) async fn run(world: &Arc<World>) {
     };
     let all = async {
         let mut first = client(0);
+        // With a short timeout, no attempt at its large insert would end.
+        first.client.timeout_ms = TIMEOUT_MS_MAX;
         keys::create_collections(&mut first.client, "_id", false).await;
         first.insert(STOCK).await;
         change_indexes(&mut first.client, new_indexes(world, has_text)).await;

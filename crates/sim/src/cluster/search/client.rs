@@ -169,7 +169,7 @@ impl SearchClient<'_> {
             ),
             Some(version) => WriteStatement::Insert(encode(&version.to_document(id))),
         });
-        WriteCommand::new(namespace(THINGS), statements.collect())
+        WriteCommand { ordered: false, ..WriteCommand::new(namespace(THINGS), statements.collect()) }
     }
 
     fn expect_all(&self, reply: &WriteReply, changes: &[Change]) {
