@@ -309,6 +309,16 @@ impl Opening<'_> {
         else {
             return self.on_nothing().await;
         };
+        if let Some(name @ ("$search" | "$searchMeta" | "$vectorSearch")) =
+            self.parsed.stages.first().map(Stage::name)
+            && !view.pipeline.is_empty()
+        {
+            let message = format!(
+                "{name} cannot follow the stages of the view {}: search {} instead",
+                self.query.namespace, view.collection
+            );
+            return Err(Error::new(Code(40_602), message));
+        }
         let (scope, mut query) = (Arc::new(self.scope.for_view(self.cx)?), self.query);
         let mut stages = query.pipeline.take().unwrap_or_else(|| stages_of(&query.read));
         // As a stage, a count can be shared with the shards after any others.
