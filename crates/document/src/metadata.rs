@@ -34,7 +34,7 @@ pub enum MetadataField {
     SearchScore,
     /// `searchHighlights`: the passages that match a `$search` with `highlight`. An array.
     SearchHighlights,
-    /// `searchScoreDetails`: what a `$search` with `scoreDetails` computed the score from. A document.
+    /// `searchScoreDetails`: always missing, because `$search` refuses `scoreDetails`.
     SearchScoreDetails,
     /// `searchSequenceToken`: the position in the results of a `$search`, for `searchAfter` and `searchBefore`. A string.
     SearchSequenceToken,
@@ -91,7 +91,6 @@ impl Metadata {
         let find = |field| self.values.iter().find(|(known, _)| *known == field).map(|(_, value)| value);
         match field {
             Score => [Score, SearchScore, VectorSearchScore, TextScore].into_iter().find_map(find),
-            MetadataField::ScoreDetails => find(field).or_else(|| find(MetadataField::SearchScoreDetails)),
             _ => find(field),
         }
     }

@@ -22,7 +22,6 @@ pub struct VectorIndex {
     filters: Vec<String>,
     /// Whether a search can ask for the stored fields only. It gets the whole documents then, too.
     stores_source: bool,
-    approximate: Option<bool>,
 }
 
 /// A field with vectors.
@@ -40,8 +39,7 @@ impl VectorIndex {
     /// Reads a definition: `{fields: [{type: "vector", path, numDimensions, similarity}, {type: "filter", path}]}`. Fails with
     /// `UnknownError` (8), or with `CommandFailed` (125) for the option `nestedRoot`, which is not supported.
     pub fn parse(definition: DocRef<'_>) -> Result<VectorIndex> {
-        let mut index =
-            VectorIndex { fields: Vec::new(), filters: Vec::new(), stores_source: false, approximate: None };
+        let mut index = VectorIndex { fields: Vec::new(), filters: Vec::new(), stores_source: false };
         for (name, value) in definition.iter() {
             match (name, value) {
                 ("fields", Value::Array(_)) | ("numPartitions", _) => {}
@@ -53,7 +51,8 @@ impl VectorIndex {
                         "\"storedSource\" must be false, or a document with \"include\" or \"exclude\"",
                     ));
                 }
-                ("approximate", Value::Boolean(flag)) => index.approximate = Some(flag),
+                // The catalog reads it.
+                ("approximate", Value::Boolean(_)) => {}
                 ("approximate", _) => return Err(refused("\"approximate\" must be a boolean")),
                 ("nestedRoot", _) => {
                     let message = "vectorSearch indexes do not support \"nestedRoot\": keep each vector in a document of its own";
@@ -100,11 +99,6 @@ impl VectorIndex {
             }
         }
         Ok(())
-    }
-
-    /// Whether searches with `numCandidates` may miss documents. `None` leaves that to the cluster's parameter.
-    pub fn approximate(&self) -> Option<bool> {
-        self.approximate
     }
 
     /// Its fields with vectors.

@@ -130,7 +130,7 @@ fn rank_detail(input: &FusionInput, hit: Option<InputHit<'_>>) -> Document {
     if let Some(score) = hit.score {
         detail.insert("value", score);
     }
-    detail.extend(hit.details.cloned().unwrap_or_else(|| doc! { "details": [] }));
+    detail.insert("details", Vec::<Bson>::new());
     detail
 }
 
