@@ -29,8 +29,12 @@ def memory_mib(pid: int) -> float:
 
 
 def peak_memory_mib(pid: int) -> float:
-    """The most resident memory since the process began, with mapped files."""
+    """The most resident memory since the process began or the peak was reset, with mapped files."""
     return counter(pid, "status", "VmHWM") / 1024
+
+
+def reset_peak_memory(pid: int) -> None:
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
 def written_bytes(pid: int) -> int:

@@ -70,7 +70,7 @@ def installed() -> Path | None:
 
 class Postgres(Server):
     def __init__(self, programs: Path, directory: Path, port: int, pid: int) -> None:
-        self.programs, self.pid = programs, pid
+        self.programs, self.port, self.pid = programs, port, pid
         self.address = ["--host", HOST, "--port", str(port), "--username", USER]
         super().__init__("PostgreSQL " + self.sql("show server_version").split()[0], directory, 1)
 
@@ -185,14 +185,14 @@ def read_latencies(folder: Path) -> Served:
 
 
 @contextlib.contextmanager
-def running(programs: Path, directory: Path) -> Iterator[Postgres]:
+def running(programs: Path, directory: Path, cache_bytes: int = CACHE_BYTES) -> Iterator[Postgres]:
     (port,) = free_ports(1)
     # PostgreSQL refuses to run as root.
     user = USER if os.geteuid() == 0 else None
     if user:
         shutil.chown(directory, user)
     data, log = directory / "data", directory / "log"
-    settings = {"port": port, "listen_addresses": HOST, "unix_socket_directories": "", "shared_buffers": f"{CACHE_BYTES}B"}
+    settings = {"port": port, "listen_addresses": HOST, "unix_socket_directories": "", "shared_buffers": f"{cache_bytes}B"}
     words = [str(programs / "postgres"), "-D", str(data), *(f"--{name}={value}" for name, value in settings.items())]
     with log.open("wb") as output:
         initialize = [str(programs / "initdb"), "--pgdata", str(data), "--auth", "trust", "--username", USER, "--no-locale", "--no-sync"]

@@ -27,6 +27,8 @@ def fill(client, name):
     db.plain.create_index("expires", expireAfterSeconds=3_600)
     vectors = {"fields": [{"type": "vector", "path": "v", "numDimensions": 2, "similarity": "cosine"}]}
     db.plain.create_search_index(SearchIndexModel(vectors, name="near", type="vectorSearch"))
+    synonyms = [{"name": "similar", "analyzer": "lucene.standard", "source": {"collection": "synonyms"}}]
+    db.plain.create_search_index(SearchIndexModel({"mappings": {"dynamic": True}, "synonyms": synonyms}))
     db.checked.insert_one({"_id": 1, "n": "not a number"})
     db.command("collMod", "checked", validator={"n": {"$type": "int"}}, changeStreamPreAndPostImages={"enabled": True})
     db.create_collection("words", collation=GERMAN).insert_many({"_id": word, "w": word} for word in ["Äpfel", "apfel", "Zebra", "b"])
@@ -84,6 +86,28 @@ def test_everything_comes_back_from_bases_and_from_the_log(source, target, backu
     assert all(each["backup"] == each["readBack"] for each in restored["collections"]) and restored["views"] == 2
     assert target.state("early", "late") == expected
     assert target.client.admin.list_collection_names() == source.client.admin.list_collection_names()
+
+
+def test_search_indexes_answer_after_a_restore_and_stay_approximate(source, target, backup):
+    books = source.client.shop.books
+    books.insert_one({"_id": 1, "title": "Treasure Island"})
+    books.create_search_index(SearchIndexModel({"mappings": {"dynamic": True}}))
+    vectors = {"fields": [{"type": "vector", "path": "v", "numDimensions": 2, "similarity": "cosine"}]}
+    options = {"plain": {}, "exact": {"approximate": False}, "fast": {"approximate": True}}
+    books.create_search_indexes([SearchIndexModel(vectors | option, name, "vectorSearch") for name, option in options.items()])
+    backup.ok("create", source)
+    source.client.admin.command("setParameter", approximateVectorSearch=True)
+    backup.ok("create", source)
+
+    def shown(collection):
+        listed = [collection.aggregate([{"$listSearchIndexes": {"name": name, "psdbDetails": True}}]).next() for name in options]
+        return [(index["latestDefinition"].get("approximate"), index["psdb"]["approximate"]) for index in listed]
+
+    backup.ok("restore", target)
+    assert shown(target.client.shop.books) == [(True, True), (False, False), (True, True)]
+    assert target.client.shop.books.aggregate([{"$search": {"text": {"query": "island", "path": "title"}}}]).next()["_id"] == 1
+    backup.ok("restore", source, "--namespace", "shop.books", "--as", "copy")
+    assert shown(source.client.shop.copy) == [(None, True), (False, False), (True, True)]
 
 
 def test_a_dropped_collection_comes_back_beside_the_live_data(source, backup):

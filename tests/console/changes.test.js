@@ -85,6 +85,59 @@ scenario("buttons insert and delete a document, and create and drop an index", a
   await button(page, "Query").click();
 });
 
+scenario("a search index is created, tried and dropped, and highlights stay text", async () => {
+  const title = `${HOSTILE} on Treasure Island`;
+  await cluster.shell(
+    "library",
+    `insert books [{_id: 1, title: "${title}", v: [1, 0]}, {_id: 2, title: "Emma", v: [0, 1]}]`,
+  );
+  await visit(page, "data?db=library&collection=books");
+  const search = panel(page, "Search");
+  await button(page, "Search").click();
+  await button(search, "New search index").click();
+  await confirm("Create");
+  await sees(search, "ready");
+  await search.getByLabel("Words").fill("islnd onerror");
+  await page.keyboard.press("Enter");
+  await sees(search, /^1 hit/);
+  assert.deepEqual((await search.locator("mark").allInnerTexts()).sort(), ["Island", "onerror"]);
+  await sees(search.locator("li p"), "<img src=x onerror=alert(1)>");
+  assert.equal(await search.locator("img").count(), 0);
+  await checkAccessibility();
+
+  await button(page, "Indexes").click();
+  await button(page, "New search index").click();
+  await dialog.getByLabel("Name").fill("near");
+  await write(page, "Definition", '{fields: [{type: "vector", path: "v", numDimensions: 2, similarity: "cosine"}]}');
+  await confirm("Create");
+  await page.getByRole("row", { name: /near.*vectors, exact.*ready/ }).waitFor();
+  const index = page.getByRole("row", { name: /default.*text/ });
+  await button(index, "Drop").click();
+  await confirm("Drop index");
+  await index.waitFor({ state: "detached" });
+  await button(page, "Search").click();
+  await search.getByLabel("Vector", { exact: true }).fill("[0.1, 0.9]");
+  await page.keyboard.press("Enter");
+  await sees(search.getByRole("listitem").first(), "Emma");
+});
+
+scenario("the overview and the status recommend approximation for a large exact index", async () => {
+  const definition = '{fields: [{type: "vector", path: "w", numDimensions: 8192, similarity: "cosine"}]}';
+  await cluster.shell(
+    "library",
+    `insert books [${Array(2500).fill("{}")}]`,
+    `db.books.createSearchIndexes([{name: "wide", type: "vectorSearch", definition: ${definition}}])`,
+  );
+  await visit(page, "overview");
+  const recommendations = panel(page, "Recommendations");
+  await sees(recommendations, "The vector index 'wide' of library.books is exact");
+  const status = await cluster.psdb("status");
+  assert.deepEqual(status.match(/(?<=^Recommendation: The vector index )\S+/gm), ["'wide'"]);
+  await cluster.shell("admin", status.match(/psdb shell --eval '(.*)'/)[1]);
+  await recommendations.waitFor({ state: "detached" });
+  await cluster.shell("library", "db.dropDatabase()");
+});
+
 scenario("an export and an import keep every type, and other files get the command", async () => {
   await visit(page, "data?db=geo&collection=types");
   await sees(result, /^1 document/);

@@ -78,6 +78,18 @@ def write_second_version(db):
     ]
 
 
+def write_search_indexes(db):
+    db.books.insert_many([{"_id": n, "title": f"island {n}", "plot": [1, n]} for n in range(5)])
+    field = {"type": "vector", "path": "plot", "numDimensions": 2, "similarity": "cosine"}
+    db.books.create_search_index({"name": "plots", "type": "vectorSearch", "definition": {"fields": [field]}})
+    stages = [{"$vectorSearch": {"index": "plots", "path": "plot", "queryVector": [1, 2], "limit": 3, "numCandidates": 3}}]
+    # Programs before cluster version 13 refuse it.
+    with contextlib.suppress(pymongo.errors.OperationFailure):
+        db.books.create_search_index({"definition": {"mappings": {"dynamic": True}}})
+        stages.append({"$search": {"text": {"path": "title", "query": "island 3"}}})
+    return [{"aggregate": "books", "pipeline": [stage], "cursor": {}} for stage in stages]
+
+
 def files(data):
     for path in sorted(path for path in data.rglob("*") if path.is_file()):
         content = path.read_bytes()
@@ -93,7 +105,7 @@ def main():
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
         with node(options.program, directory, signal.SIGTERM) as db:
-            commands = write_first_version(db) + ([] if options.first_version else write_second_version(db))
+            commands = write_first_version(db) + ([] if options.first_version else write_search_indexes(db) + write_second_version(db))
         with node(options.program, directory, signal.SIGKILL) as db:
             db.orders.insert_many(orders(range(20, 30)))
             db.orders.delete_one({"_id": 0})

@@ -54,6 +54,13 @@ function createIndex(collection, key, more) {
   return request({ createIndexes: collection, indexes: [{ key, name, ...options(more) }] });
 }
 
+/** The name and the type are optional. One document may have all three. */
+function createSearchIndex(collection, ...values) {
+  const [definition, [name, type]] = [required(values.at(-1), "The definition"), values.slice(0, -1)];
+  const index = values.length === 1 && definition.has("definition") ? definition : { name, type, definition };
+  return request({ createSearchIndexes: collection, indexes: [index] });
+}
+
 /** An argument shows that the user means to drop something else. */
 function drop(command, rest) {
   if (rest.length) throw new Error("drop and dropDatabase take no arguments.");
@@ -66,11 +73,13 @@ export const COLLECTION_METHODS = doc({
   count,
   countDocuments: count,
   createIndex,
+  createSearchIndex,
   deleteMany: remove(0),
   deleteOne: remove(1),
   distinct: (name, key, query) => request({ distinct: name, key, query }, { field: "values" }),
   drop: (name, ...rest) => drop({ drop: name }, rest),
   dropIndex: (name, index) => request({ dropIndexes: name, index }),
+  dropSearchIndex: (collection, name) => request({ dropSearchIndex: collection, name }),
   estimatedDocumentCount: (name) => count(name),
   find,
   findOne: (...values) => set("limit")(find(...values), 1),
@@ -78,6 +87,7 @@ export const COLLECTION_METHODS = doc({
   findOneAndReplace: (name, filter, value, more) => findAndModify(name, filter, { update: change(value, true) }, more),
   findOneAndUpdate: (name, filter, value, more) => findAndModify(name, filter, { update: change(value, false) }, more),
   getIndexes: (name) => request({ listIndexes: name }),
+  getSearchIndexes: (collection, name) => request({ listSearchIndexes: collection, name }),
   insert,
   insertMany: insert,
   insertOne: (name, document, more) => insert(name, required(document, "The argument"), more),
@@ -86,6 +96,7 @@ export const COLLECTION_METHODS = doc({
   stats: (name) => request({ collStats: name }),
   updateMany: update({ multi: true }),
   updateOne: update({}),
+  updateSearchIndex: (collection, name, definition) => request({ updateSearchIndex: collection, name, definition }),
   validate: (name) => request({ validate: name }),
 });
 

@@ -17,8 +17,9 @@ export const UPDATE = names(`
 export const STAGES = names(`
   $addFields $bucket $bucketAuto $collStats $count $currentOp $densify $documents $facet $fill $geoNear $graphLookup
   $group $indexStats $limit $listClusterCatalog $listLocalSessions $listSearchIndexes $listSessions $lookup $match
-  $merge $out $planCacheStats $project $querySettings $rankFusion $redact $replaceRoot $replaceWith $sample $set
-  $setWindowFields $shardedDataDistribution $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch`);
+  $merge $out $planCacheStats $project $querySettings $rankFusion $redact $replaceRoot $replaceWith $sample
+  $score $scoreFusion $search $searchMeta $set $setWindowFields $shardedDataDistribution $skip $sort $sortByCount
+  $unionWith $unset $unwind $vectorSearch`);
 
 /** Accumulators of `$group`. */
 export const ACCUMULATORS = names(`

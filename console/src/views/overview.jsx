@@ -42,6 +42,27 @@ function Warnings({ nodes }) {
   );
 }
 
+/**
+ * What would make the cluster faster. Neighbours with the same advice share it. Shows nothing without any.
+ * @param {{recommendations?: {what: string, advice: string, command: string}[]}} props
+ */
+const Recommendations = ({ recommendations = [] }) =>
+  recommendations.length > 0 && (
+    <Panel title="Recommendations">
+      {recommendations.map(({ what, advice, command }, position) => (
+        <>
+          <strong>{what}</strong>
+          {advice !== recommendations[position + 1]?.advice && (
+            <>
+              <p>{advice}</p>
+              <Copyable text={command} />
+            </>
+          )}
+        </>
+      ))}
+    </Panel>
+  );
+
 const NODE_COLUMNS = [
   { title: "Node", cell: ({ name }) => <a href={link("cluster", { node: name })}>{name}</a> },
   { title: "State", cell: (node) => <NodeState node={node} /> },
@@ -116,6 +137,7 @@ export function Overview({ health }) {
     <>
       <Verdict health={health} />
       <Warnings nodes={health.nodes} />
+      <Recommendations recommendations={health.recommendations} />
       <Tasks tasks={health.tasks} />
       <Metrics
         node={node}

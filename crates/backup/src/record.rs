@@ -33,7 +33,15 @@ pub(crate) enum Record {
     Unlogged(EventPosition),
     User(Bytes),
     Role(Bytes),
-    SearchIndex(CollectionId, DocBuf),
+    SearchIndex(CollectionId, SearchIndex),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct SearchIndex {
+    /// As `createSearchIndexes` takes it.
+    pub(crate) spec: DocBuf,
+    /// Whether it is approximate only because of the cluster's parameter `approximateVectorSearch`.
+    pub(crate) is_approximate_by_default: bool,
 }
 
 pub(crate) struct ClusterFacts {
@@ -186,7 +194,14 @@ impl<'r> Fields<'r> {
             "unlogged" => self.at().map(Record::Unlogged),
             "user" => self.binary("bytes").map(Record::User),
             "role" => self.binary("bytes").map(Record::Role),
-            "searchIndex" => Some(Record::SearchIndex(self.id()?, self.document("bytes")?)),
+            "searchIndex" => {
+                let is_approximate_by_default =
+                    matches!(self.0.as_raw().get("approximateByDefault"), Some(Value::Boolean(true)));
+                Some(Record::SearchIndex(
+                    self.id()?,
+                    SearchIndex { spec: self.document("bytes")?, is_approximate_by_default },
+                ))
+            }
             _ => None,
         }
     }

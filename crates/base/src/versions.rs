@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(12));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(13));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +100,8 @@ pub enum Feature {
     QueryShapes,
     /// Followers serve linearizable reads under a lease of their leader.
     ReadLeases,
+    /// Replicas derive segments for search indexes, which can be full-text or approximate.
+    SearchSegments,
 }
 
 impl Feature {
@@ -139,6 +141,7 @@ impl Feature {
             | Feature::GatheredPrimaries
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,
+            Feature::SearchSegments => 13,
         })
     }
 }

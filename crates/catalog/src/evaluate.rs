@@ -6,6 +6,7 @@
 mod implicit;
 mod index_rules;
 mod indexes;
+mod legacy;
 mod log;
 mod nodes;
 mod recover;

@@ -45,7 +45,7 @@ pub use record::{
     IndexFailure, IndexState, LogSwitch, NodeFacts, NodeRecord, NodeState, RecoveryId, ReplicaPlacement,
     Reshard, ReshardOutcome, ReshardPhase, ReshardPlan, Revision, ShardMap, ShardPlacement,
 };
-pub use search_index::SearchIndexRecord;
+pub use search_index::{SearchIndexKind, SearchIndexRecord};
 pub use settings::{SettingChange, Settings};
 pub use shared_map::SharedMap;
 pub use state::Catalog;

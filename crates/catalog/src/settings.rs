@@ -78,8 +78,12 @@ pub const CHANGE_LOG_SHARD_MIB: Number =
 pub const CHANGE_LOG_NODE_MIB: Number =
     Number { name: "changeLogNodeMiB", default: 0, min: 0, max: i32::MAX };
 
+/// Whether vector indexes without the option `approximate` give approximate results.
+pub const APPROXIMATE_VECTOR_SEARCH: Flag = Flag { name: "approximateVectorSearch", default: false };
+
 /// All server parameters that `setParameter` changes.
 pub const PARAMETERS: &[Parameter] = &[
+    Parameter::Flag(APPROXIMATE_VECTOR_SEARCH),
     Parameter::Flag(CHANGE_LOG_ENABLED),
     Parameter::Number(CHANGE_LOG_NODE_MIB),
     Parameter::Number(CHANGE_LOG_SECONDS),

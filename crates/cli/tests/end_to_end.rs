@@ -231,6 +231,7 @@ fn the_demo_runs_its_queries_and_stops() {
         "mongodb://127.0.0.1:",
         "Shanghai",
         "explain: index name_1",
+        "Amsterdam",
         "What to try next",
     ] {
         assert!(output.stdout.contains(expected), "{expected} is missing in:\n{}", output.stdout);

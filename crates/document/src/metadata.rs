@@ -9,7 +9,9 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bson::Bson;
+use bson::{Bson, Document};
+
+use crate::value::DocRef;
 
 /// A kind of metadata: an argument of `$meta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,19 +30,19 @@ pub enum MetadataField {
     RandomValue,
     /// `sortKey`: the values by which the document was sorted. An array.
     SortKey,
-    /// `searchScore`: the score of an Atlas Search. Always missing.
+    /// `searchScore`: how well the document matches a `$search`. A double.
     SearchScore,
-    /// `searchHighlights`: the highlights of an Atlas Search. Always missing.
+    /// `searchHighlights`: the passages that match a `$search` with `highlight`. An array.
     SearchHighlights,
-    /// `searchScoreDetails`: the explanation of an Atlas Search's score. Always missing.
+    /// `searchScoreDetails`: always missing, because `$search` refuses `scoreDetails`.
     SearchScoreDetails,
-    /// `searchSequenceToken`: the position of a result of an Atlas Search. Always missing.
+    /// `searchSequenceToken`: the position in the results of a `$search`, for `searchAfter` and `searchBefore`. A string.
     SearchSequenceToken,
     /// `vectorSearchScore`: how similar the document's vector is to that of a `$vectorSearch`. A double.
     VectorSearchScore,
-    /// `score`: the score by which a `$vectorSearch` or `$rankFusion` ordered the document. A double.
+    /// `score`: the score of a search, a fusion or a `$score`. A double.
     Score,
-    /// `scoreDetails`: what a `$rankFusion` computed the score from. A document.
+    /// `scoreDetails`: what that score was computed from. A document.
     ScoreDetails,
 }
 
@@ -83,9 +85,28 @@ impl Metadata {
         self
     }
 
-    /// The value of a field.
+    /// The value of a field. `score` is that of the search, until a stage sets another.
     pub fn get(&self, field: MetadataField) -> Option<&Bson> {
-        self.values.iter().find(|(known, _)| *known == field).map(|(_, value)| value)
+        use MetadataField::{Score, SearchScore, TextScore, VectorSearchScore};
+        let find = |field| self.values.iter().find(|(known, _)| *known == field).map(|(_, value)| value);
+        match field {
+            Score => [Score, SearchScore, VectorSearchScore, TextScore].into_iter().find_map(find),
+            _ => find(field),
+        }
+    }
+
+    /// The values under the names that `$meta` has for them.
+    pub(crate) fn to_document(&self) -> Document {
+        let name =
+            |field| NAMES.iter().find(|(_, known)| *known == field).map(|(name, _)| (*name).to_owned());
+        self.iter().filter_map(|(field, value)| Some((name(field)?, value.clone()))).collect()
+    }
+
+    /// The metadata of [`Metadata::to_document`].
+    pub(crate) fn from_document(document: DocRef<'_>) -> Metadata {
+        let values =
+            document.iter().filter_map(|(name, value)| Some((MetadataField::find(name)?, value.to_bson())));
+        Metadata { values: values.collect() }
     }
 
     /// The fields with their values.

@@ -90,6 +90,29 @@ impl ShardKey {
         Some(hashes)
     }
 
+    /// Like [`ShardKey::hashes`] for a key of one field and no collation, but unsorted and without parsing. `None` unless the whole
+    /// filter is an equality or an `$in` of that field with integers, strings or ObjectIds, which is always valid.
+    pub fn plain_hashes(field: &str, filter: DocRef<'_>) -> Option<Vec<u64>> {
+        let condition = only_field(filter, field)?;
+        let mut encoded = Vec::with_capacity(32);
+        let mut hash = |value: Value<'_>| {
+            matches!(value, Value::Int32(_) | Value::Int64(_) | Value::String(_) | Value::ObjectId(_)).then(
+                || {
+                    encoded.clear();
+                    key::encode(&value, &mut encoded);
+                    key::hash(&encoded)
+                },
+            )
+        };
+        let Value::Document(operators) = condition else { return Some(vec![hash(condition)?]) };
+        let Value::Array(list) = only_field(operators, "$in")? else { return None };
+        list.iter()
+            .take(HASHES_MAX + 1)
+            .map(hash)
+            .collect::<Option<Vec<_>>>()
+            .filter(|hashes| hashes.len() <= HASHES_MAX)
+    }
+
     fn node_hashes(&self, node: &Node, collation: &Collation) -> Option<Vec<u64>> {
         match node {
             Node::False => Some(Vec::new()),
@@ -171,6 +194,11 @@ impl From<ShardKey> for Vec<String> {
     fn from(key: ShardKey) -> Vec<String> {
         key.paths.iter().map(Path::to_string).collect()
     }
+}
+
+fn only_field<'a>(document: DocRef<'a>, name: &str) -> Option<Value<'a>> {
+    let mut fields = document.iter();
+    fields.next().filter(|(first, _)| *first == name && fields.next().is_none()).map(|(_, value)| value)
 }
 
 /// The only values at `path` that satisfy a condition, if there is such a list.
@@ -264,6 +292,28 @@ mod tests {
         assert_eq!(hash(&key, &doc! { "_id": 1.0, "a": 2 }), one);
         assert_eq!(hash(&key, &doc! { "_id": 1_i64 }), one);
         assert_ne!(hash(&key, &doc! { "_id": 2 }), one);
+    }
+
+    #[test]
+    fn plain_filters_have_the_hashes_of_parsed_ones() {
+        let plain = |filter: &Document| ShardKey::plain_hashes("a.b", buf(filter).as_doc());
+        let id = bson::oid::ObjectId::from_bytes([7; 12]);
+        for filter in
+            [doc! { "a.b": 1 }, doc! { "a.b": { "$in": [] } }, doc! { "a.b": { "$in": [2_i64, "x", id] } }]
+        {
+            let mut found = plain(&filter).expect("plain");
+            found.sort_unstable();
+            assert_eq!(Some(found), hashes(&ShardKey::new(["a.b"]), filter));
+        }
+        for filter in [
+            doc! { "a": 1 },
+            doc! { "a.b": 1, "$bad": 1 },
+            doc! { "a.b": { "$in": [1, [2]] } },
+            doc! { "a.b": { "$in": [1], "$bad": 1 } },
+            doc! { "a.b": { "$nin": [1] } },
+        ] {
+            assert_eq!(plain(&filter), None, "{filter}");
+        }
     }
 
     #[test]

@@ -121,6 +121,11 @@ impl SortSpec {
         SortSpec { keys: vec![(metadata_path("vectorSearchScore"), SortDirection::Descending)] }
     }
 
+    /// The order of `$search` without a `sort`: the best matches first.
+    pub(crate) fn by_search_score() -> SortSpec {
+        SortSpec { keys: vec![(metadata_path("searchScore"), SortDirection::Descending)] }
+    }
+
     /// The metadata that the sort needs.
     pub fn metadata(&self) -> impl Iterator<Item = MetadataField> {
         self.keys.iter().filter_map(|(path, _)| metadata_at(path))

@@ -177,7 +177,10 @@ impl Bounds {
     pub fn of_list(list: &InList, prefix: fn(&Regex) -> Option<String>) -> Option<Bounds> {
         let mut intervals = Vec::with_capacity(list.values().len());
         for value in list.values() {
-            intervals.extend(equal(value)?.0);
+            match value {
+                Bson::Array(_) | Bson::DbPointer(_) => intervals.extend(equal(value)?.0),
+                _ => intervals.push(Interval::point(value.clone())),
+            }
         }
         for regex in list.regexes() {
             intervals.extend(with_prefix(regex, prefix(regex)));

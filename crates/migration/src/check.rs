@@ -15,7 +15,7 @@ use crate::error::ignoring;
 use crate::source::Source;
 use crate::state::State;
 use crate::target::Target;
-use crate::{Error, Result};
+use crate::{Error, Result, search_indexes};
 
 const CHECKING: &str = "checking";
 /// That of MongoDB 4.2, whose streams have `startAfter`.
@@ -166,18 +166,42 @@ pub(crate) async fn check(
         problems.extend(Access::read(&source.server).await?.problems(&target.server, &probe).await?);
     }
     let mut notes = notes(source, &definitions).await?;
+    notes.extend(refused_search_indexes(source, target, &definitions, &probe).await?);
     if !target.has_change_log().await? {
         notes.push("the target has no change log (changeLogEnabled), so the cutover must compare all documents again".to_owned());
     }
     Ok(Findings { collections: definitions.len(), problems, notes })
 }
 
+fn renamed(definition: &Definition, probe: &str) -> Definition {
+    let name = Namespace { database: definition.name.database.clone(), collection: probe.to_owned() };
+    Definition { name, ..definition.clone() }
+}
+
+async fn refused_search_indexes(
+    source: &Source,
+    target: &Target,
+    definitions: &BTreeMap<String, Definition>,
+    probe: &str,
+) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for (definition, indexes) in
+        search_indexes::read(&source.server, definitions.values(), &mut notes).await?
+    {
+        let trial = renamed(definition, probe);
+        // A collection that is refused is among the problems.
+        if target.create(&trial).await.is_ok() {
+            let refused = search_indexes::write(&target.server, &definition.name, &trial, &indexes).await;
+            target.drop(&trial.name).await?;
+            notes.extend(refused?);
+        }
+    }
+    Ok(notes)
+}
+
 async fn refusals(target: &Target, definition: &Definition, probe: &str) -> Result<Vec<String>> {
     let database = &definition.name.database;
-    let trial = Definition {
-        name: Namespace { database: database.clone(), collection: probe.to_owned() },
-        ..definition.clone()
-    };
+    let trial = renamed(definition, probe);
     let refusal = async |command| match target.server.run(database, command).await {
         Err(error) if error.may_pass() || error.code() == Some(Code::UNAUTHORIZED) => Err(error),
         Err(Error::Server { error, .. }) => {

@@ -16,6 +16,7 @@ mod events;
 mod source;
 mod target;
 mod access;
+mod search_indexes;
 
 // What is kept in the target.
 mod state;

@@ -13,8 +13,8 @@ use smallvec::SmallVec;
 
 use crate::message::REPLY_PREFIX_BYTES;
 
-/// The initial size of the body, which is enough for small replies.
-const INITIAL_BYTES: usize = 256;
+/// The initial size of the body, which is enough for a cursor with one small document.
+const INITIAL_BYTES: usize = 1024;
 
 /// The body of a message under construction.
 #[derive(Debug)]

@@ -86,6 +86,12 @@ impl View for LayeredView {
     fn applied_index(&self) -> Result<LogIndex> {
         self.below.applied_index()
     }
+
+    fn overlaid_keys(&self, range: &KeyRange, keys: &mut Vec<Bytes>) -> Result<()> {
+        let later = self.changes.range::<Bytes, _>(&range.start..).map(|(key, _)| key);
+        keys.extend(later.take_while(|key| range.contains(key)).cloned());
+        self.below.overlaid_keys(range, keys)
+    }
 }
 
 /// Replaces the counters in a statement's changes by their difference from those of its snapshot. The next statement may see the

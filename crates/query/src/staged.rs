@@ -404,6 +404,13 @@ impl View for StagedView {
         self.below.applied_index()
     }
 
+    fn overlaid_keys(&self, range: &KeyRange, keys: &mut Vec<Bytes>) -> Result<()> {
+        for change in self.layer.scan(&self.store, range, Direction::Forward) {
+            keys.push(Bytes::copy_from_slice(&change?.0));
+        }
+        self.below.overlaid_keys(range, keys)
+    }
+
     fn size_bytes(&self, range: &KeyRange) -> Result<u64> {
         self.below.size_bytes(range)
     }

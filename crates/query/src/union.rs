@@ -148,10 +148,11 @@ impl View for UnionView {
             view: UnionView::clone(&self),
             checks_values: cursors.iter().all(|cursor| cursor.checks_values()),
             cursors,
-            heap: Vec::new(),
-            spare: Vec::new(),
+            heap: Vec::with_capacity(self.members.len()),
+            spare: Vec::with_capacity(self.members.len()),
             direction: Direction::Forward,
             unsought: None,
+            end: None,
             ahead: None,
             wants_one: false,
         })
@@ -202,6 +203,8 @@ struct UnionCursor {
     direction: Direction,
     /// The range of the last seek, until the members are asked for it.
     unsought: Option<KeyRange>,
+    /// The end of that range.
+    end: Option<Bytes>,
     /// While the members read ahead: the end of the union's range, and the end of theirs.
     ahead: Option<(Bytes, Bytes)>,
     /// Whether one key of it is all that there can be.
@@ -276,7 +279,15 @@ impl UnionCursor {
 
 impl Cursor for UnionCursor {
     fn seek(&mut self, range: KeyRange, direction: Direction) {
-        self.spare.extend(self.heap.drain(..).map(|(key, _)| key));
+        // When a scan skips ahead, the members that are there already keep their keys.
+        let skips = (self.direction, direction) == (Direction::Forward, Direction::Forward)
+            && !self.wants_one
+            && self.end == range.end
+            && self.heap.first().is_some_and(|(key, _)| key[..] < range.start[..]);
+        if !skips {
+            self.spare.extend(self.heap.drain(..).map(|(key, _)| key));
+            self.end.clone_from(&range.end);
+        }
         (self.unsought, self.direction, self.wants_one) = (Some(range), direction, false);
         self.ahead = None;
     }

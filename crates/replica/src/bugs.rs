@@ -205,11 +205,19 @@ pub enum Bug {
     OldVersionNotMet,
     /// Reads do not see a committed transaction before all that it has staged is copied.
     CommittedAreaNotRead,
+    /// A search does not wait for prepared transactions.
+    SearchWithoutPrepared,
+    /// A search expands its fuzzy terms without waiting for prepared transactions.
+    TermsWithoutPrepared,
+    /// A search continues after the last hit of all shards, though one shard has earlier hits left.
+    PageEndsTooLate,
+    /// A search returns a document again whose score has fallen since the last page.
+    ChangedHitRepeated,
 }
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 93] = [
+    pub const ALL: [(&'static str, Bug); 97] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -303,6 +311,10 @@ impl Bug {
         ("cutoff-not-closed", Bug::CutoffNotClosed),
         ("old-version-not-met", Bug::OldVersionNotMet),
         ("committed-area-not-read", Bug::CommittedAreaNotRead),
+        ("search-without-prepared", Bug::SearchWithoutPrepared),
+        ("terms-without-prepared", Bug::TermsWithoutPrepared),
+        ("page-ends-too-late", Bug::PageEndsTooLate),
+        ("changed-hit-repeated", Bug::ChangedHitRepeated),
     ];
 
     /// Whether it takes a scenario to find it.

@@ -69,6 +69,11 @@ impl<M: StateMachine> ReplicaHandle<M> {
         self.shared.name.replica
     }
 
+    /// Its keyspace in the store.
+    pub fn keyspace(&self) -> storage::KeyspaceName {
+        self.shared.name
+    }
+
     /// Current term.
     pub fn term(&self) -> Term {
         Term(self.shared.term.get())

@@ -370,6 +370,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
         self.inner.context.read_times.is_open(time)
     }
 
+    /// Whether the store could cache more without evicting anything.
+    pub fn has_spare_cache(&self) -> bool {
+        self.inner.context.options.store.has_spare_cache()
+    }
+
     /// The memory that the store keeps only for read views.
     pub fn pinned_bytes(&self) -> u64 {
         self.inner.context.options.store.pinned_bytes()
@@ -393,6 +398,11 @@ impl<S: StateMachine, C: StateMachine> HostOf<S, C> {
     /// The bug that a simulation injects.
     pub fn injected_bug(&self) -> crate::bugs::InjectedBug {
         self.inner.context.options.bug
+    }
+
+    /// The store of its replicas.
+    pub fn store(&self) -> &dyn storage::Store {
+        self.inner.context.options.store.as_ref()
     }
 
     /// The budget of the node's disk space.

@@ -121,13 +121,14 @@ impl<T> Queue<T> {
         self.receiver.recv_many(&mut self.waiting, self.batch_max).await
     }
 
-    /// Receives the items that are there already, up to one batch.
-    pub(crate) fn receive_ready(&mut self) {
+    /// Receives the items that are there already, up to one batch. Returns how many wait.
+    pub(crate) fn receive_ready(&mut self) -> usize {
         while self.waiting.len() < self.batch_max
             && let Ok(item) = self.receiver.try_recv()
         {
             self.waiting.push(item);
         }
+        self.waiting.len()
     }
 
     /// Lets nobody send any more, and receives all that was sent.

@@ -35,6 +35,7 @@
 //! [`storage::Fault`] the node answers nothing with success.
 
 // Faults, counters, and the bugs that a simulation injects.
+pub mod batching;
 pub mod bugs;
 mod fault;
 mod metrics;

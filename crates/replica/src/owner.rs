@@ -54,6 +54,7 @@ use self::ticks::{TickCounts, Ticks};
 use self::upkeep::EntryTimes;
 use crate::activity::{Applied, Slot};
 use crate::apply::{Applier, Change, Committed};
+use crate::batching::Batching;
 use crate::bugs::Bug;
 use crate::group::{Group, GroupOutput};
 use crate::host_context::HostContext;
@@ -158,6 +159,7 @@ impl<M: StateMachine> Owner<M> {
         self.turn()?;
         let mut upkeep = timer(self.context.options.compaction.upkeep_interval_ms);
         let mut ticks = Ticks::new(self.context.origin);
+        let mut batching = Batching::of_entries();
         let mut ticked = true;
         while !self.is_finished() {
             let shared = self.shared.clone();
@@ -191,8 +193,9 @@ impl<M: StateMachine> Owner<M> {
             }
             if accepts && !self.inbox.commands.waiting.is_empty() {
                 // Other tasks that are about to send a command can still share this entry.
-                tokio::task::yield_now().await;
-                self.inbox.commands.receive_ready();
+                let commands = &mut self.inbox.commands;
+                commands.receive_ready();
+                batching.gather(|| commands.receive_ready()).await;
             }
             self.turn()?;
         }

@@ -39,6 +39,7 @@ pub use backend::{
 pub use cluster::client_operations::{ClientOperations, OperationId};
 pub use cluster::members::Members;
 pub use cluster::retry::{aborts_transaction, ends_command};
+pub use cluster::search_indexes::open_segments;
 pub use cluster::shard_machine::{Host, ShardHandle, ShardMachine};
 pub use cluster::survey::{NodeAnswer, Survey, refresh_ms};
 pub use command::search_index::{SearchIndexChange, SearchIndexSelector};

@@ -52,6 +52,10 @@ mod random;
 mod repair;
 #[path = "router/runs.rs"]
 mod runs;
+#[path = "router/scores.rs"]
+mod scores;
+#[path = "router/search_indexes.rs"]
+mod search_indexes;
 #[path = "router/searches.rs"]
 mod searches;
 #[path = "../../document/tests/support/seed.rs"]

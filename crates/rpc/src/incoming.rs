@@ -15,11 +15,11 @@ use bytes::Bytes;
 use futures::{FutureExt, Stream};
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
+use replica::batching::Batching;
 use router::peer::{PeerFailure, PeerReply, PeerRequest};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Status, Streaming};
 
-use crate::batching::Batching;
 use crate::clock::{first_frame, hear, tell};
 use crate::fence::Admitted;
 use crate::link::{ROOM_UNIT_BYTES, SINGLE_BYTES_MAX, request_units};
@@ -302,7 +302,7 @@ impl Answers {
 
     /// The frames to send. Only one stream may be created from this queue.
     pub(crate) fn frames(self: Arc<Answers>) -> impl Stream<Item = Result<Frame, Status>> + Send + 'static {
-        futures::stream::unfold((self, Batching::new()), |(answers, mut batching)| async move {
+        futures::stream::unfold((self, Batching::of_frames()), |(answers, mut batching)| async move {
             loop {
                 if let Some(next) = answers.take() {
                     break next.map(|frame| (frame, (answers, batching)));

@@ -15,12 +15,12 @@ use bytes::Bytes;
 use futures::Stream;
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
+use replica::batching::Batching;
 use replica::transport::{Urgency, repeats_commit};
 use router::peer::PeerFailure;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::batching::Batching;
 use crate::clock::{first_frame, tell};
 use crate::messages::frame::{Frame, Numbered, RaftMessages};
 use crate::messages::hello::Hello;
@@ -214,7 +214,7 @@ impl Lane {
     pub(crate) fn frames(self: Arc<Lane>) -> impl Stream<Item = Frame> + Send + 'static {
         let timer = Box::pin(sleep_until(Instant::now()));
         futures::stream::unfold(
-            (self, timer, Batching::new()),
+            (self, timer, Batching::of_frames()),
             |(lane, mut timer, mut batching)| async move {
                 loop {
                     let taken = lane.state.lock().take();

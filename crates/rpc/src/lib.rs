@@ -11,7 +11,7 @@
 //!    starts with a `hello`. It is refused if the other node belongs to another cluster, supports no common version,
 //!    or is not the expected node, or if it runs on an old or copied directory (`fence`).
 //! 2. Outgoing messages wait in the link's `lane`. Whenever the connection accepts a frame, all waiting messages
-//!    share it (`batching`). If there is no room, a Raft message is dropped, and a request waits. When a connection ends, its lane
+//!    share it (`replica::batching`). If there is no room, a Raft message is dropped, and a request waits. When a connection ends, its lane
 //!    is closed and the requests in it fail at once. Their callers decide whether to retry.
 //! 3. The other node (`server`, `incoming`) passes Raft messages to its service in order, and runs each request in a
 //!    task of its own. Replies return on the same stream, as soon as they are ready.
@@ -47,7 +47,6 @@ mod grpc;
 mod service;
 
 // The lasting connection to another node.
-mod batching;
 mod lane;
 mod context;
 mod link;

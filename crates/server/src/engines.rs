@@ -12,10 +12,14 @@ use crate::Failure;
 use crate::files::FileLimits;
 use crate::options::Settings;
 
+/// Segments of search indexes get this part of the open files for tables.
+const OPEN_SEGMENTS_SHARE: usize = 8;
+
 /// The node's engines.
 #[derive(Clone)]
 pub(crate) struct Engines {
     pub(crate) store: Arc<DiskStore>,
+    pub(crate) segments: Arc<segments::Segments>,
     pub(crate) raft_log: Arc<EngineRaftLog>,
     pub(crate) writer: Arc<GroupCommitWriter>,
 }
@@ -28,12 +32,19 @@ impl Engines {
         budget: DiskBudget,
         progress: Arc<Progress>,
     ) -> Result<Engines, Failure> {
+        let open_segments_max = files.tables / OPEN_SEGMENTS_SHARE;
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
-            open_tables_max: files.tables,
+            open_tables_max: files.tables - open_segments_max,
             progress: progress.clone(),
             budget: budget.clone(),
             ..StoreOptions::default()
+        };
+        let folder = storage::derived::DerivedFolder {
+            system: store_options.file_system.clone(),
+            path: directory.derived_path(),
+            open_files_max: open_segments_max,
+            budget: budget.clone(),
         };
         let log_options = LogOptions { progress, budget, ..LogOptions::default() };
         let raft_log = Arc::new(EngineRaftLog::open(&directory.raft_path(), &log_options)?);
@@ -45,7 +56,13 @@ impl Engines {
         let commit_options =
             GroupCommitOptions { fsync_delay_us: settings.fsync_delay_us, ..GroupCommitOptions::default() };
         let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), commit_options)?);
-        Ok(Engines { store, raft_log, writer })
+        let segments = router::open_segments(
+            &(store.clone() as _),
+            Some(folder),
+            settings.cache_bytes,
+            Default::default(),
+        );
+        Ok(Engines { store, segments, raft_log, writer })
     }
 }
 

@@ -46,6 +46,7 @@ pub struct Server {
     state: Arc<wire::WireState>,
     host: Host,
     raft_log: Arc<EngineRaftLog>,
+    segments: Arc<segments::Segments>,
     network: Network,
     founding: Arc<Founding>,
     serving: JoinHandle<()>,
@@ -104,6 +105,7 @@ impl Server {
             spawner,
             memory: ground.memory,
             spill: Some(spill),
+            segments: engines.segments.clone(),
         });
         described.get_or_init(|| Arc::downgrade(&router));
         ground.check_belonging(&router, &place)?;
@@ -190,6 +192,7 @@ impl Server {
             }
             let _ = self.watching.await;
             self.recorder.stop().await;
+            let _ = tokio::task::spawn_blocking(move || self.segments.close()).await;
             let _ = saving.await;
             stopped?;
             self.raft_log.record()?;

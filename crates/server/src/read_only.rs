@@ -54,12 +54,12 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let spawner =
         ThreadSpawner::new(tokio::runtime::Handle::current(), 1).map_err(cannot("start threads"))?;
     let spawner: Arc<dyn Spawner> = Arc::new(spawner);
-    let (host, writer) = start_host(&survivor, spawner.clone()).await?;
+    let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
+    let (host, writer, segments) = start_host(&survivor, spawner.clone(), memory).await?;
     let listener = TcpListener::bind(settings.listen).await;
     let listener = listener
         .map_err(|error| Failure::Listen(format!("cannot listen on {}: {error}", settings.listen)))?;
     let address = listener.local_addr().map_err(cannot("listen"))?;
-    let memory = MemoryBudget::new(usize::try_from(settings.request_memory).unwrap_or(usize::MAX));
     let budget = storage::DiskBudget::new(Arc::new(directory.volume(0)), settings.disk_reserve_bytes)?;
     let spill = TemporaryFiles::open(&directory, limits::TEMPORARY_FILES_BYTES_MAX, budget);
     let spill =
@@ -75,6 +75,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         spawner,
         memory,
         spill: spill.ok().map(|files| files as _),
+        segments,
     });
     let wire_settings = wire::Settings {
         connections_max: settings.max_connections.min(FileLimits::claim()?.clients),
@@ -124,7 +125,8 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
 async fn start_host(
     survivor: &Survivor,
     spawner: Arc<dyn Spawner>,
-) -> Result<(Host, Arc<GroupCommitWriter>), Failure> {
+    memory: MemoryBudget,
+) -> Result<(Host, Arc<GroupCommitWriter>, Arc<segments::Segments>), Failure> {
     let report = survivor.report(Purpose::Read, OsEntropy.next_u64())?;
     let plan = Plan::new(&[report], Purpose::Read, Default::default()).map_err(Failure::Start)?;
     for loss in &plan.losses {
@@ -140,9 +142,12 @@ async fn start_host(
     }
     let raft_log: Arc<dyn RaftLog> = Arc::new(MemoryDisk::new().open()?.1);
     let writer = Arc::new(GroupCommitWriter::start(raft_log.clone(), GroupCommitOptions::default())?);
+    let store = plan.in_memory(survivor, raft_log.as_ref())?;
+    // A text search builds its index in memory.
+    let segments = router::open_segments(&store, None, 0, memory);
     let options = HostOptions {
         node: survivor.node,
-        store: plan.in_memory(survivor, raft_log.as_ref())?,
+        store: segments.watch(store),
         raft_log,
         log_writer: writer.clone(),
         clock: Arc::new(HybridClock::new(Arc::new(SystemClock::default()))),
@@ -153,7 +158,7 @@ async fn start_host(
         compaction: CompactionPolicy::default(),
         bug: Default::default(),
     };
-    Ok((Host::start(options).await?, writer))
+    Ok((Host::start(options).await?, writer, segments))
 }
 
 /// TLS with clients, with a certificate of the cluster's authority unless the operator has given one.

@@ -27,6 +27,9 @@ const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const NEWER: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.next() };
 /// What the last release without change logs supports.
 const OLDER: Versions = Versions { min: SUPPORTED.min, max: Feature::ChangeLog.since().previous() };
+/// What the last release without segments supports.
+const WITHOUT_SEGMENTS: Versions =
+    Versions { min: SUPPORTED.min, max: Feature::SearchSegments.since().previous() };
 /// What the previous release supports.
 const PREVIOUS: Versions = Versions { min: SUPPORTED.min, max: SUPPORTED.max.previous() };
 /// How long a node waits before it tells the cluster again what is new about it.
@@ -38,7 +41,7 @@ pub(crate) async fn start(world: &Arc<World>, node: NodeId) -> Result<Arc<Proces
     match world.options.kind() {
         // The caller has already created its catalog.
         Kind::Large(_) | Kind::Calls(_) => {}
-        Kind::Cluster | Kind::Keys | Kind::Scenario => {
+        Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
             process.watch_peers();
             begin(world, &process, node);
         }
@@ -66,7 +69,7 @@ fn found(world: &Arc<World>, process: &Process, node: NodeId) {
 /// Lets a process serve clients as soon as it has a copy of the catalog.
 fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
     let (world, own) = (world.clone(), Arc::downgrade(process));
-    let (host, spawner) = (process.host.clone(), process.spawner());
+    let (host, segments, spawner) = (process.host.clone(), process.segments.clone(), process.spawner());
     let is_newer = world.node(node).is_upgraded.swap(true, Ordering::SeqCst);
     process.spawn(Box::pin(async move {
         // If the process ends before the cluster is created, the node's next process continues.
@@ -76,7 +79,7 @@ fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
         while host.catalog().is_none() {
             tokio::time::sleep(CATALOG_CHECK_INTERVAL).await;
         }
-        let router = router(&world, node, host.clone(), spawner);
+        let router = router(&world, node, host.clone(), segments, spawner);
         world.trace(&format!("{node} serves"));
         if let Some(process) = own.upgrade() {
             process.serve(router.clone());
@@ -91,6 +94,7 @@ fn begin(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
             router.clone().keep_reconciled(),
             router.clone().keep_balanced(),
             router.clone().keep_expired(),
+            router.keep_indexed(),
         );
     }));
 }
@@ -109,7 +113,13 @@ async fn introduce(router: &Router, host: &Host, node: NodeId) {
 }
 
 /// Creates the router of a process.
-pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<dyn Spawner>) -> Arc<Router> {
+pub(crate) fn router(
+    world: &Arc<World>,
+    node: NodeId,
+    host: Host,
+    segments: Arc<segments::Segments>,
+    spawner: Arc<dyn Spawner>,
+) -> Arc<Router> {
     let router = Router::new(RouterOptions {
         node,
         host: Arc::new(host),
@@ -119,6 +129,7 @@ pub(crate) fn router(world: &Arc<World>, node: NodeId, host: Host, spawner: Arc<
         spawner,
         memory: MemoryBudget::default(),
         spill: None,
+        segments,
     });
     if let Some(bytes) = world.options.staging_threshold() {
         router.set_staging_threshold(bytes);
@@ -135,6 +146,7 @@ pub(crate) fn older_versions(world: &World) -> Option<Versions> {
     let seed = world.options.seed;
     match world.options.kind() {
         Kind::Keys => (seed % 7 == 6).then_some(PREVIOUS),
+        Kind::Search => (seed % 7 == 6).then_some(WITHOUT_SEGMENTS),
         _ => (seed / 20).is_multiple_of(4).then_some(OLDER),
     }
 }

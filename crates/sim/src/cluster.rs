@@ -18,6 +18,7 @@ pub(crate) mod keys;
 mod nodes;
 mod quiet;
 pub(crate) mod scenario;
+pub(crate) mod search;
 mod shards;
 mod snapshots;
 mod streams;

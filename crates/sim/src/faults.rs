@@ -115,6 +115,7 @@ async fn end(world: &World, node: NodeId, process: &Process, ending: Ending) {
                 Ok(Err(fault)) => world.violation(format!("shutting down {node}: {fault}")),
                 Err(_) => world.violation(format!("shutting down {node} does not end")),
             }
+            process.segments.close();
             place.kill();
         }
     }

@@ -56,6 +56,8 @@ pub(crate) struct History {
     pub(crate) snapshots: u64,
     /// Lookups that the directory of keys has answered, in the processes that have outlived the faults.
     pub(crate) lookups: u64,
+    /// Searches that were answered and checked.
+    pub(crate) searches: u64,
     /// Number of retries.
     pub(crate) resent: u64,
     /// What operations have taken, in a run that counts it.

@@ -26,8 +26,8 @@ struct Arguments {
     /// Run the seeds that failed in the past (`crates/sim/seeds/failed.txt`).
     #[arg(long, conflicts_with_all = ["seed", "seeds", "bug"])]
     known: bool,
-    /// Use this kind of run for all seeds: Raft groups, a whole cluster, one with operations by a unique key, or a scenario.
-    /// Of twenty seeds, three run a cluster by default, one runs keys, and one a scenario.
+    /// Use this kind of run for all seeds: Raft groups, a whole cluster, one with operations by a unique key or with searches, or a scenario.
+    /// Of forty seeds, six run a cluster by default, two run keys, one searches, and two a scenario.
     #[arg(long, value_enum)]
     kind: Option<KindArgument>,
     /// Simulate a large cluster with this number of nodes, and the loss of the node with the most primaries.
@@ -70,6 +70,7 @@ enum KindArgument {
     Groups,
     Cluster,
     Keys,
+    Search,
     Scenario,
 }
 
@@ -256,11 +257,12 @@ fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::
         snapshots,
         transactions,
         lookups,
+        searches,
         ..
     } = report;
     writeln!(
         out,
-        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions, {lookups} lookups"
+        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions, {lookups} lookups, {searches} searches"
     )?;
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
@@ -294,6 +296,7 @@ fn kind(arguments: &Arguments) -> Option<Kind> {
             KindArgument::Groups => Kind::Groups,
             KindArgument::Cluster => Kind::Cluster,
             KindArgument::Keys => Kind::Keys,
+            KindArgument::Search => Kind::Search,
             KindArgument::Scenario => Kind::Scenario,
         })
     })

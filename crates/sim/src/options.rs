@@ -11,6 +11,8 @@ pub enum Kind {
     Cluster,
     /// A whole cluster whose clients know documents only by a unique key.
     Keys,
+    /// A whole cluster whose clients write, and search text and vectors.
+    Search,
     /// A whole cluster without random faults, in which one arranged history of transactions happens.
     Scenario,
     /// A large cluster that loses the node with the most primaries. Seeds never select it.
@@ -57,6 +59,8 @@ const CLUSTER_SEED_EVERY: u64 = 5;
 const KEYS_CLUSTER_EVERY: u64 = 4;
 /// One of this many seeds runs a scenario. It has no divisor in common with their number, so that each gets its turn.
 const SCENARIO_SEED_EVERY: u64 = 20;
+/// One of this many seeds runs searches.
+const SEARCH_SEED_EVERY: u64 = 40;
 
 /// The bugs that only the scenarios with change streams find.
 pub(crate) const STREAM_BUGS: [Bug; 20] = [
@@ -94,6 +98,10 @@ pub(crate) const AREA_BUGS: [Bug; 5] = [
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
+/// The bugs that random searches find.
+const SEARCH_BUGS: [Bug; 4] =
+    [Bug::SearchWithoutPrepared, Bug::TermsWithoutPrepared, Bug::PageEndsTooLate, Bug::ChangedHitRepeated];
+
 impl Options {
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
@@ -109,6 +117,7 @@ impl Options {
                     Kind::Scenario
                 }
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,
+                _ if SEARCH_BUGS.contains(&bug) => Kind::Search,
                 _ if bug.is_of_clusters() => Kind::Cluster,
                 _ => Kind::Groups,
             };
@@ -117,6 +126,7 @@ impl Options {
             true if self.seed / CLUSTER_SEED_EVERY % KEYS_CLUSTER_EVERY == 2 => Kind::Keys,
             true => Kind::Cluster,
             false if self.seed % SCENARIO_SEED_EVERY == 1 => Kind::Scenario,
+            false if self.seed % SEARCH_SEED_EVERY == 22 => Kind::Search,
             false => Kind::Groups,
         };
         self.kind.unwrap_or(said)

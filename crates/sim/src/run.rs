@@ -33,6 +33,8 @@ pub struct Report {
     pub snapshots: u64,
     /// Number of lookups that the directory of keys has answered at least, in a run with operations by a unique key.
     pub lookups: u64,
+    /// Number of searches that were answered and checked.
+    pub searches: u64,
     /// What must not have happened.
     pub violations: Vec<String>,
     /// The measurements of a large cluster as text.
@@ -55,6 +57,7 @@ async fn simulate(options: Options) -> Report {
             Kind::Groups => groups_run::run(&world).await,
             Kind::Cluster => cluster::run(&world).await,
             Kind::Keys => cluster::keys::run(&world).await,
+            Kind::Search => cluster::search::run(&world).await,
             Kind::Scenario => cluster::scenario::run(&world).await,
             Kind::Calls(nodes) => large::calls::run(&world, nodes).await,
             Kind::Large(size) => large::run(&world, size).await,
@@ -88,6 +91,7 @@ fn report(world: &World) -> Report {
         transactions: history.transactions,
         snapshots: history.snapshots,
         lookups: history.lookups,
+        searches: history.searches,
         violations: history.violations.clone(),
         figures: world.figures(),
         costs: history.costs.clone(),

@@ -90,7 +90,7 @@ impl World {
         let (founders, total) = match options.kind() {
             Kind::Groups if drawn == 1 => (1, 3),
             Kind::Groups => (drawn, drawn + 1),
-            Kind::Cluster | Kind::Keys | Kind::Scenario => (1, CLUSTER_NODES_MAX),
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => (1, CLUSTER_NODES_MAX),
             Kind::Large(size) => (1, size.nodes),
             Kind::Calls(nodes) => (1, nodes),
         };
@@ -98,7 +98,7 @@ impl World {
             Kind::Groups | Kind::Large(_) | Kind::Calls(_) => {
                 numbers(total).map(|node| (node, node.get())).collect()
             }
-            Kind::Cluster | Kind::Keys | Kind::Scenario => BTreeMap::new(),
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => BTreeMap::new(),
         };
         let after_recovery = JOINING_AFTER_RECOVERY.map(NodeId).filter(|_| options.kind() == Kind::Scenario);
         let started = Instant::now();
@@ -223,7 +223,7 @@ impl World {
     /// Number of trace lines above which the run counts as endless.
     pub(crate) fn trace_lines_max(&self) -> u64 {
         match self.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => TRACE_LINES_MAX,
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => TRACE_LINES_MAX,
             // Each phase has its own time limit.
             Kind::Large(_) | Kind::Calls(_) => u64::MAX,
         }

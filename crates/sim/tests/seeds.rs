@@ -78,6 +78,20 @@ fn operations_by_a_unique_key_use_the_directory_and_can_be_replayed() {
 }
 
 #[test]
+fn searches_are_checked_and_can_be_replayed() {
+    let options = Options { kind: Some(Kind::Search), clients: 2, faults: 3, ..Options::new(1) };
+    let report = run(options);
+    assert!(report.violations.is_empty(), "{:#?}", report.violations);
+    assert!(
+        report.searches > report.answered / 2,
+        "{} searches for {} operations",
+        report.searches,
+        report.answered
+    );
+    assert_eq!(report, run(options));
+}
+
+#[test]
 fn operations_by_a_unique_key_take_no_more_calls_in_a_larger_cluster() {
     let costs = |nodes| {
         let report = run(Options { kind: Some(Kind::Calls(nodes)), operations: 60, ..Options::new(1) });

@@ -21,10 +21,11 @@ pub use self::ballast::DirectoryVolume;
 use self::identity::IDENTITY_FILE;
 pub use self::identity::{Format, Identity};
 pub use self::mailbox::Mailbox;
-use crate::files::{create_folder, io, sync_folder};
+use crate::files::{create_folder, if_present, io, sync_folder};
 use crate::{Fault, Result};
 
 const LOCK_FILE: &str = "lock";
+const DERIVED_FOLDER: &str = "segments";
 const SUBDIRECTORIES: [&str; 2] = ["store", "raft"];
 
 /// An open data directory.
@@ -119,6 +120,11 @@ impl DataDirectory {
         self.path.join("store")
     }
 
+    /// The path of the files that are derived from the store. They are removed when it is replaced or set aside.
+    pub fn derived_path(&self) -> PathBuf {
+        self.path.join(DERIVED_FOLDER)
+    }
+
     /// The path of the Raft log.
     pub fn raft_path(&self) -> PathBuf {
         self.path.join("raft")
@@ -138,6 +144,12 @@ impl DataDirectory {
 /// Free space for this process on the disk of a folder, in bytes.
 pub(crate) fn free_bytes(path: &Path) -> Result<u64> {
     disk_facts(path).map(|facts| facts.f_bavail.saturating_mul(facts.f_frsize))
+}
+
+fn remove_derived(directory: &Path) -> Result<()> {
+    let folder = directory.join(DERIVED_FOLDER);
+    io("removing", &folder, if_present(std::fs::remove_dir_all(&folder)))?;
+    sync_folder(directory)
 }
 
 fn disk_facts(path: &Path) -> Result<rustix::fs::StatVfs> {

@@ -205,6 +205,14 @@ impl Store for DiskStore {
         }
     }
 
+    fn has_spare_cache(&self) -> bool {
+        self.current.get().is_some_and(LsmStore::has_spare_cache)
+    }
+
+    fn lend_cache(&self, bytes: u64) {
+        self.current.get().inspect(|store| store.lend_cache(bytes));
+    }
+
     fn pinned_bytes(&self) -> u64 {
         self.current.get().map_or(0, LsmStore::pinned_bytes)
     }

@@ -6,7 +6,7 @@
 //! and one in memory that can lose its unsynced tail, tear writes and fail fsyncs on demand.
 //!
 //! Invariant: every error from this crate is a [`Fault`]. A node that gets one rebuilds what is damaged from other copies, or
-//! stops. Only [`TemporaryFiles`] and the saved metrics return other errors, because no data is lost with them.
+//! stops. No data is lost with [`TemporaryFiles`], [`derived`] files and the saved metrics, so their errors stop nothing.
 
 // What the crates above use: faults, and the interfaces of the store and of the Raft log.
 pub mod fault;
@@ -25,6 +25,7 @@ mod files;
 mod lost_range;
 pub mod directory;
 pub mod temporary;
+pub mod derived;
 
 // The Raft log on disk.
 pub mod engine_log;

@@ -164,7 +164,9 @@ impl LsmStore {
 
     pub(crate) fn statistics(&self) -> StoreStatistics {
         let shared = &self.shared;
-        let (cache_bytes, cache_bytes_max) = shared.files.cache_bytes();
+        let ((own_bytes, capacity), cache_bytes_max) =
+            (shared.files.cache_bytes(), shared.options.cache_bytes);
+        let cache_bytes = own_bytes + cache_bytes_max.saturating_sub(capacity);
         StoreStatistics {
             cache_bytes,
             cache_bytes_max,
@@ -358,6 +360,16 @@ impl Store for LsmStore {
         }
         self.shared.refuse_waiting();
         self.shared.activity.changed.raise();
+    }
+
+    fn has_spare_cache(&self) -> bool {
+        // The parts of the cache fill unevenly.
+        let (used, capacity) = self.shared.files.cache_bytes();
+        used < capacity - capacity / 4
+    }
+
+    fn lend_cache(&self, bytes: u64) {
+        self.shared.files.resize_cache(self.shared.options.cache_bytes.saturating_sub(bytes));
     }
 
     fn pinned_bytes(&self) -> u64 {

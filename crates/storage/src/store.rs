@@ -106,6 +106,14 @@ pub trait Store: Send + Sync + 'static {
         0
     }
 
+    /// Whether it has a cache, and could keep more there without evicting anything.
+    fn has_spare_cache(&self) -> bool {
+        false
+    }
+
+    /// Leaves so many bytes of its cache to another cache, instead of those of the last call.
+    fn lend_cache(&self, _bytes: u64) {}
+
     /// The keyspaces in which the store has found damage. Their reads may fail, and they can be dropped.
     fn damaged(&self) -> Vec<(KeyspaceName, Fault)>;
 
@@ -130,6 +138,11 @@ pub trait View: Send + Sync + 'static {
     fn size_bytes(&self, range: &KeyRange) -> Result<u64> {
         let sizes = self.scan(range.clone(), Direction::Forward);
         sizes.map(|pair| pair.map(|(key, value)| (key.len() + value.len()) as u64)).sum()
+    }
+
+    /// Adds the keys of a range in which this view may differ from the keyspace at its applied index, in any order.
+    fn overlaid_keys(&self, _range: &KeyRange, _keys: &mut Vec<Bytes>) -> Result<()> {
+        Ok(())
     }
 
     /// A cursor, for reading many keys or ranges.

@@ -63,7 +63,7 @@ impl StoreOptions {
 /// Sizes and counters of the store. Read with [`DiskStore::statistics`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatistics {
-    /// Size of the cached blocks.
+    /// Size of the cached blocks, and of the part of the cache that is lent.
     pub cache_bytes: u64,
     /// Capacity of the block cache.
     pub cache_bytes_max: u64,

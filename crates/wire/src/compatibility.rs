@@ -305,7 +305,8 @@ const STAGES: &str = "\
     $addFields $bucket $bucketAuto $changeStream $collStats $count $currentOp $densify $documents $facet \
     $fill $geoNear $graphLookup $group $indexStats $limit $listCatalog $listClusterCatalog $listLocalSessions \
     $listSampledQueries $listSearchIndexes $listSessions $lookup $queryStats $searchMeta $changeStreamSplitLargeEvent \
-    $match $merge $out $planCacheStats $project $rankFusion $redact $replaceRoot $replaceWith $sample $search $set \
+    $match $merge $out $planCacheStats $project $rankFusion $redact $replaceRoot $replaceWith $sample $score $scoreFusion \
+    $search $set \
     $setWindowFields $shardedDataDistribution $skip $sort $sortByCount $unionWith $unset $unwind $vectorSearch";
 
 const ACCUMULATORS: &str = "\

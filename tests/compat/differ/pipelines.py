@@ -21,6 +21,7 @@ WINDOW_FUNCTIONS = {
 WITHOUT_WINDOW = {"$rank", "$denseRank", "$documentNumber", "$shift", "$expMovingAvg", "$linearFill", "$locf"}
 # About the server, newer than the reference, or in need of a program that it does not have.
 NOT_GENERATED = {"$listClusterCatalog", "$listSearchIndexes", "$rankFusion", "$vectorSearch",
+                 "$score", "$scoreFusion", "$search", "$searchMeta",
                  "$collStats", "$indexStats", "$currentOp", "$listSessions", "$listLocalSessions", "$planCacheStats",
                  "$shardedDataDistribution", "$querySettings", "$concatArrays", "$setUnion",
                  "$changeStream", "$changeStreamSplitLargeEvent"}

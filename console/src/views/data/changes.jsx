@@ -169,13 +169,41 @@ export function CreateIndexDialog({ db, collection, onClose, onDone }) {
   );
 }
 
+/** @param {Props} props */
+export function CreateSearchIndexDialog({ db, collection, onClose, onDone }) {
+  const [name, setName] = useState("default");
+  const [text, setText] = useState("{mappings: {dynamic: true}}");
+  const { value, mistake } = useValue(text);
+  const type = isDocument(value) && value.has("fields") ? "vectorSearch" : "search";
+  const statement = `${pathOf(db, collection)}.createSearchIndex(${print(name)}, "${type}", ${print(value) ?? "…"})`;
+  async function create() {
+    if (mistake) throw mistake;
+    await runStatement(statement);
+  }
+  return (
+    <Dialog title={`New search index of ${db}.${collection}`} onClose={onClose}>
+      <Action
+        about='Dynamic mappings index the words of all fields. For vectors, write {fields: [{type: "vector", path: "plot", numDimensions: 384, similarity: "cosine"}]}. Clients continue to work during the build.'
+        command={statement}
+        verb="Create"
+        allowed
+        perform={create}
+        onDone={() => onDone(`Created the search index ${name}.`)}
+      >
+        <TextField label="Name" required value={name} onChange={setName} />
+        <Editor label="Definition" focused value={text} onChange={setText} />
+      </Action>
+    </Dialog>
+  );
+}
+
 /**
  * Drops an index, or else a collection, or else the database.
- * @param {Omit<Props, "collection"> & {collection?: string, index?: string}} props
+ * @param {Omit<Props, "collection"> & {collection?: string, index?: string, isSearch?: boolean}} props
  */
-export function DropDialog({ db, collection, index, onClose, onDone }) {
+export function DropDialog({ db, collection, index, isSearch, onClose, onDone }) {
   const [kind, name, call] = index
-    ? ["index", index, `dropIndex(${print(index)})`]
+    ? ["index", index, `${isSearch ? "dropSearchIndex" : "dropIndex"}(${print(index)})`]
     : collection
       ? ["collection", `${db}.${collection}`, "drop()"]
       : ["database", db, "dropDatabase()"];

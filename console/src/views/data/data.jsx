@@ -10,13 +10,21 @@ import { useMajority } from "../../majority.js";
 import { useMay } from "../../privileges.js";
 import { link } from "../../route.js";
 import { Choice, Failure, Loaded, Paged, Search } from "../../ui/parts.jsx";
-import { CreateCollectionDialog, CreateIndexDialog, DropDialog, InsertDialog } from "./changes.jsx";
+import {
+  CreateCollectionDialog,
+  CreateIndexDialog,
+  CreateSearchIndexDialog,
+  DropDialog,
+  InsertDialog,
+} from "./changes.jsx";
 import { ExportDialog } from "./export.jsx";
 import { ImportDialog } from "./import.jsx";
 import { Indexes } from "./indexes.jsx";
 import { Live } from "./live.jsx";
 import { FROM_ANY_COPY, OutageNotice } from "./outage.jsx";
 import { Query } from "./query.jsx";
+import { SearchIndexes } from "./search-indexes.jsx";
+import { TrySearch } from "./search.jsx";
 import { loadPaths, Shape } from "./shape.jsx";
 
 const COLLECTIONS_PER_PAGE = 15;
@@ -121,7 +129,10 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
     mayWrite(action, otherDb, name) && (otherDb !== db || typeOf(name) !== "view");
   const isPlain = typeOf(collection) === "collection";
   const isWatchable = collection && isPlain && !isInternal({ name: db }) && may("changeStream", db, collection);
-  const tabs = ["Query", "Shape", "Indexes", ...(isWatchable ? ["Live"] : [])];
+  const hasSearch =
+    collection && isPlain && !isInternal({ name: db }) && !outage && may("listSearchIndexes", db, collection);
+  const isSearchable = hasSearch && may("find", db, collection);
+  const tabs = ["Query", ...(isSearchable ? ["Search"] : []), "Shape", "Indexes", ...(isWatchable ? ["Live"] : [])];
   const { stats, fields = [] } =
     useLoad(async (signal) => collection && loadFacts(db, collection, signal), [version]).data ?? {};
   const names = { collections: collections.map(({ name }) => name), fields };
@@ -141,6 +152,7 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
     setDialog(<Dialog {...{ db, collection }} onClose={() => setDialog()} onDone={done} {...props} />);
   const imported = (name) => (name === collection ? written() : onReplace({ db, collection: name }));
   const dropped = (sentence) => onReplace({ db }, sentence);
+  const createSearchIndex = mayChange("createSearchIndexes") && (() => open(CreateSearchIndexDialog));
   const buttons = [
     collection && mayChange("insert") && ["Insert", InsertDialog, { onDone: written }],
     mayChange("insert") && ["Import", ImportDialog, { onImported: imported }],
@@ -189,6 +201,14 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
           onDrop={mayChange("dropIndex") && ((index) => open(DropDialog, { index }))}
         />
       )}
+      {tab === "Indexes" && hasSearch && (
+        <SearchIndexes
+          {...{ db, collection, version }}
+          onCreate={createSearchIndex}
+          onDrop={mayChange("dropSearchIndex") && ((index) => open(DropDialog, { index, isSearch: true }))}
+        />
+      )}
+      {tab === "Search" && <TrySearch {...{ db, collection, version }} onCreate={createSearchIndex} />}
       {tab === "Live" && <Live db={db} collection={collection} />}
       {dialog}
     </div>

@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use job::Selection;
 
 use crate::manifest::{Base, Generation};
-use crate::record::{self, Collection, Record};
+use crate::record::{self, Collection, Record, SearchIndex};
 use crate::{Error, Moment, Repository, Result};
 
 /// How many segments are read at a time.
@@ -34,7 +34,7 @@ pub struct Stored<'r> {
     /// Its id in the cluster that it is from.
     pub id: CollectionId,
     pub(crate) definition: Collection,
-    pub(crate) search_indexes: Vec<DocBuf>,
+    pub(crate) search_indexes: Vec<SearchIndex>,
     /// The fields that its shard keys have had.
     pub(crate) key_fields: BTreeSet<String>,
     /// `None` if the log has all its documents.
@@ -47,7 +47,7 @@ struct Definitions {
     views: BTreeMap<String, DocBuf>,
     users: Vec<Bytes>,
     roles: Vec<Bytes>,
-    search_indexes: Vec<(CollectionId, DocBuf)>,
+    search_indexes: Vec<(CollectionId, SearchIndex)>,
     /// Whether the users, roles and search indexes that follow are from after the moment.
     is_later: bool,
 }

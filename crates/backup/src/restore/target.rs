@@ -161,7 +161,15 @@ impl<'t> Target<'t> {
         if definition.keeps_ids_unique && !definition.is_capped() {
             self.shard(doc! { "uniqueIds": true }).await?;
         }
-        for index in self.stored.search_indexes.iter().map(DocBuf::to_document) {
+        for stored in &self.stored.search_indexes {
+            let mut index = stored.spec.to_document();
+            // The parameter itself would also change the indexes that are not restored.
+            if stored.is_approximate_by_default
+                && self.approximates_by_default().await? == Some(false)
+                && let Ok(definition) = index.get_document_mut("definition")
+            {
+                definition.insert("approximate", true);
+            }
             match self
                 .run(database, doc! { "createSearchIndexes": &self.temporary, "indexes": [index] })
                 .await
@@ -171,6 +179,13 @@ impl<'t> Target<'t> {
             }
         }
         Ok(())
+    }
+
+    /// `None` if the cluster's release has only exact vector search.
+    async fn approximates_by_default(&self) -> Result<Option<bool>> {
+        let parameters =
+            self.client.run_command("admin", doc! { "getParameter": "*" }).await.map_err(explained)?;
+        Ok(parameters.get_bool("approximateVectorSearch").ok())
     }
 
     pub(super) async fn read_back(&self, progress: &Progress) -> Result<Tally> {

@@ -1,5 +1,5 @@
-//! Implicit indexes: those that a collection has without being asked. They serve its shard key, the time of a time series, and the
-//! vectors of its search indexes. The one for `uniqueIds` is added and dropped on request, like an index of a client.
+//! Implicit indexes: those that a collection has without being asked. They serve its shard key and the time of a time series.
+//! The one for `uniqueIds` is added and dropped on request, like an index of a client.
 //!
 //! Always holds: only `explain` shows them to clients. They conflict with no index of a client, and count towards no limit.
 
@@ -15,7 +15,7 @@ impl Catalog {
         if !self.has(Feature::RichEntries) || record.reshard.is_some() {
             return;
         }
-        for key in wanted(record) {
+        for key in wanted(self, record) {
             if record.indexes.iter().any(|(spec, state)| state.is_live() && serves(spec, &key)) {
                 continue;
             }
@@ -33,8 +33,8 @@ impl Catalog {
 
 /// Drops the implicit indexes that have lost their purpose. Not called when the shard key changes, because cursors may still use the
 /// index of the former one.
-pub(super) fn drop_needless(record: &mut CollectionRecord) {
-    let wanted = wanted(record);
+pub(super) fn drop_needless(catalog: &Catalog, record: &mut CollectionRecord) {
+    let wanted = wanted(catalog, record);
     for (spec, state) in &mut record.indexes {
         if spec.options.is_implicit && !spec.is_unique_ids_index() && !wanted.contains(&spec.key) {
             *state = IndexState::Dropping;
@@ -43,16 +43,14 @@ pub(super) fn drop_needless(record: &mut CollectionRecord) {
     }
 }
 
-fn wanted(record: &CollectionRecord) -> Vec<Key> {
+fn wanted(catalog: &Catalog, record: &CollectionRecord) -> Vec<Key> {
     let ascending = |path: &String| (path.clone(), KeyKind::Ascending);
     let shard_key: Key = record.key_pattern.keys().map(ascending).collect();
     let shard_key = Some(shard_key).filter(|key| key.first().is_some_and(|(path, _)| path != "_id"));
     // Measurements that expire get an index by time that clients see.
     let series = record.options.time_series.as_ref().filter(|_| record.options.expire_after_s.is_none());
     let time = series.map(|series| vec![ascending(&series.time_field)]);
-    let searches = record.search_indexes.iter().filter_map(|index| index.vectors().ok());
-    let vectors = searches.flat_map(|index| indexing::vector_keys(&index));
-    shard_key.into_iter().chain(time).chain(vectors).collect()
+    shard_key.into_iter().chain(time).chain(catalog.vector_keys(record)).collect()
 }
 
 /// Whether an index finds the documents with given values of a key as well as an index of this key.

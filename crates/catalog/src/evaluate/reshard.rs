@@ -46,14 +46,14 @@ impl Catalog {
         if changes_nothing(&record, plan) {
             record.key_pattern = plan.key_pattern.clone();
             record.shards_min = plan.shards_min.unwrap_or(record.shards_min);
-            super::implicit::drop_needless(&mut record);
+            super::implicit::drop_needless(self, &mut record);
             self.add_implicit_indexes(&mut record, IndexState::Building);
             put_collection(batch, &record);
             return Ok(Reply::Done);
         }
         let mut counters = self.counters;
         let targets = self.new_shards(&mut counters, record.shard_map.epoch.next(), &plan.targets)?;
-        super::implicit::drop_needless(&mut record);
+        super::implicit::drop_needless(self, &mut record);
         note_birth(&mut record, plan);
         record.reshards += 1;
         let id = ReshardId(record.reshards);

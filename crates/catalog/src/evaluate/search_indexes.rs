@@ -1,15 +1,72 @@
-//! Evaluates the command that replaces the search indexes of a collection.
+//! The rules for the search indexes of a collection, and the command that replaces them.
 
-use base::limits::INDEXES_MAX;
+use base::limits::{INDEXES_MAX, NESTING_MAX};
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, Result};
+use document::validate::validate_nested;
 use storage::KvBatch;
 
 use super::moved_on;
+use crate::search_index::APPROXIMATE;
+use crate::settings::APPROXIMATE_VECTOR_SEARCH;
 use crate::state::put_collection;
-use crate::{Catalog, IndexState, Reply, SearchIndexRecord};
+use crate::{Catalog, CollectionRecord, IndexState, Reply, SearchIndexRecord};
+
+/// The most bytes of the search indexes of a collection. Each change of the collection's record replicates them.
+const DEFINITIONS_BYTES_MAX: usize = 512 * 1024;
 
 impl Catalog {
+    /// Whether searches of a vector index may miss some of the best documents.
+    pub fn is_approximate(&self, index: &SearchIndexRecord) -> bool {
+        let by_default = || self.settings().flag(APPROXIMATE_VECTOR_SEARCH);
+        index.kind.is_vector() && index.approximate().unwrap_or_else(by_default)
+    }
+
+    /// Fails if the cluster cannot store the new ones among these search indexes of a collection. The proposer checks this, because a
+    /// leader of an older release would take a text index for a vector index.
+    pub fn check_search_indexes(
+        &self,
+        record: &CollectionRecord,
+        indexes: &[SearchIndexRecord],
+    ) -> Result<()> {
+        let refused = |message: String| Err(Error::new(Code::CANNOT_CREATE_INDEX, message));
+        let bytes: usize = indexes.iter().map(|index| document::record::to_vec(index).len()).sum();
+        let is_known = |index: &SearchIndexRecord| {
+            record.search_indexes.iter().any(|known| known.id == index.id && known.version == index.version)
+        };
+        for index in indexes.iter().filter(|index| !is_known(index)) {
+            let (name, namespace, is_text) = (&index.name, &record.namespace, !index.kind.is_vector());
+            if is_text || index.definition.contains_key(APPROXIMATE) {
+                self.check_search_segments()?;
+            }
+            if is_text && record.options.time_series.is_some() {
+                return refused(format!(
+                    "{namespace} is a time series, which cannot have an index of the type \"search\""
+                ));
+            }
+            if bytes > DEFINITIONS_BYTES_MAX {
+                return refused(format!(
+                    "the definitions of the search indexes of {namespace} would have {bytes} bytes; the limit is {DEFINITIONS_BYTES_MAX}"
+                ));
+            }
+            if !is_storable(index) {
+                return refused(format!(
+                    "the definition of the search index '{name}' is nested too deeply, or has a field name of Extended JSON, such as $date"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_search_segments(&self) -> Result<()> {
+        if self.has(Feature::SearchSegments) {
+            return Ok(());
+        }
+        let message =
+            "full-text and approximate search need all nodes to run this release: upgrade the others first";
+        Err(Error::new(Code::ILLEGAL_OPERATION, message))
+    }
+
     /// Replaces the search indexes of a collection.
     pub(super) fn change_search_indexes(
         &self,
@@ -35,9 +92,116 @@ impl Catalog {
         }
         record.search_indexes = indexes.to_vec();
         record.search_index_changes += 1;
-        super::implicit::drop_needless(&mut record);
+        super::implicit::drop_needless(self, &mut record);
         self.add_implicit_indexes(&mut record, IndexState::Building);
         put_collection(batch, &record);
         Ok(Reply::Done)
+    }
+}
+
+/// Whether the record is read as it was written. `serde` takes some field names for types.
+fn is_storable(index: &SearchIndexRecord) -> bool {
+    let stored = document::record::to_vec(index);
+    let is_same = |read: SearchIndexRecord| document::record::to_vec(&read) == stored;
+    validate_nested(&stored, NESTING_MAX).is_ok() && document::record::from_slice(&stored).is_ok_and(is_same)
+}
+
+#[cfg(test)]
+mod tests {
+    use base::NodeId;
+    use base::versions::{SUPPORTED, Versions};
+    use bson::{Document, doc};
+
+    use super::super::tests::{create, facts, founded_by, run};
+    use super::*;
+    use crate::SearchIndexKind::{self, Text, Vector};
+    use crate::{Command, SettingChange};
+
+    fn with_collection(versions: Versions) -> Catalog {
+        let mut catalog = founded_by(versions);
+        run(&mut catalog, &create()).expect("created");
+        catalog
+    }
+
+    fn before_segments() -> Catalog {
+        with_collection(Versions::up_to(Feature::SearchSegments.since().previous()))
+    }
+
+    fn index(kind: SearchIndexKind, definition: Document) -> SearchIndexRecord {
+        SearchIndexRecord { id: definition.to_string(), name: "i".into(), kind, version: 0, definition }
+    }
+
+    fn vectors(approximate: Option<bool>) -> SearchIndexRecord {
+        let mut definition = doc! { "fields": [{ "type": "vector", "path": "v", "numDimensions": 2, "similarity": "cosine" }] };
+        definition.extend(approximate.map(|option| (APPROXIMATE.to_owned(), option.into())));
+        index(Vector, definition)
+    }
+
+    fn set(catalog: &mut Catalog, index: SearchIndexRecord) -> Result<(), Code> {
+        let (record, indexes) = (catalog.active().next().expect("created"), vec![index]);
+        catalog.check_search_indexes(record, &indexes).map_err(|error| error.code)?;
+        let command = Command::ChangeSearchIndexes {
+            collection: record.id,
+            changes_seen: record.search_index_changes,
+            indexes,
+        };
+        run(catalog, &command).map(drop).map_err(|error| error.code)
+    }
+
+    fn implicit_states(catalog: &Catalog) -> Vec<IndexState> {
+        let indexes = catalog.active().flat_map(|record| &record.indexes);
+        indexes.filter(|(spec, _)| spec.options.is_implicit).map(|(_, state)| *state).collect()
+    }
+
+    fn approximation() -> Vec<SettingChange> {
+        vec![SettingChange::set(APPROXIMATE_VECTOR_SEARCH.name, true).expect("a flag")]
+    }
+
+    #[test]
+    fn an_old_cluster_gets_only_what_its_nodes_read() {
+        let mut catalog = before_segments();
+        for new in [index(Text, doc! { "mappings": {} }), vectors(Some(true)), vectors(Some(false))] {
+            assert_eq!(set(&mut catalog, new), Err(Code::ILLEGAL_OPERATION));
+        }
+        assert!(catalog.check_settings(&approximation()).is_err());
+        let stored = Document::from_reader(&*document::record::to_vec(&vectors(None))).expect("BSON");
+        assert!(stored.keys().eq(["id", "name", "version", "definition"]));
+    }
+
+    #[test]
+    fn implicit_vector_indexes_end_with_the_upgrade() {
+        let mut catalog = before_segments();
+        set(&mut catalog, vectors(None)).expect("created");
+        assert_eq!(implicit_states(&catalog), [IndexState::Building]);
+        run(&mut catalog, &Command::RenewNode { node: NodeId(1), facts: facts("n1") }).expect("upgraded");
+        run(&mut catalog, &Command::RaiseVersion { to: SUPPORTED.max }).expect("raised");
+        assert_eq!(implicit_states(&catalog), [IndexState::Dropping]);
+        set(&mut catalog, vectors(Some(false))).expect("replaced");
+        assert_eq!(implicit_states(&catalog), [IndexState::Dropping]);
+    }
+
+    #[test]
+    fn the_option_of_an_index_overrides_the_parameter() {
+        let mut catalog = with_collection(SUPPORTED);
+        let indexes = [vectors(None), vectors(Some(false)), vectors(Some(true)), index(Text, doc! {})];
+        let answers = |catalog: &Catalog| indexes.each_ref().map(|index| catalog.is_approximate(index));
+        assert_eq!(answers(&catalog), [false, false, true, false]);
+        run(&mut catalog, &Command::ChangeSettings { changes: approximation() }).expect("set");
+        assert_eq!(answers(&catalog), [true, false, true, false]);
+    }
+
+    #[test]
+    fn a_definition_is_refused_unless_it_is_stored_unchanged() {
+        let mut catalog = with_collection(SUPPORTED);
+        let large = doc! { "a": "a".repeat(DEFINITIONS_BYTES_MAX) };
+        for mappings in [doc! { "$date": { "type": "date" } }, doc! { "$numberInt": "5" }, large] {
+            assert_eq!(
+                set(&mut catalog, index(Text, doc! { "mappings": mappings })),
+                Err(Code::CANNOT_CREATE_INDEX)
+            );
+        }
+        let kept = index(Text, doc! { "mappings": { "$": "dollar" }, "n": [1, 2_i64, 0.5, null] });
+        set(&mut catalog, kept.clone()).expect("created");
+        assert_eq!(catalog.active().next().expect("created").search_indexes, [kept]);
     }
 }

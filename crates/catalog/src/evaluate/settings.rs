@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use storage::KvBatch;
 
 use crate::record::encode;
-use crate::settings::{SETTING_TAG, SettingRecord};
+use crate::settings::{APPROXIMATE_VECTOR_SEARCH, SETTING_TAG, SettingRecord};
 use crate::{Catalog, Reply, SettingChange};
 
 /// Most settings that differ from their defaults.
@@ -14,6 +14,14 @@ const SETTINGS_MAX: usize = 1_000;
 const SETTING_BYTES_MAX: usize = 64 * 1024;
 
 impl Catalog {
+    /// Fails if a node would ignore one of the changes. The proposer checks this, because the leader may be that node.
+    pub fn check_settings(&self, changes: &[SettingChange]) -> Result<()> {
+        match changes.iter().any(|change| change.name == APPROXIMATE_VECTOR_SEARCH.name) {
+            true => self.check_search_segments(),
+            false => Ok(()),
+        }
+    }
+
     /// Evaluates `Command::ChangeSettings`.
     pub(super) fn change_settings(&self, batch: &mut KvBatch, changes: &[SettingChange]) -> Result<Reply> {
         if !self.has(Feature::AccessControl) {

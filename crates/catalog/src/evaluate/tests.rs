@@ -25,11 +25,11 @@ fn create_after(drops_seen: u64, number: u8) -> Command {
     Command::CreateCollection { namespace, uuid: [number; 16], options, sharding: None, drops_seen }
 }
 
-fn create() -> Command {
+pub(super) fn create() -> Command {
     create_after(0, 1)
 }
 
-fn facts(name: &str) -> NodeFacts {
+pub(super) fn facts(name: &str) -> NodeFacts {
     NodeFacts {
         name: name.into(),
         listen: "127.0.0.1:27017".into(),
@@ -46,7 +46,7 @@ fn founded() -> Catalog {
 }
 
 /// A catalog with one node that supports these versions.
-fn founded_by(versions: Versions) -> Catalog {
+pub(super) fn founded_by(versions: Versions) -> Catalog {
     let mut catalog = Catalog::default();
     let node = NodeFacts { versions, ..facts("n1") };
     let found = Command::Found { name: "shop".into(), replication_factor: 3, node };
@@ -54,7 +54,7 @@ fn founded_by(versions: Versions) -> Catalog {
     catalog
 }
 
-fn run(catalog: &mut Catalog, command: &Command) -> Result<Reply> {
+pub(super) fn run(catalog: &mut Catalog, command: &Command) -> Result<Reply> {
     let (batch, reply) = catalog.evaluate(command)?;
     catalog.apply(&batch).expect("an evaluated batch can be applied");
     Ok(reply)

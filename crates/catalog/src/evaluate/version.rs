@@ -43,6 +43,7 @@ impl Catalog {
         }
         if let Some(version) = self.cluster.version.raised_to(to) {
             batch.put(CLUSTER_KEY, encode(&ClusterRecord { version, ..self.cluster.as_ref().clone() }));
+            self.drop_vector_indexes(batch, version);
         }
         Ok(())
     }

@@ -147,6 +147,12 @@ async fn questions(session: &mut Session) -> Result<(), Failure> {
             "db.cities.find({name: /^San /, population: {$gt: 600000}}, {_id: 0, name: 1, country: 1, \
              population: 1}).sort({name: 1}).limit(5).table()",
         ),
+        ("A search index", "db.cities.createSearchIndex({mappings: {fields: {name: {type: \"string\"}}}})"),
+        (
+            "A search with a typing error",
+            "db.cities.aggregate([{$search: {text: {query: \"Amsterdan\", path: \"name\", fuzzy: {maxEdits: 1}}}}, \
+             {$limit: 3}, {$project: {_id: 0, name: 1, country: 1, score: {$round: [{$meta: \"searchScore\"}, 2]}}}]).table()",
+        ),
         (
             "An update of one city",
             "db.cities.updateOne({name: \"Reykjavík\"}, {$set: {visited: true}, $inc: {population: 1}})",

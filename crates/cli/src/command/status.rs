@@ -149,6 +149,7 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
     parts.extend(upgrade(&cluster));
     parts.extend(notices(&cluster));
     parts.extend(backups(&part("health")));
+    parts.extend(recommendations(&part("health")));
     parts.extend(verdict(&part("health")));
     let rows: Vec<Vec<String>> = documents(seen, "databases").map(database_row).collect();
     parts.push(match rows.is_empty() {
@@ -418,6 +419,18 @@ fn notices(cluster: &Document) -> Option<String> {
         }
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// The recommendations of `psdbHealth`. Those with the same advice share it.
+fn recommendations(health: &Document) -> Vec<String> {
+    let all = Vec::from_iter(documents(health, "recommendations"));
+    let described = |group: &[&Document]| {
+        let found = group.iter().map(|each| format!("Recommendation: {}", text(each, "what")));
+        let advice =
+            group.first().map(|first| format!("  {}\n  {}", text(first, "advice"), text(first, "command")));
+        Vec::from_iter(found.chain(advice)).join("\n")
+    };
+    all.chunk_by(|a, b| a.get("advice") == b.get("advice")).map(described).collect()
 }
 
 /// The verdict of `psdbHealth`: one line, and each problem with its duration and what to do.

@@ -83,18 +83,25 @@ impl Row {
         Ok(bytes)
     }
 
-    /// Appends the document's bytes to a record for a temporary file, without its metadata.
+    /// Appends the document's bytes to a record for a temporary file, and then its metadata if it has any.
     pub(crate) fn append_to(&self, record: &mut Vec<u8>) -> Result<()> {
         match self.as_doc() {
             DocRef::Raw(raw) => record.extend_from_slice(raw.bytes()),
             DocRef::Tree(tree) => record.extend_from_slice(DocBuf::encode(tree)?.bytes()),
+        }
+        if let Some(metadata) = self.metadata() {
+            record.extend_from_slice(DocBuf::encode(&metadata.to_document())?.bytes());
         }
         Ok(())
     }
 
     /// The row of bytes from [`Row::append_to`].
     pub(crate) fn from_record(bytes: &[u8]) -> Row {
-        Row::Raw(DocBuf::from_validated(Bytes::copy_from_slice(bytes)))
+        let length = bytes.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize);
+        let (document, rest) = bytes.split_at(length.min(bytes.len()));
+        let metadata =
+            (!rest.is_empty()).then(|| Arc::new(Metadata::from_document(DocRef::Raw(RawDoc::new(rest)))));
+        Row::Raw(DocBuf::from_validated(Bytes::copy_from_slice(document))).with_metadata(metadata.as_ref())
     }
 
     /// A row with these fields.
@@ -156,6 +163,9 @@ impl Row {
     #[inline]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Row>()
+            + self
+                .metadata()
+                .map_or(0, |metadata| metadata.iter().map(|(_, value)| memory_bytes(value)).sum())
             + match self.as_doc() {
                 DocRef::Raw(raw) => raw.bytes().len(),
                 DocRef::Tree(tree) => {
@@ -203,5 +213,22 @@ pub(crate) fn remove_path(document: &mut Document, parts: &[crate::path::Part]) 
         document.remove(&first.name);
     } else if let Some(Bson::Document(inner)) = document.get_mut(&first.name) {
         remove_path(inner, rest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::MetadataField;
+
+    #[test]
+    fn a_spilled_row_keeps_its_metadata() {
+        let metadata = Arc::new(Metadata::default().with(MetadataField::SearchScore, 1.5));
+        for metadata in [None, Some(&metadata)] {
+            let (row, mut record) =
+                (Row::of_fields([("a", Bson::Int32(1))]).with_metadata(metadata), Vec::new());
+            row.append_to(&mut record).expect("encodes");
+            assert_eq!(Row::from_record(&record), row);
+        }
     }
 }

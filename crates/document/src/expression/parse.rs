@@ -164,6 +164,10 @@ impl<'v> Parser<'v> {
             "NOW" if path.is_none() => return Ok(ExpressionNode::Now),
             "CLUSTER_TIME" if path.is_none() => return Ok(ExpressionNode::ClusterTime),
             "NOW" | "CLUSTER_TIME" => return Ok(ExpressionNode::Constant(None)),
+            "SEARCH_META" if !self.variables.contains(name) => {
+                let message = "Can't access $$SEARCH_META without a $search stage earlier in the pipeline";
+                return Err(Error::new(Code(6_347_902), message));
+            }
             _ => {}
         }
         let Some(value) = self.variables.get(name) else {

@@ -15,6 +15,7 @@
 mod bounds;
 mod cell;
 mod grid;
+mod location;
 mod near;
 mod parse;
 mod region;
@@ -26,6 +27,7 @@ use smallvec::SmallVec;
 
 pub use cell::{Cell, Cover};
 pub use grid::Grid;
+pub use location::Location;
 pub(crate) use near::is_near;
 pub use near::{Near, Nearest};
 pub use shape::GeoCondition;

@@ -244,7 +244,7 @@ impl Area {
 }
 
 /// Whether one of the polygons contains the part.
-fn has_part(polygons: &Geometry, part: &Part, steps: &StepCounter) -> Result<bool> {
+pub(super) fn has_part(polygons: &Geometry, part: &Part, steps: &StepCounter) -> Result<bool> {
     for polygon in &polygons.parts {
         let Part::Polygon(region) = polygon else { continue };
         steps.take(2 * region.edge_count() as u64)?;

@@ -24,9 +24,10 @@ pub use crate::batch::{AnnotatedRow, Row};
 pub use needs::{NeededFields, fields_of_read, needed_fields};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
-    CollectionStatistics, Facet, FieldMatch, GraphLookup, Lookup, Merge, Out, OutputCollection,
-    OutputTimeSeries, PipelineTarget, RankFusion, RouterStage, RowVariables, SessionUsers, Source,
-    SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents, referenced_collections,
+    CollectionStatistics, Facet, FieldMatch, Fusion, GraphLookup, Lookup, Merge, Out, OutputCollection,
+    OutputTimeSeries, PipelineTarget, RouterStage, RowVariables, SEARCH_META, SearchStage, SessionUsers,
+    Source, SubPipeline, UnionWith, WhenMatched, WhenNotMatched, check_target, documents,
+    mentions_search_meta, referenced_collections,
 };
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
@@ -77,6 +78,11 @@ impl Pipeline {
                 format!("Pipeline length must be no longer than {} stages.", limits::PIPELINE_STAGES_MAX);
             return Err(Error::new(Code(7_749_501), message));
         }
+        if let Some(declared) = router_stage::search::declare_search_meta(stages, vars) {
+            let pipeline = declared.folding.parse(|| Pipeline::parse_unchecked(stages, &declared))?;
+            vars.hold(declared.memory.used())?;
+            return Ok(pipeline);
+        }
         let (mut parsed, mut origins) = (Vec::with_capacity(stages.len()), Vec::with_capacity(stages.len()));
         for (origin, stage) in stages.iter().enumerate() {
             let document = Value::from(stage).as_document().ok_or_else(|| {
@@ -120,7 +126,7 @@ fn name_and_argument(stage: DocRef<'_>) -> Result<(&str, Value<'_>)> {
     }
 }
 
-/// Fails if a sort needs metadata that its rows do not have. They get it from the first stage, and keep it as long as each
+/// Fails if a sort needs metadata that its rows do not have. They get it from the first stage or a `$score`, and keep it as long as each
 /// row is made of one.
 fn check_sorts(stages: &[Stage]) -> Result<()> {
     let found = match stages.first() {
@@ -128,15 +134,22 @@ fn check_sorts(stages: &[Stage]) -> Result<()> {
         Some(Stage::GeoNear(stage)) => stage.filter(),
         _ => Filter::everything(),
     };
-    let has_score =
-        matches!(stages.first(), Some(Stage::VectorSearch(_) | Stage::Router(RouterStage::RankFusion(_))));
+    let mut has_score = found.text().is_some()
+        || matches!(
+            stages.first(),
+            Some(
+                Stage::VectorSearch(_)
+                    | Stage::Router(RouterStage::Fusion(_) | RouterStage::Source(Source::Search(_)))
+            )
+        );
     let keeps_rows = |stage: &&Stage| !matches!(stage, Stage::Group(_) | Stage::Count(_));
     let kept = stages.iter().take_while(keeps_rows).count();
     for (position, stage) in stages.iter().enumerate() {
+        has_score = (has_score && keeps_rows(&stage)) || matches!(stage, Stage::Score(_));
         if let Stage::Sort { spec, .. } = stage {
             let filter = if position < kept { &found } else { &Filter::everything() };
             filter.check_sort(spec)?;
-            if !(has_score && position < kept) && spec.metadata().any(|field| field == MetadataField::Score) {
+            if !has_score && spec.metadata().any(|field| field == MetadataField::Score) {
                 return Err(not_available("score"));
             }
         }

@@ -65,6 +65,7 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
             let (expressions, paths) = stage.inputs();
             expressions.into_iter().fold(paths.into_iter().fold(later, with_path), with_expression)
         }
+        Stage::Score(score) => with_expression(later, &score.expression),
         Stage::ReplaceRoot(root) => with_expression(none(), &root.expression),
         Stage::Router(RouterStage::Lookup(lookup)) => {
             let fields =

@@ -79,14 +79,14 @@ impl Language {
     }
 
     /// Whether a word in lower case is too common to be searched for.
-    pub(crate) fn is_stop_word(self, word: &str, list: StopList) -> bool {
+    pub fn is_stop_word(self, word: &str, list: StopList) -> bool {
         let Some((index, (_, _, code, _))) = self.entry() else { return false };
         let set = STOP_WORDS.get(index).and_then(|sets| sets.get(list as usize));
         set.is_some_and(|set| set.get_or_init(|| list.words(self, code)).contains(word))
     }
 
     /// The stem of a word in lower case.
-    pub(crate) fn stem(self, word: &str) -> Cow<'_, str> {
+    pub fn stem(self, word: &str) -> Cow<'_, str> {
         match self.entry() {
             Some((_, (.., algorithm))) => Stemmer::create(*algorithm).stem(word),
             None => Cow::Borrowed(word),

@@ -1,6 +1,6 @@
 //! The definition of a search index of the type `vectorSearch`: which fields have vectors, and how they are compared.
 //!
-//! Every search is exact. Options that tune the indexes of MongoDB are accepted, and change nothing.
+//! Options that tune the indexes of MongoDB are accepted, and change nothing.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +51,9 @@ impl VectorIndex {
                         "\"storedSource\" must be false, or a document with \"include\" or \"exclude\"",
                     ));
                 }
+                // The catalog reads it.
+                ("approximate", Value::Boolean(_)) => {}
+                ("approximate", _) => return Err(refused("\"approximate\" must be a boolean")),
                 ("nestedRoot", _) => {
                     let message = "vectorSearch indexes do not support \"nestedRoot\": keep each vector in a document of its own";
                     return Err(Error::new(Code::COMMAND_FAILED, message));
@@ -63,7 +66,7 @@ impl VectorIndex {
             let field = field.as_document().ok_or_else(|| refused("\"fields\" must have documents"))?;
             index.add(field, &mut paths)?;
         }
-        match index.fields.is_empty() {
+        match paths.is_empty() {
             true => Err(refused("\"fields\" must have a field of the type \"vector\"")),
             false => Ok(index),
         }
@@ -96,6 +99,16 @@ impl VectorIndex {
             }
         }
         Ok(())
+    }
+
+    /// Its fields with vectors.
+    pub fn fields(&self) -> &[VectorField] {
+        &self.fields
+    }
+
+    /// The paths that the filter of a search can use.
+    pub fn filters(&self) -> &[String] {
+        &self.filters
     }
 
     /// The paths of its vectors.

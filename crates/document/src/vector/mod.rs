@@ -66,9 +66,12 @@ pub struct QueryVector {
     square: f64,
 }
 
+/// The elements of a vector.
 #[derive(Clone, Debug, PartialEq)]
-enum Elements {
+pub enum Elements {
+    /// Finite numbers.
     Floats(Vec<f32>),
+    /// Signed bytes.
     Bytes(Vec<i8>),
     /// Eight elements in each byte.
     Bits(Vec<u8>),
@@ -213,6 +216,28 @@ impl QueryVector {
 }
 
 impl Elements {
+    /// The vector of a document. `None` if no query can be compared with what the field has.
+    pub fn of(document: DocRef<'_>, field: &VectorField) -> Option<Elements> {
+        let wanted = field.dimensions;
+        let own = match value_at(document, &field.path)? {
+            Value::Array(array) => components(array, wanted + 1)?,
+            Value::Binary { subtype: VECTOR_SUBTYPE, bytes } => match bytes {
+                [FLOAT32, _, data @ ..] if data.len() / size_of::<f32>() == wanted => floats(data).collect(),
+                [INT8, _, data @ ..] if data.len() == wanted => {
+                    return Some(Elements::Bytes(data.iter().map(|byte| byte.cast_signed()).collect()));
+                }
+                [PACKED_BIT, 0, data @ ..] if data.len() * 8 == wanted => {
+                    return (field.similarity == Similarity::Euclidean)
+                        .then(|| Elements::Bits(data.to_vec()));
+                }
+                _ => return None,
+            },
+            _ => return None,
+        };
+        (own.iter().filter(|x| x.is_finite()).count() == wanted && own.len() == wanted)
+            .then_some(Elements::Floats(own))
+    }
+
     fn decode(bytes: &[u8]) -> Result<Elements> {
         let damaged = || refused("\"queryVector\" is not a valid binary vector");
         let ([kind, padding], data) = bytes.split_first_chunk().ok_or_else(damaged)?;
@@ -283,19 +308,8 @@ impl Comparison {
 
     /// The same for the bytes of an array. `None` also if an element is no double.
     fn of_doubles(own: &[f32], array: &[u8]) -> Option<Comparison> {
-        let (mut rest, mut name_bytes) = (array.get(4..)?, 1);
-        let found = Lanes::compare(own, || {
-            // Names are positions, which get longer but never shorter. Any other name is left to the general reader.
-            while *rest.get(1 + name_bytes)? != 0 {
-                name_bytes += 1;
-            }
-            let (head, value) = rest.split_at_checked(name_bytes + 2)?;
-            let [0x01, name @ .., _] = head else { return None };
-            let (number, after) = value.split_first_chunk().filter(|_| name.iter().all(|byte| *byte != 0))?;
-            rest = after;
-            Some(f64::from_le_bytes(*number) as f32)
-        });
-        found.filter(|_| rest == [0])
+        let mut doubles = Doubles::of(array)?;
+        Lanes::compare(own, || doubles.next()).filter(|_| doubles.is_at_end())
     }
 
     /// `None` if the other vector has another length, or an element that is no finite number.
@@ -309,6 +323,51 @@ impl Comparison {
         });
         found.filter(|_| is_valid)
     }
+}
+
+/// Reads the bytes of an array while its elements are doubles.
+struct Doubles<'a> {
+    rest: &'a [u8],
+    name_bytes: usize,
+}
+
+impl Doubles<'_> {
+    fn of(array: &[u8]) -> Option<Doubles<'_>> {
+        Some(Doubles { rest: array.get(4..)?, name_bytes: 1 })
+    }
+
+    fn is_at_end(&self) -> bool {
+        self.rest == [0]
+    }
+}
+
+impl Iterator for Doubles<'_> {
+    type Item = f32;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<f32> {
+        // Names are positions, which get longer but never shorter. Any other name is left to the general reader.
+        while *self.rest.get(1 + self.name_bytes)? != 0 {
+            self.name_bytes += 1;
+        }
+        let (head, value) = self.rest.split_at_checked(self.name_bytes + 2)?;
+        let [0x01, name @ .., _] = head else { return None };
+        let (number, after) = value.split_first_chunk().filter(|_| name.iter().all(|byte| *byte != 0))?;
+        self.rest = after;
+        Some(f64::from_le_bytes(*number) as f32)
+    }
+}
+
+/// The first elements of an array of numbers.
+fn components(array: ArrayRef<'_>, count_max: usize) -> Option<Vec<f32>> {
+    if let ArrayRef::Raw(raw) = array {
+        let (mut doubles, mut found) = (Doubles::of(raw.bytes())?, Vec::with_capacity(count_max));
+        found.extend(doubles.by_ref().take(count_max));
+        if doubles.is_at_end() {
+            return Some(found);
+        }
+    }
+    array.iter().take(count_max).map(|element| component(&element)).collect()
 }
 
 /// The element of an array as MongoDB stores it in a vector. `None` if it is no finite number, or a decimal.

@@ -64,6 +64,16 @@ impl WantedVector {
         &self.path
     }
 
+    /// The elements of the query's vector.
+    pub fn elements(&self) -> &Elements {
+        &self.query.elements
+    }
+
+    /// How vectors are compared.
+    pub fn similarity(&self) -> Similarity {
+        self.similarity
+    }
+
     /// The score of a document. `None` if it has no vector that can be compared. Fails if the operation was cancelled.
     pub fn score(&self, document: DocRef<'_>, cx: &EvalContext) -> base::Result<Option<f64>> {
         let Some(vector) = value_at(document, &self.path) else { return Ok(None) };

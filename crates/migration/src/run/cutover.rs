@@ -55,6 +55,7 @@ impl Run<'_> {
                 break;
             }
         }
+        self.copy_search_indexes().await?;
         if let Some(access) = access {
             let created = access.copy(&self.target.server, self.progress).await?;
             self.progress.say(format!("created {created} users and roles"));

@@ -10,7 +10,7 @@ use crate::definition::{Definition, Kind, is_same, is_unique};
 use crate::error::differs;
 use crate::state::{Entry, Phase, Place};
 use crate::target::Target;
-use crate::{Error, Result};
+use crate::{Error, Result, search_indexes};
 
 /// After so many builds have met duplicates, the collection is copied again into one that has the index already.
 const BUILDS_MAX: u32 = 3;
@@ -49,6 +49,23 @@ impl Run<'_> {
             };
             self.is_outdated |= !update_indexes(target, &mut entry, is_final).await?;
             self.state.entries.insert(name, entry);
+        }
+        Ok(())
+    }
+
+    /// Gives the target the search indexes that the source has now, and names those that it refuses.
+    pub(super) async fn copy_search_indexes(&self) -> Result<()> {
+        let (definitions, mut notes) =
+            (self.state.entries.values().map(|entry| &entry.definition), Vec::new());
+        for (definition, indexes) in
+            search_indexes::read(&self.source.server, definitions, &mut notes).await?
+        {
+            notes.extend(
+                search_indexes::write(&self.target.server, &definition.name, definition, &indexes).await?,
+            );
+        }
+        for note in notes {
+            self.progress.say(note);
         }
         Ok(())
     }

@@ -108,6 +108,7 @@ impl<'r> Run<'r> {
             let is_complete = !has_worked && is_current && self.is_complete();
             self.has_advanced |= is_complete && has_said;
             if is_complete && !std::mem::replace(&mut has_said, true) {
+                self.copy_search_indexes().await?;
                 self.state.is_ready = true;
                 self.state.save(&self.target.server).await?;
                 self.progress.begin(Phase::Following.name(), 0, "changes");

@@ -2,6 +2,7 @@
 //!
 //! Always holds: after a step is kept, every maintained index has exactly the entries of the document's current
 //! version. An index that is being built has no entries of older documents before the backfill has processed them.
+//! An evaluation that only reserves unique keys is discarded, so it may leave out the other indexes.
 
 use std::sync::LazyLock;
 
@@ -56,6 +57,9 @@ impl Maintainer<'_> {
         staged.count(None, Some(document.bytes().len()));
         let mut allowance = Allowance::new(document_key);
         for index in self.maintained() {
+            if !index.spec.options.refuses_duplicates() && self.unique.is_some_and(NewKeys::only_reserves) {
+                continue;
+            }
             let new = self.new_keys(&mut allowance, index, document)?;
             self.change_entries(scratch, &mut staged, index, document_key, None, (&new, document))?;
         }

@@ -122,6 +122,11 @@ impl<'a> NewKeys<'a> {
         is_free
     }
 
+    /// Whether the changes of this evaluation will be discarded, because it has a new key and no reservation.
+    pub(super) fn only_reserves(&self) -> bool {
+        self.reserved.is_none() && !self.is_empty()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.keys.borrow().is_empty()
     }

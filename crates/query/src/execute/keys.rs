@@ -5,6 +5,10 @@
 
 use std::ops::Range;
 
+/// Room for a short page, so that its buffers need not grow.
+const FIRST_ROWS: usize = 16;
+const FIRST_BYTES: usize = 512;
+
 /// The keys of one row.
 #[derive(Clone, Copy, Default)]
 pub(super) struct RowKeys<'a> {
@@ -40,6 +44,10 @@ impl BatchKeys {
 
     #[inline]
     pub(super) fn push(&mut self, keys: RowKeys<'_>) {
+        if self.rows.capacity() == 0 {
+            self.rows.reserve(FIRST_ROWS);
+            self.bytes.reserve(FIRST_BYTES);
+        }
         let (document, entry, sort) =
             (self.append(keys.document), self.append(keys.entry), self.append(keys.sort));
         self.rows.push(Spans { document, entry, branch: keys.branch, sort });

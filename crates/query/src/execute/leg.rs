@@ -126,7 +126,7 @@ pub(super) fn push_legs(
         (false, false) => LegOrder::None,
     };
     let leg = |range: &KeyRange| {
-        let is_single = || range.end == prefix_end(&range.start) && range.start.len() > 1;
+        let is_single = || range.start.len() > 1 && is_prefix(range);
         let kind = match access.is_on_id() {
             true if access.index.spec.options.unique && is_single() => {
                 LegKind::Document { through_index: true }
@@ -139,5 +139,13 @@ pub(super) fn push_legs(
     match access.direction {
         Direction::Forward => legs.extend(ranges.iter().map(leg)),
         Direction::Reverse => legs.extend(ranges.iter().rev().map(leg)),
+    }
+}
+
+/// Whether a range has exactly the keys that begin with its start. That mostly needs no allocation.
+fn is_prefix(range: &KeyRange) -> bool {
+    match (range.start.split_last(), range.end.as_ref().and_then(|end| end.split_last())) {
+        (Some((&last, rest)), Some(end)) if last < u8::MAX => end == (&(last + 1), rest),
+        _ => range.end == prefix_end(&range.start),
     }
 }

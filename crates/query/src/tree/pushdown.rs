@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base::Result;
 use bson::{Bson, Document, doc};
 use document::filter::is_by_distance;
+use document::metadata::MetadataField;
 use document::pipeline::accumulator::Accumulator;
 use document::pipeline::{Stage, needed_fields};
 use document::{DocBuf, Variables};
@@ -49,6 +50,10 @@ pub(super) fn sort_into_read(plan: &mut LogicalPlan<'_>, _: &Variables) -> Resul
         }
         (Stage::Sort { spec, .. }, _) if spec.metadata().next().is_none() => {
             exchange.read.sort = Some(DocBuf::encode(&spec.to_document())?);
+        }
+        // Older nodes do not take the score of a `$text` for `score`.
+        (Stage::Sort { spec, .. }, _) if spec.metadata().any(|field| field == MetadataField::Score) => {
+            return Ok(());
         }
         (Stage::Sort { .. }, Ok(text)) => exchange.read.sort = Some(DocBuf::encode(text)?),
         _ => return Ok(()),

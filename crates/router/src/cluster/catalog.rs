@@ -88,6 +88,7 @@ impl Cluster {
 
     /// Changes settings. See [`crate::ClusterBackend::change_settings`].
     pub(crate) async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
+        self.catalog_copy().check_settings(&changes)?;
         self.change_catalog(Command::ChangeSettings { changes }).await?;
         self.catalog_now().await.map(drop)
     }

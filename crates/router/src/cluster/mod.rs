@@ -16,6 +16,7 @@ mod query_threads;
 mod read_at;
 pub(crate) mod resolve;
 pub(crate) mod retry;
+pub(crate) mod search_indexes;
 pub(crate) mod shard_machine;
 pub(crate) mod survey;
 pub(crate) mod work;
@@ -65,6 +66,7 @@ pub(crate) struct Cluster {
     pub(crate) catalog_closed: tokio::sync::Mutex<base::Timestamp>,
     /// Decides whether a new cluster may be used.
     pub(crate) use_check: OnceLock<first_use::UseCheck>,
+    pub(crate) search: search_indexes::SearchIndexes,
     pub(crate) boot: BootId,
     pub(crate) work: work::WorkCounters,
     /// The number of request ids that this node has assigned since it started.

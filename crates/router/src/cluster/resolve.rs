@@ -161,11 +161,14 @@ pub(crate) fn sole_place(record: &Arc<CollectionRecord>) -> Option<Place> {
 
 /// The shard key of a collection.
 pub(crate) fn shard_key(record: &CollectionRecord) -> ShardKey {
-    ShardKey::from(record.shard_key.clone())
+    ShardKey::new(record.shard_key.iter().map(String::as_str))
 }
 
 /// The shards that may have documents of a read. At least one.
 pub(crate) fn places_of_read(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Result<Vec<Place>> {
+    if let Some(hashes) = hashes_of_plain_filter(record, read) {
+        return Ok(owners(record, hashes));
+    }
     Ok(places_of(record, &read.parse_filter(&read.parse_variables())?))
 }
 
@@ -174,7 +177,16 @@ pub(crate) fn places_of(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<
     if let Some(sole) = sole_place(record) {
         return vec![sole];
     }
-    let Some(hashes) = shard_key(record).hashes(filter) else { return all_places(record) };
+    shard_key(record).hashes(filter).map_or_else(|| all_places(record), |hashes| owners(record, hashes))
+}
+
+/// The commonest filters need no parsing.
+fn hashes_of_plain_filter(record: &CollectionRecord, read: &ReadSpec) -> Option<Vec<u64>> {
+    let ([field], None) = (&record.shard_key[..], &read.collation) else { return None };
+    ShardKey::plain_hashes(field, read.filter.as_ref()?.as_doc())
+}
+
+fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<Place> {
     let mut positions: Vec<usize> =
         hashes.into_iter().map(|hash| record.shard_map.owner_position(hash)).collect();
     positions.sort_unstable();
@@ -189,7 +201,7 @@ pub(crate) fn places_of(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<
 impl Cluster {
     /// Whether this node's replica of the shard leads, as far as it knows.
     pub(crate) fn leads(&self, place: &Place) -> bool {
-        self.host.shard(place.shard).is_some_and(|replica| self.is_here(&replica))
+        self.host.with_shard(place.shard, |replica| self.is_here(replica)) == Some(true)
     }
 
     /// The collection's only shard, if this node's replica of it leads, as far as it knows.

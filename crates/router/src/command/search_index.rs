@@ -3,13 +3,13 @@
 use std::fmt;
 
 use bson::Document;
-use catalog::SearchIndexRecord;
+use catalog::{SearchIndexKind, SearchIndexRecord};
 
 /// A change of a collection's search indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SearchIndexChange {
-    /// `createSearchIndexes`: the names with their definitions.
-    Create(Vec<(String, Document)>),
+    /// `createSearchIndexes`: the name, the kind and the definition of each.
+    Create(Vec<(String, SearchIndexKind, Document)>),
     /// `dropSearchIndex`
     Drop(SearchIndexSelector),
     /// `updateSearchIndex`, with the new definition.

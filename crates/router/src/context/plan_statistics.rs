@@ -25,6 +25,8 @@ pub(crate) enum PlanStage {
     /// A count from the shard's counter of documents.
     StoredCount = 8,
     Sort = 16,
+    /// The segments of a search index.
+    SearchIndex = 32,
 }
 
 /// The plans of an operation, summed over its statements and its shards.
@@ -52,6 +54,7 @@ impl PlanStatistics {
             (PlanStage::CollectionScan, "COLLSCAN"),
             (PlanStage::Lookup, "EXPRESS_IXSCAN { _id: 1 }"),
             (PlanStage::StoredCount, "RECORD_STORE_FAST_COUNT"),
+            (PlanStage::SearchIndex, "SEARCH_INDEX"),
         ];
         let others = names.into_iter().filter(|(stage, _)| self.has(*stage)).map(|(_, name)| name.to_owned());
         let paths: Vec<String> =
@@ -139,7 +142,7 @@ impl PlanRecorder {
 
 /// The key of the scanned index, such as `{ a: 1, b: -1 }`.
 fn key_pattern(access: &IndexAccess) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(48);
     for (path, kind) in &access.index.spec.key {
         let separator = if text.is_empty() { "{ " } else { ", " };
         text.extend([separator, path, ": ", &show_bson(&kind.to_bson())]);

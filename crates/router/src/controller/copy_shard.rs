@@ -49,6 +49,8 @@ const COPY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 const TAIL_NOTES_MAX: usize = 64;
 /// How long a source that has caught up waits before it looks for new notes.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
+/// How long it lets the targets build their search indexes. Under heavy writes, they may need the reshard to catch up.
+const BUILD_WAIT: Duration = Duration::from_secs(10 * 60);
 /// Number of notes that one entry removes after a reshard was aborted.
 const PURGE_NOTES: usize = 2_000;
 
@@ -272,6 +274,7 @@ impl<'a> Copier<'a> {
         drop(space);
         // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
         let awaited = self.source.state();
+        let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
         loop {
             let more = self.follow().await?;
             // A sealed source would stop all its clients until such a commit is complete.
@@ -284,6 +287,9 @@ impl<'a> Copier<'a> {
                 Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
                 Some(_) if more > TAIL_NOTES_MAX => {}
                 Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
+                Some(_) if tokio::time::Instant::now() < builds_end && self.are_targets_building().await => {
+                    tokio::time::sleep(PENDING_INTERVAL).await
+                }
                 Some(_) => {
                     let replica = self.copies.cluster.catalog_replica();
                     let changed = replica.changed(replica.applied_index(), replica.leader());
@@ -294,6 +300,20 @@ impl<'a> Copier<'a> {
             }
         }
         self.finish().await
+    }
+
+    /// Whether searches would have to wait if the targets took over now.
+    async fn are_targets_building(&self) -> bool {
+        let mut asked = Vec::new();
+        for target in &self.reshard.targets {
+            asked.extend(
+                target
+                    .replicas
+                    .iter()
+                    .map(|placed| self.copies.cluster.is_building(placed.node, target.shard)),
+            );
+        }
+        futures::future::join_all(asked).await.contains(&true)
     }
 
     /// Seals the source and sends the remaining changes.

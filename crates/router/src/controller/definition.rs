@@ -29,6 +29,7 @@ use crate::cluster::Cluster;
 use crate::cluster::resolve::counted_indexes;
 use crate::command::buckets::check_not_buckets;
 use crate::command::config_database::{CONFIG_DATABASE, check_not_catalog_view};
+use crate::command::search_index::SearchIndexChange;
 use crate::command::{
     CollectionInfo, CreateCommand, CreateIndexesCommand, CreateIndexesReply, DatabaseInfo, config_database,
 };
@@ -300,6 +301,18 @@ impl Definitions {
             created_collection,
             ..self.indexes.create_indexes(cx, command).boxed().await?
         })
+    }
+
+    /// Gives a collection search indexes with the names and definitions of those of another one.
+    pub(crate) async fn copy_search_indexes(&self, from: &Namespace, to: &Namespace) -> Result<()> {
+        let catalog = self.cluster.catalog_now().await?;
+        let indexes = catalog.find(from).map(|record| record.search_indexes.clone()).unwrap_or_default();
+        if !indexes.is_empty() {
+            let copies =
+                indexes.into_iter().map(|index| (index.name, index.kind, index.definition)).collect();
+            self.indexes.change_search_indexes(to, SearchIndexChange::Create(copies)).boxed().await?;
+        }
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@
 //! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
 //! node can see: a node that it cannot reach counts as down.
 
+mod recommendations;
 mod report;
 mod tasks;
 mod verdict;
@@ -206,6 +207,7 @@ impl HealthMonitor {
         reply.extend(picture.describe(with_shards));
         reply.extend(doc! {
             "answeredBy": picture.name(self.cluster.node),
+            "recommendations": recommendations::of(&picture),
             "shardCount": number(shards as u64),
             "refreshMs": refresh_ms,
         });

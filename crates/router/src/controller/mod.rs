@@ -44,6 +44,7 @@ pub(crate) mod compact;
 // Changes that the cluster makes by itself.
 mod expire;
 mod balancing;
+pub(crate) mod segment_upkeep;
 
 use std::sync::Arc;
 

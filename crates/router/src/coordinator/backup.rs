@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base::{Code, CollectionId, Error, Namespace, Result, Timestamp};
 use bson::{Bson, Document, doc};
 use catalog::log::Definition;
+use catalog::settings::APPROXIMATE_VECTOR_SEARCH;
 use catalog::{Catalog, CollectionRecord, CollectionState, Hold};
 use document::{Collation, DocBuf};
 use futures::{FutureExt, StreamExt};
@@ -175,8 +176,10 @@ fn unlogged(catalog: &Catalog) -> impl Iterator<Item = Document> {
     let search_indexes = catalog.active().flat_map(|record| {
         record.search_indexes.iter().map(|index| {
             let spec =
-                doc! { "name": &index.name, "type": "vectorSearch", "definition": index.definition.clone() };
-            doc! { "kind": "searchIndex", "id": record.id.get().cast_signed(), "bytes": raw::encoded(&spec) }
+                doc! { "name": &index.name, "type": index.kind.name(), "definition": index.definition.clone() };
+            let mut described = doc! { "kind": "searchIndex", "id": record.id.get().cast_signed(), "bytes": raw::encoded(&spec) };
+if index.approximate().is_none() && catalog.is_approximate(index) { described.insert("approximateByDefault", true); }
+described
         })
     });
     roles.chain(users).chain(search_indexes)
@@ -186,6 +189,7 @@ fn unlogged(catalog: &Catalog) -> impl Iterator<Item = Document> {
 fn unlogged_version(catalog: &Catalog) -> i64 {
     let changed = catalog.active().filter(|record| record.search_index_changes > 0);
     let numbers = changed.flat_map(|record| [record.id.get(), record.search_index_changes]);
-    let bytes: Vec<u8> = numbers.chain([catalog.access().version]).flat_map(u64::to_le_bytes).collect();
+    let mut bytes: Vec<u8> = numbers.chain([catalog.access().version]).flat_map(u64::to_le_bytes).collect();
+    bytes.extend(catalog.settings().flag(APPROXIMATE_VECTOR_SEARCH).then_some(1));
     document::key::hash(&bytes).cast_signed()
 }

@@ -109,10 +109,15 @@ fn requests(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> us
     if !together::is_possible(client, cx, places) {
         return places.len();
     }
+    let seeks = places.len() / SEEKS_PER_REQUEST;
+    // Then it does not matter where the primaries are.
+    if client.cluster().catalog_copy().nodes().nth(REQUESTS_WITHOUT_LOOKUP_MAX).is_none() {
+        return seeks.max(REQUESTS_WITHOUT_LOOKUP_MAX);
+    }
     let primary = |place: &Place| {
         client.primary_node(place.placement(), client.cluster().host.shard(place.shard).as_ref())
     };
-    places.iter().filter_map(primary).collect::<BTreeSet<_>>().len().max(places.len() / SEEKS_PER_REQUEST)
+    places.iter().filter_map(primary).collect::<BTreeSet<_>>().len().max(seeks)
 }
 
 /// Leaves hints for the documents that a command inserts, if this node's clients look for documents by `_id`.

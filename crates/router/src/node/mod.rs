@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use replica::spawn::Spawner;
 
 use crate::cluster::Cluster;
+use crate::cluster::search_indexes::SearchIndexes;
 use crate::controller::Controller;
 use crate::coordinator::Coordinator;
 use crate::peer::Peers;
@@ -39,6 +40,8 @@ pub struct RouterOptions {
     pub memory: MemoryBudget,
     /// Where pipelines put what exceeds the memory of their stages. Without it, they fail.
     pub spill: Option<&'static dyn SpillArea>,
+    /// The segments of search indexes ([`crate::open_segments`]).
+    pub segments: Arc<segments::Segments>,
 }
 
 /// Executes commands. Each node has one, which all connections share.
@@ -52,7 +55,8 @@ pub struct Router {
 impl Router {
     /// A router without cursors. [`Router::keep_reconciled`] must run in the background.
     pub fn new(options: RouterOptions) -> Arc<Router> {
-        let RouterOptions { node, host, peers, describe, entropy, spawner, memory, spill } = options;
+        let RouterOptions { node, host, peers, describe, entropy, spawner, memory, spill, segments } =
+            options;
         let boot = BootId(entropy.next_u64());
         let cluster = Arc::new(Cluster {
             node,
@@ -60,6 +64,7 @@ impl Router {
             host,
             peers,
             boot,
+            search: SearchIndexes::new(segments),
             work: Default::default(),
             seeds: AtomicU64::new(boot.0),
             entropy,
@@ -102,6 +107,11 @@ impl Router {
     /// Deletes expired documents and old events of the shards that this node leads, until the task is dropped.
     pub fn keep_expired(&self) -> BoxFuture<'static, ()> {
         self.controller.clone().keep_expired()
+    }
+
+    /// Builds and merges the segments of search indexes, until the task is dropped.
+    pub fn keep_indexed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(crate::controller::segment_upkeep::keep_indexed(self.cluster.clone()))
     }
 
     /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.

@@ -77,6 +77,9 @@ impl Router {
                 PeerRequest::Liveness { owners, wait_ms } => {
                     Ok(PeerReply::Liveness(self.cluster.liveness_here(&owners, wait_ms).await))
                 }
+                PeerRequest::IsBuilding(shard) => {
+                    Ok(PeerReply::Running(self.cluster.is_building_here(shard)))
+                }
                 PeerRequest::WallClock => Ok(PeerReply::WallClock(self.cluster.clock.wall_ms())),
                 PeerRequest::Status => Ok(PeerReply::Status(self.controller.status.node_status().await)),
                 PeerRequest::Health => Ok(PeerReply::Health(self.controller.monitor.health_report().await)),

@@ -10,6 +10,7 @@ mod compaction;
 mod copies;
 mod directory;
 mod health;
+mod search;
 
 use std::time::Duration;
 
@@ -28,6 +29,9 @@ pub use self::directory::{
     Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
 };
 pub use self::health::{NodeReport, PrimaryReport};
+pub use self::search::{
+    BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
+};
 use crate::PlanStatistics;
 use crate::command::{
     CollectionStats, CountCommand, CursorId, DistinctCommand, ExplainCommand, FindAndModifyCommand,
@@ -156,6 +160,9 @@ pub enum PeerRequest {
     /// Asks for the node's wall clock. Since the cluster's version 11.
     #[n(23)]
     WallClock,
+    /// Whether the node's replica of a shard is still building a search index. Since the cluster's version 13.
+    #[n(70)]
+    IsBuilding(#[n(0)] ShardId),
 }
 
 /// An operation with its context.
@@ -308,6 +315,9 @@ pub enum Operation {
     /// Since the cluster's version 12.
     #[n(30)]
     Directory(#[n(0)] DirectoryCommand),
+    /// Since the cluster's version 13.
+    #[n(70)]
+    Search(#[n(0)] Box<SearchCommand>),
 }
 
 impl Operation {
@@ -342,7 +352,8 @@ impl Operation {
             | Operation::Continue { .. }
             | Operation::Seek(_)
             | Operation::Count(_)
-            | Operation::Distinct(_) => true,
+            | Operation::Distinct(_)
+            | Operation::Search(_) => true,
             Operation::Joint(command) => matches!(command.work, Count(_) | Distinct(_) | Seek { .. }),
             _ => false,
         }
@@ -393,7 +404,7 @@ pub enum PeerReply {
     /// To `Compact`: bytes.
     #[n(20)]
     Freed(#[n(0)] u64),
-    /// To `HoldTransaction`.
+    /// To `HoldTransaction` and `IsBuilding`.
     #[n(10)]
     Running(#[n(0)] bool),
     /// To `Liveness`, in the order of its transactions.
@@ -480,6 +491,9 @@ pub enum OperationReply {
     /// To `Directory`.
     #[n(30)]
     Directory(#[n(0)] DirectoryReply),
+    /// To `Search`.
+    #[n(70)]
+    Search(#[n(0)] Box<SearchReply>),
 }
 
 /// Why a request has no reply.

@@ -159,9 +159,15 @@ impl ShardClient {
     pub(crate) async fn attempt_all(
         &self,
         cx: &OperationContext,
-        asked: Vec<Asked>,
+        mut asked: Vec<Asked>,
         calls: &mut u64,
     ) -> Vec<Result<(NodeId, OperationReply)>> {
+        if asked.len() == 1
+            && let Some(only) = asked.pop()
+        {
+            *calls += 1;
+            return vec![Box::pin(self.attempt_one(cx, only)).await];
+        }
         let mut by_node: BTreeMap<NodeId, Vec<(usize, Asked)>> = BTreeMap::new();
         let mut single = Vec::new();
         let count = asked.len();
@@ -411,6 +417,10 @@ impl ShardClient {
         self.note_seen(shard, executed.applied);
         let others = match &executed.reply {
             OperationReply::Scan(reply) => reply.others_applied.as_deref().unwrap_or_default(),
+            OperationReply::Search(reply) => match reply.as_ref() {
+                crate::peer::SearchReply::Page(page) => &page.others_applied[..],
+                _ => &[],
+            },
             OperationReply::Joint(reply) => &reply.others_applied,
             _ => &[],
         };

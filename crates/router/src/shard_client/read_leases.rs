@@ -25,6 +25,8 @@ use crate::{OperationContext, ShardHandle};
 
 /// Fewer reads during a lease cost less than its request.
 const READS_MIN: u64 = 3;
+/// So many simple reads count as one. Each takes one call at most.
+const SIMPLE_READS_PER_READ: u64 = 8;
 /// The holder of a lease gets one more message for each entry. A read without a lease costs about as much as this many of them.
 const ENTRIES_PER_READ: u64 = 4;
 /// A shard may have so many more entries than its share by chance.
@@ -37,21 +39,36 @@ pub(super) struct LeaseDemand(Mutex<BTreeMap<CollectionId, RecentReads>>);
 #[derive(Default)]
 struct RecentReads {
     count: u64,
+    /// Finds, counts and distincts in one shard that are not in `count` yet.
+    simple: u64,
     since: MonoTime,
     next_request: MonoTime,
 }
 
 impl LeaseDemand {
     /// Counts a read. If it is time for a request, returns the number of reads since the last one.
-    fn count(&self, collection: CollectionId, now: MonoTime) -> Option<u64> {
+    /// Simple reads count only while the cache has room: without leases, each node caches only the shards that it leads.
+    fn count(
+        &self,
+        collection: CollectionId,
+        now: MonoTime,
+        is_simple: bool,
+        has_spare_cache: impl FnOnce() -> bool,
+    ) -> Option<u64> {
         let mut collections = self.0.lock();
         let reads = collections.entry(collection).or_default();
         if now.since(reads.since) > READ_LEASE_MAX {
             (reads.count, reads.since) = (0, now);
         }
+        if is_simple {
+            reads.simple = (reads.simple + 1) % SIMPLE_READS_PER_READ;
+            if reads.simple > 0 || !has_spare_cache() {
+                return None;
+            }
+        }
         reads.count += 1;
         (reads.count >= READS_MIN && now >= reads.next_request).then(|| {
-            let next = RecentReads { count: 0, since: now, next_request: now + READ_LEASE_MAX };
+            let next = RecentReads { count: 0, simple: 0, since: now, next_request: now + READ_LEASE_MAX };
             std::mem::replace(reads, next).count
         })
     }
@@ -63,7 +80,7 @@ impl LeaseDemand {
 
 impl ShardClient {
     /// Takes the shards that this node leads or has a lease of out of those of a read. It takes none if no lease would be used, or
-    /// if this node lacks a replica of one. The read counts towards the next request if it `wants_leases`.
+    /// if this node lacks a replica of one. The read counts towards the next request, and fully if it `wants_leases`.
     pub(crate) fn take_leased(
         &self,
         cx: &OperationContext,
@@ -84,15 +101,24 @@ impl ShardClient {
             (follows, has_lease) = (follows || !leads, has_lease || is_leased);
             leads || is_leased
         };
-        let readable = places.iter().map(|place| self.cluster.host.with_shard(place.shard, &mut is_readable));
-        let Some(readable) = readable.collect::<Option<Vec<bool>>>() else { return Vec::new() };
+        let mut readable = Vec::with_capacity(places.len());
+        for place in &*places {
+            let Some(one) = self.cluster.host.with_shard(place.shard, &mut is_readable) else {
+                return Vec::new();
+            };
+            readable.push(one);
+        }
         if follows
-            && wants_leases
-            && let Some(reads) = self.lease_demand.count(first.record.id, now)
+            && let Some(reads) = self
+                .lease_demand
+                .count(first.record.id, now, !wants_leases, || self.cluster.host.has_spare_cache())
             && self.cluster.has(Feature::ReadLeases)
         {
             let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
             self.cluster.spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(&first.record), reads)));
+        }
+        if has_lease && !readable.contains(&false) {
+            return std::mem::take(places);
         }
         let mut readable = readable.into_iter();
         places.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()
@@ -142,11 +168,13 @@ mod tests {
 
     #[test]
     fn only_frequent_reads_ask_for_leases() {
-        let requests = |every_ms| {
+        let requests = |every_ms, is_simple, has_spare_cache| {
             let demand = LeaseDemand::default();
             let times = (1_000..2_000).step_by(every_ms).map(|ms| MonoTime(Duration::from_millis(ms)));
-            times.filter_map(|now| demand.count(CollectionId(1), now)).count()
+            times.filter_map(|now| demand.count(CollectionId(1), now, is_simple, || has_spare_cache)).count()
         };
-        assert_eq!([150, 1].map(requests), [0, 5]);
+        assert_eq!([150, 1].map(|every_ms| requests(every_ms, false, false)), [0, 5]);
+        assert_eq!([20, 1].map(|every_ms| requests(every_ms, true, true)), [0, 5]);
+        assert_eq!(requests(1, true, false), 0);
     }
 }

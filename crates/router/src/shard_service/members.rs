@@ -85,23 +85,26 @@ impl ShardService {
         if members.others.is_empty() {
             return Ok(Some(first));
         }
-        self.view_with_others(cx, members, first, footprint).boxed().await.map(Some)
+        let views = self.views_with_others(cx, members, first, footprint).boxed().await?;
+        Ok(Some(self.unions.of(members.first.shard, &views).ok_or_else(not_together)?.view(views)))
     }
 
-    async fn view_with_others(
+    /// The views of all shards, given that of the first.
+    pub(super) async fn views_with_others(
         &self,
         cx: &OperationContext,
         members: &mut Members,
         first: ReadView<ShardState>,
         footprint: Footprint<'_>,
-    ) -> Result<ReadView<ShardState>> {
+    ) -> Result<Vec<ReadView<ShardState>>> {
         // A primary has moved since the router made the group, and the request has the writes of only the first shard.
-        if cx.at.writes().is_some_and(|writes| writes.is_received()) {
+        if !members.others.is_empty() && cx.at.writes().is_some_and(|writes| writes.is_received()) {
             return Err(not_together());
         }
         let mut views = Vec::with_capacity(members.others.len() + 1);
         views.push(first);
         members.applied.clear();
+        members.applied.reserve(members.others.len());
         if cx.reads.cutoff.time().is_some() {
             // All at once, because each takes a round of heartbeats.
             let closing =
@@ -118,7 +121,7 @@ impl ShardService {
                 .push((*shard, self.cluster.step(*shard, view.applied_index().map_err(Failure::from))?));
             views.push((view, state));
         }
-        Ok(self.unions.of(members.first.shard, &views).ok_or_else(not_together)?.view(views))
+        Ok(views)
     }
 
     /// Remembers the replicas of a scan that continues later.

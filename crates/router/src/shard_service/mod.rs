@@ -39,6 +39,7 @@ mod read;
 mod run;
 mod scan;
 pub(crate) mod search;
+mod search_index;
 pub(crate) mod searched;
 mod seek;
 pub(crate) mod statistics;
@@ -188,6 +189,9 @@ impl ShardService {
                 Operation::Directory(command) => {
                     OperationReply::Directory(self.directory_here(cx, existing()?, command).boxed().await?)
                 }
+                Operation::Search(command) => OperationReply::Search(Box::new(
+                    self.search_index_here(cx, existing()?, &command).boxed().await?,
+                )),
                 Operation::TrimLogs(limits) => {
                     self.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
                     OperationReply::Reconciled

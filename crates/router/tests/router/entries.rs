@@ -137,7 +137,7 @@ async fn the_best_of_a_search_are_those_of_a_full_sort_and_little_else_is_fetche
     node.shard_by(doc! { "_id": "hashed" }, 3).await;
     let vectors =
         doc! { "fields": [{ "type": "vector", "path": "v", "numDimensions": 24, "similarity": "cosine" }] };
-    let change = SearchIndexChange::Create(vec![("v".to_owned(), vectors)]);
+    let change = SearchIndexChange::Create(vec![("v".to_owned(), catalog::SearchIndexKind::Vector, vectors)]);
     node.router.change_search_indexes(&node.cx, &things(), change).await.expect("is new");
     // Waits for the implicit index.
     node.reshard_by(doc! { "_id": "hashed" }, 3).await.expect("changes nothing");

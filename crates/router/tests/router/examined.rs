@@ -90,3 +90,15 @@ async fn the_explanation_of_a_large_filter_fits_into_a_reply() {
     assert!(DocBuf::encode(&explained).expect("encodes").bytes().len() <= base::limits::DOCUMENT_BYTES_MAX);
     assert_eq!(total(&explained, "nReturned"), 10);
 }
+
+#[tokio::test]
+async fn a_scan_that_skips_finds_the_entries_of_all_shards() {
+    let node = feed(12, 1_500).await;
+    let ids = [1_499, 1_200, 1_199, 767, 255, 254, 0];
+    let filter = doc! { "at": { "$gte": 0 }, "_id": { "$in": ids.to_vec() } };
+    let read =
+        ReadSpec { hint: Some(query::read::Hint::Key(doc! { "at": -1, "_id": -1 })), ..matching(filter) };
+    let found = node.find(FindCommand::new(things(), read.clone())).await.batch;
+    assert!(found.iter().map(|found| found.to_document().get_i32("_id").expect("a number")).eq(ids));
+    assert!(total(&explain(&node, of_read(read)).await, "totalKeysExamined") < 1_000);
+}

@@ -2,6 +2,7 @@
 
 use base::Code;
 use bson::{Bson, Document, doc};
+use catalog::SearchIndexKind;
 use router::{DefinitionBackend, SearchIndexChange, SearchIndexSelector, ShardSelector, ShardingBackend};
 
 use crate::support::{Node, things};
@@ -21,7 +22,11 @@ fn by_name(name: &str) -> SearchIndexSelector {
 async fn line() -> Node {
     let node = Node::new().await;
     node.insert((0..20).map(|id| doc! { "_id": id, "at": [id, 0], "kind": id % 2 })).await;
-    let change = SearchIndexChange::Create(vec![("near".to_owned(), definition("euclidean"))]);
+    let change = SearchIndexChange::Create(vec![(
+        "near".to_owned(),
+        SearchIndexKind::Vector,
+        definition("euclidean"),
+    )]);
     let created = node.router.change_search_indexes(&node.cx, &things(), change).await.expect("is new");
     assert_eq!(created.len(), 1);
     node
@@ -70,7 +75,8 @@ async fn a_vector_search_needs_a_search_index_with_its_fields() {
 async fn search_indexes_are_changed_and_dropped_by_name() {
     let node = line().await;
     let change = async |change| node.router.change_search_indexes(&node.cx, &things(), change).await;
-    let again = SearchIndexChange::Create(vec![("near".to_owned(), definition("cosine"))]);
+    let again =
+        SearchIndexChange::Create(vec![("near".to_owned(), SearchIndexKind::Vector, definition("cosine"))]);
     assert_eq!(change(again).await.expect_err("exists").code, Code::INDEX_ALREADY_EXISTS);
     change(SearchIndexChange::Update(by_name("near"), definition("dotProduct"))).await.expect("exists");
     let listed = node.aggregate(vec![doc! { "$listSearchIndexes": { "name": "near" } }]).await;

@@ -90,9 +90,11 @@ impl Node {
         let log = Arc::new(log);
         let spawner = ThreadSpawner::new(tokio::runtime::Handle::current(), 1).expect("a thread starts");
         let spawner = Arc::new(spawner);
+        let store: Arc<dyn storage::Store> = Arc::new(store);
+        let segments = router::open_segments(&store, None, 0, MemoryBudget::default());
         let options = HostOptions {
             node: NodeId(1),
-            store: Arc::new(store),
+            store: segments.watch(store),
             raft_log: log.clone(),
             log_writer: Arc::new(MemoryLogWriter::new(log)),
             clock,
@@ -115,9 +117,13 @@ impl Node {
             spawner,
             memory,
             spill: None,
+            segments,
         };
         let router = Router::new(options);
-        let reconciling = tokio::spawn(router.clone().keep_reconciled());
+        let reconciling = tokio::spawn(futures::FutureExt::map(
+            futures::future::join(router.keep_reconciled(), router.keep_indexed()),
+            drop,
+        ));
         let cx = OperationContext::default();
         Node { disk, host, router, reconciling, memory, cx, numbers_from }
     }

@@ -252,3 +252,14 @@ async fn ids_stay_unique_through_moves_upserts_and_transactions() {
     assert_eq!(copies_taken(&node, "x".repeat(32_000)).await, 1);
     assert_eq!(copies_taken(&node, doc! { "parts": [1, 2] }).await, 1);
 }
+
+#[tokio::test]
+async fn an_insert_that_only_another_index_refuses_takes_no_key() {
+    let node = users().await;
+    crate::plans::create_indexes(&node, &[(&[("a", 1), ("b", 1)], Default::default())]).await;
+    let refused = node.insert([doc! { "_id": 100, "mail": 100, "a": [1, 2], "b": [1, 2] }]).await;
+    assert_eq!(codes(&refused), [Code(171)]);
+    let accepted = doc! { "_id": 101, "team": 1, "mail": 100, "a": 1, "b": 1 };
+    assert_eq!(node.insert([accepted.clone()]).await.n, 1);
+    assert_eq!(node.all(doc! { "a": 1 }).await, [accepted]);
+}

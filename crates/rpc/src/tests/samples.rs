@@ -3,6 +3,7 @@
 mod changes;
 mod directory;
 mod joint;
+mod search;
 mod transport;
 
 use base::cbor::COUNTER_MAX;
@@ -318,6 +319,7 @@ fn operations() -> Vec<Operation> {
     operations.extend(changes::operations());
     operations.extend(joint::operations());
     operations.extend(directory::operations());
+    operations.extend(search::operations());
     operations
 }
 
@@ -480,6 +482,7 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     requests.push(PeerRequest::Operation(Box::new(operation)));
     requests.push(PeerRequest::Health);
     requests.push(PeerRequest::WallClock);
+    requests.push(PeerRequest::IsBuilding(ShardId(3)));
     requests.push(PeerRequest::ReadLeases { shards: vec![ShardId(3), ShardId(4)], entries_max: 9 });
     requests.push(PeerRequest::FollowerIndexUses(base::CollectionId(5)));
     let command = router::peer::CompactCommand { is_dry_run: true, unused_bytes_min: u64::MAX };
@@ -679,6 +682,7 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
         .into_iter()
         .chain(joint::replies())
         .chain(directory::replies())
+        .chain(search::replies())
         .map(executed)
         .collect();
     let failures = [

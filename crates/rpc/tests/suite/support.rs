@@ -132,6 +132,7 @@ impl Service for Recorder {
                 | PeerRequest::InTurn(_)
                 | PeerRequest::Loads
                 | PeerRequest::ReadLeases { .. }
+                | PeerRequest::IsBuilding(_)
                 | PeerRequest::FollowerIndexUses(_)
                 | PeerRequest::Health
                 | PeerRequest::WallClock

@@ -44,6 +44,7 @@ pub(super) fn start(
         tokio::spawn(router.clone().keep_balanced()),
         tokio::spawn(router.clone().keep_expired()),
         tokio::spawn(router.clone().keep_scrubbed()),
+        tokio::spawn(router.clone().keep_indexed()),
         tokio::spawn(sweep_cursors(router.clone())),
         tokio::spawn(limit_pinned(router.clone())),
         tokio::spawn(follow_names(host.clone(), recent.clone())),

@@ -112,7 +112,7 @@ impl Foundation {
         let witness = Arc::new(Witness::open(engines.raft_log.as_ref(), engines.writer.clone(), self.boot)?);
         let options = HostOptions {
             node: place.identity.node_id,
-            store: engines.store.clone(),
+            store: engines.segments.watch(engines.store.clone()),
             raft_log: engines.raft_log.clone(),
             log_writer: witness.clone(),
             clock: self.clock.clone(),

@@ -108,6 +108,7 @@ impl Foundation {
             state,
             host,
             raft_log: engines.raft_log,
+            segments: engines.segments,
             network,
             founding,
             background,

@@ -42,7 +42,7 @@ pub(super) const MANY_TAG: i64 = 100;
 /// Number of seats, which are unique, for the documents that clients insert.
 const SEATS: u64 = 12;
 /// Timeout of a request that must not be abandoned, in milliseconds: longer than a router retries.
-const TIMEOUT_MS_MAX: u64 = 40_000;
+pub(super) const TIMEOUT_MS_MAX: u64 = 40_000;
 
 /// A client with its own session.
 pub(super) struct Client {

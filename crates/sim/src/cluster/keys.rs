@@ -78,6 +78,12 @@ pub(crate) async fn run(world: &Arc<World>) {
 /// Creates the collection with its shards. If clients use `_id`, either the option `uniqueIds` keeps it unique, or a unique field
 /// with the same value.
 async fn set_up(client: &mut Client, shard_key: &str, has_unique_ids: bool) {
+    create_collections(client, shard_key, has_unique_ids).await;
+    client.create_index(THINGS, LOGIN, !has_unique_ids).await;
+}
+
+/// Creates the quiet collection, and the shared one with several shards.
+pub(super) async fn create_collections(client: &mut Client, shard_key: &str, has_unique_ids: bool) {
     client.create_quiet_collection().await;
     let shards = Some(client.world.pick(&[3, 4, 6]));
     let request = ShardRequest {
@@ -92,11 +98,10 @@ async fn set_up(client: &mut Client, shard_key: &str, has_unique_ids: bool) {
             Box::pin(async move { router.shard_collection(&OperationContext::default(), request).await })
         })
         .await;
-    client.create_index(THINGS, LOGIN, !has_unique_ids).await;
 }
 
 /// Upgrades a cluster of an older version while its clients work.
-async fn upgrade(world: &Arc<World>) {
+pub(super) async fn upgrade(world: &Arc<World>) {
     world.pause(4_000).await;
     if boot::older_versions(world).is_some() && world.members().contains(&FIRST_NODE) {
         restart_after(world, FIRST_NODE, Ending::PowerOff, 0).await;

@@ -40,7 +40,7 @@ pub(super) async fn start_all(world: &Arc<World>, layout: &Layout) {
 }
 
 fn serve(world: &Arc<World>, process: &Arc<Process>, node: NodeId) {
-    let router = router(world, node, process.host.clone(), process.spawner());
+    let router = router(world, node, process.host.clone(), process.segments.clone(), process.spawner());
     process.serve(router.clone());
     process.spawn(Box::pin(router.clone().keep_reconciled()));
     process.spawn(Box::pin(router.clone().keep_balanced()));

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use base::{Clock, HybridClock, MonoTime, NodeId, Timestamp};
 use parking_lot::Mutex;
-use storage::memory::MemoryDisk;
+use storage::DiskBudget;
+use storage::derived::DerivedFolder;
+use storage::memory::{MemoryDisk, MemoryFileSystem};
 use tokio::time::Instant;
 
 use super::World;
@@ -38,6 +40,8 @@ pub(crate) struct SimulatedNode {
     /// Whether its next process runs the newer program: in a whole cluster, the first restart of a node is an upgrade.
     pub(crate) is_upgraded: AtomicBool,
     disk: Mutex<MemoryDisk>,
+    /// The part of the disk with the segments of search indexes.
+    files: Mutex<MemoryFileSystem>,
     /// Whether a process was started on the disk, which then holds a bound of the clock.
     is_disk_used: AtomicBool,
     /// The last time that its clock sent to another node.
@@ -64,6 +68,7 @@ impl SimulatedNode {
             is_founded: AtomicBool::new(false),
             is_upgraded: AtomicBool::new(false),
             disk: Mutex::default(),
+            files: Mutex::default(),
             is_disk_used: AtomicBool::new(false),
             told: Mutex::default(),
             process: Mutex::new(None),
@@ -75,10 +80,23 @@ impl SimulatedNode {
         self.disk.lock().clone()
     }
 
+    /// The folder of its segments.
+    pub(crate) fn segment_folder(&self) -> DerivedFolder {
+        let system = Arc::new(self.files.lock().clone());
+        // The limit is never reached, because which file would be closed does not depend on the seed.
+        DerivedFolder {
+            system,
+            path: "/segments".into(),
+            budget: DiskBudget::default(),
+            open_files_max: 4_096,
+        }
+    }
+
     /// Replaces the disk by an empty one. Also corrects the wall clock, because without its disk the node has no other
     /// source of time.
     pub(crate) fn wipe(&self) {
         *self.disk.lock() = MemoryDisk::new();
+        *self.files.lock() = MemoryFileSystem::default();
         self.is_disk_used.store(false, Ordering::SeqCst);
         *self.told.lock() = Timestamp::default();
         self.clock.correct_time();
@@ -129,6 +147,9 @@ impl SimulatedNode {
     pub(crate) fn kill(&self) {
         if let Some(process) = self.process.lock().take() {
             process.end();
+            // What the process removes while its tasks are dropped does not count.
+            let mut files = self.files.lock();
+            *files = files.crash();
         }
     }
 
@@ -136,6 +157,7 @@ impl SimulatedNode {
     pub(crate) fn power_off(&self, world: &World) {
         self.kill();
         self.disk().crash(&mut |bound| world.choose(bound));
+        self.files.lock().lose_power(&mut |bound| world.choose(bound));
     }
 }
 

@@ -44,6 +44,7 @@ const LARGE_FSYNC_MS: u64 = 2;
 /// A running process.
 pub(crate) struct Process {
     pub(crate) host: Host,
+    pub(crate) segments: Arc<segments::Segments>,
     /// Identifies the process within the run.
     pub(crate) boot: u64,
     /// The history of its disk, in a whole cluster.
@@ -114,7 +115,9 @@ impl Process {
             store: store.clone(),
             log: log.clone(),
             fsync_ms: match world.options.kind() {
-                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => world.pick(&[0, 2, 2, 20]),
+                Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
+                    world.pick(&[0, 2, 2, 20])
+                }
                 Kind::Large(_) | Kind::Calls(_) => LARGE_FSYNC_MS,
             },
             stall_ms: AtomicU64::new(0),
@@ -131,7 +134,7 @@ impl Process {
         world.ledger.lock().read_disk(&log)?;
         environment.start();
         let compaction = match world.options.kind() {
-            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Scenario => CompactionPolicy {
+            Kind::Groups | Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => CompactionPolicy {
                 entries_max: 3 + world.choose(40),
                 flush_interval_ms: 5 + world.choose(400),
                 upkeep_interval_ms: 20 + world.choose(400),
@@ -140,7 +143,7 @@ impl Process {
             Kind::Large(_) | Kind::Calls(_) => CompactionPolicy::default(),
         };
         let witness = match world.options.kind() {
-            Kind::Cluster | Kind::Keys | Kind::Scenario => {
+            Kind::Cluster | Kind::Keys | Kind::Search | Kind::Scenario => {
                 let opened = Witness::open(&log, environment.clone(), BootId(world.history.lock().now()));
                 Some(Arc::new(opened.inspect_err(|_| environment.end())?.with_bug(world.options.bug)))
             }
@@ -150,9 +153,13 @@ impl Process {
             Some(witness) => witness.clone(),
             None => environment.clone(),
         };
+        // The cache holds nothing or everything, because what it would evict does not depend on the seed.
+        let cache_bytes = if world.options.kind() == Kind::Search { world.pick(&[0, 64 << 20]) } else { 0 };
+        let folder = Some(world.node(node).segment_folder());
+        let segments = router::open_segments(&(store.clone() as _), folder, cache_bytes, Default::default());
         let started = Host::start(HostOptions {
             node,
-            store,
+            store: segments.watch(store),
             raft_log: Arc::new(log),
             log_writer,
             clock: environment.clock.clone(),
@@ -171,6 +178,7 @@ impl Process {
         match started {
             Ok(host) => Ok(Process {
                 host,
+                segments,
                 boot: world.history.lock().now(),
                 witness,
                 router: OnceLock::new(),

@@ -39,6 +39,7 @@ pub(super) fn finish(directory: &Path) -> Result<()> {
     let Some(inside) = saved::load(directory, REPLACING)? else { return Ok(()) };
     let damaged = |_| Fault::corruption(format!("the saved file {REPLACING} has no path"));
     let aside = directory.join(String::from_utf8(inside).map_err(damaged)?);
+    super::remove_derived(directory)?;
     for name in SUBDIRECTORIES.into_iter().chain([IDENTITY_FILE]) {
         let (old, new) = (directory.join(name), directory.join(FOLDER).join(name));
         if !new.exists() {

@@ -35,6 +35,7 @@ pub(super) fn finish(directory: &Path) -> Result<()> {
         number.try_into().map_err(|_| Fault::corruption(format!("the saved file {MOVING} is no number")))?;
     let folder = directory.join(FOLDER).join(u32::from_le_bytes(number).to_string());
     create_folder(&folder)?;
+    super::remove_derived(directory)?;
     for name in SUBDIRECTORIES.into_iter().chain([IDENTITY_FILE]) {
         let path = directory.join(name);
         if path.exists() {

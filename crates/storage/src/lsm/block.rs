@@ -22,6 +22,10 @@ pub(super) const LZ4: u8 = 2;
 pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
 const SAMPLE_BYTES: usize = 64 << 10;
+/// Many ranges end within this many entries, which are in the processor's cache after the search for their start.
+const NEAR_ENTRIES: usize = 4;
+/// The first word of an index entry is mostly the prefix of its index.
+const COMPARED_WORDS: usize = 3;
 
 /// A key with its value. A tombstone has none: it hides older entries of the key.
 pub(super) type Entry = (Bytes, Option<Bytes>);
@@ -84,7 +88,12 @@ impl Block {
         let end = match &range.end {
             // A lookup of one key mostly finds nothing in a run.
             Some(end) if !self.is_below(start, end) => start,
-            Some(end) if !self.is_below(self.count.saturating_sub(1), end) => self.below(end),
+            Some(end) if !self.is_below(start + NEAR_ENTRIES, end) => {
+                self.search(start + 1..start + NEAR_ENTRIES, end)
+            }
+            Some(end) if !self.is_below(self.count.saturating_sub(1), end) => {
+                self.search(start..self.count, end)
+            }
             _ => self.count,
         };
         start..end
@@ -92,7 +101,12 @@ impl Block {
 
     /// The number of entries whose keys are below `key`.
     pub(super) fn below(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.count);
+        self.search(0..self.count, key)
+    }
+
+    /// The first of these positions that has no key below `key`, or their end.
+    fn search(&self, positions: Range<usize>, key: &[u8]) -> usize {
+        let Range { start: mut low, end: mut high } = positions;
         while low < high {
             let middle = low + (high - low) / 2;
             match self.is_below(middle, key) {
@@ -103,14 +117,27 @@ impl Block {
         low
     }
 
-    /// Whether the key at a position is below `key`. Their first bytes mostly decide, without a call.
+    /// Whether [`Block::below`] would return this position.
     #[inline]
-    pub(super) fn is_below(&self, position: usize, key: &[u8]) -> bool {
-        let head = |key: &[u8]| key.first_chunk().copied().map(u64::from_be_bytes);
-        self.key(position).is_some_and(|found| match (head(found), head(key)) {
-            (Some(found), Some(key)) if found != key => found < key,
-            _ => found < key,
-        })
+    pub(super) fn is_place_of(&self, position: usize, key: &[u8]) -> bool {
+        !self.is_below(position, key)
+            && position.checked_sub(1).is_none_or(|previous| self.is_below(previous, key))
+    }
+
+    /// Whether the key at a position is below `key`. Whole words mostly decide, without a call.
+    #[inline]
+    pub(super) fn is_below(&self, position: usize, mut key: &[u8]) -> bool {
+        let Some(mut found) = self.key(position) else { return false };
+        for _ in 0..COMPARED_WORDS {
+            let (Some(ours), Some(theirs)) = (found.split_first_chunk(), key.split_first_chunk()) else {
+                break;
+            };
+            if ours.0 != theirs.0 {
+                return u64::from_be_bytes(*ours.0) < u64::from_be_bytes(*theirs.0);
+            }
+            (found, key) = (ours.1, theirs.1);
+        }
+        found < key
     }
 
     /// The entry at a position; `None` after the last one.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use quick_cache::{OptionsBuilder, Weighter};
 
 use super::block::{self, Place};
 use crate::file_system::{FileSystem, OpenFile};
@@ -39,7 +39,7 @@ pub(super) struct Files {
     pub(super) system: Arc<dyn FileSystem>,
     pub(super) folder: PathBuf,
     next_number: AtomicU64,
-    blocks: Cache<Place, Bytes, BlockWeight>,
+    blocks: Cache<Place, Bytes, BlockWeight, ahash::RandomState>,
     descriptors: Cache<FileNumber, Arc<dyn OpenFile>>,
 }
 
@@ -90,7 +90,7 @@ impl Files {
             blocks: Cache::with_options(
                 options,
                 BlockWeight,
-                DefaultHashBuilder::default(),
+                ahash::RandomState::new(),
                 DefaultLifecycle::default(),
             ),
             descriptors: Cache::new(store.open_tables_max.max(1)),
@@ -114,6 +114,10 @@ impl Files {
             is_obsolete,
             substitutes: OnceLock::new(),
         })
+    }
+
+    pub(super) fn resize_cache(&self, bytes: u64) {
+        self.blocks.set_capacity(bytes);
     }
 
     /// The size of the cached blocks, and the capacity of the cache.

@@ -63,8 +63,7 @@ impl Kept {
     #[inline]
     fn block_of(&self, key: &[u8]) -> Option<&Block> {
         let (index, (position, block)) = (self.index.as_ref()?, self.block.as_ref()?);
-        let is_after_previous = position.checked_sub(1).is_none_or(|previous| index.is_below(previous, key));
-        (is_after_previous && !index.is_below(*position, key)).then_some(block)
+        index.is_place_of(*position, key).then_some(block)
     }
 
     fn get(&mut self, table: &Table, key: &[u8], hash: Option<KeyHash>) -> Result<Option<Option<Bytes>>> {

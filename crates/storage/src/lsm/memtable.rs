@@ -211,6 +211,10 @@ impl Drop for Memtable {
     }
 }
 
+fn with_head(key: &[u8]) -> (KeyHead, &[u8]) {
+    (KeyHead::of(key), key)
+}
+
 /// The range must not be empty.
 fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Included(&range.start), range.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded))
@@ -247,17 +251,29 @@ impl MemtableCursor {
     }
 
     fn read(&mut self, range: &KeyRange, direction: Direction) {
-        let (start, end) = bounds(range);
-        let rest = match (self.last.as_deref(), direction) {
-            (None, _) => (start, end),
-            (Some(last), Direction::Forward) => (Bound::Excluded(last), end),
-            (Some(last), Direction::Reverse) => (start, Bound::Excluded(last)),
+        // One search, mostly by heads. The other end of the range is compared with the keys that are read.
+        let probe = |bytes: Bytes| Key { head: KeyHead::of(&bytes), bytes };
+        let rest = match (self.last.take(), direction) {
+            (None, Direction::Forward) => (Bound::Included(probe(range.start.clone())), Bound::Unbounded),
+            (Some(last), Direction::Forward) => (Bound::Excluded(probe(last)), Bound::Unbounded),
+            (last, Direction::Reverse) => (
+                Bound::Unbounded,
+                last.or_else(|| range.end.clone()).map(probe).map_or(Bound::Unbounded, Bound::Excluded),
+            ),
         };
+        let (start, end) = (with_head(&range.start), range.end.as_deref().map(with_head));
         let keys = self.memtable.keys.read();
-        let mut found = keys.range::<[u8], _>(rest);
+        let mut found = keys.range(rest);
         let (mut looked_at, mut last) = (0, None);
         while looked_at < self.keys_per_read {
-            let next = if direction == Direction::Forward { found.next() } else { found.next_back() };
+            let next = match direction {
+                Direction::Forward => {
+                    found.next().filter(|(key, _)| end.is_none_or(|end| (key.head, &key.bytes[..]) < end))
+                }
+                Direction::Reverse => {
+                    found.next_back().filter(|(key, _)| (key.head, &key.bytes[..]) >= start)
+                }
+            };
             let Some((key, versions)) = next else { break };
             self.ready.extend(versions.at(self.sequence).map(|value| (key.bytes.clone(), value.clone())));
             (looked_at, last) = (looked_at + 1, Some(&key.bytes));

@@ -190,6 +190,10 @@ impl RunCursor {
         if !self.enter_table(table, range)? {
             return Ok(None);
         }
+        // A scan that skips mostly stays in its block.
+        if self.position.zip(bound).is_some_and(|(position, bound)| self.index.is_place_of(position, bound)) {
+            return Ok(self.position);
+        }
         // The index has the last key of each block.
         let last = self.index.len().saturating_sub(1);
         Ok(Some(bound.map_or(last, |bound| self.index.below(bound).min(last))))

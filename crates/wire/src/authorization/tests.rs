@@ -64,6 +64,31 @@ fn a_repeated_field_cannot_hide_a_collection() {
 }
 
 #[test]
+fn a_search_needs_the_right_to_read_its_collection() {
+    let mut runner = Runner::start();
+    let role = r#"{createRole: "reader", roles: [], $db: "admin",
+        privileges: [{resource: {db: "shop", collection: "orders"}, actions: ["find"]}]}"#;
+    runner.create_user("root", vec![AccessName::new("admin", "root")]).expect("created");
+    runner.run_as("root", &tree(role).expect("valid")).expect("runs");
+    runner.create_user("alice", vec![AccessName::new("admin", "reader")]).expect("created");
+    for stage in ["{$search: {}}", "{$searchMeta: {}}", "{$scoreFusion: {}}"] {
+        for (searched, code) in [("orders", None), ("secrets", Some(base::Code::UNAUTHORIZED.0))] {
+            for (collection, stage) in [
+                (searched, stage.to_owned()),
+                ("orders", format!(r#"{{$unionWith: {{coll: "{searched}", pipeline: [{stage}]}}}}"#)),
+                ("orders", format!(r#"{{$lookup: {{from: "{searched}", pipeline: [{stage}], as: "x"}}}}"#)),
+            ] {
+                let command = format!(
+                    r#"{{aggregate: "{collection}", pipeline: [{stage}], cursor: {{}}, $db: "shop"}}"#
+                );
+                let reply = runner.run_as("alice", &tree(&command).expect("valid")).expect("replies");
+                assert_eq!(reply.get_i32("code").ok(), code, "{command}");
+            }
+        }
+    }
+}
+
+#[test]
 fn only_allowed_commands_count_in_the_statistics_of_shapes() {
     let mut runner = Runner::start();
     runner.create_user("alice", vec![AccessName::new("shop", "read")]).expect("created");

@@ -29,7 +29,12 @@ fn take_read(operation: &mut Document) -> Option<(Namespace, ReadSpec)> {
     let pipeline = example.get_array("pipeline").ok()?;
     let first = pipeline.first().and_then(|stage| stage.as_document()?.keys().next());
     // These stages find their documents in their own way.
-    if first.is_some_and(|stage| matches!(stage.as_str(), "$geoNear" | "$vectorSearch" | "$rankFusion")) {
+    if first.is_some_and(|stage| {
+        matches!(
+            stage.as_str(),
+            "$geoNear" | "$vectorSearch" | "$rankFusion" | "$scoreFusion" | "$search" | "$searchMeta"
+        )
+    }) {
         return None;
     }
     let hint = DocRef::Tree(example).get("hint").and_then(|hint| Hint::parse(&hint).ok()?);

@@ -188,11 +188,19 @@ fn expression(value: &Value<'_>) -> Bson {
         Value::String(path) if path.starts_with('$') => (*path).into(),
         Value::Document(document) => document
             .iter()
-            .map(|(name, value)| (name.to_owned(), expression(&value)))
+            .map(|(name, value)| (name.to_owned(), operand(name, &value)))
             .collect::<Document>()
             .into(),
         Value::Array(array) => Bson::Array(array.iter().map(|element| expression(&element)).collect()),
         other => literal(other).into(),
+    }
+}
+
+/// The operand of an operator or a stage. In a search, a string that begins with `$` is the user's text, and no path.
+fn operand(name: &str, value: &Value<'_>) -> Bson {
+    match (name, value) {
+        ("$search" | "$searchMeta", Value::Document(_)) => literal(value).into(),
+        _ => expression(value),
     }
 }
 
@@ -239,6 +247,21 @@ fn argument(stage: &str, value: &Value<'_>) -> Bson {
             fields.iter().map(field).collect::<Document>().into()
         }
         ("$unionWith", value) => value.to_bson(),
-        (_, value) => expression(value),
+        (stage, value) => operand(stage, value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::bson;
+
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_search_is_no_part_of_its_shape() {
+        let search = bson!([{ "$search": { "text": { "query": "$5 secret", "path": "title" } } }]);
+        assert_eq!(pipeline(&Value::from(&search)), bson!([{ "$search": "?object" }]));
+        let fusion = bson!([{ "$scoreFusion": { "input": { "pipelines": { "words": search } } } }]);
+        assert!(!pipeline(&Value::from(&fusion)).to_string().contains("secret"));
     }
 }

@@ -33,9 +33,15 @@ pub(super) const METHODS: &[Method] = &[
     method("createIndexes", "([{age: 1}, {name: 1}])", "create several indexes", indexes::create_many),
     method(
         "createSearchIndex",
-        "(\"v\", \"vectorSearch\", {..})",
-        "create a search index",
+        "(\"v\", \"search\", {..})",
+        "create a \"search\" or \"vectorSearch\" index",
         indexes::create_for_search,
+    ),
+    method(
+        "createSearchIndexes",
+        "([{name, type, definition}])",
+        "create several search indexes",
+        indexes::create_several_for_search,
     ),
     method("dataSize", "()", "the bytes of the documents", |call| statistic(call, "size")),
     method("deleteMany", "({age: {$lt: 18}})", "delete all documents that match", writes::delete),

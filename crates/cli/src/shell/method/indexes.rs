@@ -55,3 +55,14 @@ pub(super) fn create_for_search(call: &mut Arguments) -> Built {
         super::first(super::each(&created, "name").into())
     })
 }
+
+/// `createSearchIndexes([{name, type, definition}, ..])`
+pub(super) fn create_several_for_search(call: &mut Arguments) -> Built {
+    let command = match call.rest().as_slice() {
+        [indexes @ Bson::Array(_)] => doc! { "createSearchIndexes": call.collection(), "indexes": indexes },
+        _ => return Err(call.error("needs an array of {name, type, definition}")),
+    };
+    converted(Request::new(command, Answer::Field("indexesCreated")), |created| {
+        super::each(&created, "name").into()
+    })
+}

@@ -58,7 +58,7 @@ fn refused(stage: &Stage) -> Option<Error> {
         return Some(not_available("text score"));
     }
     let is_refused = match stage {
-        Stage::Router(RouterStage::Source(_) | RouterStage::Facet(_) | RouterStage::RankFusion(_)) => true,
+        Stage::Router(RouterStage::Source(_) | RouterStage::Facet(_) | RouterStage::Fusion(_)) => true,
         Stage::GeoNear(_) | Stage::VectorSearch(_) => true,
         stage => stage.writes(),
     };

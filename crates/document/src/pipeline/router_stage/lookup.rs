@@ -139,15 +139,18 @@ fn collect_from_array(array: ArrayRef<'_>, parts: &[Part], out: &mut Vec<Bson>) 
 /// A row with an array of documents at a path.
 pub(super) fn with_documents(row: Row, path: &Path, found: &[DocBuf]) -> Row {
     let documents = || found.iter().map(|document| Value::Document(document.as_doc()));
-    row.with_field(path.parts(), &|writer, name| writer.array(name, documents())).unwrap_or_else(|| {
-        let mut row = row.into_tree();
-        set_path(
-            &mut row,
-            path.parts(),
-            Bson::Array(documents().map(|document| document.to_bson()).collect()),
-        );
-        Row::Tree(row)
-    })
+    let metadata = row.metadata().cloned();
+    let joined =
+        row.with_field(path.parts(), &|writer, name| writer.array(name, documents())).unwrap_or_else(|| {
+            let mut row = row.into_tree();
+            set_path(
+                &mut row,
+                path.parts(),
+                Bson::Array(documents().map(|document| document.to_bson()).collect()),
+            );
+            Row::Tree(row)
+        });
+    joined.with_metadata(metadata.as_ref())
 }
 
 impl Lookup {

@@ -7,28 +7,30 @@
 
 pub(crate) mod facet;
 pub(crate) mod fields;
+pub(crate) mod fusion;
 pub(crate) mod graph_lookup;
 pub(crate) mod lookup;
 pub(crate) mod merge;
 pub(crate) mod output;
 pub(crate) mod position;
-pub(crate) mod rank_fusion;
 mod references;
 pub(crate) mod row_variables;
+pub(crate) mod search;
 pub(crate) mod source;
 pub(crate) mod sub_pipeline;
 pub(crate) mod target;
 pub(crate) mod union_with;
 
 pub use facet::Facet;
+pub use fusion::Fusion;
 pub use graph_lookup::GraphLookup;
 pub use lookup::{FieldMatch, Lookup};
 pub use merge::{Merge, WhenMatched, WhenNotMatched};
 pub use output::{Out, OutputCollection, OutputTimeSeries};
 pub(crate) use position::check_positions;
-pub use rank_fusion::RankFusion;
 pub use references::referenced_collections;
 pub use row_variables::RowVariables;
+pub use search::{SEARCH_META, SearchStage, mentions_search_meta};
 pub use source::{CollectionStatistics, SessionUsers, Source, documents};
 pub use sub_pipeline::SubPipeline;
 pub use target::{PipelineTarget, check_target};
@@ -47,8 +49,8 @@ pub enum RouterStage {
     UnionWith(UnionWith),
     /// `$facet`
     Facet(Facet),
-    /// `$rankFusion`
-    RankFusion(RankFusion),
+    /// `$rankFusion` and `$scoreFusion`
+    Fusion(Fusion),
     /// `$merge`
     Merge(Box<Merge>),
     /// `$out`
@@ -64,17 +66,25 @@ impl RouterStage {
             RouterStage::GraphLookup(_) => "$graphLookup",
             RouterStage::UnionWith(_) => "$unionWith",
             RouterStage::Facet(_) => "$facet",
-            RouterStage::RankFusion(_) => "$rankFusion",
+            RouterStage::Fusion(fusion) => fusion.name(),
             RouterStage::Merge(_) => "$merge",
             RouterStage::Out(_) => "$out",
         }
     }
 
-    /// Whether a stage with this name needs other rows than those of its input, so that a shard cannot run it.
+    /// Whether only the router can run a stage with this name.
     pub fn has_name(name: &str) -> bool {
         matches!(
             name,
-            "$lookup" | "$graphLookup" | "$unionWith" | "$facet" | "$rankFusion" | "$merge" | "$out"
+            "$lookup"
+                | "$graphLookup"
+                | "$unionWith"
+                | "$facet"
+                | "$rankFusion"
+                | "$scoreFusion"
+                | "$score"
+                | "$merge"
+                | "$out"
         )
     }
 

@@ -5,7 +5,7 @@ use base::{Code, Error, Result};
 use super::RouterStage;
 use crate::pipeline::Stage;
 
-/// Fails with 40602 if a stage that creates the rows or searches is not the first one, with 10170100 for `$rankFusion`, and with
+/// Fails with 40602 if a stage that creates the rows or searches is not the first one, with 10170100 for a fusion, and with
 /// 40601 if a stage that writes the rows is not the last one.
 pub(crate) fn check_positions(stages: &[Stage]) -> Result<()> {
     let last = stages.len().saturating_sub(1);
@@ -18,7 +18,7 @@ pub(crate) fn check_positions(stages: &[Stage]) -> Result<()> {
         if matches!(stage, RouterStage::Source(_)) && position > 0 {
             return Err(not_source(name));
         }
-        if matches!(stage, RouterStage::RankFusion(_)) && position > 0 {
+        if matches!(stage, RouterStage::Fusion(_)) && position > 0 {
             return Err(not_first(name));
         }
         if stage.writes() && position < last {

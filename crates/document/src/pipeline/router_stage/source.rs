@@ -3,7 +3,7 @@
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
 
-use super::{RouterStage, fields};
+use super::{RouterStage, SearchStage, fields};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::expression::Expression;
@@ -17,6 +17,8 @@ use crate::value::{ArrayRef, DocRef, Value};
 pub enum Source {
     /// `$documents`: the elements of an array
     Documents(Expression),
+    /// `$search` and `$searchMeta`
+    Search(Box<SearchStage>),
     /// `$collStats`
     CollectionStatistics(CollectionStatistics),
     /// `$indexStats`
@@ -39,8 +41,13 @@ pub enum Source {
     },
     /// `$shardedDataDistribution`
     DataDistribution,
-    /// `$listSearchIndexes`, of all search indexes, or of the one with this `id` or `name`
-    SearchIndexes(Option<(String, String)>),
+    /// `$listSearchIndexes`
+    SearchIndexes {
+        /// Only the index with this `id` or `name`.
+        wanted: Option<(String, String)>,
+        /// `psdbDetails`: also the figures of ready indexes.
+        details: bool,
+    },
     /// `$listClusterCatalog`
     ClusterCatalog {
         /// Whether with the shards of each collection.
@@ -94,7 +101,8 @@ pub(crate) enum Requirement {
 /// What a stage runs on. `None` if it is no source.
 pub(crate) fn requirement(name: &str) -> Option<Requirement> {
     Some(match name {
-        "$collStats" | "$indexStats" | "$listSearchIndexes" | "$planCacheStats" => Requirement::Collection,
+        "$collStats" | "$indexStats" | "$listSearchIndexes" | "$planCacheStats" | "$search"
+        | "$searchMeta" => Requirement::Collection,
         "$documents" | "$querySettings" => Requirement::Database,
         "$currentOp" | "$shardedDataDistribution" => Requirement::AdminDatabase,
         "$listSessions" => Requirement::Sessions,
@@ -109,6 +117,7 @@ impl Source {
     pub fn name(&self) -> &'static str {
         match self {
             Source::Documents(_) => "$documents",
+            Source::Search(search) => search.name(),
             Source::CollectionStatistics(_) => "$collStats",
             Source::IndexStatistics => "$indexStats",
             Source::PlanCache => "$planCacheStats",
@@ -117,7 +126,7 @@ impl Source {
             Source::Sessions { local: false, .. } => "$listSessions",
             Source::Sessions { local: true, .. } => "$listLocalSessions",
             Source::DataDistribution => "$shardedDataDistribution",
-            Source::SearchIndexes(_) => "$listSearchIndexes",
+            Source::SearchIndexes { .. } => "$listSearchIndexes",
             Source::ClusterCatalog { .. } => "$listClusterCatalog",
         }
     }
@@ -370,7 +379,8 @@ pub(crate) fn parse_distribution(argument: &Value<'_>, _: &Variables, out: &mut 
 
 pub(crate) fn parse_search_indexes(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {
     const NAME: &str = "$listSearchIndexes";
-    let options = Options::of_stage(NAME, argument, &["id", "name"])?;
+    let options = Options::of_stage(NAME, argument, &["id", "name", "psdbDetails"])?;
+    let details = options.flag("psdbDetails")?;
     let wanted = |name: &str| -> Result<_> {
         Ok(options.string(name)?.map(|value| (name.to_owned(), value.to_owned())))
     };
@@ -378,7 +388,7 @@ pub(crate) fn parse_search_indexes(argument: &Value<'_>, _: &Variables, out: &mu
         (Some(_), Some(_)) => {
             Err(Error::failed_to_parse(format!("{NAME} can have 'id' or 'name', but not both")))
         }
-        (id, name) => push(out, Source::SearchIndexes(id.or(name))),
+        (id, name) => push(out, Source::SearchIndexes { wanted: id.or(name), details }),
     }
 }
 

@@ -54,9 +54,12 @@ impl SubPipeline {
         Ok(SubPipeline { stages })
     }
 
-    /// Whether the first stage is `$documents`, so that the pipeline needs no collection.
-    pub fn has_own_documents(&self) -> bool {
-        first_stage(&self.stages) == Some("$documents")
+    /// Whether the first stage finds or creates the rows, so that no filter can come before it.
+    pub fn has_source(&self) -> bool {
+        matches!(
+            first_stage(&self.stages),
+            Some("$documents" | "$rankFusion" | "$scoreFusion" | "$search" | "$searchMeta")
+        )
     }
 
     /// Whether the text of the pipeline mentions one of these variables.
@@ -78,7 +81,7 @@ pub(crate) fn first_stage(stages: &[Bson]) -> Option<&str> {
 }
 
 /// Whether a string in the value is one of these variables, or a path within one.
-fn mentions(value: &Bson, wanted: &BTreeSet<&str>) -> bool {
+pub(super) fn mentions(value: &Bson, wanted: &BTreeSet<&str>) -> bool {
     match value {
         Bson::String(text) => {
             let name = text.strip_prefix("$$").and_then(|path| path.split('.').next());

@@ -10,6 +10,7 @@ mod bucket_auto;
 mod count;
 mod densify;
 mod fill;
+mod fuse;
 mod geo_near;
 mod granularity;
 mod group;
@@ -23,6 +24,7 @@ pub(super) mod rank;
 mod redact;
 mod replace_root;
 mod sample;
+pub(super) mod score;
 mod set;
 mod skip;
 mod sort;
@@ -47,7 +49,7 @@ pub use unwind::Unwind;
 pub use vector_search::VectorSearch;
 pub use window::{WindowFields, window_function_names};
 
-use super::router_stage::{self, RankFusion, RouterStage};
+use super::router_stage::{self, Fusion, RouterStage};
 
 use crate::context::Variables;
 use crate::expression::Expression;
@@ -111,10 +113,12 @@ pub enum Stage {
     PartialVectorSearch(Box<VectorSearch>),
     /// The router's part of a `$vectorSearch`: merges the shards' documents. Only a split creates it.
     MergeVectorSearches(Box<VectorSearch>),
-    /// Numbers the rows of an input of a `$rankFusion`
+    /// Numbers the rows of an input of a fusion
     Rank(rank::Rank),
-    /// Combines the ranks in the inputs of a `$rankFusion`
-    FuseRanks(RankFusion),
+    /// Combines the ranks or scores in the inputs of a fusion
+    Fuse(Fusion),
+    /// `$score`
+    Score(score::Score),
     /// `$redact`
     Redact(Expression),
     /// `$densify`, without the sort before it
@@ -169,11 +173,15 @@ static STAGES: &[(&str, Parse)] = &[
     ("$planCacheStats", router_stage::source::parse_plan_cache),
     ("$project", project::parse),
     ("$querySettings", router_stage::source::parse_query_settings),
-    ("$rankFusion", router_stage::rank_fusion::parse),
+    ("$rankFusion", router_stage::fusion::parse_ranks),
     ("$redact", redact::parse),
     ("$replaceRoot", replace_root::parse_root),
     ("$replaceWith", replace_root::parse_with),
     ("$sample", sample::parse),
+    ("$score", score::parse),
+    ("$scoreFusion", router_stage::fusion::parse_scores),
+    ("$search", |argument, vars, out| router_stage::search::parse(argument, false, vars, out)),
+    ("$searchMeta", |argument, vars, out| router_stage::search::parse(argument, true, vars, out)),
     ("$set", set::parse),
     ("$setWindowFields", window::parse),
     ("$shardedDataDistribution", router_stage::source::parse_distribution),
@@ -222,13 +230,12 @@ fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
         "$listCatalog" => "use $listClusterCatalog, listCollections or listIndexes",
         "$listSampledQueries" | "$queryStats" => "use the command psdbSlowQueries, or the profiler",
-        "$search" | "$searchMeta" => "create a text index and use $text in a $match stage",
         _ => return None,
     })
 }
 
 impl Stage {
-    /// Whether the stage processes each row independently.
+    /// Whether the stage processes each row independently, so that a shard can run it.
     pub fn is_local(&self) -> bool {
         match self {
             Stage::Match(_)
@@ -253,7 +260,8 @@ impl Stage {
             | Stage::PartialVectorSearch(_)
             | Stage::MergeVectorSearches(_)
             | Stage::Rank(_)
-            | Stage::FuseRanks(_)
+            | Stage::Fuse(_)
+            | Stage::Score(_)
             | Stage::Densify(_)
             | Stage::SetWindowFields(_)
             | Stage::Router(_) => false,
@@ -306,8 +314,9 @@ impl Stage {
             Stage::VectorSearch(_) => "$vectorSearch",
             Stage::PartialVectorSearch(_) => "partial $vectorSearch",
             Stage::MergeVectorSearches(_) => "merging $vectorSearch",
-            Stage::Rank(_) => "ranks of $rankFusion",
-            Stage::FuseRanks(_) => "scores of $rankFusion",
+            Stage::Rank(_) => "ranks of a fusion",
+            Stage::Fuse(_) => "scores of a fusion",
+            Stage::Score(_) => "$score",
             Stage::Redact(_) => "$redact",
             Stage::Densify(_) => "$densify",
             Stage::SetWindowFields(_) => "$setWindowFields",
@@ -346,7 +355,8 @@ impl Stage {
             Stage::PartialVectorSearch(search) => vector_step(search, Part::Shard),
             Stage::MergeVectorSearches(search) => vector_step(search, Part::Router),
             Stage::Rank(stage) => RowByRow::boxed(rank::RankStep::new(stage.clone())),
-            Stage::FuseRanks(fusion) => RowByRow::boxed(rank::FuseStep::new(fusion.clone())),
+            Stage::Fuse(fusion) => RowByRow::boxed(fuse::FuseStep::new(fusion.clone())),
+            Stage::Score(stage) => RowByRow::boxed(score::ScoreStep::new(stage.clone())),
             Stage::Redact(expression) => RowByRow::boxed(redact::RedactStep::new(expression.clone())),
             Stage::Densify(stage) => RowByRow::boxed(densify::DensifyStep::new(stage.clone())),
             Stage::SetWindowFields(stage) => RowByRow::boxed(window::WindowStep::new(stage.clone())),

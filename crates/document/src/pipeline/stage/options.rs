@@ -1,9 +1,10 @@
-//! The options of stages that MongoDB checks like the fields of a command: `$densify`, `$fill` and `$setWindowFields`.
+//! The options of stages that MongoDB checks like the fields of a command, such as `$densify`, `$fill` and `$setWindowFields`.
 //!
 //! Errors name the option with its path, as in `$densify.range.step`. An option that is null counts as absent.
 
 use base::{Code, Error, Result};
 
+use crate::number::Numeric;
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// The options in one document.
@@ -56,6 +57,30 @@ impl<'a> Options<'a> {
     /// The value of a string.
     pub(crate) fn string(&self, name: &str) -> Result<Option<&'a str>> {
         self.typed(name, "string", |value| value.as_str())
+    }
+
+    /// The value of a number.
+    pub(crate) fn number(&self, name: &str) -> Result<Option<f64>> {
+        self.typed(name, "number", |value| Numeric::of(value).map(Numeric::to_f64))
+    }
+
+    /// The value of a boolean. False if it is absent.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool> {
+        match self.value(name) {
+            None => Ok(false),
+            Some(Value::Boolean(flag)) => Ok(flag),
+            Some(other) => Err(self.wrong_type(name, &other, "bool")),
+        }
+    }
+
+    /// What a string stands for. Fails with `BadValue` if it is none of the choices.
+    pub(crate) fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
+        let Some(given) = self.string(name)? else { return Ok(None) };
+        let chosen = choices.iter().find(|(known, _)| *known == given);
+        chosen.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
+            let known = Vec::from_iter(choices.iter().map(|(known, _)| *known)).join(", ");
+            Error::bad_value(format!("'{}.{name}' must be one of {known}, but is '{given}'", self.path))
+        })
     }
 
     /// Fails if a required option is absent.

@@ -1,24 +1,18 @@
-//! The two internal stages of a `$rankFusion`: one numbers the rows of each input, and the other combines the numbers.
+//! The internal stage after each input of a fusion: numbers its rows, and makes fields of their scores.
 //!
-//! Rows whose sort keys are equal have the same rank, and the next rank counts all of them. Between the two stages, a
-//! `$group` collects the ranks of each document (`router_stage::rank_fusion`).
-
-use std::sync::Arc;
+//! Rows whose sort keys are equal have the same rank, and the next rank counts all of them.
 
 use base::Result;
-use bson::{Bson, Document, doc};
+use bson::{Bson, doc};
 
-use super::best_first::BestFirst;
 use super::{RowStep, Stage};
 use crate::batch::Row;
 use crate::context::EvalContext;
-use crate::metadata::{Metadata, MetadataField};
-use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::pipeline::router_stage::rank_fusion::RankFusion;
+use crate::metadata::MetadataField;
+use crate::pipeline::router_stage::{RouterStage, Source};
 use crate::sort::SortSpec;
-use crate::value::Value;
 
-/// Numbers the rows of an input of a `$rankFusion`.
+/// Numbers the rows of an input of a fusion.
 #[derive(Clone, Debug)]
 pub struct Rank {
     /// The position of the input.
@@ -27,15 +21,16 @@ pub struct Rank {
     order: Option<SortSpec>,
 }
 
-/// The fields of a row with a rank: the document's `_id`, the input, the rank, the score and the document.
+/// The fields of a row with a rank.
 pub(in crate::pipeline) mod ranked {
     pub(in crate::pipeline) const ID: &str = "_id";
+    pub(in crate::pipeline) const ROW: &str = "d";
+    /// The hit in this input, with the fields below. After the group, an array of those in all inputs.
+    pub(in crate::pipeline) const HITS: &str = "n";
     pub(in crate::pipeline) const INPUT: &str = "i";
     pub(in crate::pipeline) const RANK: &str = "r";
     pub(in crate::pipeline) const SCORE: &str = "s";
-    pub(in crate::pipeline) const ROW: &str = "d";
-    /// The array of the ranks, after the group.
-    pub(in crate::pipeline) const RANKS: &str = "n";
+    pub(in crate::pipeline) const DETAILS: &str = "t";
 }
 
 impl Rank {
@@ -45,6 +40,9 @@ impl Rank {
             Stage::Sort { spec, .. } => Some(Some(spec.clone())),
             Stage::GeoNear(_) => Some(Some(SortSpec::by_distance())),
             Stage::VectorSearch(_) => Some(Some(SortSpec::by_vector_score())),
+            Stage::Router(RouterStage::Source(Source::Search(search))) => {
+                Some((!search.argument.contains_key("sort")).then(SortSpec::by_search_score))
+            }
             Stage::Sample(_) => Some(None),
             _ => None,
         });
@@ -82,63 +80,16 @@ impl RankStep {
 impl RowStep for RankStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let rank = self.next_rank(&row, cx)?;
-        let score =
-            row.metadata().and_then(|metadata| metadata.get(MetadataField::VectorSearchScore).cloned());
-        let row = row.into_tree();
-        let mut ranked = Document::new();
-        ranked.insert(ranked::ID, row.get("_id").cloned().unwrap_or(Bson::Null));
-        ranked.insert(ranked::INPUT, self.stage.input);
-        ranked.insert(ranked::RANK, rank);
-        if let Some(score) = score {
-            ranked.insert(ranked::SCORE, score);
+        let mut hit = doc! { ranked::INPUT: self.stage.input, ranked::RANK: rank };
+        for (name, field) in
+            [(ranked::SCORE, MetadataField::Score), (ranked::DETAILS, MetadataField::ScoreDetails)]
+        {
+            if let Some(value) = row.metadata().and_then(|metadata| metadata.get(field)) {
+                hit.insert(name, value);
+            }
         }
-        ranked.insert(ranked::ROW, row);
-        Ok(Some(Row::Tree(ranked)))
-    }
-}
-
-/// Computes the score of each document from its ranks, and returns the documents in the order of their scores.
-pub(super) struct FuseStep {
-    fusion: RankFusion,
-    best: BestFirst,
-}
-
-impl FuseStep {
-    pub(super) fn new(fusion: RankFusion) -> FuseStep {
-        FuseStep { fusion, best: BestFirst::new(None) }
-    }
-}
-
-impl RowStep for FuseStep {
-    fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let row = row.into_tree();
-        let Some(Bson::Array(ranks)) = row.get(ranked::RANKS) else { return Err(invalid_partial()) };
-        let (score, id) = (self.fusion.score(ranks), row.get(ranked::ID).cloned().unwrap_or(Bson::Null));
-        self.best.add(score, &Value::from(&id), Row::Tree(row), cx)?;
-        Ok(None)
-    }
-
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
-        self.best.finish()
-    }
-
-    fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {
-        let Some((score, row)) = self.best.next_row()? else { return Ok(None) };
-        let mut row = row.into_tree();
-        let (Some(Bson::Document(document)), Some(Bson::Array(ranks))) =
-            (row.remove(ranked::ROW), row.remove(ranked::RANKS))
-        else {
-            return Err(invalid_partial());
-        };
-        let mut metadata = Metadata::default().with(MetadataField::Score, score);
-        if self.fusion.has_details {
-            let details = doc! {
-                "value": score,
-                "description": "value output by reciprocal rank fusion algorithm, computed as sum of (weight * (1 / (60 + rank))) across input pipelines from which this document is output, from:",
-                "details": self.fusion.details(&ranks),
-            };
-            metadata = metadata.with(MetadataField::ScoreDetails, details);
-        }
-        Ok(Some(Row::Tree(document).with_metadata(Some(&Arc::new(metadata)))))
+        let id = row.get("_id").cloned().unwrap_or(Bson::Null);
+        Ok(Some(Row::Tree(doc! { ranked::ID: id, ranked::HITS: hit, ranked::ROW: row })))
     }
 }

@@ -1,8 +1,8 @@
 //! `$vectorSearch`: the documents of a collection whose vectors are the most similar to one.
 //!
 //! It is always the first stage. The router finds the search index that it names, and completes the stage with the
-//! similarity of the field ([`VectorSearch::resolve`]). Each shard compares the vectors of all documents that match the
-//! filter, and returns the best ones with their scores. The router merges them.
+//! similarity of the field ([`VectorSearch::resolve`]). Each shard returns its best documents with their scores, and the router
+//! merges them. The step here compares all documents that match the filter. The crate `vectors` searches segments instead.
 
 use std::sync::Arc;
 
@@ -34,6 +34,7 @@ pub struct VectorSearch {
     path: String,
     query: QueryVector,
     limit: u64,
+    candidates: Option<u32>,
     filter: Filter,
     /// `filter` and `parentFilter` as the client wrote them.
     written_filters: Vec<Document>,
@@ -72,13 +73,14 @@ impl VectorSearch {
         let query = QueryVector::parse(&query)?;
         vars.hold(query.dimensions() * size_of::<f32>())?;
         let limit = whole("limit", limit.ok_or_else(|| missing("limit"))?)?;
-        check_candidates(options, limit)?;
+        let candidates = candidates(options, limit)?;
         check_other_options(options)?;
         Ok(VectorSearch {
             index: index.to_owned(),
             path: text(options, "path")?.to_owned(),
             query,
             limit: limit.unsigned_abs(),
+            candidates,
             filter,
             written_filters,
             wants_stored_source: flag(options, "returnStoredSource")?,
@@ -95,6 +97,11 @@ impl VectorSearch {
     /// The number of its results.
     pub fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// `numCandidates`. `None` if it must be exact.
+    pub fn candidates(&self) -> Option<u32> {
+        self.candidates
     }
 
     /// What it compares. `None` before the router has resolved it.
@@ -125,8 +132,11 @@ impl VectorSearch {
             "path": &self.path,
             "queryVector": self.query.to_bson(),
             "limit": self.limit.cast_signed(),
-            "exact": true,
             "similarity": field.similarity.name(),
+        };
+        match self.candidates {
+            Some(candidates) => stage.insert("numCandidates", i64::from(candidates)),
+            None => stage.insert("exact", true),
         };
         if !filters.is_empty() {
             stage.insert("filter", doc! { "$and": filters });
@@ -181,14 +191,14 @@ fn whole(name: &str, value: Value<'_>) -> Result<i64> {
     number.ok_or_else(|| wrong_type(name, "an integer of 32 bits"))
 }
 
-/// Checks `numCandidates`. The search is exact in any case, so it has no effect.
-fn check_candidates(options: DocRef<'_>, limit: i64) -> Result<()> {
+/// Reads `numCandidates`. `None` for an exact search.
+fn candidates(options: DocRef<'_>, limit: i64) -> Result<Option<u32>> {
     let candidates = given(options, "numCandidates");
     if flag(options, "exact")? {
         return match candidates {
             Some(_) => Err(refused("\"numCandidates\" cannot be used with \"exact\"")),
             None if limit > EXACT_LIMIT_MAX => Err(refused("\"limit\" is too large")),
-            None => Ok(()),
+            None => Ok(None),
         };
     }
     let candidates = whole("numCandidates", candidates.ok_or_else(|| missing("numCandidates"))?)?;
@@ -198,7 +208,7 @@ fn check_candidates(options: DocRef<'_>, limit: i64) -> Result<()> {
     if candidates < limit {
         return Err(refused("\"numCandidates\" must be greater than or equal to \"limit\""));
     }
-    Ok(())
+    Ok(u32::try_from(candidates).ok())
 }
 
 /// Checks options that only have a meaning for MongoDB's search process. It ignores options that it does not know.

@@ -1,7 +1,7 @@
 //! Vector indexes: an entry has the number of elements of a vector, and the quantized vector as its payload.
 //!
-//! Only the catalog creates them, as implicit indexes for the fields of search indexes. Always holds: a payload gives an upper bound
-//! of the similarity, so the search is exact.
+//! Only the catalog creates them, as implicit indexes for the fields of search indexes, and only in a cluster without
+//! `Feature::SearchSegments`. Always holds: a payload gives an upper bound of the similarity, so the search is exact.
 
 use std::sync::Arc;
 

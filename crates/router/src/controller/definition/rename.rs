@@ -5,6 +5,7 @@
 //! if its copy of the catalog is behind, because every shard refuses requests that were routed by it.
 
 use base::{Code, Error, Result};
+use catalog::search_index::synonym_sources;
 use catalog::{Catalog, CollectionRecord, Command};
 
 use super::Definitions;
@@ -76,6 +77,9 @@ fn rename(catalog: &Catalog, command: &RenameCommand, token: u64) -> Result<Comm
     let missing =
         || Error::new(Code::NAMESPACE_NOT_FOUND, format!("Source collection {from} does not exist"));
     let record = catalog.find(from).ok_or_else(missing)?;
+    if from.database != to.database {
+        check_no_synonyms(record)?;
+    }
     let permits_series =
         *target == RenameTarget::Replace || from.collection.starts_with(base::namespace::RESTORE_PREFIX);
     if record.options.time_series.is_some() && !permits_series {
@@ -93,6 +97,18 @@ fn rename(catalog: &Catalog, command: &RenameCommand, token: u64) -> Result<Comm
         to: to.clone(),
         drop_target: existing.map(|existing| existing.id).filter(|_| *target != RenameTarget::Keep),
     })
+}
+
+/// In another database, the index would read a collection for which nobody's privileges were checked.
+fn check_no_synonyms(record: &CollectionRecord) -> Result<()> {
+    let found =
+        record.search_indexes.iter().find(|index| synonym_sources(&index.definition).next().is_some());
+    let Some(index) = found else { return Ok(()) };
+    let message = format!(
+        "{} cannot move to another database, because its search index '{}' has synonyms in this one: change or drop the index first",
+        record.namespace, index.name
+    );
+    Err(Error::new(Code::ILLEGAL_OPERATION, message))
 }
 
 fn wrong_uuid(existing: Option<&CollectionRecord>, command: &RenameCommand) -> Error {

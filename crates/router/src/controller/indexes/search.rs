@@ -1,34 +1,29 @@
 //! Creates, changes and drops search indexes.
 //!
-//! They are definitions in the catalog. On return, a search on any node can use the new ones.
+//! They are definitions in the catalog, from which each replica builds its segments. No command waits for that.
+//! Always holds: the catalog has only definitions that their kind has accepted.
 
 use base::{Code, Error, Namespace, Result};
-use bson::Bson;
-use catalog::{Command, SearchIndexRecord};
+use bson::{Bson, Document};
+use catalog::{Command, SearchIndexKind, SearchIndexRecord};
+use document::DocRef;
+use document::vector::VectorIndex;
 
 use super::Indexes;
 use crate::command::search_index::{SearchIndexChange, SearchIndexSelector};
 
 impl Indexes {
-    /// Returns the search indexes that were created. Errors:
+    /// Returns the search indexes that were to be created. One that exists with the same definition is kept. Errors:
     ///
     /// - `NamespaceNotFound` (26), `IndexNotFound` (27).
-    /// - `IndexAlreadyExists` (68): the collection has a search index with the same name.
+    /// - `IndexAlreadyExists` (68): the collection has another search index with the same name.
     pub(crate) async fn change_search_indexes(
         &self,
         namespace: &Namespace,
         change: SearchIndexChange,
     ) -> Result<Vec<SearchIndexRecord>> {
         let created = match &change {
-            SearchIndexChange::Create(indexes) => indexes
-                .iter()
-                .map(|(name, definition)| SearchIndexRecord {
-                    id: self.new_search_index_id(),
-                    name: name.clone(),
-                    version: 0,
-                    definition: definition.clone(),
-                })
-                .collect(),
+            SearchIndexChange::Create(indexes) => self.new_search_indexes(indexes)?,
             _ => Vec::new(),
         };
         let record = self.cluster.existing_collection(namespace).await?;
@@ -36,11 +31,32 @@ impl Indexes {
             .change_seen_catalog(&|catalog| {
                 let record = catalog.collection(record.id).unwrap_or(&record);
                 let indexes = changed(record.search_indexes.clone(), &change, &created)?;
+                catalog.check_search_indexes(record, &indexes)?;
                 let changes_seen = record.search_index_changes;
                 Ok(Command::ChangeSearchIndexes { collection: record.id, changes_seen, indexes })
             })
             .await?;
-        Ok(created)
+        let catalog = self.cluster.catalog_now().await?;
+        let stored = |name: &str| catalog.collection(record.id)?.search_index(name).cloned();
+        Ok(created.into_iter().map(|index| stored(&index.name).unwrap_or(index)).collect())
+    }
+
+    fn new_search_indexes(
+        &self,
+        indexes: &[(String, SearchIndexKind, Document)],
+    ) -> Result<Vec<SearchIndexRecord>> {
+        let mut records = Vec::new();
+        for (name, kind, definition) in indexes.iter().cloned() {
+            check_definition(kind, &definition)?;
+            records.push(SearchIndexRecord {
+                id: self.new_search_index_id(),
+                name,
+                kind,
+                version: 0,
+                definition,
+            });
+        }
+        Ok(records)
     }
 
     fn new_search_index_id(&self) -> String {
@@ -48,6 +64,13 @@ impl Indexes {
             Bson::ObjectId(id) => id.to_hex(),
             other => other.to_string(),
         }
+    }
+}
+
+fn check_definition(kind: SearchIndexKind, definition: &Document) -> Result<()> {
+    match kind {
+        SearchIndexKind::Vector => VectorIndex::parse(DocRef::Tree(definition)).map(drop),
+        SearchIndexKind::Text => fulltext::Definition::parse(DocRef::Tree(definition)).map(drop),
     }
 }
 
@@ -64,11 +87,14 @@ fn changed(
     match change {
         SearchIndexChange::Create(_) => {
             for index in created {
-                if indexes.iter().any(|known| known.name == index.name) {
-                    let message = format!("Search index '{}' already exists", index.name);
-                    return Err(Error::new(Code::INDEX_ALREADY_EXISTS, message));
+                match indexes.iter().find(|known| known.name == index.name) {
+                    None => indexes.push(index.clone()),
+                    Some(known) if known.kind == index.kind && known.definition == index.definition => {}
+                    Some(_) => {
+                        let message = format!("Search index '{}' already exists", index.name);
+                        return Err(Error::new(Code::INDEX_ALREADY_EXISTS, message));
+                    }
                 }
-                indexes.push(index.clone());
             }
         }
         SearchIndexChange::Drop(selector) => {
@@ -78,6 +104,7 @@ fn changed(
         SearchIndexChange::Update(selector, definition) => {
             let at = position(&indexes, selector)?;
             if let Some(index) = indexes.get_mut(at) {
+                check_definition(index.kind, definition)?;
                 index.definition.clone_from(definition);
                 index.version += 1;
             }

@@ -72,6 +72,12 @@ impl Reconciler {
         // The membership may come from a newer catalog than this node's copy, and a step by this copy could revert
         // it. So the current catalog determines the step, and the step applies only to this membership.
         let Some(step) = self.current_step(shard, &group).await? else { return Ok(true) };
+        if let Step::HandOver(successor) = &step
+            && let Some(node) = membership.nodes.get(successor)
+            && self.cluster.is_too_early_for(*node, shard).await
+        {
+            return Ok(true);
+        }
         tracing::info!(%shard, ?step, "the group's membership changes");
         if let Step::HandOver(successor) = step {
             replica.transfer_to(successor).await;

@@ -74,7 +74,7 @@ async fn explain_without_shards(reads: &Reads, command: &AggregateCommand) -> Re
     }
     let creates_rows = matches!(
         stages.first(),
-        Some(Stage::Router(RouterStage::Source(_) | RouterStage::RankFusion(_)) | Stage::VectorSearch(_))
+        Some(Stage::Router(RouterStage::Source(_) | RouterStage::Fusion(_)) | Stage::VectorSearch(_))
     );
     Ok(creates_rows.then(|| doc! { "explainVersion": "1", "stages": command.pipeline.clone() }))
 }

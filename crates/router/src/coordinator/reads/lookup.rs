@@ -7,7 +7,7 @@ use bson::doc;
 use document::Variables;
 use document::batch::Batch;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
-use document::pipeline::{Lookup, Row, Unwind};
+use document::pipeline::{Lookup, Row, SubPipeline, Unwind};
 
 use super::context::{RouterContext, Rows};
 use super::open::{Query, open};
@@ -68,9 +68,10 @@ impl Operator<RouterContext> for NestedLoopJoin {
                     let matches = self.inner.matches(cx, &row).await?;
                     unwinder.begin(row, matches);
                 } else {
+                    let metadata = row.metadata().cloned();
                     let (found, mut row) = (self.inner.collect(cx, &row).await?, row.into_tree());
                     self.inner.lookup.attach(&mut row, found.documents);
-                    batch.push(Row::Tree(row));
+                    batch.push(Row::Tree(row).with_metadata(metadata.as_ref()));
                 }
             }
             Ok((batch, Flow::More))
@@ -106,7 +107,7 @@ impl Inner {
     async fn collect(&mut self, cx: &mut RouterContext, row: &Row) -> Result<FoundDocuments> {
         if let Some(cached) = &self.cached {
             // A variable that cannot be computed is an error, even if nothing uses it.
-            self.lookup.variables.define(row.as_doc(), &mut Variables::default(), &cx.eval)?;
+            self.define(cx, row, &mut Variables::default())?;
             return cached.copy();
         }
         let (mut found, name) = (FoundDocuments::new(cx), self.lookup.from.as_deref().unwrap_or_default());
@@ -122,15 +123,23 @@ impl Inner {
         Ok(found)
     }
 
+    /// Computes the variables of a row, which may read its metadata.
+    fn define(&self, cx: &RouterContext, row: &Row, variables: &mut Variables) -> Result<()> {
+        cx.eval.set_metadata(row.metadata());
+        let defined = self.lookup.variables.define(row.as_doc(), variables, &cx.eval);
+        cx.eval.set_metadata(None);
+        defined
+    }
+
     async fn stream(&self, cx: &mut RouterContext, row: &Row) -> Result<Rows> {
         let (lookup, mut variables) = (&self.lookup, self.scope.variables());
         cx.eval.memory.set(0)?;
-        lookup.variables.define(row.as_doc(), &mut variables, &cx.eval)?;
+        self.define(cx, row, &mut variables)?;
         let scope = Arc::new(self.scope.with_variables(variables)?);
         let mut stages = lookup.pipeline.as_ref().map_or_else(Vec::new, |pipeline| pipeline.stages.clone());
         if let Some(fields) = &lookup.fields {
-            // Documents that the pipeline creates itself are compared after that.
-            let position = usize::from(lookup.from.is_none()).min(stages.len());
+            // Documents that the pipeline creates or searches for itself are compared after that.
+            let position = usize::from(lookup.pipeline.as_ref().is_some_and(SubPipeline::has_source));
             stages.insert(position, doc! { "$match": fields.query(row.as_doc()) }.into());
         }
         open(cx, &scope, Query::of_stage(&scope, lookup.from.as_deref(), stages), None).await.map(Rows::new)

@@ -4,7 +4,7 @@
 //! 2. `open` has the rules of `query::tree` rewrite the plan, and makes a tree of operators of it (`document::pipeline::operator`).
 //! 3. `cursor` pulls batches from the root, for the first reply and for each `getMore`.
 //!
-//! The leaves exchange rows with the shards (`gather`, `summary`), or create them (`sources`). Stages that need only their input have
+//! The leaves exchange rows with the shards (`gather`, `summary`, `hits`), or create them (`sources`). Stages that need only their input have
 //! the same operator as on a shard. The others read further collections (`join`, `lookup`, `graph_lookup`, `union`), run several pipelines
 //! (`facet`), or write (`merge`, `out`). They open their own pipelines by the same route. Only a find by `_id` (`point`) and a tailable
 //! cursor (`tail`) have no tree at the router.
@@ -20,7 +20,9 @@ mod gather;
 mod chunk_read;
 mod summary;
 mod cluster_catalog;
+mod hits;
 mod search;
+mod search_index_list;
 mod sources;
 
 // Operators with an input.

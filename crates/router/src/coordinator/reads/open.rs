@@ -6,10 +6,12 @@ use std::sync::Arc;
 use base::memory::FREE_BYTES;
 use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
-use bson::{Bson, doc};
-use catalog::CollectionRecord;
+use bson::{Bson, Document, doc};
+use catalog::{CollectionRecord, SearchIndexKind};
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
-use document::pipeline::{Pipeline, RankFusion, RouterStage, Row, Stage};
+use document::pipeline::{
+    Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
+};
 use document::{DocRef, Variables};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -47,7 +49,7 @@ pub(super) struct Query {
     /// `None` for `find`, `count` and `distinct`.
     pub(super) pipeline: Option<Vec<Bson>>,
     pub(super) summary: Option<Summary>,
-    /// Its number, if it is an input of a `$rankFusion`.
+    /// Its number, if it is an input of a fusion.
     pub(super) fusion_input: Option<usize>,
     /// Whether the client takes only the first batch.
     pub(super) single_batch: bool,
@@ -80,6 +82,19 @@ impl Query {
         light_input_bytes(stages.map(DocRef::Tree)).filter(|_| matches!(relation, Relation::Collection(_)))
     }
 
+    fn parse(&self, variables: &Variables) -> Result<Pipeline> {
+        let mut parsed = self
+            .pipeline
+            .as_ref()
+            .map(|given| Pipeline::parse(given, variables))
+            .transpose()?
+            .unwrap_or_default();
+        if let Some(input) = self.fusion_input {
+            Fusion::rank(input, &mut parsed);
+        }
+        Ok(parsed)
+    }
+
     fn given(&self) -> &[Bson] {
         self.pipeline.as_deref().unwrap_or_default()
     }
@@ -99,15 +114,7 @@ pub(super) fn open<'a>(
 ) -> BoxFuture<'a, Result<Tree<RouterContext>>> {
     Box::pin(async move {
         let variables = cx.for_parsing(scope.variables());
-        let mut parsed = query
-            .pipeline
-            .as_ref()
-            .map(|given| Pipeline::parse(given, &variables))
-            .transpose()?
-            .unwrap_or_default();
-        if let Some(input) = query.fusion_input {
-            RankFusion::rank(input, &mut parsed);
-        }
+        let parsed = query.parse(&variables)?;
         let tree = Opening { cx, scope, query, parsed, variables: &variables }.tree(relation).await?;
         Ok(if variables.memory.used() > FREE_BYTES {
             Box::new(Reserved { tree, _variables: variables })
@@ -128,8 +135,9 @@ struct Opening<'a> {
 
 impl Opening<'_> {
     async fn tree(self, relation: Option<Relation>) -> Result<Tree<RouterContext>> {
-        if let Some(Stage::Router(RouterStage::Source(_) | RouterStage::RankFusion(_))) =
+        if let Some(Stage::Router(RouterStage::Source(_) | RouterStage::Fusion(_))) =
             self.parsed.stages.first()
+            && text_search(&self.parsed).is_none()
         {
             return self.on_first_stage().boxed().await;
         }
@@ -147,8 +155,12 @@ impl Opening<'_> {
             Relation::Collection(record)
                 if matches!(self.parsed.stages.first(), Some(Stage::VectorSearch(_))) =>
             {
-                self.on_search_index(record).boxed().await
+                self.on_vector_index(record).boxed().await
             }
+            Relation::Collection(record) if text_search(&self.parsed).is_some() => {
+                self.on_text_index(record).boxed().await
+            }
+            Relation::Catalog if text_search(&self.parsed).is_some() => self.on_nothing().boxed().await,
             Relation::Collection(record) => self.on_collection(&record).await,
             Relation::View => self.on_view().boxed().await,
             Relation::Catalog => self.on_catalog().boxed().await,
@@ -222,7 +234,7 @@ impl Opening<'_> {
                 )
                 .await?,
             ),
-            Some(Stage::Router(RouterStage::RankFusion(fusion))) => {
+            Some(Stage::Router(RouterStage::Fusion(fusion))) => {
                 search::fuse(self.cx, self.scope, &self.query, &fusion).await?
             }
             other => unreachable!("{other:?} creates no rows"),
@@ -231,15 +243,65 @@ impl Opening<'_> {
     }
 
     /// As in MongoDB, a search in an index that does not exist finds nothing.
-    async fn on_search_index(mut self, record: Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
-        if let (Some(Stage::VectorSearch(search)), Some([first, ..])) =
-            (self.parsed.stages.first(), self.query.pipeline.as_deref_mut())
-            && let Some(resolved) = search::resolve_search(&self.cx.reads, &record, search).await?
+    async fn on_vector_index(mut self, record: Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
+        while let Some(Stage::VectorSearch(stage)) = self.parsed.stages.first()
+            && let Some(index) =
+                search::find_index(&self.cx.reads, &record, stage.index(), SearchIndexKind::Vector).await?
         {
-            *first = resolved;
+            let resolved = stage.resolve(&index.vectors()?)?;
+            let rows = match search::vector_rows(self.cx, &self.query, (&record, &index), (stage, &resolved))
+                .await
+            {
+                Err(error) if search::is_outdated(&self.cx.reads, &record, &index, &error).await? => continue,
+                rows => rows?,
+            };
+            if let Some(rows) = rows {
+                self.parsed.remove_first();
+                return self.on_rows(rows);
+            }
+            if let Some([first, ..]) = self.query.pipeline.as_deref_mut() {
+                *first = resolved.into();
+            }
             return self.on_collection(&record).await;
         }
         self.on_nothing().await
+    }
+
+    async fn on_text_index(self, record: Arc<CollectionRecord>) -> Result<Tree<RouterContext>> {
+        let wants_meta = mentions_search_meta(self.query.given());
+        while let Some(stage) = text_search(&self.parsed)
+            && let Some(index) =
+                search::find_index(&self.cx.reads, &record, &stage.index, SearchIndexKind::Text).await?
+        {
+            let (rows, meta) = match search::text_rows(
+                self.cx,
+                self.scope,
+                (&record, &index),
+                (stage, &self.parsed.stages[1..]),
+                wants_meta,
+            )
+            .await
+            {
+                Err(error) if search::is_outdated(&self.cx.reads, &record, &index, &error).await? => continue,
+                found => found?,
+            };
+            return self.on_hits(rows, meta);
+        }
+        self.on_nothing().await
+    }
+
+    /// The values of variables become constants, so stages that use `$$SEARCH_META` are parsed again.
+    fn on_hits(mut self, rows: Tree<RouterContext>, meta: Option<Document>) -> Result<Tree<RouterContext>> {
+        if !mentions_search_meta(self.query.given()) {
+            self.parsed.remove_first();
+            return self.on_rows(rows);
+        }
+        let mut variables = self.variables.clone();
+        variables.insert(SEARCH_META, meta.map_or(Bson::Undefined, Bson::Document));
+        let mut parsed = self.query.parse(&variables)?;
+        parsed.remove_first();
+        let scope = &Arc::new(self.scope.with_variables(variables.clone())?);
+        Opening { cx: self.cx, scope, query: self.query, parsed, variables: &variables }.on_rows(rows)
     }
 
     async fn on_view(self) -> Result<Tree<RouterContext>> {
@@ -247,6 +309,16 @@ impl Opening<'_> {
         else {
             return self.on_nothing().await;
         };
+        if let Some(name @ ("$search" | "$searchMeta" | "$vectorSearch")) =
+            self.parsed.stages.first().map(Stage::name)
+            && !view.pipeline.is_empty()
+        {
+            let message = format!(
+                "{name} cannot follow the stages of the view {}: search {} instead",
+                self.query.namespace, view.collection
+            );
+            return Err(Error::new(Code(40_602), message));
+        }
         let (scope, mut query) = (Arc::new(self.scope.for_view(self.cx)?), self.query);
         let mut stages = query.pipeline.take().unwrap_or_else(|| stages_of(&query.read));
         // As a stage, a count can be shared with the shards after any others.
@@ -291,6 +363,9 @@ impl Opening<'_> {
                 let message = format!("$geoNear requires a geospatial index, but {namespace} does not exist");
                 return Err(Error::new(Code::NAMESPACE_NOT_FOUND, message));
             }
+            Some(Stage::Router(RouterStage::Source(Source::Search(_)))) => {
+                return self.on_hits(Values::tree([]), None);
+            }
             Some(Stage::VectorSearch(_)) => drop(self.parsed.remove_first()),
             None if pipeline.is_none() => {
                 let scan = Operation::Scan(ScanCommand::new(namespace.clone(), read.clone()));
@@ -299,6 +374,13 @@ impl Opening<'_> {
             _ => {}
         }
         self.on_rows(Values::tree([]))
+    }
+}
+
+fn text_search(pipeline: &Pipeline) -> Option<&SearchStage> {
+    match pipeline.stages.first()? {
+        Stage::Router(RouterStage::Source(Source::Search(stage))) => Some(stage),
+        _ => None,
     }
 }
 
@@ -319,7 +401,7 @@ pub(super) fn compile(
         let Some(Stage::Router(stage)) = stages.pop_front() else { break };
         tree = match stage {
             // These come only first, where they are the leaf.
-            RouterStage::Source(_) | RouterStage::RankFusion(_) => tree,
+            RouterStage::Source(_) | RouterStage::Fusion(_) => tree,
             RouterStage::Lookup(lookup) => {
                 // The array that this would unwind is never built.
                 let unwind = match stages.pop_front_if(

@@ -133,7 +133,7 @@ async fn create_temporary(
         let command = CreateIndexesCommand { namespace: temporary.clone(), indexes };
         reads.definitions.create_indexes(cx, command).await?;
     }
-    Ok(())
+    reads.definitions.copy_search_indexes(into, temporary).await
 }
 
 async fn write_temporary(

@@ -10,7 +10,7 @@ use document::pipeline::{Row, SessionUsers, Source, documents, value_key};
 
 use super::Reads;
 use super::cluster_catalog::cluster_catalog_rows;
-use super::search::search_index_rows;
+use super::search_index_list::search_index_rows;
 use crate::{ClientRequest, OperationContext};
 
 /// The rows of a source. `database` and `collection` are the input of its pipeline.
@@ -23,6 +23,7 @@ pub(super) async fn source_rows(
 ) -> Result<Vec<Row>> {
     let rows = match (source, collection) {
         (Source::Documents(expression), _) => return documents(expression, context),
+        (Source::Search(_), _) => unreachable!("a search has an operator of its own"),
         (Source::Operations(options), _) => operation_rows(reads, cx, options).await?,
         (Source::Sessions { local, users }, _) => session_rows(reads, cx, *local, users).await?,
         (Source::DataDistribution, _) => reads.statistics.data_distribution(cx).await?,
@@ -32,8 +33,8 @@ pub(super) async fn source_rows(
         }
         (Source::IndexStatistics, Some(namespace)) => index_rows(reads, cx, namespace).await?,
         (Source::PlanCache, Some(namespace)) => plan_cache_rows(reads, namespace).await?,
-        (Source::SearchIndexes(wanted), Some(namespace)) => {
-            search_index_rows(reads, namespace, wanted.as_ref()).await?
+        (Source::SearchIndexes { wanted, details }, Some(namespace)) => {
+            search_index_rows(reads, cx, namespace, wanted.as_ref(), *details).await?
         }
         (Source::ClusterCatalog { shards, balancing }, _) => {
             cluster_catalog_rows(reads, cx, database, *shards, *balancing).await?
@@ -42,7 +43,7 @@ pub(super) async fn source_rows(
             Source::CollectionStatistics(_)
             | Source::IndexStatistics
             | Source::PlanCache
-            | Source::SearchIndexes(_),
+            | Source::SearchIndexes { .. },
             None,
         ) => {
             let message = format!("{} needs a collection", source.name());

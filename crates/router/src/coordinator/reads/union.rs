@@ -1,4 +1,4 @@
-//! The rows of an input, and after them those of other queries: for `$unionWith`, and for the inputs of a `$rankFusion`.
+//! The rows of an input, and after them those of other queries: for `$unionWith`, and for the inputs of a fusion.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

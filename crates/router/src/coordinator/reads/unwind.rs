@@ -39,6 +39,7 @@ impl Unwinder {
             Matches::Known(known) => known.next(),
             Matches::Streamed(rows) => rows.next(cx).await?,
         };
+        let metadata = row.metadata().cloned();
         let joined = match found {
             Some(Row::Raw(document)) => lookup.joined_with_one(row, &document),
             Some(other) => {
@@ -51,12 +52,14 @@ impl Unwinder {
                     self.current.take().filter(|_| self.index == 0 && self.unwind.preserves_empty);
                 let Some(mut row) = unmatched.map(|(row, _)| row.into_tree()) else { return Ok(None) };
                 lookup.detach(&mut row);
-                return Ok(Some(self.with_index(Row::Tree(row), Bson::Null)));
+                return Ok(Some(
+                    self.with_index(Row::Tree(row), Bson::Null).with_metadata(metadata.as_ref()),
+                ));
             }
         };
         cx.eval.read_document(joined.as_doc())?;
         self.index += 1;
-        Ok(Some(self.with_index(joined, Bson::Int64(self.index - 1))))
+        Ok(Some(self.with_index(joined, Bson::Int64(self.index - 1)).with_metadata(metadata.as_ref())))
     }
 
     pub(super) fn suspend(&mut self) {

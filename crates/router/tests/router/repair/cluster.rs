@@ -121,6 +121,7 @@ impl Cluster {
             spawner: process.clone(),
             memory: MemoryBudget::new(100 << 20),
             spill: None,
+            segments: router::open_segments(&(process.store.clone() as _), None, 0, MemoryBudget::default()),
         });
         process.spawn(router.keep_reconciled());
         process.spawn(router.keep_scrubbed());

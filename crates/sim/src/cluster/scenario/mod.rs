@@ -9,6 +9,7 @@ mod directories;
 mod drops;
 mod fixture;
 mod key_directory;
+mod primaries;
 mod read_leases;
 mod recoveries;
 mod reshards;
@@ -111,6 +112,7 @@ const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![
 const OTHER_SCENARIOS: &[(&str, Scenario)] = scenarios![
     drops::a_source_is_dropped_when_it_has_caught_up,
     drops::a_source_is_dropped_when_it_is_sealed,
+    primaries::scattered_reads_gather_them_and_targeted_ones_spread_them,
     read_leases::a_holder_reads_between_writes_and_during_a_split,
     read_leases::a_holder_is_cut_off
 ];

@@ -6,6 +6,7 @@
 use access::action;
 use base::{Code, Error, Result};
 use bson::{Bson, Document, Timestamp, doc};
+use catalog::settings::Parameter;
 use catalog::{SettingChange, Settings};
 use document::{ArrayRef, DocRef, Value};
 use futures::FutureExt;
@@ -81,9 +82,15 @@ fn shown(settings: &Settings, name: &str) -> Result<Document> {
         CHANGE_STREAM_OPTIONS => {
             document.insert("preAndPostImages", doc! { "expireAfterSeconds": "off" });
         }
-        other => return Err(Error::new(Code::NO_SUCH_KEY, format!("Unknown server parameter: {other}"))),
+        other => return Err(unknown(other)),
     }
     Ok(document)
+}
+
+fn unknown(name: &str) -> Error {
+    let advice = Parameter::find(name)
+        .map_or("", |_| ". Use setParameter and getParameter, which apply to the whole cluster");
+    Error::new(Code::NO_SUCH_KEY, format!("Unknown server parameter: {name}{advice}"))
 }
 
 fn set<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
@@ -110,9 +117,7 @@ fn set<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                     format!("the cluster parameter {name} cannot be changed: images expire with their events, after changeLogRetentionSeconds");
                 return Err(Error::new(Code::NOT_IMPLEMENTED, message));
             }
-            (name, _) => {
-                return Err(Error::new(Code::NO_SUCH_KEY, format!("Unknown server parameter: {name}")));
-            }
+            (name, _) => return Err(unknown(name)),
         };
         if !(0..=i64::from(i32::MAX)).contains(&limit_ms) {
             let message = format!("readOperations must be between 0 and {}, not {limit_ms}", i32::MAX);

@@ -3,7 +3,7 @@
 use base::limits::DOCUMENT_BYTES_MAX;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, doc};
-use document::pipeline::{Pipeline, PipelineTarget, RouterStage, Stage, check_target};
+use document::pipeline::{Pipeline, PipelineTarget, Stage, check_target};
 use document::{DocBuf, Variables};
 use router::command::{CreateViewCommand, ViewChange};
 
@@ -63,8 +63,9 @@ fn pipeline(call: &Call<'_>, collection: &str) -> Result<Vec<Bson>> {
     }
     check_target(&stages, PipelineTarget { database: Some(call.database), collection: Some(collection) })?;
     let parsed = Pipeline::parse(&stages, &Variables::of_view_definition())?;
-    if let Some(Stage::Router(last @ (RouterStage::Merge(_) | RouterStage::Out(_)))) = parsed.stages.last() {
-        let message = format!("The aggregation stage {} cannot be used in a view definition", last.name());
+    let mut names = parsed.stages.iter().map(Stage::name);
+    if let Some(name) = names.find(|name| matches!(*name, "$merge" | "$out" | "$score" | "$scoreFusion")) {
+        let message = format!("The aggregation stage {name} cannot be used in a view definition");
         return Err(Error::new(Code::OPTION_NOT_SUPPORTED_ON_VIEW, message));
     }
     let bytes = DocBuf::encode(&doc! { "pipeline": &stages })?.bytes().len();

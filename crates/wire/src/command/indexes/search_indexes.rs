@@ -1,11 +1,13 @@
 //! `createSearchIndexes`, `dropSearchIndex`, `listSearchIndexes` and `updateSearchIndex`: the search indexes of a collection.
 //!
-//! Only those of the type `vectorSearch` are supported. `$text` searches for words, with an index of `createIndexes`.
+//! The router checks definitions, because an update does not name the kind of its index.
 
-use access::action;
+use access::{ActionSet, Authority, Target, action, actions};
+use base::limits::INDEXES_MAX;
 use base::{Code, Error, Result};
 use bson::{Bson, Document, doc};
-use document::vector::VectorIndex;
+use catalog::SearchIndexKind;
+use catalog::search_index::synonym_sources;
 use document::{DocBuf, DocRef, RawDoc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,6 +15,7 @@ use protocol::reply::Reply;
 use router::command::{AggregateCommand, ReadSpec};
 use router::{SearchIndexChange, SearchIndexSelector};
 
+use crate::authorization::call_target;
 use crate::call::{Call, Needs, Spec};
 use crate::command::reads::find::first_batch;
 use crate::fields::{Accepts, Field, Fields, field, required};
@@ -30,8 +33,8 @@ const DEFAULT_NAME: &str = "default";
 pub(crate) const CREATE: Spec = Spec {
     fields: &[required("indexes", Accepts::Array)],
     writes: true,
-    needs: Needs::Collection(action("createSearchIndexes")),
-    ..Spec::asynchronous("createSearchIndexes", "Defines the vectors that `$vectorSearch` compares.", create)
+    needs: Needs::Rule(may_create),
+    ..Spec::asynchronous("createSearchIndexes", "Creates indexes for `$search` and `$vectorSearch`.", create)
 };
 
 pub(crate) const DROP: Spec = Spec {
@@ -54,18 +57,49 @@ pub(crate) const UPDATE: Spec = Spec {
         field("name", Accepts::String),
     ],
     writes: true,
-    needs: Needs::Collection(action("updateSearchIndex")),
+    needs: Needs::Rule(may_update),
     ..Spec::asynchronous("updateSearchIndex", "Replaces the definition of a search index.", update)
 };
 
+fn may_create(call: &Call<'_>, authority: &Authority) -> Result<bool> {
+    const NEEDED: ActionSet = actions("createSearchIndexes");
+    Ok(authority.allows(call_target(call), NEEDED)
+        && new_indexes(call)?.iter().all(|(_, _, definition)| may_read_synonyms(call, authority, definition)))
+}
+
+fn may_update(call: &Call<'_>, authority: &Authority) -> Result<bool> {
+    const NEEDED: ActionSet = actions("updateSearchIndex");
+    Ok(authority.allows(call_target(call), NEEDED)
+        && may_read_synonyms(call, authority, &new_definition(call)))
+}
+
+/// Searches reveal the synonyms, as a view reveals its collection. Whoever may restore a backup can create any user anyway.
+fn may_read_synonyms(call: &Call<'_>, authority: &Authority, definition: &Document) -> bool {
+    const FIND: ActionSet = actions("find");
+    synonym_sources(definition)
+        .all(|source| authority.allows(Target::Collection(call.database, source), FIND))
+        || authority.may_restore()
+}
+
+fn new_indexes(call: &Call<'_>) -> Result<Vec<(String, SearchIndexKind, Document)>> {
+    let indexes = call.documents("indexes")?;
+    match indexes.len() {
+        0 => Err(Error::bad_value("'indexes' must have at least one search index")),
+        1..=INDEXES_MAX => indexes.iter().map(read).collect(),
+        count => Err(Error::new(
+            Code::CANNOT_CREATE_INDEX,
+            format!("{} has too many search indexes: {count}", call.namespace()?),
+        )),
+    }
+}
+
+fn new_definition(call: &Call<'_>) -> Document {
+    call.document("definition").map(|definition| definition.to_document()).unwrap_or_default()
+}
+
 fn create<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let indexes = call.documents("indexes")?;
-        if indexes.is_empty() {
-            return Err(Error::bad_value("'indexes' must have at least one search index"));
-        }
-        let change = SearchIndexChange::Create(indexes.iter().map(read).collect::<Result<_>>()?);
-        let created = change_indexes(call, change).await?;
+        let created = change_indexes(call, SearchIndexChange::Create(new_indexes(call)?)).await?;
         let created = created.into_iter().map(|(id, name)| Bson::Document(doc! { "id": id, "name": name }));
         let mut reply = Reply::new();
         reply.values("indexesCreated", &created.collect::<Vec<_>>());
@@ -74,27 +108,17 @@ fn create<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-/// The name and the definition of an index.
-fn read(index: &DocBuf) -> Result<(String, Document)> {
+/// The name, the kind and the definition of an index.
+fn read(index: &DocBuf) -> Result<(String, SearchIndexKind, Document)> {
     let fields = Fields::read("createSearchIndexes.indexes", INDEX, index.as_raw())?;
-    match fields.str("type") {
-        Some("vectorSearch") => {}
-        None | Some("search") => {
-            let message =
-                "text search indexes are not supported: create an index of the kind \"text\", and use $text";
-            return Err(Error::new(Code::NOT_IMPLEMENTED, message));
-        }
-        Some(other) => return Err(Error::bad_value(format!("unknown type of a search index: {other}"))),
-    }
+    let kind = match fields.str("type") {
+        None => SearchIndexKind::Text,
+        Some(name) => SearchIndexKind::find(name)
+            .ok_or_else(|| Error::bad_value(format!("unknown type of a search index: {name}")))?,
+    };
     let name = fields.str("name").unwrap_or(DEFAULT_NAME).to_owned();
     let definition = fields.element("definition").map(|element| DocRef::Raw(RawDoc::new(element.value)));
-    Ok((name, checked(definition.map(DocRef::to_document).unwrap_or_default())?))
-}
-
-/// Fails with `UnknownError` (8) if the definition is not valid.
-fn checked(definition: Document) -> Result<Document> {
-    VectorIndex::parse(DocRef::Tree(&definition))?;
-    Ok(definition)
+    Ok((name, kind, definition.map(DocRef::to_document).unwrap_or_default()))
 }
 
 fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
@@ -107,9 +131,7 @@ fn drop_index<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
 
 fn update<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
-        let definition = call.document("definition").map(|definition| definition.to_document());
-        let definition = checked(definition.unwrap_or_default())?;
-        change_indexes(call, SearchIndexChange::Update(selector(call)?, definition)).await?;
+        change_indexes(call, SearchIndexChange::Update(selector(call)?, new_definition(call))).await?;
         Ok(Reply::new().ok())
     }
     .boxed()

@@ -198,7 +198,7 @@ fn check_types(call: &Call<'_>) -> Result<()> {
 
 /// Fails with `APIStrictError` (323) for stages that API version 1 does not have.
 fn check_is_stable(stage: &Bson) -> Result<()> {
-    const UNSTABLE: [&str; 15] = [
+    const UNSTABLE: [&str; 17] = [
         "$changeStreamSplitLargeEvent",
         "$currentOp",
         "$indexStats",
@@ -210,6 +210,8 @@ fn check_is_stable(stage: &Bson) -> Result<()> {
         "$querySettings",
         "$queryStats",
         "$rankFusion",
+        "$score",
+        "$scoreFusion",
         "$search",
         "$searchMeta",
         "$shardedDataDistribution",

@@ -192,8 +192,13 @@ impl DefinitionBackend for Recorder {
         Box::pin(async move {
             self.record(cx, format!("changeSearchIndexes {namespace} {change:?}"))?;
             let SearchIndexChange::Create(indexes) = change else { return Ok(Vec::new()) };
-            let index =
-                |(name, definition)| SearchIndexRecord { id: "5f".to_owned(), name, version: 0, definition };
+            let index = |(name, kind, definition)| SearchIndexRecord {
+                id: "5f".to_owned(),
+                name,
+                kind,
+                version: 0,
+                definition,
+            };
             Ok(indexes.into_iter().map(index).collect())
         })
     }

@@ -1,0 +1,66 @@
+//! Full-text search in segments: `$search` and `$searchMeta` (`docs/SEARCH.md`, `docs/decisions/078-text-search.md`).
+//!
+//! A [`Definition`] makes an inverted index of each segment's documents. A [`Search`] is parsed to a query, which the [`Statistics`]
+//! of the collection turn into a plan. Matchers run the plan on each segment.
+//!
+//! Always holds:
+//! - Hits, scores and totals depend only on the documents of the collection, not on shards, segments, pages or pruning.
+//! - A search that exceeds a limit or meets damage fails. It never answers in part.
+
+// From text to tokens.
+pub mod analysis;
+pub mod highlight;
+
+// Definitions.
+mod argument;
+mod field;
+mod scalar;
+mod mapping;
+mod stored_source;
+mod definition;
+
+// The contents of a segment.
+mod varint;
+mod bm25;
+mod postings;
+mod dictionary;
+mod reader;
+mod column;
+mod geo;
+mod inverter;
+mod builder;
+
+// Queries.
+mod automaton;
+mod trie;
+mod fuzzy;
+mod pattern;
+mod score;
+mod query;
+mod query_string;
+mod operators;
+
+// Plans.
+mod words;
+mod synonyms;
+mod statistics;
+mod plan;
+mod planner;
+
+// From a plan to the results.
+mod matcher;
+mod order;
+mod top;
+mod totals;
+mod highlighter;
+mod search;
+
+pub use definition::Definition;
+pub use search::{Found, Page, Search};
+pub use statistics::Statistics;
+pub use synonyms::Synonyms;
+pub use top::Hit;
+pub use totals::Totals;
+
+/// Changes whenever the bytes of a segment would, also through an analyzer. Replicas then build their segments again.
+pub const FORMAT: u32 = 1;

@@ -1,0 +1,15 @@
+//! Searches of collections in memory, in the steps that a router takes.
+
+#[path = "../../../document/tests/support/json.rs"]
+mod json;
+#[path = "../../../segments/tests/support/replica.rs"]
+mod replica;
+#[path = "../../../document/tests/support/seed.rs"]
+mod seed;
+
+mod collection;
+mod plain;
+
+mod limits;
+mod model;
+mod scripts;

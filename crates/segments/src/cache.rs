@@ -1,0 +1,118 @@
+//! The cache of what was read or decoded from the files of segments.
+//!
+//! Invariant: it borrows its memory from the cache of the store, so both together keep the size that the operator has set.
+
+use std::any::{Any, TypeId};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quick_cache::sync::DefaultLifecycle;
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use storage::Store;
+
+/// The memory of an entry besides its contents.
+const ENTRY_BYTES: u64 = 160;
+const LOAN_STEP_BYTES: u64 = 1 << 20;
+/// An entry must fit into one part, and a dictionary of terms can have many megabytes.
+const PART_BYTES_MIN: u64 = 256 << 20;
+const PARTS_MAX: u64 = 16;
+
+/// The number of a segment. Two segments of a node never have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, minicbor::Encode, minicbor::Decode)]
+#[cbor(transparent)]
+pub(crate) struct SegmentNumber(#[n(0)] pub(crate) u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Slot {
+    Range { offset: u64, bytes: usize },
+    Decoded(TypeId, u64),
+}
+
+#[derive(Clone)]
+pub(crate) enum Entry {
+    Range(Bytes),
+    /// With its size.
+    Decoded(Arc<dyn Any + Send + Sync>, usize),
+}
+
+#[derive(Clone)]
+struct Weight;
+
+impl Weighter<(SegmentNumber, Slot), Entry> for Weight {
+    fn weight(&self, _: &(SegmentNumber, Slot), entry: &Entry) -> u64 {
+        let bytes = match entry {
+            Entry::Range(bytes) => bytes.len(),
+            Entry::Decoded(_, bytes) => *bytes,
+        };
+        ENTRY_BYTES + bytes as u64
+    }
+}
+
+pub(crate) struct Cache {
+    entries: quick_cache::sync::Cache<(SegmentNumber, Slot), Entry, Weight>,
+    lender: Weak<dyn Store>,
+    borrowed_bytes: Mutex<u64>,
+    /// Segments that have ended, and may still have entries.
+    ended: Mutex<BTreeSet<SegmentNumber>>,
+}
+
+impl Cache {
+    /// It takes up to three quarters of the store's cache, which has this size.
+    pub(crate) fn new(lender: &Arc<dyn Store>, shared_bytes: u64) -> Cache {
+        let bytes = shared_bytes / 4 * 3;
+        let options = OptionsBuilder::new()
+            .weight_capacity(bytes)
+            .estimated_items_capacity((bytes >> 13).max(64) as usize)
+            .shards((bytes / PART_BYTES_MIN).clamp(1, PARTS_MAX) as usize)
+            .build()
+            .expect("capacity and number of items are set");
+        let entries = quick_cache::sync::Cache::with_options(
+            options,
+            Weight,
+            DefaultHashBuilder::default(),
+            DefaultLifecycle::default(),
+        );
+        Cache {
+            entries,
+            lender: Arc::downgrade(lender),
+            borrowed_bytes: Mutex::default(),
+            ended: Mutex::default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, segment: SegmentNumber, slot: Slot) -> Option<Entry> {
+        self.entries.get(&(segment, slot))
+    }
+
+    pub(crate) fn insert(&self, segment: SegmentNumber, slot: Slot, entry: Entry) {
+        self.entries.insert((segment, slot), entry);
+        self.borrow(u64::max);
+    }
+
+    pub(crate) fn end(&self, segment: SegmentNumber) {
+        self.ended.lock().insert(segment);
+    }
+
+    /// Removes the entries of segments that have ended, and returns their memory to the store.
+    pub(crate) fn sweep(&self) {
+        let ended = std::mem::take(&mut *self.ended.lock());
+        if !ended.is_empty() {
+            self.entries.retain(|(segment, _), _| !ended.contains(segment));
+            self.borrow(|_, needed| needed);
+        }
+    }
+
+    fn borrow(&self, choose: fn(u64, u64) -> u64) {
+        let needed = self.entries.weight().next_multiple_of(LOAN_STEP_BYTES).min(self.entries.capacity());
+        let mut borrowed = self.borrowed_bytes.lock();
+        let bytes = choose(*borrowed, needed);
+        if std::mem::replace(&mut *borrowed, bytes) != bytes
+            && let Some(store) = self.lender.upgrade()
+        {
+            store.lend_cache(bytes);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! What the life cycle needs to know: where documents are, and how a kind of index makes a segment of them.
+//!
+//! Invariant: the same documents give the same bytes. A builder reads no clock, draws no random number and starts no thread.
+
+use bytes::Bytes;
+use document::{ArrayRef, DocBuf, DocRef, Value, key};
+use storage::KeyRange;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::keys::Fingerprint;
+use crate::{Output, Result};
+
+/// Where a keyspace has its documents.
+#[derive(Clone, Debug)]
+pub struct Documents {
+    /// Their keys.
+    pub range: KeyRange,
+    /// The document of a key and its value.
+    pub decode: fn(&[u8], &Bytes) -> storage::Result<DocBuf>,
+}
+
+/// The definition of a derived index.
+pub trait Kind: Send + Sync {
+    /// Whether segments depend on this top-level field. A change of other fields keeps the row of a document.
+    fn reads(&self, field: &str) -> bool;
+
+    /// Begins a segment. Many get only one document, so this must be cheap.
+    fn builder(&self) -> Box<dyn Builder + '_>;
+}
+
+/// Writes one segment.
+pub trait Builder {
+    /// Adds the next row. No content of a document is a reason to fail.
+    fn add(&mut self, document: DocRef<'_>, out: &mut Output) -> Result<()>;
+
+    /// Whether the segment must end. A builder needs at most about 64 MiB, also to finish.
+    fn is_full(&self) -> bool;
+
+    /// Writes the rest, after at least one row.
+    fn finish(self: Box<Self>, out: &mut Output) -> Result<()>;
+}
+
+pub(crate) fn fingerprint(kind: &dyn Kind, document: DocRef<'_>) -> Fingerprint {
+    let (mut hash, mut encoded) = (0, Vec::new());
+    for (name, value) in document.iter().filter(|(name, _)| kind.reads(name)) {
+        let bytes = match value {
+            Value::String(text) => text.as_bytes(),
+            Value::Document(DocRef::Raw(raw)) | Value::Array(ArrayRef::Raw(raw)) => raw.bytes(),
+            Value::Binary { bytes, subtype } => {
+                hash = xxh3_64_with_seed(&[subtype], hash);
+                bytes
+            }
+            _ => {
+                encoded.clear();
+                key::encode(&value, &mut encoded);
+                &encoded
+            }
+        };
+        hash = [name.as_bytes(), value.kind().name().as_bytes(), bytes]
+            .into_iter()
+            .fold(hash, |hash, part| xxh3_64_with_seed(part, hash));
+    }
+    Fingerprint(hash)
+}
