@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(13));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(14));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +102,10 @@ pub enum Feature {
     ReadLeases,
     /// Replicas derive segments for search indexes, which can be full-text or approximate.
     SearchSegments,
+    /// Time series are stored in buckets of compressed columns, and new ones sort the fields of their sources.
+    SeriesBuckets,
+    /// A collection has an option that turns its derived columns off.
+    ColumnsOption,
 }
 
 impl Feature {
@@ -142,6 +146,7 @@ impl Feature {
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
+            Feature::SeriesBuckets | Feature::ColumnsOption => 14,
         })
     }
 }
