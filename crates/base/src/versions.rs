@@ -104,8 +104,6 @@ pub enum Feature {
     SearchSegments,
     /// Time series are stored in buckets of compressed columns, and new ones sort the fields of their sources.
     SeriesBuckets,
-    /// A collection has an option that turns its derived columns off.
-    ColumnsOption,
 }
 
 impl Feature {
@@ -146,7 +144,7 @@ impl Feature {
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
-            Feature::SeriesBuckets | Feature::ColumnsOption => 14,
+            Feature::SeriesBuckets => 14,
         })
     }
 }

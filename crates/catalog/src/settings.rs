@@ -81,6 +81,15 @@ pub const CHANGE_LOG_NODE_MIB: Number =
 /// Whether vector indexes without the option `approximate` give approximate results.
 pub const APPROXIMATE_VECTOR_SEARCH: Flag = Flag { name: "approximateVectorSearch", default: false };
 
+/// Whether replicas derive columns for the paths that scans use.
+pub const COLUMNS_ENABLED: Flag = Flag { name: "columnsEnabled", default: true };
+/// A collection with fewer documents gets no columns.
+pub const COLUMNS_MIN_DOCUMENTS: Number =
+    Number { name: "columnsMinDocuments", default: 10_000, min: 1, max: i32::MAX };
+/// After so many seconds without a scan, a path loses its column. The default keeps those of a daily report.
+pub const COLUMNS_UNUSED_SECONDS: Number =
+    Number { name: "columnsUnusedSeconds", default: 25 * 60 * 60, min: 1, max: i32::MAX };
+
 /// All server parameters that `setParameter` changes.
 pub const PARAMETERS: &[Parameter] = &[
     Parameter::Flag(APPROXIMATE_VECTOR_SEARCH),
@@ -88,6 +97,9 @@ pub const PARAMETERS: &[Parameter] = &[
     Parameter::Number(CHANGE_LOG_NODE_MIB),
     Parameter::Number(CHANGE_LOG_SECONDS),
     Parameter::Number(CHANGE_LOG_SHARD_MIB),
+    Parameter::Flag(COLUMNS_ENABLED),
+    Parameter::Number(COLUMNS_MIN_DOCUMENTS),
+    Parameter::Number(COLUMNS_UNUSED_SECONDS),
     Parameter::Number(LOG_LEVEL),
     Parameter::Flag(QUIET),
     Parameter::Number(TRUSTED_DATE),

@@ -158,6 +158,10 @@ impl View for UnionView {
         })
     }
 
+    fn members(&self) -> Vec<Arc<dyn View>> {
+        self.members.iter().map(|member| Arc::clone(&member.view)).collect()
+    }
+
     /// Hashes have nothing to do with values, so each shard is a random sample.
     fn random_part(&self) -> Option<(&Arc<dyn View>, u64)> {
         let (position, parts) = self.widest;

@@ -150,6 +150,11 @@ pub trait View: Send + Sync + 'static {
         Box::new(ScanCursor { view: self, scan: None, current: None })
     }
 
+    /// The views of several keyspaces that this one unites. Empty if it shows one keyspace.
+    fn members(&self) -> Vec<Arc<dyn View>> {
+        Vec::new()
+    }
+
     /// A view with a random part of the keys, and how many such parts make the whole, if estimates are cheaper on it.
     fn random_part(&self) -> Option<(&Arc<dyn View>, u64)> {
         None
