@@ -154,6 +154,7 @@ codes! {
     SHUTDOWN_IN_PROGRESS = 91, "ShutdownInProgress";
     SOCKET_EXCEPTION = 9_001, "SocketException";
     INVALID_REPLICA_SET_CONFIG = 93, "InvalidReplicaSetConfig";
+    NOT_YET_INITIALIZED = 94, "NotYetInitialized";
     OPERATION_FAILED = 96, "OperationFailed";
     INDEX_OPTIONS_CONFLICT = 85, "IndexOptionsConflict";
     INDEX_KEY_SPECS_CONFLICT = 86, "IndexKeySpecsConflict";
