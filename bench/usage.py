@@ -7,6 +7,11 @@ import time
 from pathlib import Path
 
 MIB = 1 << 20
+WINDOW_S = 0.5
+IDLE_SHARE = 0.03
+# Flushes and the last merges begin five seconds after the last write.
+QUIET_S = 6.5
+BUSY_S_MAX = 3600
 
 
 def counter(pid: int, file: str, name: str) -> int:
@@ -21,6 +26,21 @@ def cpu_seconds(pid: int) -> float:
     """Of all threads, also those that have ended. This clock is far more precise than /proc."""
     # The id that clock_getcpuclockid(3) returns.
     return time.clock_gettime((~pid << 3) | 2)
+
+
+def await_idle(pid: int) -> float:
+    """Returns the CPU time up to the end of the last busy window."""
+    first = busy_until = previous = cpu_seconds(pid)
+    started = quiet_since = time.monotonic()
+    while time.monotonic() < quiet_since + QUIET_S:
+        time.sleep(WINDOW_S)
+        current = cpu_seconds(pid)
+        if current - previous > IDLE_SHARE * WINDOW_S:
+            busy_until, quiet_since = current, time.monotonic()
+        if quiet_since > started + BUSY_S_MAX:
+            raise TimeoutError("The server stays busy without clients.")
+        previous = current
+    return busy_until - first
 
 
 def memory_mib(pid: int) -> float:

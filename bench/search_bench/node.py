@@ -25,10 +25,6 @@ INDEX = "default"
 BATCH_DOCUMENTS = 400
 MEMORY_ALLOWANCE_MIB = 300
 POLL_S = 0.1
-WINDOW_S = 0.5
-IDLE_SHARE = 0.03
-# Flushes and the last merges begin five seconds after the last write.
-QUIET_S = 6.5
 TIMEOUT_S = 3600
 
 
@@ -74,7 +70,7 @@ class SearchNode:
             time.sleep(POLL_S)
 
     def build(self, kind: str, definition: Document) -> Cost:
-        self.await_idle()
+        usage.await_idle(self.pid)
         self.end_phase("before the index")
         return self.with_background("build", lambda: self.create_index(kind, definition))
 
@@ -90,23 +86,9 @@ class SearchNode:
 
     def with_background(self, phase: str, work: Callable[[], None]) -> Cost:
         cost = cost_of(self.cpu_seconds, work)
-        background_s = self.await_idle()
+        background_s = usage.await_idle(self.pid)
         self.end_phase(phase)
         return Cost(cost.cpu_s + background_s, cost.time_s)
-
-    def await_idle(self) -> float:
-        """Returns the CPU time up to the end of the last busy window."""
-        first = busy_until = previous = self.cpu_seconds()
-        started = quiet_since = time.monotonic()
-        while time.monotonic() < quiet_since + QUIET_S:
-            time.sleep(WINDOW_S)
-            current = self.cpu_seconds()
-            if current - previous > IDLE_SHARE * WINDOW_S:
-                busy_until, quiet_since = current, time.monotonic()
-            if quiet_since > started + TIMEOUT_S:
-                raise TimeoutError("The node stays busy without clients.")
-            previous = current
-        return busy_until - first
 
     def end_phase(self, name: str) -> None:
         self.peaks_mib[name] = max(self.peaks_mib.get(name, 0), usage.peak_memory_mib(self.pid))
