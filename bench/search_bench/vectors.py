@@ -15,7 +15,7 @@ from .node import INDEX, Document, SearchNode, running
 from .vector_peers import Faiss, pgvector
 
 RECALL = 0.95
-# Two builds of one index differ by about this much.
+# The loss that still counts as the same recall.
 RECALL_TOLERANCE = 0.01
 # The first queries find the effort and warm the caches. The others are measured.
 TUNING_QUERIES = 100
