@@ -14,4 +14,8 @@ export default [
     files: ["tests/drivers/mongosh/**"],
     languageOptions: { sourceType: "script", globals: { ...globals.mongo, MinKey: "readonly", MaxKey: "readonly" } },
   },
+  {
+    files: ["tests/shell/scripts/**"],
+    languageOptions: { sourceType: "commonjs", globals: { ...globals.mongo, db: "writable", EJSON: "readonly", NumberDecimal: "readonly" } },
+  },
 ];

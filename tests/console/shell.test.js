@@ -109,10 +109,10 @@ test("psdb shell has the methods of the box, and the box has its words", () => {
   const source = (file) => readFileSync(new URL(`../../crates/cli/src/shell/${file}`, import.meta.url), "utf8");
   const files = readdirSync(new URL("../../crates/cli/src/shell/method", import.meta.url));
   const tables = files.map((file) => source(`method/${file}`)).join("\n");
-  const theirs = [...tables.matchAll(/ method\(\s*"(\w+)"/g)].map(([, name]) => name);
+  const theirs = [...tables.matchAll(/ (?:method|scripted)\(\s*"(\w+)"/g)].map(([, name]) => name);
   const ours = [COLLECTION_METHODS, CURSOR_METHODS, DATABASE_METHODS].flatMap((methods) => [...methods.keys()]);
   for (const name of ours) assert.ok(theirs.includes(name), name);
-  const examples = [...source("words.rs").matchAll(/^ {4}\("\w+", (".*")\),$/gm)];
+  const examples = [...source("rewrite/words.rs").matchAll(/^ {4}\("\w+", (".*")\),$/gm)];
   assert.ok(examples.length);
   for (const [, example] of examples) assert.ok(parseStatement(JSON.parse(example)).command);
 });

@@ -63,7 +63,6 @@ impl Target {
 
     /// The same with the argument of the shell, which is an address or a database.
     pub fn options_for(&self, argument: Option<&str>) -> Result<ConnectionString, Failure> {
-        let variable = std::env::var(URI_VARIABLE).ok();
         let is_host = |word: &str| {
             let resolves = (word, 0).to_socket_addrs().is_ok();
             // If it was meant as a host, the statements are about to run on another server.
@@ -74,7 +73,30 @@ impl Target {
             }
             resolves
         };
-        let address = self.address.resolve(argument, variable.as_deref(), &is_host)?;
+        self.resolve(argument, &is_host)
+    }
+
+    /// The same for `mongosh`, where one word is always a database, and an address without a port may have `--port`.
+    pub fn options_for_mongosh(mut self, argument: Option<&str>) -> Result<ConnectionString, Failure> {
+        let has_only_port = self.address.port.is_some() && self.address.host.is_none();
+        let Some(address) =
+            argument.filter(|word| has_only_port && word.contains(['.', '/']) && !word.contains("://"))
+        else {
+            return self.resolve(argument, &|_| false);
+        };
+        let (host, database) =
+            address.split_once('/').map_or((address, None), |(host, database)| (host, Some(database)));
+        self.address.host = Some(host.to_owned());
+        self.resolve(database, &|_| false)
+    }
+
+    fn resolve(
+        &self,
+        argument: Option<&str>,
+        is_host: &dyn Fn(&str) -> bool,
+    ) -> Result<ConnectionString, Failure> {
+        let variable = std::env::var(URI_VARIABLE).ok();
+        let address = self.address.resolve(argument, variable.as_deref(), is_host)?;
         let mut options = self.user.sign_in_to(&self.tls.add_to(&address.uri))?;
         options.database = address.database.or(options.database);
         options.wait_observer = Some(waiting::observer(&options));

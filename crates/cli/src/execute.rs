@@ -28,11 +28,15 @@ pub async fn execute(client: &Client, database: &str, mut request: Request) -> R
     // With `explain: true`, the reply to an aggregation is its plan and not a cursor.
     let explains = request.command.get_bool("explain").is_ok_and(|explain| explain);
     if request.answer.is_cursor() && !explains {
-        return read(client, &database, request).await;
+        return read(client.open_cursor(&database, request.command).await?, &request.answer).await;
     }
     let ids = if request.answer == Answer::Inserted { add_ids(&mut request.command) } else { Vec::new() };
-    let mut reply = client.run_command(&database, request.command).await?;
-    Ok(match request.answer {
+    Ok(interpret(request.answer, client.run_command(&database, request.command).await?, ids))
+}
+
+/// The outcome of a reply that is no cursor. `ids` are those of inserted documents.
+pub fn interpret(answer: Answer, mut reply: Document, ids: Vec<Bson>) -> Outcome {
+    match answer {
         Answer::Field("databases") => {
             let databases = reply.get_array("databases").into_iter().flatten();
             Outcome::Table(databases.filter_map(Bson::as_document).cloned().collect())
@@ -42,19 +46,17 @@ pub async fn execute(client: &Client, database: &str, mut request: Request) -> R
             Some(value) => Outcome::Value(value),
         },
         Answer::Done(done) => Outcome::Sentence(done, without_session_fields(reply)),
-        Answer::Inserted | Answer::Updated | Answer::Deleted => Outcome::Sentence(
-            report(&request.answer, &reply, &ids),
-            details(&request.answer, &reply, ids).into(),
-        ),
+        Answer::Inserted | Answer::Updated | Answer::Deleted => {
+            Outcome::Sentence(report(&answer, &reply, &ids), details(&answer, &reply, ids).into())
+        }
         Answer::Reply => Outcome::Value(without_session_fields(reply)),
         Answer::Documents { .. } | Answer::First | Answer::Table => Outcome::Value(reply.into()),
-    })
+    }
 }
 
-/// Sends a request whose reply is a cursor.
-async fn read(client: &Client, database: &str, request: Request) -> Result<Outcome, ClientError> {
-    let mut cursor = client.open_cursor(database, request.command).await?;
-    Ok(match request.answer {
+/// The outcome of a reply that is a cursor.
+pub async fn read(mut cursor: DocumentCursor, answer: &Answer) -> Result<Outcome, ClientError> {
+    Ok(match answer {
         Answer::First => cursor.next().await?.map_or(Outcome::Nothing, |found| Outcome::Value(found.into())),
         Answer::Table => Outcome::Table(cursor.collect().await?),
         _ => Outcome::Cursor(Box::new(cursor)),

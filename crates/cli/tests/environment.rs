@@ -7,7 +7,8 @@ use crate::process::{NodeFiles, NodeProcess, run, run_with};
 use crate::recover::until;
 
 /// Variables that mean something else to other commands.
-const TAKEN: [&str; 5] = ["PSDB_URI", "PSDB_PASSWORD", "PSDB_LOG", "PSDB_HISTORY", "PSDB_FIRST_PASSWORD"];
+const TAKEN: [&str; 6] =
+    ["PSDB_URI", "PSDB_SHELL_MEMORY_MIB", "PSDB_PASSWORD", "PSDB_LOG", "PSDB_HISTORY", "PSDB_FIRST_PASSWORD"];
 
 /// Whether Kubernetes may set this variable for a service whose name begins with `psdb`.
 fn is_injected(variable: &str) -> bool {

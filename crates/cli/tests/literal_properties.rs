@@ -5,7 +5,7 @@
 use bson::{Bson, Document};
 use cli::literal::print::{self, Palette};
 use cli::literal::{json, parse};
-use cli::shell::{balance, statement};
+use cli::shell::rewrite::{Continuation, Rules, rewrite};
 use proptest::prelude::*;
 
 proptest! {
@@ -19,12 +19,12 @@ proptest! {
 
     #[test]
     fn text_that_looks_like_a_statement_is_parsed_or_refused(
-        text in "(db|find|insert|update|use|show|if|try|let|#!|1)[ ;\n*+=?!é.a-c(){}\\[\\]:,'\"/$0-9\\\\-]{0,60}"
+        text in "(db|find|insert|update|use|show|if|try|let|for|class|#!|1)[ `>;\n*+=?!é.a-c(){}\\[\\]:,'\"/$0-9\\\\-]{0,60}"
     ) {
-        if let Err(error) = statement::parse(&text, &mut Default::default()) {
+        if let Err(error) = rewrite(&text, Rules { shows_results: true, keeps_going: true, ..Rules::default() }) {
             prop_assert!(error.render(&text).contains('^'));
         }
-        let _ = balance::balance(&text);
+        Continuation::default().is_needed(&text, Default::default());
     }
 
     #[test]

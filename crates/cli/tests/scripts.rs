@@ -4,25 +4,21 @@
 //! JSON. For a statement, it is the command on the wire and how its reply is interpreted; `shell.rs` runs statements on a node. To update the outputs, run
 //! `UPDATE_GOLDENFILES=1 cargo test -p psdb-cli`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::rc::Rc;
 
 use cli::execute::Outcome;
 use cli::literal::print::{self, Palette};
 use cli::literal::{json, parse};
 use cli::request::Request;
-use cli::shell::evaluate::{Evaluator, Scope};
+use cli::shell::Dialect;
 use cli::shell::method::Owner;
-use cli::shell::server::Server;
-use cli::shell::statement;
-use cli::shell::syntax::{Expression, StatementKind};
-use cli::shell::value::{Stop, Value};
-use client::ClientError;
+use cli::shell::server::{Sent, Server};
+use cli::shell::session::{Origin, Session, on_own_thread};
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use goldenscript::{Command, Context};
 
 #[test]
@@ -30,9 +26,13 @@ fn literals_pass_their_scripts() {
     run_all("literal", &mut Literals);
 }
 
-#[test]
-fn statements_pass_their_scripts() {
-    run_all("statement", &mut Statements);
+#[tokio::test]
+async fn statements_pass_their_scripts() {
+    let scripts = on_own_thread(|| {
+        run_all("statement", &mut Statements);
+        Ok(())
+    });
+    scripts.await.expect("the scripts pass");
 }
 
 #[test]
@@ -81,38 +81,13 @@ impl goldenscript::Runner for Statements {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _context: &Context) -> Result<String, Box<dyn Error>> {
-        let statements = match statement::parse(&command.name, &mut BTreeSet::new()) {
-            Ok(statements) => statements,
-            Err(error) => return Ok(error.render(&command.name)),
-        };
-        let mut recorder = Recorder::default();
-        for statement in statements {
-            match statement.kind {
-                StatementKind::Show(request) => drop(recorder.send(DATABASE, request)),
-                StatementKind::Expression(expression) => {
-                    match futures::executor::block_on(evaluate(&mut recorder, expression)) {
-                        Ok(()) => {}
-                        Err(Stop::Mistake(error) | Stop::Fault(error)) => {
-                            recorder.note(error.render(&command.name))
-                        }
-                        Err(_) => return Err("the recorder refuses nothing".into()),
-                    }
-                }
-                other => recorder.note(format!("{other:?}")),
-            }
+        let recorder = Rc::new(Recorder::default());
+        let session = Session::with(recorder.clone(), Box::new(std::io::sink()), Dialect::Psdb);
+        if let Err(failure) = session.and_then(|mut session| session.run(&command.name, Origin::Typed)) {
+            recorder.note(failure.message);
         }
-        Ok(recorder.lines.into_inner()?.join("\n"))
+        Ok(recorder.lines.take().join("\n"))
     }
-}
-
-async fn evaluate(server: &mut Recorder, expression: Expression) -> Result<(), Stop> {
-    let scope = &mut Scope { database: DATABASE.to_owned(), variables: BTreeMap::new() };
-    let mut evaluator = Evaluator { server, scope, as_json: false };
-    let value = evaluator.unsettled(expression).await?;
-    if let Value::Cursor(cursor) = evaluator.settle(value).await? {
-        cursor.lock().await.next(evaluator.server).await?;
-    }
-    Ok(())
 }
 
 /// The current database.
@@ -121,36 +96,22 @@ const DATABASE: &str = "test";
 /// A server that notes each request, and finds nothing.
 #[derive(Default)]
 struct Recorder {
-    lines: Mutex<Vec<String>>,
+    lines: RefCell<Vec<String>>,
 }
 
 impl Recorder {
     fn note(&self, line: String) {
-        self.lines.lock().expect("no test panics with the lock").push(line);
+        self.lines.borrow_mut().push(line);
     }
 }
 
 impl Server for Recorder {
-    fn send<'s>(
-        &'s self,
-        database: &'s str,
-        request: Request,
-    ) -> BoxFuture<'s, Result<Outcome, ClientError>> {
+    fn send<'s>(&'s self, database: &'s str, request: Request) -> Sent<'s> {
         let place = match request.database.as_deref().unwrap_or(database) {
             DATABASE => String::new(),
             other => format!("on {other}: "),
         };
         self.note(format!("{place}{}\n{:?}", print::document_line(&request.command), request.answer));
-        std::future::ready(Ok(Outcome::Nothing)).boxed()
-    }
-
-    fn sign_in(
-        &mut self,
-        database: String,
-        user: String,
-        password: String,
-    ) -> BoxFuture<'_, Result<(), ClientError>> {
-        self.note(format!("sign in as {user}@{database} with {password}"));
-        std::future::ready(Ok(())).boxed()
+        std::future::ready(Ok(Outcome::Nothing)).boxed_local()
     }
 }

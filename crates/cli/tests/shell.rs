@@ -12,10 +12,16 @@ use crate::scripts::run_all;
 
 #[test]
 fn statements_pass_their_scripts_on_a_node() {
-    run_all("shell", &mut Shell(NodeProcess::start(&["--name", "n1"])));
+    run_all("shell", &mut Shell(NodeProcess::start(&["--name", "n1"]), "shell"));
 }
 
-struct Shell(NodeProcess);
+#[test]
+fn statements_of_mongosh_pass_their_scripts_on_a_node() {
+    run_all("mongosh", &mut Shell(NodeProcess::start(&[]), "mongosh"));
+}
+
+/// A node, and the subcommand.
+struct Shell(NodeProcess, &'static str);
 
 impl goldenscript::Runner for Shell {
     type Command = Command;
@@ -23,7 +29,7 @@ impl goldenscript::Runner for Shell {
     fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn Error>> {
         let (text, path) = (command.name.replace('¶', "\n"), self.0.files().path("js"));
         let file = path.to_str().ok_or("the path is not UTF-8")?;
-        let mut arguments = vec!["shell".to_owned(), self.0.uri()];
+        let mut arguments = vec![self.1.to_owned(), self.0.uri()];
         let options = context.tags.iter().filter(|tag| !matches!(tag.as_str(), "file" | "pipe"));
         arguments.extend(options.map(|option| format!("--{option}")));
         if context.tags.contains("file") {
@@ -59,10 +65,29 @@ fn long_expressions_are_computed_and_deep_ones_are_refused() {
         nested("1 ? 1 : ", ""),
         nested("if (1) {", "}"),
         nested("print({a: ", "})"),
-        format!("x = 1; {}", "x = [x]; ".repeat(300)),
+        format!("x = 1; {} x", "x = [x]; ".repeat(300)),
     ] {
         let end = offline(&text);
         assert!(end.code == 1 && end.stderr.contains("levels deep"), "{}", end.stderr);
+    }
+}
+
+#[test]
+fn a_script_that_exhausts_a_budget_ends_with_an_error() {
+    for name in ["shell", "mongosh"] {
+        for (text, message) in [
+            ("function f() { f() } f()", "call stack"),
+            ("const o = {get a() { return bsonsize(o) }}; o.a", "call stack"),
+            ("const all = []; for (;;) all.push(new ArrayBuffer(100000))", "16 MiB"),
+            ("let list; for (;;) list = {list}", "16 MiB"),
+            ("let a = [1]; for (let i = 0; i < 60; i++) a = [a, a]; bsonsize({a})", "too large"),
+            ("bsonsize({a: new Array(2 ** 32 - 1)})", "too large"),
+            ("const a = {}; a.b = [a]; bsonsize(a)", "circular"),
+            ("await new Promise(() => {})", "nothing will resolve"),
+        ] {
+            let end = run_with(&[("PSDB_SHELL_MEMORY_MIB", "16")], &[name, "--nodb", "--eval", text]);
+            assert!(end.code == 1 && end.stderr.contains(message), "{name}: {text}: {}", end.stderr);
+        }
     }
 }
 

@@ -34,6 +34,8 @@ pub struct DocumentCursor {
     read_time: Option<Timestamp>,
     /// Whether [`DocumentCursor::next_batch`] has returned the first batch.
     has_begun: bool,
+    /// The fields that make a `getMore` a statement of the cursor's transaction.
+    pub(crate) transaction_fields: Document,
 }
 
 impl DocumentCursor {
@@ -56,6 +58,7 @@ impl DocumentCursor {
             resume_token: None,
             read_time: None,
             has_begun: false,
+            transaction_fields: Document::new(),
         };
         cursor.take_batch(reply, "firstBatch")?;
         Ok(cursor)
@@ -95,6 +98,11 @@ impl DocumentCursor {
     /// Asks for at most this many documents in each further batch.
     pub fn set_batch_size(&mut self, documents: usize) {
         self.batch_size = i64::try_from(documents).ok();
+    }
+
+    /// Sets how long the server waits for new documents in each further request. `None` is its default.
+    pub fn set_await_ms(&mut self, await_ms: Option<i64>) {
+        self.await_ms = await_ms;
     }
 
     /// Of a change stream: the token after the batch that was fetched last.
@@ -151,6 +159,7 @@ impl DocumentCursor {
             if let Some(ms) = self.await_ms {
                 command.insert("maxTimeMS", ms);
             }
+            command.extend(self.transaction_fields.clone());
             let reply = run(&self.servers, self.server, &self.database, &command).await?;
             self.take_batch(&reply, "nextBatch")
         }

@@ -46,6 +46,13 @@ impl WriteSession {
         let id = DocBuf::encode(&bson::doc! { "lsid": { "id": id } }).expect("no name or value holds a NUL");
         WriteSession { id, transaction_number: 0 }
     }
+
+    /// `lsid` and `txnNumber`.
+    pub(crate) fn fields(&self) -> Document {
+        let mut fields = self.id.to_document();
+        fields.insert("txnNumber", self.transaction_number);
+        fields
+    }
 }
 
 /// Encodes a document. Fails if a field name contains a NUL.

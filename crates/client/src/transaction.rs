@@ -1,8 +1,10 @@
 //! Multi-document transactions. All commands of one go to the same server. Nothing is retried: that is left to the caller.
 
 use bson::{Document, doc};
+use document::DocBuf;
 
 use crate::client::Client;
+use crate::cursor::DocumentCursor;
 use crate::error::ClientError;
 use crate::message::{self, Command, WriteSession};
 
@@ -23,11 +25,26 @@ impl Client {
 
 impl ClientTransaction {
     /// Runs a statement and returns the reply.
-    pub async fn run_command(
+    pub async fn run_command(&mut self, database: &str, command: Document) -> Result<Document, ClientError> {
+        Ok(self.send(database, command).await?.0.to_document())
+    }
+
+    /// Runs a statement that returns a cursor, which can be read until the transaction ends.
+    pub async fn open_cursor(
         &mut self,
         database: &str,
-        mut command: Document,
-    ) -> Result<Document, ClientError> {
+        command: Document,
+    ) -> Result<DocumentCursor, ClientError> {
+        let body = message::encode(&command)?;
+        let (reply, server) = self.send(database, command).await?;
+        let mut cursor = DocumentCursor::new(self.client.servers.clone(), server, body.as_raw(), &reply)?;
+        cursor.transaction_fields = self.session.fields();
+        cursor.transaction_fields.insert("autocommit", false);
+        Ok(cursor)
+    }
+
+    /// Returns the reply and the position of the server that sent it.
+    async fn send(&mut self, database: &str, mut command: Document) -> Result<(DocBuf, usize), ClientError> {
         let servers = &self.client.servers;
         let connection = match self.server {
             Some(server) => servers.connect_to(server).await?,
@@ -36,11 +53,11 @@ impl ClientTransaction {
                 servers.connect().await?
             }
         };
-        self.server = Some(connection.server);
+        let server = *self.server.insert(connection.server);
         command.insert("autocommit", false);
         let body = message::encode(&command)?;
         let command = Command::new(database, body.as_raw(), &[]);
-        Ok(servers.send_command(connection, &command, Some(&self.session)).await?.to_document())
+        Ok((servers.send_command(connection, &command, Some(&self.session)).await?, server))
     }
 
     /// Commits the transaction, and waits until it is fsynced on a majority.

@@ -25,7 +25,8 @@ use crate::execute;
 use crate::failure::Failure;
 use crate::output;
 use crate::request;
-use crate::shell::session::{Session, View};
+use crate::shell::Dialect;
+use crate::shell::session::{Origin, Session, on_own_thread};
 
 /// GeoNames cities with more than 15,000 people (geonames.org, CC BY 4.0), one JSON document a line.
 const CITIES: &[u8] = include_bytes!("../../data/cities.jsonl");
@@ -123,14 +124,13 @@ async fn tour(cluster: &Cluster) -> Result<(), Failure> {
         output::grouped(loaded.documents),
         loaded.elapsed.as_secs_f64()
     ))?;
-    let mut session = Session::new(client, View { json: false, paged: false, bare_strings: false });
-    questions(&mut session).await?;
-    let measured = measure(&session.client, loaded.rate()).await?;
+    questions(&client).await?;
+    let measured = measure(&client, loaded.rate()).await?;
     output::say(format!("\nMeasurements\n{measured}"))
 }
 
 /// Runs queries and prints their results, as in `psdb shell`.
-async fn questions(session: &mut Session) -> Result<(), Failure> {
+async fn questions(client: &Client) -> Result<(), Failure> {
     let steps = [
         (
             "The largest cities",
@@ -161,22 +161,23 @@ async fn questions(session: &mut Session) -> Result<(), Failure> {
     ];
     for (title, statement) in steps {
         output::say(format!("\n{title}\n> {statement}"))?;
-        session.run(statement).await?;
+        let own = client.clone();
+        on_own_thread(move || Session::new(Some(own), Dialect::Psdb)?.run(statement, Origin::Typed)).await?;
         if title.starts_with("Large cities") {
-            output::say(explained(session).await?)?;
+            output::say(explained(client).await?)?;
         }
     }
     Ok(())
 }
 
 /// The execution plan of the query that filters by name.
-async fn explained(session: &mut Session) -> Result<String, Failure> {
+async fn explained(client: &Client) -> Result<String, Failure> {
     let filter = doc! { "name": Bson::RegularExpression(bson::Regex {
         pattern: "^San ".to_owned().try_into().map_err(Failure::refused)?,
         options: String::new().try_into().map_err(Failure::refused)?,
     }) };
     let request = request::find(COLLECTION, filter, Document::new()).explained("executionStats");
-    let plan = session.client.run_command(DATABASE, request.command).await?;
+    let plan = client.run_command(DATABASE, request.command).await?;
     let stats = plan.get_document("executionStats").cloned().unwrap_or_default();
     let number = |name| u64::try_from(execute::number(&stats, name)).unwrap_or(0);
     Ok(format!(

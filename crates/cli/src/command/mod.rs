@@ -31,6 +31,7 @@ mod kv;
 mod load;
 mod manual;
 mod migrate;
+mod mongosh;
 mod node;
 mod output_file;
 mod password;
@@ -77,6 +78,7 @@ enum Command {
     Ready(ready::Arguments),
     Demo(demo::Arguments),
     Shell(shell::Arguments),
+    Mongosh(mongosh::Forwarded),
     Insert(insert::Arguments),
     Find(find::Arguments),
     Update(update::Arguments),
@@ -112,6 +114,9 @@ pub fn main() -> ExitCode {
     let matches = manual::with_overview(CommandLine::command()).try_get_matches();
     let matches = matches.unwrap_or_else(|error| start::with_environment_note(error).exit());
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if let Command::Mongosh(forwarded) = line.command {
+        return mongosh::main(forwarded.with_name());
+    }
     match run(line.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -134,7 +139,7 @@ fn run(command: Command) -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()?;
     let outcome = runtime.block_on(async {
         match command {
-            Command::Start(_) | Command::Config(_) => Ok(()),
+            Command::Start(_) | Command::Config(_) | Command::Mongosh(_) => Ok(()),
             Command::Ready(arguments) => ready::run(arguments).await,
             Command::Demo(arguments) => demo::run(arguments).await,
             Command::Shell(arguments) => shell::run(arguments).await,

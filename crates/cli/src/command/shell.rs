@@ -1,14 +1,15 @@
-//! `psdb shell`: runs statements interactively or from a script. It has the arguments of `mongosh`.
+//! `psdb shell`: runs statements interactively or from a script. It shares most of its arguments with `mongosh`.
 
 use std::io::{BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
 
-use client::Client;
+use client::{Client, ConnectionString};
 
 use crate::connection::Target;
 use crate::failure::Failure;
-use crate::shell::interactive;
-use crate::shell::session::{Flow, Origin, Session, View};
+use crate::literal::json::Form;
+use crate::shell::session::{Flow, Origin, Session, View, on_own_thread, read_script};
+use crate::shell::{Dialect, interactive};
 
 /// Start the interactive shell, or run statements from a pipe or a file.
 #[derive(clap::Args)]
@@ -22,6 +23,19 @@ use crate::shell::session::{Flow, Origin, Session, View};
     The first error ends a script with exit code 1, unless --continue. A file is checked as a whole before it runs. From a pipe, each \
     line runs at once, but a statement continues while a bracket is open. In the shell, \"help\" shows examples.")]
 pub(super) struct Arguments {
+    #[command(flatten)]
+    inputs: Inputs,
+    /// Print documents as JSON lines.
+    #[arg(long)]
+    json: bool,
+    /// Continue after an error in a script. The exit code is still 1.
+    #[arg(long = "continue")]
+    keep_going: bool,
+}
+
+/// What a shell connects to, and what it runs.
+#[derive(clap::Args)]
+pub(super) struct Inputs {
     /// The server, the initial database, or both: a connection string, HOST:PORT/DATABASE, or DATABASE. One word that is the name of a
     /// host means that host, unless an option names the server.
     #[arg(value_name = "ADDRESS")]
@@ -40,12 +54,6 @@ pub(super) struct Arguments {
     /// Print only what mongosh prints: no greeting, of --eval the last result, and of files the output of print().
     #[arg(long)]
     quiet: bool,
-    /// Print documents as JSON lines.
-    #[arg(long)]
-    json: bool,
-    /// Continue after an error in a script. The exit code is still 1.
-    #[arg(long = "continue")]
-    keep_going: bool,
     /// Read further statements after those of --eval and the files.
     #[arg(long)]
     shell: bool,
@@ -57,48 +65,76 @@ pub(super) struct Arguments {
     _norc: bool,
 }
 
-pub(super) async fn run(mut arguments: Arguments) -> Result<(), Failure> {
-    let first_script = arguments.address.take_if(|argument| is_script(argument)).map(PathBuf::from);
-    let paths = arguments.file.iter().chain(&first_script).chain(&arguments.scripts);
-    // A missing file is reported before anything runs.
-    let files = paths.map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
-    let client = Client::new(arguments.target.options_for(arguments.address.as_deref())?);
-    let mut session =
-        Session::new(client, View { json: arguments.json, paged: false, bare_strings: arguments.quiet });
-    session.keeps_going = arguments.keep_going;
-    if arguments.nodb {
-        session.go_offline();
-    }
-    let mut flow = run_scripts(&mut session, &arguments, &files).await?;
-    if flow == Flow::Continue && (arguments.shell || (files.is_empty() && arguments.eval.is_empty())) {
-        flow = match std::io::stdin().is_terminal() {
-            true => interactive::run(&mut session, arguments.quiet).await?,
-            false => session.run_pipe(&mut BufReader::new(std::io::stdin())).await?,
-        };
-    }
-    session.finish(flow)
+pub(super) async fn run(Arguments { inputs, json, keep_going }: Arguments) -> Result<(), Failure> {
+    on_own_thread(move || {
+        inputs.run(Dialect::Psdb, json.then_some(Form::Relaxed), keep_going, Target::options_for)
+    })
+    .await
 }
 
-/// Runs the statements of `--eval`, and then the files, each of which has a name and a text.
-async fn run_scripts(
+impl Inputs {
+    /// Runs a whole session. `options` makes the connection string from the first argument.
+    pub(super) fn run(
+        mut self,
+        dialect: Dialect,
+        json: Option<Form>,
+        keeps_going: bool,
+        options: impl FnOnce(&Target, Option<&str>) -> Result<ConnectionString, Failure>,
+    ) -> Result<(), Failure> {
+        let is_mongosh = dialect == Dialect::Mongosh;
+        let first_script = self
+            .address
+            .take_if(|argument| is_script(argument) || (is_mongosh && self.nodb))
+            .map(PathBuf::from);
+        let paths = self.file.iter().chain(&first_script).chain(&self.scripts);
+        // A missing file is reported before anything runs.
+        let files = paths.map(|path| read_script(path)).collect::<Result<Vec<_>, _>>()?;
+        let reads_input = self.shell || (files.is_empty() && self.eval.is_empty());
+        if is_mongosh && json.is_some() && (reads_input || !files.is_empty()) {
+            return Err(Failure::usage("--json needs --eval, and works with neither files nor --shell"));
+        }
+        let client = Client::new(options(&self.target, self.address.as_deref())?);
+        let mut session = Session::new((!self.nodb).then_some(client), dialect)?;
+        session.view = View {
+            json,
+            is_interactive: false,
+            bare_strings: self.quiet,
+            is_silent: self.quiet || is_mongosh,
+        };
+        session.keeps_going = keeps_going;
+        if is_mongosh {
+            session.connect()?;
+        }
+        let mut flow = run_scripts(&mut session, &self.eval, files)?;
+        session.view.is_silent = false;
+        if flow == Flow::Continue && reads_input {
+            flow = match std::io::stdin().is_terminal() {
+                true => interactive::run(&mut session, self.quiet)?,
+                false => session.run_pipe(&mut BufReader::new(std::io::stdin()))?,
+            };
+        }
+        session.finish(flow)
+    }
+}
+
+/// Runs the statements of `--eval`, and then the files.
+fn run_scripts(
     session: &mut Session,
-    arguments: &Arguments,
-    files: &[(String, String)],
+    texts: &[String],
+    files: Vec<(String, Origin)>,
 ) -> Result<Flow, Failure> {
-    session.is_silent = arguments.quiet;
-    for text in &arguments.eval {
-        if let flow @ Flow::Exit(_) = session.run(text).await? {
+    for text in texts {
+        if let flow @ Flow::Exit(_) = session.run(text, Origin::Typed)? {
             return Ok(flow);
         }
     }
-    session.show_last().await?;
-    for (name, text) in files {
-        if let flow @ Flow::Exit(_) = session.run_text(text, Origin::File(name)).await? {
-            return Ok(flow);
+    let mut flow = session.show_last()?;
+    for (text, origin) in files {
+        if flow == Flow::Continue {
+            flow = session.run(&text, origin)?;
         }
     }
-    session.is_silent = false;
-    Ok(Flow::Continue)
+    Ok(flow)
 }
 
 /// Whether the first argument names a script. A single word never does, so that a file cannot take the place of a database.
@@ -106,11 +142,4 @@ fn is_script(argument: &str) -> bool {
     let is_path =
         argument.starts_with(['/', '.']) || (argument.contains(['.', '/']) && Path::new(argument).is_file());
     !argument.contains("://") && (argument.ends_with(".js") || is_path)
-}
-
-fn read(path: &Path) -> Result<(String, String), Failure> {
-    let name = path.display().to_string();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::refused(format!("cannot read {name}: {error}")))?;
-    Ok((name, text))
 }

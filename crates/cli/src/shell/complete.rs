@@ -8,11 +8,24 @@ use std::sync::{Arc, Mutex};
 
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
-use super::builtin::FUNCTIONS;
 use super::method::Owner;
 use super::operators;
-use super::words::WORDS;
+use super::rewrite::WORDS;
 use crate::literal::CONSTRUCTORS;
+
+const FUNCTIONS: [&str; 11] = [
+    "Number",
+    "String",
+    "connect",
+    "load",
+    "parseInt",
+    "passwordPrompt",
+    "print",
+    "printjson",
+    "quit",
+    "require",
+    "sleep",
+];
 
 /// Names on the server when they were last read.
 #[derive(Clone, Debug, Default)]

@@ -1,37 +1,47 @@
 //! A cursor of the shell: a request that methods can still change, and that is sent when its first document is needed.
 
+use std::rc::Rc;
+
 use bson::{Bson, Document, doc};
 use client::{ClientError, DocumentCursor};
+use document::DocBuf;
 
 use super::server::Server;
+use super::value::{as_number, from_integer};
 use crate::execute::Outcome;
-use crate::request::{self, Answer, Request};
+use crate::request::{self, Request};
+
+/// The documents that a script gets at a time. Decoded, a whole batch would take many times its size.
+const READ_DOCUMENTS_MAX: usize = 128;
 
 /// See the module's comment.
-pub struct Cursor {
+pub(super) struct Cursor {
+    pub(super) server: Rc<dyn Server>,
     pub(super) database: String,
     pub(super) request: Request,
     /// Set after `explain()` of a collection: the result is the plan, and not the documents.
     pub(super) verbosity: Option<String>,
     is_sent: bool,
     open: Option<Box<DocumentCursor>>,
-    /// The document that `hasNext` has read.
-    ahead: Option<Document>,
+    batch: std::vec::IntoIter<DocBuf>,
 }
 
 impl Cursor {
-    pub(super) fn new(database: String, request: Request, verbosity: Option<String>) -> Cursor {
-        Cursor { database, request, verbosity, is_sent: false, open: None, ahead: None }
-    }
-
-    /// Whether it stands for a sequence of documents that can be printed as they arrive.
-    pub(super) fn is_stream(&self) -> bool {
-        self.verbosity.is_none() && matches!(self.request.answer, Answer::Documents { .. })
-    }
-
-    /// Whether it stands for a finished value, as after `toArray` or `findOne`, which must not be read later.
-    pub(super) fn is_result(&self) -> bool {
-        self.verbosity.is_some() || self.request.answer != Answer::Documents { all: false }
+    pub(super) fn new(
+        server: Rc<dyn Server>,
+        database: String,
+        request: Request,
+        verbosity: Option<String>,
+    ) -> Cursor {
+        Cursor {
+            server,
+            database,
+            request,
+            verbosity,
+            is_sent: false,
+            open: None,
+            batch: Vec::new().into_iter(),
+        }
     }
 
     /// Whether its pipeline ends with a stage that writes.
@@ -67,54 +77,38 @@ impl Cursor {
         Some(request::count(command.get_str("find").ok()?, filter, options))
     }
 
-    /// The next document, or `None` at the end.
-    pub async fn next(&mut self, server: &dyn Server) -> Result<Option<Document>, ClientError> {
-        self.has_next(server).await?;
-        Ok(self.ahead.take())
-    }
-
-    pub(super) async fn has_next(&mut self, server: &dyn Server) -> Result<bool, ClientError> {
+    /// The next `documents`, with at most one request. They may be none before the cursor `isDone`, as in a change stream.
+    pub(super) async fn read(&mut self) -> Result<Document, ClientError> {
         if !std::mem::replace(&mut self.is_sent, true) {
             let mut request = self.request.clone();
-            request.answer = Answer::Documents { all: request.answer != Answer::Documents { all: false } };
-            if let Outcome::Cursor(open) = server.send(&self.database, request).await? {
-                self.open = Some(open);
+            let await_ms = request.command.remove("maxAwaitTimeMS").as_ref().and_then(as_number);
+            match self.server.send(&self.database, request).await? {
+                Outcome::Cursor(open) => self.open.insert(open).set_await_ms(await_ms.map(|ms| ms as i64)),
+                _ => return Ok(doc! { "documents": [], "isDone": true }),
             }
         }
-        if let (None, Some(open)) = (&self.ahead, &mut self.open) {
-            self.ahead = open.next().await?;
+        // A request that fails or is cancelled drops the cursor, because the next one would skip a batch.
+        let broken = || ClientError::Invalid("the cursor was closed by an earlier error".to_owned());
+        let mut open = self.open.take().ok_or_else(broken)?;
+        if self.batch.len() == 0 {
+            self.batch = open.next_batch().await?.unwrap_or_default().into_iter();
         }
-        Ok(self.ahead.is_some())
-    }
-
-    /// Whether there may be more documents, as far as that is known without the server.
-    pub(super) fn has_more(&self) -> bool {
-        !self.is_sent || self.ahead.is_some() || self.open.as_ref().is_some_and(|open| open.has_more())
+        let documents = Vec::from_iter(
+            self.batch.by_ref().take(READ_DOCUMENTS_MAX).map(|document| document.to_document()),
+        );
+        let (open, left) = (self.open.insert(open), self.batch.len());
+        Ok(doc! {
+            "documents": documents,
+            "left": from_integer(left as i64),
+            "isDone": left == 0 && !open.has_more(),
+            "token": open.resume_token().filter(|_| left == 0),
+        })
     }
 
     pub(super) async fn close(&mut self) {
-        (self.is_sent, self.ahead) = (true, None);
+        self.is_sent = true;
         if let Some(open) = self.open.take() {
             open.close().await;
         }
-    }
-
-    /// What the cursor stands for, with all remaining documents.
-    pub(super) async fn finish(&mut self, server: &dyn Server) -> Result<Outcome, ClientError> {
-        if let Some(verbosity) = &self.verbosity {
-            return server.send(&self.database, self.request.clone().explained(verbosity)).await;
-        }
-        if !self.is_sent && !self.is_stream() {
-            self.is_sent = true;
-            return server.send(&self.database, self.request.clone()).await;
-        }
-        let mut documents = Vec::new();
-        while let Some(document) = self.next(server).await? {
-            documents.push(document);
-        }
-        Ok(match self.request.answer {
-            Answer::Table => Outcome::Table(documents),
-            _ => Outcome::Value(documents.into()),
-        })
     }
 }

@@ -1,11 +1,12 @@
-//! The shell's `help`, generated from the tables that the parser and the completion use.
+//! The shell's `help`, generated from the tables that the rewriter and the completion use.
 //!
 //! The session prints it.
 
+use super::Dialect;
 use super::method::{self, Method, Owner};
-use super::words::WORDS;
+use super::rewrite::WORDS;
 
-const OVERVIEW: &str = r#"A statement is a method call or plain words. Enter in an open bracket starts a new line.
+const OVERVIEW: &str = r#"A statement is JavaScript, or plain words. Enter in an open bracket starts a new line.
 
   db.users.insertOne({name: "Ada", born: ISODate("1815-12-10")})
   db.users.find({age: {$gt: 30}}).sort({age: -1}).limit(5)
@@ -25,21 +26,23 @@ const OVERVIEW: &str = r#"A statement is a method call or plain words. Enter in 
   help methods                 methods of collections and databases
   help cursor                  what can follow find(..)
   help values                  dates, ids, regular expressions, numbers
-  help scripts                 arithmetic, variables, conditions, exit codes
+  help scripts                 loops, files, transactions, exit codes
   help sh, help rs             methods for shards and replica sets"#;
 
-const SCRIPTS: &str = r#"Statements end with ';' or with their line. They may use this part of JavaScript; for functions and loops, use mongosh.
+const SCRIPTS: &str = r#"The shell runs JavaScript. A method returns when the server has answered, so it needs no await.
 
-  db.stats().collections                    fields, [0] and .length of any result; ?. if it may be null
-  60 * 60 * 24                              + - * / % **  < <= > >= == != === !==  ! && || ??  a ? b : c
-  new Date(Date.now() - 3600 * 1000)        new Date(2024, 0, 1) is in local time; Date.UTC, getTime, getFullYear, ..
-  const n = db.users.countDocuments()       also let and var; db = db.getSiblingDB("shop")
-  if (n == 0) { quit(2) } else { .. }       quit(CODE) sets the exit code
-  try { rs.status() } catch (e) { .. }      e.code, e.codeName, e.message; throw new Error("why")
-  print("users:", n)                        printjson, console.log, JSON.stringify, EJSON.stringify
-  process.env.NAME                          sleep(MILLISECONDS), passwordPrompt(), Number, String, parseInt
-  Math.round(2.5)                           abs, ceil, floor, max, min, pow, random, sqrt, trunc; Object.keys
-  "a,b".split(",").includes("a")            at, slice, join, indexOf, startsWith, toFixed, toString, equals, .."#;
+  for (let i = 0; i < 9; i++) db.users.insertOne({name: `user ${i}`})
+  db.users.find().forEach(user => print(user.name))
+
+  db = db.getSiblingDB("shop")              connect("mongodb://db2/shop") for another server
+  try { rs.status() } catch (e) { .. }      e.code, e.codeName, e.message
+  quit(2)                                   ends the script with this exit code
+  print("users:", n)                        printjson, console.log, EJSON.stringify
+  load("setup.js")                          fs.readFileSync, require("./data.json")
+  process.env.NAME                          sleep(MILLISECONDS), passwordPrompt()
+  s = db.getMongo().startSession()          s.withTransaction(() => s.getDatabase("shop").users.deleteOne({}))"#;
+
+const MONGOSH_TOPICS: &str = "Commands: use shop, show dbs, show collections, it, exit. More: help methods, help cursor, help sh, help rs";
 
 const VALUES: &str = r#"Documents are JSON. Names without quotes, 'single' quotes, trailing commas and comments are also allowed.
 
@@ -54,8 +57,11 @@ const VALUES: &str = r#"Documents are JSON. Names without quotes, 'single' quote
   {"$oid": ".."}  {"$date": ".."}           Extended JSON works everywhere"#;
 
 /// The help on `topic`, or the overview.
-pub(super) fn text(topic: Option<&str>) -> String {
+pub(super) fn text(topic: Option<&str>, dialect: Dialect) -> String {
     match topic {
+        None | Some("values" | "words") if dialect == Dialect::Mongosh => {
+            format!("{SCRIPTS}\n\n{MONGOSH_TOPICS}")
+        }
         None => OVERVIEW.to_owned(),
         Some("values") => VALUES.to_owned(),
         Some("words") => {

@@ -8,9 +8,9 @@ use reedline::{Highlighter, StyledText};
 
 use crate::literal::Parser;
 
-const KEYWORDS: [&str; 20] = [
-    "catch", "const", "db", "else", "exit", "false", "help", "if", "it", "let", "new", "null", "rs", "sh",
-    "show", "throw", "true", "try", "use", "var",
+const KEYWORDS: [&str; 27] = [
+    "async", "await", "catch", "const", "db", "else", "exit", "false", "for", "function", "help", "if", "it",
+    "let", "new", "null", "of", "return", "rs", "sh", "show", "throw", "true", "try", "use", "var", "while",
 ];
 
 /// Highlights strings, numbers, operators, comments and words.

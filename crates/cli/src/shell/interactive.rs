@@ -8,16 +8,20 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use client::Client;
 use reedline::{
     ColumnarMenu, DefaultHinter, Emacs, FileBackedHistory, History, HistoryItem, KeyCode, KeyModifiers,
     MenuBuilder, Prompt, PromptEditMode, PromptHistorySearch, Reedline, ReedlineEvent, ReedlineMenu,
     SearchDirection, SearchQuery, Signal, ValidationResult, Validator, default_emacs_keybindings,
 };
+use tokio::runtime::Handle;
+use tokio::signal::unix::{SignalKind, signal};
 
-use super::balance::{Balance, balance};
+use super::Dialect;
 use super::complete::{Names, StatementCompleter};
 use super::highlight::StatementHighlighter;
-use super::session::{Flow, Session};
+use super::rewrite::Continuation;
+use super::session::{Flow, Origin, Session};
 use crate::connection::{collection_names, database_names};
 use crate::failure::Failure;
 use crate::literal::print::printable;
@@ -32,25 +36,30 @@ const SAMPLE_TIME_MAX: Duration = Duration::from_millis(100);
 /// The same for the names of databases and collections, which cannot be read without a majority.
 const NAMES_TIME_MAX: Duration = Duration::from_secs(1);
 /// A line with one of these may have a password, and is not written to the history's file.
-const SECRET_MARKS: [&str; 4] = ["pwd", ".auth(", "changeUserPassword", "psdbCredentials"];
+const SECRET_MARKS: [&str; 7] =
+    ["pwd", "connect(", "newMongo(", "mongodb://", ".auth(", "changeUserPassword", "psdbCredentials"];
 
 /// Reads and runs statements until the user exits.
-pub async fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
+pub fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure> {
     let names = Arc::new(Mutex::new(Names::default()));
-    (session.view.paged, session.keeps_going) = (true, false);
-    session.connect().await?;
-    if session.is_online() && !is_quiet {
-        greet(session).await?;
+    (session.view.is_interactive, session.keeps_going) = (true, false);
+    session.connect()?;
+    let runtime = Handle::current();
+    if let Some(client) = session.client().filter(|_| !is_quiet) {
+        runtime.block_on(greet(&client))?;
     }
+    cancel_on_interrupt(session)?;
     let mut saved =
         history_file().and_then(|path| FileBackedHistory::with_file(HISTORY_LINES_MAX, path).ok());
-    let mut editor = editor(names.clone(), saved.as_ref());
+    let mut editor =
+        editor(names.clone(), saved.as_ref()).with_validator(Box::new(EndValidator(session.dialect())));
     loop {
-        if session.is_online() {
-            let _ = tokio::time::timeout(NAMES_TIME_MAX, refresh(session, &names)).await;
+        let database = session.database();
+        if let Some(client) = session.client() {
+            let _ =
+                runtime.block_on(tokio::time::timeout(NAMES_TIME_MAX, refresh(&client, &database, &names)));
         }
-        editor = editor.with_validator(Box::new(BalanceValidator { variables: session.variable_names() }));
-        let prompt = DatabasePrompt { database: printable(&session.scope.database) };
+        let prompt = DatabasePrompt { database: printable(&database) };
         let line = match editor.read_line(&prompt)? {
             Signal::Success(line) => line,
             Signal::CtrlD => return Ok(Flow::Exit(0)),
@@ -63,7 +72,8 @@ pub async fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure>
             let _ = saved.save(HistoryItem::from_command_line(&line));
             let _ = saved.sync();
         }
-        match run_until_interrupted(session, &line).await {
+        session.canceller().send_replace(false);
+        match session.run(&line, Origin::Typed) {
             Ok(Flow::Continue) => {}
             Ok(exit) => return Ok(exit),
             Err(failure) => output::warn(failure.message),
@@ -71,19 +81,19 @@ pub async fn run(session: &mut Session, is_quiet: bool) -> Result<Flow, Failure>
     }
 }
 
-/// Runs a statement. Ctrl-C cancels it: the server ends an operation whose client disconnects.
-async fn run_until_interrupted(session: &mut Session, line: &str) -> Result<Flow, Failure> {
-    tokio::select! {
-        done = session.run(line) => done,
-        interrupted = tokio::signal::ctrl_c() => {
-            interrupted?;
-            Err(Failure::refused("cancelled"))
+/// From now on, Ctrl-C ends the running statement and not the process.
+fn cancel_on_interrupt(session: &Session) -> Result<(), Failure> {
+    let (mut interrupts, canceller) = (signal(SignalKind::interrupt())?, session.canceller());
+    tokio::spawn(async move {
+        while interrupts.recv().await.is_some() {
+            canceller.send_replace(true);
         }
-    }
+    });
+    Ok(())
 }
 
-async fn greet(session: &mut Session) -> Result<(), Failure> {
-    let info = session.client.run_command("admin", bson::doc! { "buildInfo": 1 }).await?;
+async fn greet(client: &Client) -> Result<(), Failure> {
+    let info = client.run_command("admin", bson::doc! { "buildInfo": 1 }).await?;
     let version = info.get_str("version").unwrap_or("an unknown version");
     output::say(format!(
         "connected to a server with version {version}; \"help\" shows examples, Ctrl-D exits"
@@ -122,15 +132,17 @@ fn history_file() -> Option<PathBuf> {
 }
 
 /// Updates the names for completion. Ignores errors, which only affect the completion.
-async fn refresh(session: &Session, names: &Mutex<Names>) {
-    let databases = database_names(&session.client).await.unwrap_or_default();
-    let mut collections =
-        collection_names(&session.client, &session.scope.database).await.unwrap_or_default();
+async fn refresh(client: &Client, database: &str, names: &Mutex<Names>) {
+    let databases = database_names(client).await.unwrap_or_default();
+    let mut collections = collection_names(client, database).await.unwrap_or_default();
     collections.sort();
     let mut fields = BTreeMap::new();
     let sample = async {
         for collection in &collections {
-            fields.insert(collection.clone(), field_names(session, collection).await.unwrap_or_default());
+            fields.insert(
+                collection.clone(),
+                field_names(client, database, collection).await.unwrap_or_default(),
+            );
         }
     };
     let _ = tokio::time::timeout(SAMPLE_TIME_MAX, sample).await;
@@ -139,26 +151,19 @@ async fn refresh(session: &Session, names: &Mutex<Names>) {
     }
 }
 
-async fn field_names(session: &Session, collection: &str) -> Option<BTreeSet<String>> {
+async fn field_names(client: &Client, database: &str, collection: &str) -> Option<BTreeSet<String>> {
     let command = bson::doc! { "find": collection, "limit": SAMPLE_DOCUMENTS, "singleBatch": true };
-    let documents =
-        session.client.open_cursor(&session.scope.database, command).await.ok()?.collect().await.ok()?;
+    let documents = client.open_cursor(database, command).await.ok()?.collect().await.ok()?;
     Some(documents.into_iter().flatten().map(|(name, _)| name).collect())
 }
 
-struct BalanceValidator {
-    variables: BTreeSet<String>,
-}
+struct EndValidator(Dialect);
 
-impl Validator for BalanceValidator {
+impl Validator for EndValidator {
     fn validate(&self, text: &str) -> ValidationResult {
-        match balance(text) {
-            Balance::Open => ValidationResult::Incomplete,
-            // The next line would run without the condition on this one.
-            Balance::Closed if super::statement::is_unfinished(text, self.variables.clone()) => {
-                ValidationResult::Incomplete
-            }
-            Balance::Closed => ValidationResult::Complete,
+        match Continuation::default().is_needed(text, self.0) {
+            true => ValidationResult::Incomplete,
+            false => ValidationResult::Complete,
         }
     }
 }

@@ -1,29 +1,24 @@
-//! The shell: a statement language, its execution, and a line editor.
+//! The shell: JavaScript with the API of `mongosh`, and a line editor.
 //!
-//! The language is the part of `mongosh`'s JavaScript that has no functions and no loops, and statements in plain words
-//! (`docs/decisions/047-the-shell-is-no-javascript-engine.md`). [`statement`] parses a text into a [`syntax`] tree. [`evaluate`] computes its
-//! expressions, and turns calls of a [`method`] into a [`crate::request`]. [`session`] runs statements and prints their outcome.
-//! [`interactive`] adds line editing, history, completion and highlighting on a terminal.
+//! [`rewrite`] turns a text into plain JavaScript, which the `engine` (QuickJS) runs. The objects that scripts see are in `js/`. They
+//! reach the outside only through the `host`, with BSON values. A call of a [`method`] becomes a [`crate::request`] to a [`server`].
+//! A [`session`] runs texts and reports their errors, and [`interactive`] gives it a terminal. Each [`Dialect`] has its own number
+//! types and output (`docs/decisions/047-the-shell-embeds-quickjs.md`).
 
-// What values can do without a server.
-mod arithmetic;
-mod dates;
-mod builtin;
-
-// From text to a tree.
-pub mod syntax;
-pub mod balance;
-mod expression;
-pub mod words;
-pub mod statement;
-
-// Running the tree.
+// From a call of a method to a reply.
+mod value;
 pub mod server;
-pub mod cursor;
-pub mod value;
+mod cursor;
 pub mod method;
+mod perform;
+
+// From a text to its effects.
+pub mod rewrite;
 mod help;
-pub mod evaluate;
+mod system;
+mod host;
+mod convert;
+mod engine;
 pub mod session;
 
 // The terminal.
@@ -31,3 +26,13 @@ mod operators;
 mod complete;
 mod highlight;
 pub mod interactive;
+
+/// Whose rules the shell follows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// `psdb shell`: literals mean what they mean in the other commands, and every result is printed.
+    #[default]
+    Psdb,
+    /// The program under the name `mongosh`.
+    Mongosh,
+}

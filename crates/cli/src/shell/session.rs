@@ -1,45 +1,44 @@
-//! A shell session: its current database, its variables and its open cursor. It runs statements and prints their outcome.
+//! A shell session: runs texts in one engine, and reports their errors with their places.
 //!
 //! The interactive shell passes it statements from the editor. A script comes from arguments, a file or a pipe, and its exit code is 0
-//! only if the server was reached and every statement has succeeded.
+//! only if the server was reached and every statement has succeeded. The exception is a pipe to `mongosh`, which counts as typed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::BufRead;
-use std::sync::Arc;
+use std::cell::{Cell, RefCell};
+use std::io::{BufRead, Write};
+use std::path::Path;
+use std::rc::Rc;
 
-use bson::Bson;
+use bson::{Document, doc};
 use client::Client;
-use futures::FutureExt;
-use futures::future::LocalBoxFuture;
-use tokio::sync::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
 
-use super::balance::{Balance, Brackets};
-use super::cursor::Cursor;
-use super::evaluate::{Evaluator, Scope};
+use super::engine::{Abrupt, Engine, SCRIPT_STACK_BYTES};
+use super::host::{Host, LinkId};
+use super::rewrite::{Continuation, Program, Rules, rewrite};
 use super::server::{NoServer, Server};
-use super::syntax::{Statement, StatementKind};
-use super::value::{self, Stop, Value};
-use super::{arithmetic, help, statement};
+use super::value::{Ending, harmless};
+use super::{Dialect, system};
 use crate::failure::Failure;
 use crate::literal::ParseError;
+use crate::literal::json::Form;
 use crate::output;
-use crate::request::Answer;
-use crate::table;
 
-/// Documents shown at a time on a terminal.
-const PAGE_DOCUMENTS: usize = 20;
-/// The exit code of a server that does not answer, after which no script continues.
-const UNREACHABLE: u8 = 3;
+const MEMORY_VARIABLE: &str = "PSDB_SHELL_MEMORY_MIB";
+const MEMORY_MIB_DEFAULT: usize = 2048;
+const MEMORY_MIB: std::ops::RangeInclusive<usize> = 16..=1 << 20;
 
-/// How documents are printed.
-#[derive(Clone, Copy, Debug)]
+/// How results are printed.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct View {
-    /// One line of Extended JSON for each document.
-    pub json: bool,
-    /// Whether to stop after each page of a long result until the user enters `it`.
-    pub paged: bool,
+    /// As Extended JSON.
+    pub json: Option<Form>,
+    /// Whether a person types the statements. A long result then stops after each page, until `it`.
+    pub is_interactive: bool,
     /// Whether a result that is a string is printed without quotes, as `mongosh` does.
     pub bare_strings: bool,
+    /// Whether results are not printed. The last one is kept for [`Session::show_last`].
+    pub is_silent: bool,
 }
 
 /// Whether the shell continues.
@@ -52,336 +51,298 @@ pub enum Flow {
 }
 
 /// Where a text of statements comes from, for messages.
-#[derive(Clone, Copy)]
-pub enum Origin<'o> {
+#[derive(Clone, Default)]
+pub enum Origin {
     /// The editor or `--eval`.
+    #[default]
     Typed,
     /// A file of this name.
-    File(&'o str),
+    File(String),
     /// A pipe, from this line on.
     Pipe(usize),
 }
 
-/// The state between statements.
+/// The text that is running.
+#[derive(Default)]
+struct Script {
+    text: String,
+    origin: Origin,
+    program: Program,
+    /// Its name in stack traces. Those of earlier texts differ.
+    name: String,
+}
+
+/// The state between statements. It blocks, so it needs the thread of [`on_own_thread`].
 pub struct Session {
-    /// The server.
-    pub client: Client,
-    /// The current database and the variables.
-    pub scope: Scope,
-    /// How documents are printed.
+    /// How results are printed.
     pub view: View,
     /// Whether a script continues after an error.
     pub keeps_going: bool,
-    /// Whether results are not printed. The last one is kept for [`Session::show_last`].
-    pub is_silent: bool,
-    /// `--nodb`, which stands in for the client.
-    no_server: Option<NoServer>,
+    engine: Engine,
+    script: Rc<RefCell<Script>>,
+    scripts_run: u64,
     has_connected: bool,
-    /// The variables that the last text has left. Those of its blocks are not among them.
-    declared: BTreeSet<String>,
-    last: Option<Value>,
-    /// The cursor that `it` continues.
-    cursor: Option<Arc<Mutex<Cursor>>>,
-    /// The position of the running statement in its text.
-    at: usize,
     /// The number of statements after whose error the script has continued.
-    failed: u64,
+    failed: Rc<Cell<u64>>,
+}
+
+/// Runs work with sessions on a thread that may block, and whose stack is larger than what scripts may use.
+pub async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let (runtime, (sender, receiver)) = (Handle::current(), tokio::sync::oneshot::channel());
+    std::thread::Builder::new().name("shell".to_owned()).stack_size(2 * SCRIPT_STACK_BYTES).spawn(
+        move || {
+            let _entered = runtime.enter();
+            let _ = sender.send(work());
+        },
+    )?;
+    receiver.await.map_err(|_| Failure::refused("the shell has crashed"))?
+}
+
+/// Reads a script.
+pub fn read_script(path: &Path) -> Result<(String, Origin), Failure> {
+    let name = path.display().to_string();
+    let text = system::read(path).and_then(|bytes| String::from_utf8(bytes).map_err(std::io::Error::other));
+    let text = text.map_err(|error| Failure::refused(format!("cannot read {name}: {error}")))?;
+    Ok((text.trim_start_matches('\u{feff}').to_owned(), Origin::File(name)))
 }
 
 impl Session {
-    /// Starts a session in the database of the connection string, or in `test`.
-    pub fn new(client: Client, view: View) -> Session {
-        let database = client.options().database.clone().unwrap_or_else(|| "test".to_owned());
-        Session {
-            client,
-            scope: Scope { database, variables: BTreeMap::new() },
-            view,
+    /// Starts a session in the database of the connection string, or in `test`. Without a client, it refuses requests.
+    pub fn new(client: Option<Client>, dialect: Dialect) -> Result<Session, Failure> {
+        let server: Rc<dyn Server> = match client {
+            Some(client) => Rc::new(client),
+            None => Rc::new(NoServer),
+        };
+        Session::with(server, Box::new(std::io::stdout()), dialect)
+    }
+
+    /// The same with any server and output.
+    pub fn with(
+        server: Rc<dyn Server>,
+        output: Box<dyn Write>,
+        dialect: Dialect,
+    ) -> Result<Session, Failure> {
+        let (script, failed) = (Rc::<RefCell<Script>>::default(), Rc::new(Cell::new(0)));
+        let (running, counter) = (script.clone(), failed.clone());
+        let engine = Engine::new(Host::new(server, output, dialect, memory_bytes()?), move |report| {
+            counter.set(counter.get() + 1);
+            output::warn(running.borrow().uncaught(report, dialect).message);
+        })?;
+        Ok(Session {
+            view: View::default(),
             keeps_going: false,
-            is_silent: false,
-            no_server: None,
+            engine,
+            script,
+            scripts_run: 0,
             has_connected: false,
-            declared: BTreeSet::new(),
-            last: None,
-            cursor: None,
-            at: 0,
-            failed: 0,
-        }
+            failed,
+        })
     }
 
-    /// Lets the session compute without a server, and refuse requests.
-    pub fn go_offline(&mut self) {
-        self.no_server = Some(NoServer);
+    pub(super) fn dialect(&self) -> Dialect {
+        self.engine.host.dialect
     }
 
-    /// Whether the session uses its client.
-    pub fn is_online(&self) -> bool {
-        self.no_server.is_none()
+    /// The name of the current database.
+    pub(super) fn database(&self) -> String {
+        self.engine.current().get_str("database").unwrap_or_default().to_owned()
+    }
+
+    /// The client of the current database.
+    pub(super) fn client(&self) -> Option<Client> {
+        let link = LinkId(self.engine.current().get_i32("link").ok()?);
+        self.engine.host.server(link).ok()?.client().ok().cloned()
+    }
+
+    /// Sending true ends the running statement.
+    pub(super) fn canceller(&self) -> watch::Sender<bool> {
+        self.engine.host.cancelled.clone()
     }
 
     /// Connects unless it has. Health checks rely on a script that fails without a server, even if it only prints.
-    pub async fn connect(&mut self) -> Result<(), Failure> {
-        if self.is_online() && !self.has_connected {
-            self.client.connect().await?;
-            self.has_connected = true;
+    pub fn connect(&mut self) -> Result<(), Failure> {
+        if !self.has_connected
+            && let Some(client) = self.client()
+        {
+            Handle::current().block_on(client.connect()).map_err(|error| match (self.dialect(), error) {
+                (Dialect::Psdb, error) => error.into(),
+                (_, client::ClientError::Refused(error)) => {
+                    Failure::refused(format!("MongoServerError: {}", error.message))
+                }
+                (_, error) => Failure::refused(format!("MongoNetworkError: {error}")),
+            })?;
         }
+        self.has_connected = true;
         Ok(())
     }
 
-    /// Runs statements that were typed, and prints their outcome.
-    pub async fn run(&mut self, text: &str) -> Result<Flow, Failure> {
-        self.run_text(text, Origin::Typed).await
+    /// Checks the syntax of a whole text, and then runs it.
+    pub fn run(&mut self, text: &str, origin: Origin) -> Result<Flow, Failure> {
+        let dialect = self.dialect();
+        self.scripts_run += 1;
+        let name = format!("<script {}>", self.scripts_run);
+        let mut script = Script { text: text.to_owned(), origin, program: Program::default(), name };
+        script.program = match rewrite(
+            text,
+            Rules { dialect, shows_results: dialect == Dialect::Psdb, keeps_going: self.keeps_going },
+        ) {
+            Ok(program) => program,
+            Err(error) => {
+                let kind = if dialect == Dialect::Mongosh { "SyntaxError: " } else { "" };
+                let failure = Failure::refused(format!("{kind}{}", script.render(&error)));
+                return self.fail(script.locate(failure, error.offset, dialect));
+            }
+        };
+        let file = if let Origin::File(name) = &script.origin { Some(name) } else { None };
+        if script.program.needs_server || file.is_some() {
+            self.connect()?;
+        }
+        let argument = doc! { "code": &script.program.code, "awaits": script.program.awaits, "name": &script.name, "file": file };
+        self.script.replace(script);
+        self.call("run", argument)
     }
 
-    /// Parses a whole text, and then runs its statements.
-    pub async fn run_text(&mut self, text: &str, origin: Origin<'_>) -> Result<Flow, Failure> {
-        self.scope.variables.retain(|name, _| self.declared.contains(name));
-        let mut declared = self.scope.variables.keys().cloned().collect();
-        let statements = match statement::parse(text, &mut declared) {
-            Ok(statements) => statements,
-            Err(error) => return self.stopped(error.into(), text, origin),
-        };
-        self.declared = declared;
-        if let Origin::File(_) = origin {
-            self.connect().await?;
+    /// Prints the result that [`View::is_silent`] has held back last.
+    pub fn show_last(&mut self) -> Result<Flow, Failure> {
+        self.call("showLast", Document::new())
+    }
+
+    fn call(&mut self, function: &str, mut argument: Document) -> Result<Flow, Failure> {
+        let View { json, is_interactive, bare_strings, is_silent } = self.view;
+        let json = json.map(|form| if matches!(form, Form::Relaxed) { "relaxed" } else { "canonical" });
+        argument.insert("view", doc! { "json": json, "isInteractive": is_interactive, "bareStrings": bare_strings, "isSilent": is_silent });
+        match self.engine.run(function, argument) {
+            Ok(()) => Ok(Flow::Continue),
+            Err(Abrupt::Ended(Ending::Exit(code))) => Ok(Flow::Exit(code)),
+            Err(Abrupt::Ended(Ending::Failure(failure))) => Err(failure),
+            Err(Abrupt::Uncaught(report)) => {
+                self.fail(self.script.borrow().uncaught(&report, self.dialect()))
+            }
         }
-        for statement in statements {
-            if !matches!(statement.kind, StatementKind::Help(_) | StatementKind::Use(_) | StatementKind::Exit)
-            {
-                self.connect().await?;
-            }
-            if let Err(stop) = self.execute(statement).await
-                && let Flow::Exit(code) = self.stopped(stop, text, origin)?
-            {
-                return Ok(Flow::Exit(code));
-            }
+    }
+
+    /// Decides whether the session continues after the error of a text.
+    fn fail(&self, failure: Failure) -> Result<Flow, Failure> {
+        if self.dialect() == Dialect::Mongosh && self.view.is_interactive {
+            self.engine.host.write(&format!("Uncaught {}\n", harmless(&failure.message)))?;
+        } else if self.keeps_going {
+            self.failed.set(self.failed.get() + 1);
+            output::warn(failure.message);
+        } else {
+            return Err(failure);
         }
         Ok(Flow::Continue)
     }
 
     /// Runs the statements of a pipe as they arrive. A statement ends with its line, unless a bracket is open or a part is
     /// missing.
-    pub async fn run_pipe(&mut self, input: &mut dyn BufRead) -> Result<Flow, Failure> {
-        let (mut pending, mut brackets, mut first_line) = (String::new(), Brackets::default(), 1);
+    pub fn run_pipe(&mut self, input: &mut dyn BufRead) -> Result<Flow, Failure> {
+        let (mut pending, mut continuation, mut first_line) = (String::new(), Continuation::default(), 1);
         let mut is_empty = true;
+        self.view.is_interactive = self.dialect() == Dialect::Mongosh;
+        self.prompt()?;
         for (index, line) in input.lines().enumerate() {
             let line = line?;
             is_empty &= line.trim().is_empty();
             pending.push_str(&line);
-            if brackets.read(&line) == Balance::Open
-                || statement::is_unfinished(&pending, self.variable_names())
-            {
+            if continuation.is_needed(&pending, self.dialect()) {
                 pending.push('\n');
                 continue;
             }
-            if let Flow::Exit(code) =
-                self.run_text(&std::mem::take(&mut pending), Origin::Pipe(first_line)).await?
-            {
+            if let Flow::Exit(code) = self.run(&std::mem::take(&mut pending), Origin::Pipe(first_line))? {
                 return Ok(Flow::Exit(code));
             }
-            (brackets, first_line) = (Brackets::default(), index + 2);
+            (continuation, first_line) = (Continuation::default(), index + 2);
+            self.prompt()?;
         }
         if !pending.is_empty() {
             return Err(Failure::refused(format!("line {first_line}: the last statement is not complete")));
         }
         if is_empty {
-            self.connect().await?;
+            self.connect()?;
         }
         Ok(Flow::Continue)
     }
 
-    /// The names that the next statement may use.
-    pub(super) fn variable_names(&self) -> BTreeSet<String> {
-        self.scope.variables.keys().filter(|name| self.declared.contains(*name)).cloned().collect()
-    }
-
-    /// Prints the result that [`Session::is_silent`] has held back last.
-    pub async fn show_last(&mut self) -> Result<(), Failure> {
-        let Some(value) = self.last.take() else { return Ok(()) };
-        match self.show(value).await {
-            Ok(()) => Ok(()),
-            Err(stop) => self.stopped(stop, "", Origin::Typed).map(drop),
+    fn prompt(&self) -> Result<(), Failure> {
+        if self.view.is_interactive {
+            self.engine.host.write(&format!("{}> ", harmless(&self.database())))
+        } else {
+            Ok(())
         }
     }
 
     /// The outcome of the whole session, which ends with this flow.
     pub fn finish(&self, flow: Flow) -> Result<(), Failure> {
-        match (flow, self.failed) {
+        match (flow, self.failed.get()) {
             (Flow::Exit(exit_code @ 1..), _) => Err(Failure { message: String::new(), exit_code }),
             (_, 0) => Ok(()),
             (_, 1) => Err(Failure::refused("1 statement failed")),
             (_, failed) => Err(Failure::refused(format!("{failed} statements failed"))),
         }
     }
+}
 
-    /// Reports why a statement of `text` has stopped, and decides whether the script continues.
-    fn stopped(&mut self, stop: Stop, text: &str, origin: Origin<'_>) -> Result<Flow, Failure> {
-        let (at, failure) = match stop {
-            Stop::Exit(code) => return Ok(Flow::Exit(code)),
-            Stop::Failure(failure) => return Err(failure),
-            Stop::Mistake(error) | Stop::Fault(error) => {
-                (error.offset, Failure::refused(render(&error, text, origin)))
-            }
-            Stop::Request(error) => (self.at, Failure::from(error)),
-            Stop::Thrown(value) => {
-                let message = value.as_document().and_then(|error| error.get("message")).unwrap_or(&value);
-                (self.at, Failure::refused(format!("uncaught error: {}", arithmetic::text(message))))
-            }
+impl Script {
+    /// The failure for a report, which has a `message` and a `stack`, and may have an `exitCode` and ask for a `caret`.
+    fn uncaught(&self, report: &Document, dialect: Dialect) -> Failure {
+        let message =
+            report.get_str("message").unwrap_or("the script has thrown a value that cannot be printed");
+        let exit_code = report.get_i32("exitCode").ok().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
+        let mut failure = Failure { message: message.to_owned(), exit_code };
+        let Some(offset) = self.offset_in(report.get_str("stack").unwrap_or_default()) else {
+            return failure;
         };
-        let lines_before = text.get(..at).unwrap_or_default().matches('\n').count();
-        let failure = match origin {
-            Origin::Typed => failure,
-            Origin::File(name) => failure.context(format!("{name}, line {}", lines_before + 1)),
-            Origin::Pipe(first_line) => failure.context(format!("line {}", first_line + lines_before)),
+        if report.get_bool("caret").unwrap_or(false) {
+            failure.message = self.render(&ParseError::new(offset, message));
+        }
+        self.locate(failure, offset, dialect)
+    }
+
+    /// The innermost place of a stack trace that is in this text.
+    fn offset_in(&self, stack: &str) -> Option<usize> {
+        let (_, place) = stack.split_once(&format!("{}:", self.name))?;
+        let mut numbers = place.split([':', ')', '\n']).map(|number| number.parse().ok());
+        let offset = self.program.original_offset(numbers.next()??, numbers.next().flatten().unwrap_or(1));
+        Some(self.text.floor_char_boundary(offset))
+    }
+
+    fn locate(&self, failure: Failure, offset: usize, dialect: Dialect) -> Failure {
+        let lines_before = self.text[..offset].matches('\n').count();
+        match (&self.origin, dialect) {
+            (Origin::File(name), Dialect::Psdb) => {
+                failure.context(format!("{name}, line {}", lines_before + 1))
+            }
+            (Origin::Pipe(first_line), Dialect::Psdb) => {
+                failure.context(format!("line {}", first_line + lines_before))
+            }
+            (Origin::File(name), _) => {
+                Failure::refused(format!("{}\n    at {name}:{}", failure.message, lines_before + 1))
+            }
+            _ => failure,
+        }
+    }
+
+    /// The message with a caret below its place. A script's line is named apart, so the rendering gets only that line.
+    fn render(&self, error: &ParseError) -> String {
+        let line_start = match self.origin {
+            Origin::Typed => 0,
+            _ => self.text[..error.offset].rfind('\n').map_or(0, |newline| newline + 1),
         };
-        if !self.keeps_going || failure.exit_code == UNREACHABLE {
-            return Err(failure);
-        }
-        self.failed += 1;
-        output::warn(failure.message);
-        Ok(Flow::Continue)
-    }
-
-    fn evaluator(&mut self) -> Evaluator<'_> {
-        let server: &mut dyn Server = match &mut self.no_server {
-            Some(none) => none,
-            None => &mut self.client,
-        };
-        Evaluator { server, scope: &mut self.scope, as_json: self.view.json }
-    }
-
-    fn execute_all(&mut self, statements: Vec<Statement>) -> LocalBoxFuture<'_, Result<(), Stop>> {
-        async move {
-            for statement in statements {
-                self.execute(statement).await?;
-            }
-            Ok(())
-        }
-        .boxed_local()
-    }
-
-    async fn execute(&mut self, Statement { at, kind }: Statement) -> Result<(), Stop> {
-        self.at = at;
-        let value = match kind {
-            StatementKind::Exit => return Err(Stop::Exit(0)),
-            StatementKind::Throw(value) => return Err(Stop::Thrown(self.evaluator().data(value).await?)),
-            StatementKind::Help(topic) => Value::text(help::text(topic.as_deref())),
-            StatementKind::Use(database) => {
-                let message = self.view.paged.then(|| Value::text(format!("switched to {database}")));
-                self.scope.database = database;
-                message.unwrap_or(Value::UNDEFINED)
-            }
-            StatementKind::More => match self.cursor.take() {
-                Some(cursor) => Value::Cursor(cursor),
-                None => Value::text("no more documents".to_owned()),
-            },
-            StatementKind::Show(request) => {
-                let database = self.scope.database.clone();
-                self.evaluator().send(&database, request).await?
-            }
-            StatementKind::Expression(expression) => self.evaluator().unsettled(expression).await?,
-            StatementKind::Assign(name, value) => {
-                match (self.evaluator().value(value).await?, name == "db") {
-                    (Value::Database(database), true) => self.scope.database = database,
-                    (_, true) => {
-                        return Err(
-                            ParseError::new(at, "db must be a database, as from db.getSiblingDB").into()
-                        );
-                    }
-                    (value, false) => drop(self.scope.variables.insert(name, value)),
-                }
-                return Ok(());
-            }
-            StatementKind::Declare(name) => {
-                if name != "db" {
-                    self.scope.variables.entry(name).or_insert(Value::UNDEFINED);
-                }
-                return Ok(());
-            }
-            StatementKind::If(condition, then, otherwise) => {
-                let holds = self.evaluator().value(condition).await?.is_truthy();
-                return self.execute_all(if holds { then } else { otherwise }).await;
-            }
-            StatementKind::Try(body, name, handler) => return self.attempt(body, name, handler).await,
-        };
-        if self.is_silent {
-            self.last = Some(self.evaluator().settle(value).await?);
-            return Ok(());
-        }
-        self.show(value).boxed_local().await
-    }
-
-    async fn attempt(
-        &mut self,
-        body: Vec<Statement>,
-        name: Option<String>,
-        handler: Vec<Statement>,
-    ) -> Result<(), Stop> {
-        let Err(stop) = self.execute_all(body).await else { return Ok(()) };
-        let error = stop.catch()?;
-        self.scope.variables.extend(name.map(|name| (name, Value::Data(error))));
-        self.execute_all(handler).await
-    }
-
-    async fn show(&mut self, value: Value) -> Result<(), Stop> {
-        if let Value::Cursor(cursor) = &value
-            && cursor.lock().await.is_stream()
-        {
-            return self.show_cursor(cursor).await;
-        }
-        match self.evaluator().settle(value).await? {
-            Value::Data(Bson::Undefined) => {}
-            Value::Sentence(_, sentence) => output::say(sentence)?,
-            Value::Table(_, documents) if self.view.json => {
-                documents.iter().try_for_each(output::json_line)?
-            }
-            Value::Table(_, documents) if documents.is_empty() => {}
-            Value::Table(_, documents) => output::say(table::documents(&documents, output::table_width()))?,
-            Value::Collection(collection) if collection.verbosity.is_some() => {
-                return Err(ParseError::new(
-                    self.at,
-                    "explain needs a method after it, as in explain().find({})",
-                )
-                .into());
-            }
-            other => match other.into_data() {
-                Ok(text @ Bson::String(_)) if !self.view.json && !self.view.bare_strings => {
-                    output::say_verbatim(crate::literal::print::pretty(
-                        &text,
-                        output::width(),
-                        output::palette(),
-                    ))?
-                }
-                Ok(data) => output::say_verbatim(value::format(&data, self.view.json))?,
-                Err(name) => output::say(name)?,
-            },
-        }
-        Ok(())
-    }
-
-    /// Prints the next page, or all documents if paging is off, and keeps the cursor if there are more.
-    async fn show_cursor(&mut self, shared: &Arc<Mutex<Cursor>>) -> Result<(), Stop> {
-        let mut cursor = shared.lock().await;
-        let is_paged = self.view.paged && cursor.request.answer == Answer::Documents { all: false };
-        for _ in 0..if is_paged { PAGE_DOCUMENTS } else { usize::MAX } {
-            match cursor.next(self.evaluator().server).await? {
-                Some(document) => output::say_verbatim(value::format(&document.into(), self.view.json))?,
-                None => return Ok(()),
-            }
-        }
-        if cursor.has_more() {
-            self.cursor = Some(shared.clone());
-            output::say("type \"it\" for more")?;
-        }
-        Ok(())
+        ParseError::new(error.offset - line_start, &error.message).render(&self.text[line_start..])
     }
 }
 
-/// The message with a caret below its place. A script's line is named before the message, so the rendering gets only that line.
-fn render(error: &ParseError, text: &str, origin: Origin<'_>) -> String {
-    let line_start = match origin {
-        Origin::Typed => 0,
-        _ => text.get(..error.offset).and_then(|before| before.rfind('\n')).map_or(0, |newline| newline + 1),
+fn memory_bytes() -> Result<usize, Failure> {
+    let mib = std::env::var(MEMORY_VARIABLE).map_or(Ok(MEMORY_MIB_DEFAULT), |text| text.parse());
+    let wrong = || {
+        Failure::usage(format!(
+            "{MEMORY_VARIABLE} must be a number from {} to {}",
+            MEMORY_MIB.start(),
+            MEMORY_MIB.end()
+        ))
     };
-    ParseError::new(error.offset - line_start, &error.message)
-        .render(text.get(line_start..).unwrap_or_default())
+    Ok(mib.ok().filter(|mib| MEMORY_MIB.contains(mib)).ok_or_else(wrong)? << 20)
 }

@@ -1,107 +1,24 @@
-//! The values of the shell's language, and the reasons for which an evaluation stops.
-//!
-//! Data cannot be changed, so copies need no identity. Only a cursor has a state, which its copies share.
+//! What the parts of the shell pass to each other besides BSON, and their common rules for BSON values.
 
 use std::io::IsTerminal;
-use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
-use client::ClientError;
-use tokio::sync::Mutex;
+use client::{ClientError, ServerError};
 
-use super::arithmetic;
-use super::cursor::Cursor;
-use crate::execute::Outcome;
 use crate::failure::Failure;
-use crate::literal::{ParseError, json, print};
+use crate::literal::{json, print};
 use crate::output;
 
-/// The result of an expression.
-#[derive(Clone)]
-pub enum Value {
-    /// A value that BSON has.
-    Data(Bson),
-    /// Data that is printed as a sentence, such as the outcome of a write.
-    Sentence(Bson, String),
-    /// Data that is printed as a table of these documents.
-    Table(Bson, Vec<Document>),
-    /// `db`, or another database.
-    Database(String),
-    /// `db.users`.
-    Collection(Collection),
-    /// `db.users.find()`.
-    Cursor(Arc<Mutex<Cursor>>),
-    /// `sh`, `Math` or another global object.
-    Global(String),
-}
+/// Up to this magnitude, a double holds every integer.
+pub(super) const EXACT_MAX: u64 = 1 << 53;
 
-/// A collection as a value.
+/// What a method is called on. It has no name if that is a database.
 #[derive(Clone, Default)]
-pub struct Collection {
+pub(super) struct Collection {
     pub(super) database: String,
     pub(super) name: String,
     /// Set after `explain()`: the next method is explained, and not run.
     pub(super) verbosity: Option<String>,
-}
-
-/// Why an evaluation has stopped.
-pub enum Stop {
-    /// The statement is wrong, or asks for what the shell lacks. No `catch` hides that.
-    Mistake(ParseError),
-    /// A value was not what the statement needs.
-    Fault(ParseError),
-    /// A request has failed.
-    Request(ClientError),
-    /// `throw`.
-    Thrown(Bson),
-    /// Input or output has failed.
-    Failure(Failure),
-    /// `quit` or `exit`, with the exit code.
-    Exit(u8),
-}
-
-impl Value {
-    pub(super) const UNDEFINED: Value = Value::Data(Bson::Undefined);
-
-    /// The value of an outcome that is no cursor.
-    pub(super) fn of(outcome: Outcome) -> Value {
-        match outcome {
-            Outcome::Table(documents) => Value::Table(documents.clone().into(), documents),
-            Outcome::Value(value) => Value::Data(value),
-            Outcome::Sentence(sentence, details) => Value::Sentence(details, sentence),
-            Outcome::Nothing | Outcome::Cursor(_) => Value::Data(Bson::Null),
-        }
-    }
-
-    /// A text that is printed as it is.
-    pub(super) fn text(text: String) -> Value {
-        Value::Sentence(text.clone().into(), text)
-    }
-
-    pub(super) fn data_mut(&mut self) -> Option<&mut Bson> {
-        match self {
-            Value::Data(data) | Value::Sentence(data, _) | Value::Table(data, _) => Some(data),
-            _ => None,
-        }
-    }
-
-    /// Its data, or else its name.
-    pub(super) fn into_data(self) -> Result<Bson, String> {
-        match self {
-            Value::Data(data) | Value::Sentence(data, _) | Value::Table(data, _) => Ok(data),
-            Value::Database(name) | Value::Global(name) => Err(name),
-            Value::Collection(collection) => Err(collection.full_name()),
-            Value::Cursor(_) => Err("a cursor".to_owned()),
-        }
-    }
-
-    pub(super) fn is_truthy(&mut self) -> bool {
-        self.data_mut().is_none_or(|data| arithmetic::is_truthy(data))
-    }
-
-    pub(super) fn is_nothing(&self) -> bool {
-        matches!(self, Value::Data(data) if arithmetic::is_nothing(data))
-    }
 }
 
 impl Collection {
@@ -110,36 +27,71 @@ impl Collection {
     }
 }
 
-/// Data as it is printed. As in `mongosh`, a string or a number alone is printed bare, so that scripts can compare it.
-pub(super) fn format(data: &Bson, as_json: bool) -> String {
-    match data {
-        _ if as_json => json::line(data, json::Form::Relaxed),
-        Bson::String(text) if std::io::stdout().is_terminal() => print::printable(text),
-        Bson::String(_) | Bson::Int32(_) | Bson::Int64(_) | Bson::Double(_) => arithmetic::text(data),
-        _ => print::pretty(data, output::width(), output::palette()),
-    }
+/// Why a call from a script has failed.
+pub(super) enum Stop {
+    /// Its arguments are wrong.
+    Mistake(String),
+    Request(ClientError),
+    /// The first error of a bulk write, and the fields that tell a script what was written.
+    Bulk(Box<ServerError>, Box<Document>),
+    /// An operation on this file has failed.
+    File(String, std::io::Error),
+    /// The script ends, even in `try`.
+    End(Ending),
+}
+
+/// How a script ends early.
+pub(super) enum Ending {
+    /// `quit`, with the exit code.
+    Exit(u8),
+    Failure(Failure),
 }
 
 impl Stop {
-    /// The value that `catch` gets. A server that cannot be reached ends a script, as in `mongosh`, which connects first.
-    pub(super) fn catch(self) -> Result<Bson, Stop> {
-        match self {
-            Stop::Thrown(value) => Ok(value),
-            Stop::Fault(error) => Ok(doc! { "name": "TypeError", "message": error.message }.into()),
-            Stop::Request(ClientError::Refused(error)) => Ok(Bson::Document(doc! {
-                "name": "MongoServerError",
-                "message": error.message,
-                "code": error.code.0,
-                "codeName": error.code_name,
-            })),
-            other => Err(other),
-        }
+    /// The fields of the error that a script can catch (see `js/host.js`).
+    pub(super) fn catch(self) -> Result<Document, Ending> {
+        Ok(match self {
+            Stop::End(ending) => return Err(ending),
+            Stop::Mistake(message) => doc! { "name": "MongoshInvalidInputError", "message": message },
+            Stop::Request(error) => request_error(error),
+            Stop::Bulk(error, written) => {
+                request_error(ClientError::Refused(error)).into_iter().chain(*written).collect()
+            }
+            Stop::File(path, error) => {
+                let code = match error.kind() {
+                    std::io::ErrorKind::NotFound => "ENOENT",
+                    std::io::ErrorKind::PermissionDenied => "EACCES",
+                    std::io::ErrorKind::AlreadyExists => "EEXIST",
+                    std::io::ErrorKind::IsADirectory => "EISDIR",
+                    _ => "EIO",
+                };
+                doc! { "name": "Error", "message": format!("{code}: {path}: {error}"), "code": code, "path": path }
+            }
+        })
     }
 }
 
-impl From<ParseError> for Stop {
-    fn from(error: ParseError) -> Stop {
-        Stop::Mistake(error)
+fn request_error(error: ClientError) -> Document {
+    let mut fields = match &error {
+        ClientError::Refused(error) => doc! {
+            "name": "MongoServerError",
+            "message": &error.message,
+            "code": error.code.0,
+            "codeName": &error.code_name,
+            "errorLabels": &error.labels,
+            "reply": error.reply.to_document(),
+        },
+        ClientError::Invalid(message) => doc! { "name": "MongoshInvalidInputError", "message": message },
+        _ => doc! { "name": "MongoNetworkError", "message": error.to_string() },
+    };
+    let Failure { message, exit_code } = error.into();
+    fields.insert("report", doc! { "message": message, "exitCode": i32::from(exit_code) });
+    fields
+}
+
+impl From<String> for Stop {
+    fn from(message: String) -> Stop {
+        Stop::Mistake(message)
     }
 }
 
@@ -151,6 +103,38 @@ impl From<ClientError> for Stop {
 
 impl From<Failure> for Stop {
     fn from(failure: Failure) -> Stop {
-        Stop::Failure(failure)
+        Stop::End(Ending::Failure(failure))
+    }
+}
+
+pub(super) fn from_integer(number: i64) -> Bson {
+    i32::try_from(number).map_or(Bson::Int64(number), Bson::Int32)
+}
+
+pub(super) fn as_number(value: &Bson) -> Option<f64> {
+    match value {
+        Bson::Int32(number) => Some(f64::from(*number)),
+        Bson::Int64(number) => Some(*number as f64),
+        other => other.as_f64(),
+    }
+}
+
+pub(super) fn is_truthy(value: &Bson) -> bool {
+    !matches!(value, Bson::Null | Bson::Undefined | Bson::Boolean(false)) && as_number(value) != Some(0.0)
+}
+
+/// Text for standard output. A terminal must not obey the control characters of stored data.
+pub(super) fn harmless(text: &str) -> String {
+    if std::io::stdout().is_terminal() { print::printable(text) } else { text.to_owned() }
+}
+
+/// Data as `psdb shell` prints it. A number alone is printed bare, so that scripts can compare it.
+pub(super) fn format(data: &Bson) -> String {
+    match data {
+        Bson::Int32(number) => number.to_string(),
+        Bson::Int64(number) => number.to_string(),
+        Bson::Double(number) if *number == 0.0 || (1e-6..1e21).contains(&number.abs()) => number.to_string(),
+        Bson::Double(number) => json::double_text(*number),
+        _ => print::pretty(data, output::width(), output::palette()),
     }
 }

@@ -3,8 +3,12 @@
 
 use bson::{Bson, Document, doc};
 
-use crate::literal::ParseError;
-use crate::shell::value::Collection;
+use crate::shell::Dialect;
+use crate::shell::value::{Collection, as_number};
+
+/// Options that have an effect in `mongosh`, so that a method without them must refuse them.
+const NEVER_IGNORED: [&str; 6] =
+    ["explain", "ignoreUndefined", "includeResultMetadata", "promoteLongs", "promoteValues", "useBigInt64"];
 
 /// The arguments that were not taken yet.
 pub(in crate::shell) struct Arguments {
@@ -12,18 +16,18 @@ pub(in crate::shell) struct Arguments {
     /// What the method was called on. It has no name if that is a database.
     pub(super) receiver: Collection,
     left: std::collections::VecDeque<Bson>,
-    pub(super) offset: usize,
+    pub(super) dialect: Dialect,
 }
 
 impl Arguments {
-    /// The arguments of `method`, whose name is at byte `offset`.
+    /// The arguments of `method`.
     pub(in crate::shell) fn new(
         method: &str,
         arguments: Vec<Bson>,
-        offset: usize,
+        dialect: Dialect,
         receiver: Collection,
     ) -> Arguments {
-        Arguments { method: method.to_owned(), receiver, left: arguments.into(), offset }
+        Arguments { method: method.to_owned(), receiver, left: arguments.into(), dialect }
     }
 
     /// The name of the collection that the method was called on.
@@ -44,15 +48,15 @@ impl Arguments {
     }
 
     /// Takes options that the server checks, or a number for the option `short`.
-    pub(super) fn number_or_options(&mut self, short: &str) -> Result<Document, ParseError> {
-        match self.left.front().is_some_and(crate::shell::arithmetic::is_number) {
+    pub(super) fn number_or_options(&mut self, short: &str) -> Result<Document, String> {
+        match self.left.front().and_then(as_number).is_some() {
             true => Ok(doc! { short: self.value(short)? }),
             false => self.any_options(),
         }
     }
 
     /// Takes the verbosity of `explain`.
-    pub(super) fn verbosity(&mut self) -> Result<String, ParseError> {
+    pub(super) fn verbosity(&mut self) -> Result<String, String> {
         match self.rest().as_slice() {
             [] | [Bson::Boolean(false)] => Ok("queryPlanner".to_owned()),
             [Bson::String(verbosity)] => Ok(verbosity.clone()),
@@ -62,12 +66,12 @@ impl Arguments {
     }
 
     /// Takes a required value of any type.
-    pub(super) fn value(&mut self, what: &str) -> Result<Bson, ParseError> {
+    pub(super) fn value(&mut self, what: &str) -> Result<Bson, String> {
         self.left.pop_front().ok_or_else(|| self.error(&format!("needs its argument {what}")))
     }
 
     /// Takes a required document.
-    pub(super) fn document(&mut self, what: &str) -> Result<Document, ParseError> {
+    pub(super) fn document(&mut self, what: &str) -> Result<Document, String> {
         match self.value(what)? {
             Bson::Document(document) => Ok(document),
             _ => Err(self.error(&format!("needs a document {{..}} as {what}"))),
@@ -75,7 +79,7 @@ impl Arguments {
     }
 
     /// Takes a document. It is empty when the argument is missing, null or undefined.
-    pub(super) fn optional_document(&mut self, what: &str) -> Result<Document, ParseError> {
+    pub(super) fn optional_document(&mut self, what: &str) -> Result<Document, String> {
         match self.left.front() {
             None => Ok(Document::new()),
             Some(Bson::Null | Bson::Undefined) => {
@@ -87,7 +91,7 @@ impl Arguments {
     }
 
     /// Takes a required array.
-    pub(super) fn array(&mut self, what: &str) -> Result<Vec<Bson>, ParseError> {
+    pub(super) fn array(&mut self, what: &str) -> Result<Vec<Bson>, String> {
         match self.value(what)? {
             Bson::Array(values) => Ok(values),
             _ => Err(self.error(&format!("needs an array [..] as {what}"))),
@@ -95,7 +99,7 @@ impl Arguments {
     }
 
     /// Takes a required string.
-    pub(super) fn string(&mut self, what: &str) -> Result<String, ParseError> {
+    pub(super) fn string(&mut self, what: &str) -> Result<String, String> {
         match self.value(what)? {
             Bson::String(text) => Ok(text),
             _ => Err(self.error(&format!("needs a string as {what}"))),
@@ -103,7 +107,7 @@ impl Arguments {
     }
 
     /// Takes a command: a document, or a string for a command without fields.
-    pub(super) fn command(&mut self) -> Result<Document, ParseError> {
+    pub(super) fn command(&mut self) -> Result<Document, String> {
         match self.value("command")? {
             Bson::Document(command) if !command.is_empty() => Ok(command),
             Bson::String(name) => Ok(doc! { name: 1 }),
@@ -112,13 +116,23 @@ impl Arguments {
     }
 
     /// Takes options. Only those in `known` are allowed.
-    pub(super) fn options(&mut self, known: &[&str]) -> Result<Document, ParseError> {
+    pub(super) fn options(&mut self, known: &[&str]) -> Result<Document, String> {
         let options = self.optional_document("options")?;
         self.check(options, known)
     }
 
-    /// Returns `options` if all of them are `known`.
-    pub(super) fn check(&self, options: Document, known: &[&str]) -> Result<Document, ParseError> {
+    /// Returns `options` if all of them are `known`. `mongosh` drops the others, and here a warning says so.
+    pub(super) fn check(&self, mut options: Document, known: &[&str]) -> Result<Document, String> {
+        if self.dialect == Dialect::Mongosh {
+            let is_kept = |(name, value): &(String, Bson)| {
+                let is_known = known.contains(&name.as_str()) || NEVER_IGNORED.contains(&name.as_str());
+                if !is_known {
+                    crate::output::warn(format!("Warning: {} ignores the option {name}", self.method));
+                }
+                is_known && *value != Bson::Null
+            };
+            options = options.into_iter().filter(is_kept).collect();
+        }
         match options.keys().find(|name| !known.contains(&name.as_str())) {
             None => Ok(options),
             Some(name) => {
@@ -128,7 +142,7 @@ impl Arguments {
     }
 
     /// Takes options that the server checks.
-    pub(super) fn any_options(&mut self) -> Result<Document, ParseError> {
+    pub(super) fn any_options(&mut self) -> Result<Document, String> {
         self.optional_document("options")
     }
 
@@ -142,9 +156,10 @@ impl Arguments {
         std::mem::take(&mut self.left).into()
     }
 
-    /// Fails if an argument remains.
-    pub(super) fn end(&self) -> Result<(), ParseError> {
+    /// Fails if an argument remains. `mongosh` ignores it.
+    pub(super) fn end(&self) -> Result<(), String> {
         match self.left.len() {
+            _ if self.dialect == Dialect::Mongosh => Ok(()),
             0 => Ok(()),
             1 => Err(self.error("got one argument too many")),
             extra => Err(self.error(&format!("got {extra} arguments too many"))),
@@ -152,7 +167,7 @@ impl Arguments {
     }
 
     /// An error that names this method.
-    pub(super) fn error(&self, message: &str) -> ParseError {
-        ParseError::new(self.offset, format!("{} {message}", self.method))
+    pub(super) fn error(&self, message: &str) -> String {
+        format!("{} {message}", self.method)
     }
 }

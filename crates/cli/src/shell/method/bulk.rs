@@ -9,17 +9,18 @@ use client::ClientError;
 use super::writes::{self, DELETE_OPTIONS, UPDATE_OPTIONS};
 use super::{Action, Arguments, Built};
 use crate::execute::{Outcome, add_ids, number};
-use crate::literal::{ParseError, print};
+use crate::literal::print;
 use crate::request::{Answer, Request};
-use crate::shell::arithmetic::from_integer;
+use crate::shell::Dialect;
 use crate::shell::server::Server;
+use crate::shell::value::{Stop, from_integer};
 
 const BATCH_OPERATIONS_MAX: usize = 10_000;
 /// A command is one document, which may have a third of a message.
 const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 6;
 const OPERATIONS: &str = "insertOne, updateOne, updateMany, replaceOne, deleteOne or deleteMany";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Insert,
     Update,
@@ -29,13 +30,15 @@ enum Kind {
 /// Consecutive operations of one kind.
 struct Batch {
     kind: Kind,
-    /// The position of its first operation among all.
-    first: usize,
+    /// The position of each of its operations among all.
+    places: Vec<usize>,
     statements: Vec<Document>,
     bytes: usize,
 }
 
 pub(in crate::shell) struct BulkWrite {
+    method: String,
+    dialect: Dialect,
     collection: String,
     is_ordered: bool,
     options: Document,
@@ -52,13 +55,42 @@ struct Totals {
 }
 
 pub(super) fn build(call: &mut Arguments) -> Built {
-    let operations = call.array("operations")?;
+    let operations = call.array("operations")?.into_iter().enumerate();
+    let statements =
+        operations.map(|(place, operation)| statement(call, place, operation)).collect::<Result<_, _>>()?;
+    in_batches(call, statements)
+}
+
+/// `insertMany` with any number of documents.
+pub(super) fn insert(call: &mut Arguments, documents: Vec<Bson>) -> Built {
+    let statements = documents.into_iter().enumerate().map(|(place, document)| match document {
+        Bson::Document(document) => Ok((Kind::Insert, document)),
+        _ => Err(call.error(&format!("needs a document {{..}} as element {place}"))),
+    });
+    let statements = statements.collect::<Result<_, _>>()?;
+    in_batches(call, statements)
+}
+
+pub(super) fn exceeds_batch(documents: &[Bson]) -> bool {
+    let bytes: usize = documents.iter().filter_map(Bson::as_document).map(encoded_bytes).sum();
+    documents.len() > BATCH_OPERATIONS_MAX || (documents.len() > 1 && bytes > BATCH_BYTES_MAX)
+}
+
+fn encoded_bytes(document: &Document) -> usize {
+    document.to_vec().map_or(0, |encoded| encoded.len())
+}
+
+fn in_batches(call: &mut Arguments, statements: Vec<(Kind, Document)>) -> Built {
     let (mut own, options) = writes::options(call, &["ordered"])?;
     let is_ordered = writes::take_flag(call, &mut own, "ordered")?.unwrap_or(true);
     let mut batches: Vec<Batch> = Vec::new();
-    for (first, operation) in operations.into_iter().enumerate() {
-        let (kind, statement) = statement(call, first, operation)?;
-        let bytes = statement.to_vec().map_or(0, |encoded| encoded.len());
+    let mut statements = Vec::from_iter(statements.into_iter().enumerate());
+    // `mongosh` sends unordered operations by their kind, and the data that they leave depends on that.
+    if !is_ordered && call.dialect == Dialect::Mongosh {
+        statements.sort_by_key(|(_, (kind, _))| *kind);
+    }
+    for (place, (kind, statement)) in statements {
+        let bytes = encoded_bytes(&statement);
         let has_room = |batch: &&mut Batch| {
             batch.kind == kind
                 && batch.statements.len() < BATCH_OPERATIONS_MAX
@@ -67,18 +99,26 @@ pub(super) fn build(call: &mut Arguments) -> Built {
         match batches.last_mut().filter(has_room) {
             Some(batch) => {
                 batch.statements.push(statement);
+                batch.places.push(place);
                 batch.bytes += bytes;
             }
-            None => batches.push(Batch { kind, first, statements: vec![statement], bytes }),
+            None => batches.push(Batch { kind, places: vec![place], statements: vec![statement], bytes }),
         }
     }
     if batches.is_empty() {
         return Err(call.error("needs at least one operation"));
     }
-    Ok(Action::Bulk(BulkWrite { collection: call.collection(), is_ordered, options, batches }))
+    Ok(Action::Bulk(BulkWrite {
+        method: call.method.clone(),
+        dialect: call.dialect,
+        collection: call.collection(),
+        is_ordered,
+        options,
+        batches,
+    }))
 }
 
-fn statement(call: &Arguments, position: usize, operation: Bson) -> Result<(Kind, Document), ParseError> {
+fn statement(call: &Arguments, position: usize, operation: Bson) -> Result<(Kind, Document), String> {
     let malformed = || call.error(&format!("needs one of {OPERATIONS} as operation {position}"));
     let Bson::Document(operation) = operation else { return Err(malformed()) };
     let (1, Some((name, Bson::Document(mut fields)))) = (operation.len(), operation.into_iter().next())
@@ -95,7 +135,7 @@ fn statement(call: &Arguments, position: usize, operation: Bson) -> Result<(Kind
         _ => return Err(malformed()),
     };
     let values = names.iter().map_while(|name| fields.remove(name)).collect();
-    let mut own = Arguments::new(&label, values, call.offset, call.receiver.clone());
+    let mut own = Arguments::new(&label, values, call.dialect, call.receiver.clone());
     let (mut statement, multi) = (doc! { "q": own.document("filter")? }, name.ends_with("Many"));
     let Some(change) = names.get(1) else {
         statement.insert("limit", i32::from(!multi));
@@ -111,13 +151,9 @@ fn statement(call: &Arguments, position: usize, operation: Bson) -> Result<(Kind
 
 impl BulkWrite {
     /// Sends the batches, and returns the result in the form of `mongosh`.
-    pub(in crate::shell) async fn run(
-        self,
-        server: &dyn Server,
-        database: &str,
-    ) -> Result<Document, ClientError> {
-        let (mut totals, mut failure) = (Totals::default(), None);
-        for Batch { kind, first, statements, .. } in self.batches {
+    pub(in crate::shell) async fn run(self, server: &dyn Server, database: &str) -> Result<Outcome, Stop> {
+        let (mut totals, mut failure, mut errors) = (Totals::default(), None, Vec::new());
+        for Batch { kind, places, statements, .. } in self.batches {
             let (name, field) = match kind {
                 Kind::Insert => ("insert", "documents"),
                 Kind::Update => ("update", "updates"),
@@ -130,26 +166,43 @@ impl BulkWrite {
                 Ok(Outcome::Value(Bson::Document(reply))) => (reply, None),
                 Ok(_) => (Document::new(), None),
                 Err(ClientError::Refused(error)) => (error.reply.to_document(), Some(error)),
-                Err(other) => return Err(other),
+                Err(other) => return Err(other.into()),
             };
             let failed = Vec::from_iter(positions(&reply, "writeErrors").map(|(position, _)| position));
-            totals.add(kind, first, &reply, ids, &failed);
+            let place = |position: usize| places.get(position).copied().unwrap_or_default();
+            for (position, error) in positions(&reply, "writeErrors") {
+                let mut error = error.clone();
+                error.insert("index", from_integer(place(position) as i64));
+                errors.push(error);
+            }
+            totals.add(kind, &place, &reply, ids, &failed);
             if let Some(error) = error {
-                failure.get_or_insert((first + failed.first().unwrap_or(&0), error));
+                failure.get_or_insert((place(failed.first().copied().unwrap_or(0)), error));
                 if self.is_ordered || failed.is_empty() {
                     break;
                 }
             }
         }
-        let mut result = totals.counts();
-        if let Some((position, mut error)) = failure {
-            let written = print::document_line(&result);
-            error.message =
-                format!("operation {position} of bulkWrite: {}. Written: {written}", error.message);
-            return Err(ClientError::Refused(error));
+        let counts = totals.counts();
+        let mut result = doc! { "acknowledged": true };
+        if failure.is_none() && self.method != "bulkWrite" {
+            let sentence = format!("inserted {} documents", totals.inserted_ids.len());
+            result.insert("insertedIds", totals.inserted_ids);
+            return Ok(Outcome::Sentence(sentence, result.into()));
         }
+        result.extend(counts.clone());
         result.extend(doc! { "insertedIds": totals.inserted_ids, "upsertedIds": totals.upserted_ids });
-        Ok(doc! { "acknowledged": true }.into_iter().chain(result).collect())
+        let Some((place, mut error)) = failure else { return Ok(Outcome::Value(result.into())) };
+        let mut written = doc! { "writeErrors": errors, "result": result };
+        match self.dialect {
+            Dialect::Mongosh => drop(written.insert("name", "MongoBulkWriteError")),
+            Dialect::Psdb => {
+                let counts = print::document_line(&counts);
+                error.message =
+                    format!("operation {place} of {}: {}. Written: {counts}", self.method, error.message);
+            }
+        }
+        Err(Stop::Bulk(error, Box::new(written)))
     }
 }
 
@@ -163,7 +216,14 @@ fn positions<'r>(reply: &'r Document, list: &str) -> impl Iterator<Item = (usize
 }
 
 impl Totals {
-    fn add(&mut self, kind: Kind, first: usize, reply: &Document, ids: Vec<Bson>, failed: &[usize]) {
+    fn add(
+        &mut self,
+        kind: Kind,
+        place: &dyn Fn(usize) -> usize,
+        reply: &Document,
+        ids: Vec<Bson>,
+        failed: &[usize],
+    ) {
         let count = number(reply, "n");
         match kind {
             Kind::Insert => {
@@ -172,14 +232,14 @@ impl Totals {
                     .enumerate()
                     .filter(|(position, _)| failed.binary_search(position).is_err());
                 let written = written.take(usize::try_from(count).unwrap_or(0));
-                self.inserted_ids.extend(written.map(|(position, id)| ((first + position).to_string(), id)));
+                self.inserted_ids.extend(written.map(|(position, id)| (place(position).to_string(), id)));
             }
             Kind::Update => {
                 self.matched += count;
                 self.modified += number(reply, "nModified");
                 for (position, upserted) in positions(reply, "upserted") {
                     self.matched -= 1;
-                    self.upserted_ids.insert((first + position).to_string(), upserted.get("_id"));
+                    self.upserted_ids.insert(place(position).to_string(), upserted.get("_id"));
                 }
             }
             Kind::Delete => self.deleted += count,

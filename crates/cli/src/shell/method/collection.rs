@@ -4,13 +4,34 @@ use bson::{Bson, Document, doc};
 
 use super::{
     Action, Arguments, Built, HELP, Method, bulk, converted, data, each, first, indexes, method, run,
-    run_admin, send, writes,
+    run_admin, scripted, send, writes,
 };
 use crate::execute::number;
 use crate::request::{self, Answer, Request};
-use crate::shell::arithmetic::{from_integer, is_truthy};
-use crate::shell::value::{Collection, Value};
+use crate::shell::value::{Collection, from_integer, is_truthy};
 
+const FIND_OPTIONS: [&str; 20] = [
+    "sort",
+    "limit",
+    "skip",
+    "hint",
+    "collation",
+    "maxTimeMS",
+    "let",
+    "projection",
+    "batchSize",
+    "comment",
+    "allowDiskUse",
+    "min",
+    "max",
+    "noCursorTimeout",
+    "readConcern",
+    "readPreference",
+    "returnKey",
+    "showRecordId",
+    "tailable",
+    "awaitData",
+];
 const COUNT_OPTIONS: [&str; 7] =
     ["limit", "skip", "hint", "collation", "maxTimeMS", "comment", "readConcern"];
 
@@ -83,7 +104,7 @@ pub(super) const METHODS: &[Method] = &[
     }),
     method("explain", "(\"executionStats\")", "show the execution plan of the method that follows", |call| {
         let verbosity = Some(call.verbosity()?);
-        Ok(Action::Value(Value::Collection(Collection { verbosity, ..call.receiver.clone() })))
+        Ok(Action::Collection(Collection { verbosity, ..call.receiver.clone() }))
     }),
     method("find", "({age: {$gt: 30}}, {name: 1})", "the documents that match", find),
     method(
@@ -107,7 +128,7 @@ pub(super) const METHODS: &[Method] = &[
         writes::find_one_and_modify,
     ),
     method("getDB", "()", "the database of the collection", |call| {
-        Ok(Action::Value(Value::Database(call.receiver.database.clone())))
+        Ok(Action::Database(call.receiver.database.clone()))
     }),
     method("getFullName", "()", "DATABASE.COLLECTION", |call| data(call.receiver.full_name())),
     method("getIndexKeys", "()", "the keys of the indexes", |call| {
@@ -115,10 +136,14 @@ pub(super) const METHODS: &[Method] = &[
             Request { answer: Answer::Documents { all: true }, ..request::list_indexes(&call.collection()) };
         converted(request, |indexes| each(&indexes, "key").into())
     }),
+    method("getIndexSpecs", "()", "the same as getIndexes", |call| {
+        send(request::list_indexes(&call.collection()))
+    }),
     method("getIndexes", "()", "list the indexes", |call| send(request::list_indexes(&call.collection()))),
     method("getIndices", "()", "the same as getIndexes", |call| {
         send(request::list_indexes(&call.collection()))
     }),
+    scripted("getMongo", "()", "the connection"),
     method("getName", "()", "the name of the collection", |call| data(call.collection())),
     method("getSearchIndexes", "()", "list the search indexes", |call| {
         let filter = call.optional().map_or_else(Document::new, |name| doc! { "name": name });
@@ -136,6 +161,8 @@ pub(super) const METHODS: &[Method] = &[
     method("hideIndex", "(\"age_1\")", "keep an index, but let no query use it", |call| {
         indexes::hide(call, true)
     }),
+    scripted("initializeOrderedBulkOp", "()", "collect writes for execute(), which ends at an error"),
+    scripted("initializeUnorderedBulkOp", "()", "collect writes for execute(), which tries all"),
     method("insert", "({name: \"Ada\"})", "insert one document, or an array of documents", writes::insert),
     method("insertMany", "([{..}, {..}], {ordered: false})", "insert documents", writes::insert),
     method("insertOne", "({name: \"Ada\"})", "insert one document", writes::insert),
@@ -203,11 +230,15 @@ pub(super) const METHODS: &[Method] = &[
         };
         run(doc! { "validate": call.collection() }, options)
     }),
+    method("watch", "([{$match: {..}}], {fullDocument: \"updateLookup\"})", "a cursor of changes", |call| {
+        watch(call, call.collection().into())
+    }),
 ];
 
 fn find(call: &mut Arguments) -> Built {
     let (filter, projection) = (call.optional_document("filter")?, call.optional_document("projection")?);
-    let mut options = call.options(&["sort", "limit", "skip", "hint", "collation", "maxTimeMS", "let"])?;
+    let mut options = call.options(&FIND_OPTIONS)?;
+    move_read_preference(&mut options);
     if !projection.is_empty() {
         options.insert("projection", projection);
     }
@@ -232,6 +263,7 @@ pub(super) fn aggregate(call: &mut Arguments, source: Bson) -> Built {
     if let Some(size) = options.remove("batchSize") {
         options.insert("cursor", doc! { "batchSize": size });
     }
+    move_read_preference(&mut options);
     let explain = options.remove("explain");
     let mut request = request::aggregate("", pipeline, options);
     request.command.insert("aggregate", source);
@@ -243,6 +275,30 @@ pub(super) fn aggregate(call: &mut Arguments, source: Bson) -> Built {
         }
         _ => request,
     })
+}
+
+/// Turns the option of drivers into the field of the protocol.
+fn move_read_preference(options: &mut Document) {
+    match options.remove("readPreference") {
+        Some(Bson::String(mode)) => drop(options.insert("$readPreference", doc! { "mode": mode })),
+        Some(other) => drop(options.insert("$readPreference", other)),
+        None => {}
+    }
+}
+
+/// `watch([stages], options)`, both of which are optional.
+pub(super) fn watch(call: &mut Arguments, source: Bson) -> Built {
+    let mut pipeline = if call.next_is_array() { call.array("pipeline")? } else { Vec::new() };
+    let mut of_stream = call.any_options()?;
+    let mut take = |names: &[&str]| {
+        Document::from_iter(
+            names.iter().filter_map(|name| Some(((*name).to_owned(), of_stream.remove(name)?))),
+        )
+    };
+    let mut options = take(&["collation", "comment", "maxAwaitTimeMS"]);
+    options.extend(doc! { "aggregate": source, "cursor": take(&["batchSize"]) });
+    pipeline.insert(0, doc! { "$changeStream": of_stream }.into());
+    send(request::aggregate("", pipeline, options))
 }
 
 fn statistic(call: &Arguments, field: &'static str) -> Built {

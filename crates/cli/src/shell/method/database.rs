@@ -4,10 +4,10 @@ use bson::{Bson, Document, doc};
 
 use super::{
     Action, Arguments, Built, HELP, Method, ask, cluster, collection, converted, data, each, method, run,
-    run_admin, send, users,
+    run_admin, scripted, send, users,
 };
 use crate::request::{self, Answer, Request};
-use crate::shell::value::{Collection, Value};
+use crate::shell::value::Collection;
 
 pub(super) const METHODS: &[Method] = &[
     method("adminCommand", "({serverStatus: 1})", "run a command on the admin database", |call| {
@@ -16,7 +16,7 @@ pub(super) const METHODS: &[Method] = &[
     method("aggregate", "([{$documents: [{a: 1}]}])", "run a pipeline that needs no collection", |call| {
         collection::aggregate(call, 1.into())
     }),
-    method("auth", "(\"ada\", passwordPrompt())", "sign in as a user of this database", users::sign_in),
+    scripted("auth", "(\"ada\", passwordPrompt())", "sign in as a user of this database"),
     method("changeUserPassword", "(\"ada\", passwordPrompt())", "set the password of a user", |call| {
         let command = doc! { "updateUser": call.string("name")?, "pwd": call.string("password")? };
         users::write(call, command)
@@ -59,17 +59,21 @@ pub(super) const METHODS: &[Method] = &[
     method("dropUser", "(\"ada\")", "remove a user", users::drop),
     method("getCollection", "(\"odd name\")", "a collection with an unusual name", |call| {
         let name = call.string("name")?;
-        Ok(Action::Value(Value::Collection(Collection { name, ..call.receiver.clone() })))
+        Ok(Action::Collection(Collection { name, ..call.receiver.clone() }))
     }),
     method("getCollectionInfos", "({name: \"users\"})", "the collections with their options", |call| {
         let mut command =
             doc! { "listCollections": 1, "filter": call.optional_document("filter")?, "cursor": {} };
+        for name in ["nameOnly", "authorizedCollections"] {
+            command.extend(call.flag().map(|flag| (name.to_owned(), Bson::Boolean(flag))));
+        }
         command.extend(call.any_options()?);
         send(Request::new(command, Answer::Documents { all: true }))
     }),
     method("getCollectionNames", "()", "list the collections", |_| {
         converted(request::list_collections(), |collections| each(&collections, "name").into())
     }),
+    scripted("getMongo", "()", "the connection, with getDB, getDBNames and startSession"),
     method("getName", "()", "the name of this database", |call| data(&call.receiver.database)),
     method("getProfilingStatus", "()", "what the profiler records", |_| {
         run(doc! { "profile": -1 }, Document::new())
@@ -81,7 +85,7 @@ pub(super) const METHODS: &[Method] = &[
         run(doc! { "rolesInfo": 1 }, call.any_options()?)
     }),
     method("getSiblingDB", "(\"other\")", "another database", |call| {
-        Ok(Action::Value(Value::Database(call.string("name")?)))
+        Ok(Action::Database(call.string("name")?))
     }),
     method("getUser", "(\"ada\")", "describe a user", |call| users::get(call, "usersInfo", "users")),
     method("getUsers", "()", "the users of this database", |call| {
@@ -130,6 +134,9 @@ pub(super) const METHODS: &[Method] = &[
     method("updateUser", "(\"ada\", {roles: [\"readWrite\"]})", "change a user", users::update),
     method("version", "()", "the server's version", |_| {
         send(Request::admin(doc! { "buildInfo": 1 }, Answer::Field("version")))
+    }),
+    method("watch", "()", "a cursor of the changes in this database", |call| {
+        collection::watch(call, 1.into())
     }),
 ];
 

@@ -1,7 +1,7 @@
 //! The methods of databases, collections, cursors, `sh` and `rs`, with the names and the arguments that they have in `mongosh`.
 //!
-//! Each owner has one sorted table, which the evaluation, its messages, the completion and the help use. A method is a pure function from
-//! its arguments to an action.
+//! Each owner has one sorted table, which the objects of scripts, the completion and the help use. A method is a pure function from
+//! its arguments to an action, unless it needs functions or objects of the script. Then it is written in `js/`.
 
 mod arguments;
 mod bulk;
@@ -18,8 +18,7 @@ use bson::{Bson, Document};
 pub(super) use self::arguments::Arguments;
 use self::bulk::BulkWrite;
 pub(super) use self::cursor::CursorAction;
-use super::value::Value;
-use crate::literal::ParseError;
+use super::value::Collection;
 use crate::request::{Answer, Request};
 
 /// What has methods.
@@ -45,35 +44,46 @@ pub struct Method {
     pub usage: &'static str,
     /// What it does.
     pub about: &'static str,
-    build: Build,
+    /// `None` if it is written in JavaScript.
+    build: Option<Build>,
 }
 
 type Build = fn(&mut Arguments) -> Built;
-type Built = Result<Action, ParseError>;
+type Built = Result<Action, String>;
 
 /// What a call of a method asks for.
 pub(super) enum Action {
     /// A request, and perhaps a function that turns its result into that of the method.
     Send(Request, Option<Box<dyn FnOnce(Bson) -> Bson>>),
     Bulk(BulkWrite),
-    /// A user, and the password unless it is to be asked for.
-    SignIn(String, Option<String>),
     Cursor(CursorAction),
-    /// The list of the owner's methods.
-    Help,
-    Value(Value),
+    Value(Bson),
+    Database(String),
+    Collection(Collection),
 }
 
 const fn method(name: &'static str, usage: &'static str, about: &'static str, build: Build) -> Method {
-    Method { name, usage, about, build }
+    Method { name, usage, about, build: Some(build) }
 }
 
-const HELP: Method = method("help", "()", "list these methods", |_| Ok(Action::Help));
+const fn scripted(name: &'static str, usage: &'static str, about: &'static str) -> Method {
+    Method { name, usage, about, build: None }
+}
+
+const HELP: Method = scripted("help", "()", "list these methods");
 
 impl Owner {
     /// All of them.
     pub const ALL: [Owner; 5] =
         [Owner::Collection, Owner::Database, Owner::Cursor, Owner::Sharding, Owner::ReplicaSet];
+
+    /// The owner that has this name in `js/`, which is that of its variant.
+    pub(super) fn named(name: &str) -> Result<Owner, String> {
+        Owner::ALL
+            .into_iter()
+            .find(|owner| format!("{owner:?}") == name)
+            .ok_or_else(|| format!("{name} has no methods"))
+    }
 
     /// Its methods.
     pub fn methods(self) -> &'static [Method] {
@@ -114,24 +124,16 @@ pub(super) fn find(owner: Owner, name: &str) -> Option<&'static Method> {
 
 /// The action of the method that the arguments are for.
 pub(super) fn call(owner: Owner, mut arguments: Arguments) -> Built {
-    let method = find(owner, &arguments.method).ok_or_else(|| unknown(owner, &arguments))?;
-    let action = (method.build)(&mut arguments)?;
+    let build = find(owner, &arguments.method).and_then(|method| method.build);
+    let action = build.ok_or_else(|| unknown(owner, &arguments))?(&mut arguments)?;
     arguments.end()?;
     Ok(action)
-}
-
-pub(super) fn needs_parentheses(at: usize, name: &str) -> ParseError {
-    ParseError::new(
-        at,
-        format!("{name} is a method; write {name}(..), or getCollection(..) for a collection of this name"),
-    )
 }
 
 /// Methods of `mongosh` whose replacement cannot be guessed from their names.
 const REPLACEMENTS: &[(&[&str], &str)] = &[
     (&["delete"], "deleteOne for the first document that matches, or deleteMany for all"),
     (&["save"], "insertOne, or replaceOne with {upsert: true}"),
-    (&["watch"], "'psdb watch', or mongosh"),
     (&["mapReduce"], "aggregate"),
     (&["add", "addArb", "addShard"], "'psdb start --join' to add a node"),
     (&["remove", "reconfig"], "'psdb node drain' and 'psdb node remove' to remove a node"),
@@ -140,7 +142,7 @@ const REPLACEMENTS: &[(&[&str], &str)] = &[
     (&["secondaryOk", "slaveOk"], "readPref, or readPreference in the connection string"),
 ];
 
-fn unknown(owner: Owner, call: &Arguments) -> ParseError {
+fn unknown(owner: Owner, call: &Arguments) -> String {
     let (name, methods) = (call.method.as_str(), owner.methods());
     let same = methods.iter().find(|method| method.name.eq_ignore_ascii_case(name));
     let similar =
@@ -148,9 +150,9 @@ fn unknown(owner: Owner, call: &Arguments) -> ParseError {
     let hint = match (REPLACEMENTS.iter().find(|(names, _)| names.contains(&name)), similar) {
         (Some((_, replacement)), _) => format!("use {replacement}"),
         (None, Some(method)) => format!("did you mean {}{}?", method.name, method.usage),
-        (None, None) => "its help() lists those of this shell, and mongosh has more".to_owned(),
+        (None, None) => "its help() lists those of this shell".to_owned(),
     };
-    ParseError::new(call.offset, format!("{name}: there is no such method of {}; {hint}", owner.noun()))
+    format!("{name}: there is no such method of {}; {hint}", owner.noun())
 }
 
 fn send(request: Request) -> Built {
@@ -180,7 +182,7 @@ fn ask(command: &str) -> Built {
 }
 
 fn data(value: impl Into<Bson>) -> Built {
-    Ok(Action::Value(Value::Data(value.into())))
+    Ok(Action::Value(value.into()))
 }
 
 /// The first element of an array, or null.

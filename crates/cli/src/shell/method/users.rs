@@ -2,7 +2,7 @@
 
 use bson::{Bson, Document, doc};
 
-use super::{Action, Arguments, Built, converted, first, run};
+use super::{Arguments, Built, converted, first, run};
 use crate::request::{Answer, Request};
 
 /// Runs a command, with the write concern that is the last argument of these methods.
@@ -58,20 +58,4 @@ pub(super) fn get(call: &mut Arguments, command: &str, field: &'static str) -> B
     let mut command = doc! { command: call.string("name")? };
     command.extend(call.any_options()?);
     converted(Request::new(command, Answer::Field(field)), first)
-}
-
-/// `auth(USER)`, `auth(USER, PASSWORD)` or `auth({user, pwd})`.
-pub(super) fn sign_in(call: &mut Arguments) -> Built {
-    let (user, password) = match call.value("user")? {
-        Bson::Document(fields) => {
-            let mut fields = call.check(fields, &["user", "pwd"])?;
-            (fields.remove("user"), fields.remove("pwd"))
-        }
-        user => (Some(user), call.optional()),
-    };
-    match (user, password) {
-        (Some(Bson::String(user)), Some(Bson::String(password))) => Ok(Action::SignIn(user, Some(password))),
-        (Some(Bson::String(user)), None) => Ok(Action::SignIn(user, None)),
-        _ => Err(call.error("needs a user and a password as strings")),
-    }
 }

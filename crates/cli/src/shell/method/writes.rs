@@ -2,9 +2,9 @@
 
 use bson::{Bson, Document, doc};
 
-use super::{Arguments, Built, send};
-use crate::literal::ParseError;
+use super::{Arguments, Built, bulk, send};
 use crate::request::{self, Answer, Request};
+use crate::shell::Dialect;
 
 /// The options that belong to a write command, and not to one of its statements.
 pub(super) const COMMAND_OPTIONS: [&str; 5] =
@@ -13,7 +13,7 @@ pub(super) const UPDATE_OPTIONS: [&str; 5] = ["upsert", "arrayFilters", "hint", 
 pub(super) const DELETE_OPTIONS: [&str; 2] = ["hint", "collation"];
 
 /// Takes the options of a write: its `own`, and those of the command.
-pub(super) fn options(call: &mut Arguments, own: &[&str]) -> Result<(Document, Document), ParseError> {
+pub(super) fn options(call: &mut Arguments, own: &[&str]) -> Result<(Document, Document), String> {
     let (mut of_method, mut of_command) = (Document::new(), Document::new());
     for (name, value) in call.options(&[own, &COMMAND_OPTIONS].concat())? {
         if own.contains(&name.as_str()) { &mut of_method } else { &mut of_command }.insert(name, value);
@@ -26,7 +26,7 @@ pub(super) fn take_flag(
     call: &Arguments,
     options: &mut Document,
     name: &str,
-) -> Result<Option<bool>, ParseError> {
+) -> Result<Option<bool>, String> {
     match options.remove(name) {
         None => Ok(None),
         Some(Bson::Boolean(flag)) => Ok(Some(flag)),
@@ -50,13 +50,16 @@ pub(super) fn insert(call: &mut Arguments) -> Built {
             _ => return Err(call.error("needs a document {..} or an array of documents")),
         },
     };
+    if call.method != "insertOne" && (call.dialect == Dialect::Mongosh || bulk::exceeds_batch(&documents)) {
+        return bulk::insert(call, documents);
+    }
     let (mut own, of_command) = options(call, &["ordered"])?;
     let ordered = take_flag(call, &mut own, "ordered")?.unwrap_or(true);
     send_with(request::insert(&call.collection(), documents, ordered), of_command)
 }
 
 /// Fails unless `update` is a whole document exactly if the method `replaces`.
-pub(super) fn check_update(call: &Arguments, update: &Bson, replaces: bool) -> Result<(), ParseError> {
+pub(super) fn check_update(call: &Arguments, update: &Bson, replaces: bool) -> Result<(), String> {
     let is_whole = update.as_document().is_some_and(|u| !u.keys().next().is_some_and(|k| k.starts_with('$')));
     match (replaces, is_whole) {
         (true, false) => Err(call.error("takes a whole document; use updateOne for operators such as $set")),
@@ -95,10 +98,11 @@ pub(super) fn find_one_and_modify(call: &mut Arguments) -> Built {
         check_update(call, &update, call.method == "findOneAndReplace")?;
         command.insert("update", update);
     }
-    let known = [&UPDATE_OPTIONS[..], &["projection", "returnDocument", "returnNewDocument"]].concat();
+    let known = [&UPDATE_OPTIONS[..], &["projection", "returnDocument", "returnNewDocument", "new"]].concat();
     let (mut own, of_command) = options(call, &known)?;
     let after = own.remove("returnDocument") == Some(Bson::String("after".to_owned()));
-    if take_flag(call, &mut own, "returnNewDocument")? == Some(true) || after {
+    let flags = [take_flag(call, &mut own, "returnNewDocument")?, take_flag(call, &mut own, "new")?];
+    if flags.contains(&Some(true)) || after {
         command.insert("new", true);
     }
     if let Some(projection) = own.remove("projection") {

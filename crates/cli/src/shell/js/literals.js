@@ -1,0 +1,142 @@
+// Changes JavaScript's own objects, so that values mean in `psdb shell` what they mean in the other commands.
+
+import { isLong, isScalar } from "./arithmetic.js";
+import { Binary, Double, Long, factory } from "./bson.js";
+import { fieldNames, isOrdered, regex } from "./convert.js";
+import { Cursor } from "./cursor.js";
+import { EJSON } from "./ejson.js";
+import "./globals.js";
+import { extend, host, isObject, shell } from "./host.js";
+import { inspect } from "./inspect.js";
+
+// Constructors refuse what they cannot hold, and a date without a zone is in UTC.
+
+/** @type {(name: string, ...args: unknown[]) => any} */
+const construct = (name, ...args) => host("construct", name, ...args);
+const NativeDate = Date;
+
+/** @type {(...parts: any[]) => Date} */
+function date(...parts) {
+  const [first] = parts;
+  if (parts.length === 1 && typeof first === "string") {
+    if (/^\s*\d{4}-\d\d-\d\d/.test(first)) return construct("Date", first);
+    if (!/GMT|UTC|Z$|:\d\d ?([+-]\d|[A-Z]{2}T)|^[\d-]+$/.test(first)) parts = [`${first} UTC`];
+  }
+  const made = new NativeDate(...parts);
+  if (!isNaN(made)) return made;
+  if (parts.length === 1 && (isLong(first) || Number.isSafeInteger(first))) return construct("Date", first);
+  throw new RangeError(`${parts.length === 1 ? inspect(first) : parts.join(", ")} is not a date`);
+}
+
+/** @type {(name: string, convert?: Function) => Function} With `new`, the result must be an object. */
+function numeric(name, convert = (value) => shell.multiply(value, 1)) {
+  const type = globalThis[name];
+  const argument = (value) => (typeof value === "number" || value instanceof Double ? convert(value) : value);
+  const make = (args) => construct(name, ...args.map(argument));
+  return new Proxy(type, {
+    apply: (_type, _this, args) => make(args),
+    construct: (_type, args) => (args.length === 1 ? new type(String(make(args))) : new type(...args)),
+  });
+}
+
+NativeDate.parse = (written) => date(String(written)).getTime();
+extend(globalThis, {
+  ...Object.fromEntries(["NumberInt", "Int32", "NumberLong", "Long"].map((name) => [name, numeric(name)])),
+  ...Object.fromEntries(["BinData", "HexData"].map((name) => [name, factory(Binary, (...args) => construct(name, ...args))])),
+  Double: numeric("Double", Number),
+  Date: factory(NativeDate, date),
+  ISODate: factory(NativeDate, (...args) => (args[0] instanceof Date ? date(...args) : construct("ISODate", ...args))),
+  RegExp: factory(RegExp, (pattern = "", flags = pattern.flags ?? "") => regex(pattern.source ?? String(pattern), flags)),
+});
+
+// Values are compared by their contents, and keep their types and the order of their fields in JSON.
+
+/** @type {(a: unknown, b: unknown) => boolean} */
+function isSame(a, b) {
+  const isNumber = (value) => typeof value === "number" || isLong(value) || value instanceof Double;
+  if (isNumber(a) && isNumber(b)) return shell.identical(a, b);
+  return isObject(a) && isObject(b) ? host("line", a) === host("line", b) : a === b;
+}
+
+const { indexOf, includes } = Array.prototype;
+const { parse, stringify } = JSON;
+
+extend(Object.prototype, {
+  equals(other) {
+    return isSame(this, other);
+  },
+  pretty() {
+    return this;
+  },
+});
+extend(Object, {
+  keys: fieldNames,
+  values: (document) => fieldNames(document).map((name) => document[name]),
+  entries: (document) => fieldNames(document).map((name) => [name, document[name]]),
+});
+extend(Array.prototype, {
+  toArray: Object.prototype.pretty,
+  indexOf(wanted, from = 0) {
+    if (!isScalar(wanted) && typeof wanted !== "number") return indexOf.call(this, wanted, from);
+    for (let index = from < 0 ? Math.max(this.length + from, 0) : from; index < this.length; index++) {
+      const value = this[index];
+      if (value === wanted || ((typeof value === "object" || typeof wanted === "object") && isSame(value, wanted))) return index;
+    }
+    return -1;
+  },
+  includes(wanted, from) {
+    return includes.call(this, wanted, from) || Array.prototype.indexOf.call(this, wanted, from) >= 0;
+  },
+});
+extend(NativeDate.prototype, { constructor: Date, toString: NativeDate.prototype.toISOString });
+for (const { prototype } of [Number, Double]) extend(prototype, { toNumber: prototype.valueOf });
+for (const { prototype } of [Long, Double]) {
+  for (const name of ["toFixed", "toLocaleString"]) {
+    extend(prototype, {
+      [name](...args) {
+        return this.valueOf()[name](...args);
+      },
+    });
+  }
+}
+
+/** @type {(line: string, indent?: number | string) => string} Indents JSON, and leaves its numbers and its order as they are. */
+function indented(line, indent) {
+  const unit = typeof indent === "number" ? " ".repeat(indent) : indent;
+  let level = 0;
+  const margin = (change) => `\n${unit.repeat((level += change))}`;
+  const spaced = (token) => {
+    if (token.length > 1) return token;
+    return token === ":" ? ": " : "]}".includes(token) ? margin(-1) + token : token + margin(token === "," ? 0 : 1);
+  };
+  return unit ? line.replace(/"(?:[^"\\]+|\\.)*"|\[\]|\{\}|[[\]{},:]/g, spaced) : line;
+}
+
+/** @type {(this: object, name: string, value: any) => unknown} */
+function exactly(name, value) {
+  const own = this[name];
+  if (isLong(own)) return JSON.rawJSON(String(own));
+  if (own instanceof RegExp || (isScalar(own) && isObject(value))) return parse(host("json", own));
+  return isOrdered(value) ? new Proxy(value, { ownKeys: fieldNames }) : value;
+}
+
+extend(JSON, {
+  parse(written, reviver) {
+    try {
+      return reviver ? parse(written, reviver) : host("parse", String(written));
+    } catch (error) {
+      throw reviver ? error : new SyntaxError(error.message);
+    }
+  },
+  stringify: (value, replacer, indent) => stringify(value, replacer ?? exactly, indent),
+});
+Object.assign(EJSON, {
+  parse: (written) => JSON.parse(written),
+  serialize: (value, options) => parse(EJSON.stringify(value, options)),
+  stringify(value, ...rest) {
+    const form = rest.some((argument) => argument?.relaxed === false) ? "canonicalJson" : "json";
+    const [line, [replacer, indent]] = [host(form, value instanceof Cursor ? value.toArray() : value), rest];
+    if (typeof replacer === "function" || Array.isArray(replacer)) return stringify(parse(line), replacer, indent);
+    return indented(line, isObject(indent) ? 0 : indent);
+  },
+});

@@ -1,0 +1,53 @@
+// The engine has no `Intl`, and its own methods ignore the locale. These follow en-US, and refuse what they cannot do.
+
+import { extend } from "./host.js";
+
+/** @type {(method: string, locale?: string, options?: object, known?: string[]) => void} */
+function check(method, locale = "en", options = {}, known = []) {
+  const other = /^en(-US)?$/.test(locale) ? Object.keys(options).find((name) => !known.includes(name)) : locale;
+  if (other) throw new RangeError(`${method} does not support ${other}: the shell has no Intl`);
+}
+
+/** @type {((text: string) => string)[]} Letters decide first, then accents, and then lower case comes before upper case. */
+const SORT_KEYS = [
+  (text) => text.replace(/\p{M}/gu, "").toLowerCase().replace(/[^\p{L}\p{N}]/gu, "\0$&"),
+  (text) => text.toLowerCase(),
+  (text) => text.replace(/\p{Ll}/gu, "0"),
+];
+
+extend(String.prototype, {
+  /** @param {string} other @param {string} [locale] @param {object} [options] */
+  localeCompare(other, locale, options) {
+    check("localeCompare", locale, options);
+    const texts = [this, other].map((text) => String(text).normalize("NFD"));
+    for (const key of SORT_KEYS) {
+      const [a, b] = texts.map(key);
+      if (a !== b) return a < b ? -1 : 1;
+    }
+    return 0;
+  },
+});
+
+extend(Number.prototype, {
+  /** @param {string} [locale] @param {{minimumFractionDigits?: number, maximumFractionDigits?: number}} options */
+  toLocaleString(locale, options = {}) {
+    check("toLocaleString", locale, options, ["minimumFractionDigits", "maximumFractionDigits"]);
+    const { minimumFractionDigits: least = 0, maximumFractionDigits: most = Math.max(least, 3) } = options;
+    if (!(Math.abs(this) < 1e21)) return String(this);
+    const [whole, digits = ""] = this.toFixed(most).split(".");
+    const fraction = digits.replace(/0+$/, "").padEnd(least, "0");
+    return whole.replace(/\d(?=(\d{3})+$)/g, "$&,") + (fraction && `.${fraction}`);
+  },
+});
+
+/** @type {(date: Date) => string} */
+const day = (date) => `${date.getMonth() + 1}/${date.getDate()}/${date.getFullYear()}`;
+/** @type {(date: Date) => string} */
+const time = (date) => `${date.getHours() % 12 || 12}${date.toTimeString().slice(2, 8)} ${date.getHours() < 12 ? "AM" : "PM"}`;
+
+for (const [name, parts] of Object.entries({ toLocaleDateString: [day], toLocaleTimeString: [time], toLocaleString: [day, time] })) {
+  Date.prototype[name] = function (locale, options) {
+    check(name, locale, options);
+    return isNaN(this) ? "Invalid Date" : parts.map((part) => part(this)).join(", ");
+  };
+}

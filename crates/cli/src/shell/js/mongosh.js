@@ -1,0 +1,102 @@
+// The main module under the name `mongosh`: the results of its methods, and its output.
+
+import { Cursor } from "./cursor.js";
+import { EJSON } from "./ejson.js";
+import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
+import { exhaustion, host, isObject, say, shell, view } from "./host.js";
+import { inspect, unabridged } from "./inspect.js";
+
+/** @type {Record<string, (value: any, target: {database: string}) => unknown>} The results that differ from those of `psdb shell`. */
+const RESULTS = {
+  __proto__: null,
+  insertOne: ({ acknowledged, insertedId }) => ({ acknowledged, insertedId }),
+  bulkWrite: ({ acknowledged, insertedCount, insertedIds, ...rest }) => ({ acknowledged, insertedCount, insertedIds, ...rest }),
+  ensureIndex: (name) => [name],
+  dropDatabase: ({ ok }, { database }) => ({ ok, dropped: database }),
+};
+
+/** The value of the last text. */
+let last;
+
+/** @type {(cursor: Cursor, isExpanded?: boolean) => string} The next page. */
+function page(cursor, isExpanded) {
+  if (Cursor.form(cursor) === "plan") return text(cursor.finish(), isExpanded);
+  if (Cursor.form(cursor) === "stream") return "ChangeStreamCursor";
+  const documents = [];
+  while (documents.length < settings.displayBatchSize && cursor.hasNext()) documents.push(cursor.next());
+  state.cursor = cursor;
+  unabridged.add(documents);
+  return documents.length ? text(documents, isExpanded) + (cursor.hasNext() ? '\nType "it" for more' : "") : "";
+}
+
+/** @type {(value: unknown, isExpanded?: boolean) => string} `printjson` expands: it gives each field a line, and omits nothing. */
+function text(value, isExpanded) {
+  if (value instanceof Cursor) return page(value, isExpanded);
+  const { inspectDepth: depth, inspectCompact: compact } = settings;
+  const limits = isExpanded ? { depth: null, maxArrayLength: null, compact: 0 } : { depth, compact };
+  return value === undefined ? "" : host("harmless", typeof value === "string" ? value : inspect(value, limits));
+}
+
+/** @type {(value: unknown) => void} */
+const sayJson = (value) => say(EJSON.stringify(value, null, 2, { relaxed: view.json === "relaxed" }));
+
+/** @type {(error: any) => {message: string, stack?: string, caret?: boolean}} */
+function describe(error) {
+  if (view.json) {
+    sayJson(error instanceof Error ? { ...error, message: error.message, name: error.name } : error);
+    return { message: "" };
+  }
+  if (!(error instanceof Error)) return { message: exhaustion(error) ?? inspect(error) };
+  const codeName = view.isInteractive && error.errorResponse?.codeName ? `[${error.codeName}]` : "";
+  const details = error.errInfo ? `\nAdditional information: ${inspect(error.errInfo, { depth: null })}` : "";
+  const stack = String(error.stack);
+  // The engine does not say what is "not a function".
+  const caret = error instanceof SyntaxError || error.message === "not a function";
+  return { message: `${error.name}${codeName}: ${exhaustion(error) ?? error.message}${details}${loadedPlace(stack)}`, stack, caret };
+}
+
+Object.assign(shell, {
+  run(script) {
+    last = run(script);
+    if (!view.isSilent) say(text(last));
+  },
+  showLast() {
+    if (view.json) sayJson(last);
+    else if (last !== undefined) say(text(last));
+  },
+  result(method, { value }, target) {
+    if (isObject(value)) unabridged.add(value);
+    return RESULTS[method] && !target.verbosity ? RESULTS[method](value, target) : value;
+  },
+  describe,
+  text,
+});
+
+/** @type {(bytes: number) => string} */
+function size(bytes) {
+  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), 4);
+  return `${(bytes / 1024 ** power).toFixed(2)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @type {(rows: [string, string][]) => string} */
+function columns(rows) {
+  const [left, right] = [0, 1].map((column) => rows.reduce((most, row) => Math.max(most, row[column].length), 0));
+  return rows.map(([name, note]) => `${name.padEnd(left)}  ${note.padStart(right)}`.trimEnd()).join("\n");
+}
+
+installCommands({
+  use(name) {
+    const isSame = state.db.getName() === name;
+    state.db = state.db.getMongo().getDB(name);
+    return `${isSame ? "already on" : "switched to"} db ${name}`;
+  },
+  it: () => (state.cursor?.hasNext() ? state.cursor : "no cursor"),
+  show(topic, collection) {
+    if (topic === "dbs" || topic === "databases") {
+      return columns(state.db.getMongo().getDBs().databases.map(({ name, sizeOnDisk }) => [name, size(Number(sizeOnDisk))]));
+    }
+    if (topic !== "collections" && topic !== "tables") return showTopic(topic, collection);
+    const all = state.db.getCollectionInfos({}, true, true).sort((a, b) => a.name.localeCompare(b.name));
+    return columns(all.map(({ name, type }) => [name, { view: "[view]", timeseries: "[time-series]" }[type] ?? ""]));
+  },
+});

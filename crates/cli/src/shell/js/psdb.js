@@ -1,0 +1,131 @@
+// The main module of `psdb shell`: its output and its commands.
+
+import { isScalar } from "./arithmetic.js";
+import { Cursor } from "./cursor.js";
+import { METHODS, TARGET } from "./database.js";
+import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
+import { INSPECT, exhaustion, host, invalid, isObject, reports, say, shell, view } from "./host.js";
+import { inspect } from "./inspect.js";
+import "./literals.js";
+import { awaited } from "./tasks.js";
+
+/** @typedef {{value: any, sentence?: string, table?: object[], method?: string, elements?: unknown[]}} Result See perform.rs. */
+
+/** The results of these methods are printed document by document. */
+const LISTS = ["toArray", "getCollectionInfos", "getSearchIndexes"];
+
+/** @type {WeakMap<object, Omit<Result, "value">>} Results that are printed as a sentence or a table. */
+const forms = new WeakMap();
+/** @type {?Result} A primitive has no identity, so only the statement that ends with its method prints its sentence. */
+let lastResult = null;
+/** @type {?Result} What `--quiet` has held back. */
+let held = null;
+/** @type {?{value: unknown, stack: string}} The last `throw` of the script. */
+let lastThrow = null;
+
+/** @type {(method: string, result: Result) => unknown} */
+function result(method, { value, table, sentence = method === "help" ? value : undefined }) {
+  if (!isObject(value)) lastResult = { method, value, sentence };
+  else if (sentence || table) forms.set(value, { sentence, table, elements: table && [...value] });
+  return value;
+}
+
+/** @type {(value: unknown) => string} */
+function format(value) {
+  if (typeof value === "function" && value.toBSON) value = value.toBSON();
+  const isData = value !== undefined && typeof value !== "function" && (isScalar(value) || !value?.[INSPECT]);
+  try {
+    if (isData) return host(view.json ? "json" : "format", value);
+  } catch (error) {
+    // A cycle or a function has no literal, but a person can still look at it.
+    if (view.json || !/circular|is not a value|date is invalid|expression option/.test(error?.message)) throw error;
+  }
+  return host("harmless", inspect(value));
+}
+
+/** @type {(value: unknown) => string} What `print` writes. */
+const text = (value) => (typeof value === "string" ? host("harmless", value) : format(value instanceof Cursor ? value.toArray() : value));
+
+/** @param {Cursor} cursor */
+function displayCursor(cursor) {
+  const form = Cursor.form(cursor);
+  if (form === "plan") return display({ value: cursor.finish() });
+  if (form === "table") return display({ table: cursor.toArray() });
+  let left = view.isInteractive && form !== "stream" ? settings.displayBatchSize : Infinity;
+  while (left-- > 0 && cursor.hasNext()) say(format(cursor.next()));
+  if (cursor.isExhausted()) return;
+  state.cursor = cursor;
+  say('type "it" for more');
+}
+
+/** @param {Result} result */
+function display({ value, sentence, table }) {
+  if (sentence) say(host("printable", sentence));
+  else if (table && view.json) table.forEach((row) => say(format(row)));
+  else if (table?.length) say(host("printable", host("table", table)));
+  else if (value instanceof Cursor) displayCursor(value);
+  else if (value?.[TARGET]?.verbosity) throw invalid("explain needs a method after it, as in explain().find({})");
+  else if (value !== undefined && !table) say(view.bareStrings && !view.json ? text(value) : format(value));
+}
+
+/** @param {any} value The result of a statement. @param {string} method The method with which the statement ends, if any. */
+function show(value, method) {
+  if (typeof value === "function" && !value[TARGET]) {
+    const { name } = value;
+    if ([...Object.values(METHODS), Cursor.prototype].some((methods) => methods[name] === value)) {
+      throw invalid(`${name} is a method; write ${name}(..), or getCollection(..) for a collection of this name`);
+    }
+  }
+  value = awaited(value);
+  const form = forms.get(value) ?? (lastResult?.method === method && lastResult.value === value ? lastResult : {});
+  const isChanged = form.elements && (value.length !== form.elements.length || value.some((part, at) => part !== form.elements[at]));
+  const shown = isChanged ? { value } : { ...form, value };
+  if (view.isSilent) held = shown;
+  else if (LISTS.includes(method) && Array.isArray(value)) value.forEach((document) => say(format(document)));
+  else display(shown);
+}
+
+/** @type {(error: any) => {message: string, stack: string, exitCode?: number, caret?: boolean}} */
+function describe(error) {
+  const isThrown = lastThrow !== null && lastThrow.value === error;
+  const stack = String(isThrown ? lastThrow.stack : error?.stack);
+  if (reports.has(error)) return { ...reports.get(error), message: reports.get(error).message + loadedPlace(stack), stack };
+  const message = (exhaustion(error) ?? text(error?.message ?? error)) + loadedPlace(stack);
+  const isOwn = isThrown || !(error instanceof Error || error === null);
+  return isOwn ? { message: `uncaught error: ${message}`, stack } : { message, stack, caret: true };
+}
+
+Object.assign(shell, {
+  run: (script) => void run(script),
+  showLast: () => void (held && display(held)),
+  failed: (error) => host("failed", describe(error)),
+  thrown(value) {
+    lastThrow = { value, stack: new Error().stack };
+    return value;
+  },
+  describe,
+  result,
+  show,
+  text,
+});
+
+/** @type {(command: string, sentence: string) => string} */
+const message = (command, sentence) => result(command, { value: sentence, sentence });
+
+installCommands({
+  use(name) {
+    state.db = state.db.getMongo().getDB(name);
+    if (view.isInteractive) say(host("printable", `switched to ${name}`));
+  },
+  it() {
+    const { cursor } = state;
+    state.cursor = null;
+    return cursor ?? message("it", "no more documents");
+  },
+  show(topic, collection) {
+    if (topic === "collections" || topic === "tables") return state.db.getCollectionNames();
+    if (topic !== "dbs" && topic !== "databases") return showTopic(topic, collection);
+    const table = state.db.getMongo().getDBs()?.databases;
+    return result("show", { value: table, table });
+  },
+});
