@@ -34,7 +34,7 @@ def generate(workload: Workload, count: int, folder: Path) -> None:
             binary.write(bson.encode(document))
             print(json.dumps(document, default=as_text), file=text)
     with duckdb.connect(folder / "tables.duckdb", config=DUCKDB_OPTIONS) as tables:
-        tables.execute("CREATE TEMPORARY TABLE source AS FROM read_json(?, field_appearance_threshold = 0)", [str(lines)])
+        tables.execute("CREATE TEMPORARY TABLE source AS FROM read_json(?, sample_size = -1, field_appearance_threshold = 0)", [str(lines)])
         tables.execute(workload.tables)
     lines.unlink()
 
