@@ -104,6 +104,8 @@ pub enum Feature {
     SearchSegments,
     /// Time series are stored in buckets of compressed columns, and new ones sort the fields of their sources.
     SeriesBuckets,
+    /// Shards send many groups in one row, and group for the pipelines of a `$facet`.
+    PackedGroups,
 }
 
 impl Feature {
@@ -144,7 +146,7 @@ impl Feature {
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
-            Feature::SeriesBuckets => 14,
+            Feature::SeriesBuckets | Feature::PackedGroups => 14,
         })
     }
 }

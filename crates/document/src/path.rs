@@ -5,12 +5,15 @@
 //!
 //! Invariant: a walk goes no deeper than the document, however many parts the path has.
 
+mod needed;
+
 use std::fmt;
 use std::ops::ControlFlow;
 
 use base::{Code, Error, Result, limits};
 use serde::{Deserialize, Serialize};
 
+pub use self::needed::{Need, NeededPaths};
 use crate::value::{ArrayRef, DocRef, Value};
 
 /// Most parts of a path from a client.

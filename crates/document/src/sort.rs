@@ -10,13 +10,15 @@
 //! of the elements of one array sort by the combination that comes first. A missing field sorts as null, and an empty array
 //! below that.
 
+mod top;
+
 use std::cmp::Ordering;
 
 use base::{Code, Error, Result, limits};
 use bson::{Bson, Document};
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{Batch, COLUMN_ROWS_MIN, Column, Paths, Vector};
+pub(crate) use self::top::{is_among_first, ranks};
 use crate::collation::Collation;
 use crate::display::show_value;
 use crate::key_values::{self, Others};
@@ -212,92 +214,12 @@ impl SortSpec {
         Ok(lowest.unwrap_or_default())
     }
 
-    /// The numbers of the rows that a top-k sort must look at when it has enough rows up to `last_key`. The keys of all others
-    /// are above that, and cannot fail.
-    pub fn select_up_to(&self, batch: &Batch, last_key: &[u8], collation: &Collation) -> Vec<u32> {
-        let rows = batch.len();
-        let mut selected: Vec<u32> = (0..rows as u32).collect();
-        if rows < COLUMN_ROWS_MIN || self.metadata().next().is_some() {
-            return selected;
-        }
-        let mut paths = Paths::default();
-        self.keys.iter().for_each(|(path, _)| paths.add(path.parts()));
-        let extracted = batch.columns(paths);
-        let columns: Vec<_> = self.keys.iter().map(|(path, _)| extracted.column(path.parts())).collect();
-        let mut key = Vec::new();
-        let mut above_at = |row| self.above_at(&columns, row, last_key, collation, &mut key);
-        // With more fields, each row must be checked for parallel arrays.
-        let first = columns.first().zip(self.keys.first()).filter(|_| columns.len() <= 2);
-        match first.map(|(column, (_, direction))| (column.vector(), (column, *direction))) {
-            Some((Vector::Int32(values), field)) => drop_above(&mut selected, values, field, &mut above_at),
-            Some((Vector::Int64(values) | Vector::Date(values), field)) => {
-                drop_above(&mut selected, values, field, &mut above_at)
-            }
-            Some((Vector::Double(values), field)) => drop_above(&mut selected, values, field, &mut above_at),
-            _ => selected.retain(|row| above_at(*row as usize).is_none()),
-        }
-        selected
-    }
-
-    /// The field that puts the key of a row above another key. `None` if it is not above, or if arrays matter.
-    fn above_at(
-        &self,
-        columns: &[Column<'_>],
-        row: usize,
-        mut other: &[u8],
-        collation: &Collation,
-        key: &mut Vec<u8>,
-    ) -> Option<usize> {
-        let scalar = |field: usize| {
-            columns[field].get(row).known().filter(|value| !matches!(value, Some(Value::Array(_))))
-        };
-        for (field, (_, direction)) in self.keys.iter().enumerate() {
-            key.clear();
-            encode(scalar(field)?, *direction, collation, key);
-            let (part, rest) = other.split_at(key.len().min(other.len()));
-            match key[..].cmp(part) {
-                Ordering::Equal => other = rest,
-                Ordering::Less => break,
-                // Two later fields with arrays may fail.
-                Ordering::Greater => {
-                    return (field + 2..columns.len()).all(|later| scalar(later).is_some()).then_some(field);
-                }
-            }
-        }
-        None
-    }
-
     /// The specification as a document.
     pub fn to_document(&self) -> Document {
         let field =
             |(path, direction): &(Path, SortDirection)| (path.to_string(), Bson::Int32(direction.to_i32()));
         self.keys.iter().map(field).collect()
     }
-}
-
-/// Drops the rows for which `above_at` finds a field. Once the first field has dropped a value, all from that on need no key.
-fn drop_above<T: Copy + PartialOrd>(
-    rows: &mut Vec<u32>,
-    values: &[T],
-    (column, direction): (&Column<'_>, SortDirection),
-    above_at: &mut dyn FnMut(usize) -> Option<usize>,
-) {
-    let mut dropped: Option<T> = None;
-    rows.retain(|row| {
-        let row = *row as usize;
-        let value = Some(values[row]).filter(|_| !column.is_odd(row));
-        let follows = |(value, dropped)| {
-            if direction == SortDirection::Ascending { value >= dropped } else { value <= dropped }
-        };
-        if value.zip(dropped).is_some_and(follows) {
-            return false;
-        }
-        let field = above_at(row);
-        if field == Some(0) {
-            dropped = value.or(dropped);
-        }
-        field.is_none()
-    });
 }
 
 fn parallel_arrays(_: Error) -> Error {

@@ -14,6 +14,7 @@ mod search;
 mod spill;
 mod split;
 mod steps;
+mod stored_batches;
 mod support;
 mod update;
 mod update_properties;

@@ -6,62 +6,49 @@
 //! Neighbours mostly have the same field at the same position, so one comparison with the previous
 //! header takes the place of the search for the end of the name, and for the name among those that are wanted.
 //!
-//! Invariants: of fields with equal names, the first counts. A path that leads through an array is deferred, because filters,
-//! expressions and sorts each give it another meaning.
+//! Invariants: of fields with equal names, the first counts. The search for a path ends at an array, because filters,
+//! expressions and sorts each give the rest another meaning.
 
-use std::ops::Range;
+use std::borrow::Cow;
 
-use super::column::{Cell, Column};
+use super::column::{Cell, Column, Types};
+use super::stored::tag;
 use crate::path::Part;
-use crate::value::{DocRef, RawDoc, RawElement, name_len, value_len};
+use crate::value::{DocRef, RawDoc, name_len, value_len};
 
 /// Larger documents are deferred. So no step of a loop over a column takes long.
-const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
-/// The elements of all arrays of a column. Further arrays are deferred.
-const ELEMENTS_MAX: usize = 8 * 1024;
+pub(super) const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
 /// The columns of one extraction. Further ones are deferred.
 const PATHS_MAX: usize = 32;
 
 /// A value that is not decoded yet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RawValue<'a> {
+pub(super) struct RawValue<'a> {
     /// The type byte of BSON, or one of two others for a missing and a deferred value.
     pub(super) tag: u8,
     pub(super) bytes: &'a [u8],
 }
 
-/// The type bytes that columns distinguish.
-pub(super) mod tag {
-    pub(crate) const MISSING: u8 = 0x00;
-    pub(crate) const DOUBLE: u8 = 0x01;
-    pub(crate) const STRING: u8 = 0x02;
-    pub(crate) const DOCUMENT: u8 = 0x03;
-    pub(crate) const ARRAY: u8 = 0x04;
-    pub(crate) const BOOLEAN: u8 = 0x08;
-    pub(crate) const DATE: u8 = 0x09;
-    pub(crate) const NULL: u8 = 0x0A;
-    pub(crate) const INT32: u8 = 0x10;
-    pub(crate) const INT64: u8 = 0x12;
-    pub(crate) const DEFERRED: u8 = 0xFE;
-}
-
 /// The paths that an operator needs, each once.
 #[derive(Default)]
-pub(crate) struct Paths<'a>(Vec<&'a [Part]>);
+pub(crate) struct Paths(Vec<Vec<Part>>);
 
 /// The values of some rows at some paths.
 pub(crate) struct Columns<'a> {
     pub(super) rows: usize,
-    pub(super) paths: Paths<'a>,
-    /// For each path, a value for each row.
-    pub(super) values: Vec<Vec<RawValue<'a>>>,
+    /// The rows as a column, which has the paths that were not extracted.
+    pub(super) root: Option<Column<'a>>,
+    pub(super) paths: Paths,
+    /// One for each path.
+    pub(super) found: Vec<Found<'a>>,
 }
 
-/// The arrays of a column, as one sequence of elements with offsets.
-pub(crate) struct Arrays<'a> {
-    /// The elements of each row. `None` if the row has no array, or is deferred.
-    pub(crate) rows: Vec<Option<Range<usize>>>,
-    pub(crate) elements: Vec<RawValue<'a>>,
+/// A value for each row, as far along a path as no row has an array.
+#[derive(Clone, Default)]
+pub(super) struct Found<'a> {
+    pub(super) values: Vec<RawValue<'a>>,
+    /// The number of parts of the path that are left.
+    pub(super) parts_left: usize,
 }
 
 impl<'a> RawValue<'a> {
@@ -82,32 +69,21 @@ impl<'a> RawValue<'a> {
         if self.bytes.len() <= DOCUMENT_BYTES_MAX { self } else { RawValue::DEFERRED }
     }
 
+    /// The bytes as a dictionary has them.
     #[inline]
-    pub(crate) fn is_document(self) -> bool {
-        self.tag == tag::DOCUMENT
-    }
-
-    #[inline]
-    pub(crate) fn is_array(self) -> bool {
-        self.tag == tag::ARRAY
-    }
-
-    #[inline]
-    pub(super) fn decode(self) -> Cell<'a> {
-        match self.tag {
-            tag::MISSING => Cell::Missing,
-            tag => {
-                RawElement { tag, name: &[], value: self.bytes }.decode().map_or(Cell::Deferred, Cell::Value)
-            }
+    pub(super) fn entry(self) -> &'a [u8] {
+        match (self.tag, self.bytes) {
+            (tag::STRING, [_, _, _, _, text @ .., _]) => text,
+            _ => self.bytes,
         }
     }
 }
 
-impl<'a> Paths<'a> {
-    /// Asks for a path. The empty one stands for the rows themselves.
-    pub(crate) fn add(&mut self, path: &'a [Part]) {
-        if self.0.len() < PATHS_MAX && !self.0.contains(&path) {
-            self.0.push(path);
+impl Paths {
+    /// Asks for a path.
+    pub(crate) fn add(&mut self, path: &[Part]) {
+        if self.0.len() < PATHS_MAX && !path.is_empty() && self.0.iter().all(|known| known != path) {
+            self.0.push(path.to_vec());
         }
     }
 
@@ -115,23 +91,34 @@ impl<'a> Paths<'a> {
         self.0.len()
     }
 
-    pub(super) fn numbered(&self) -> impl Iterator<Item = (usize, &'a [Part])> {
-        self.0.iter().copied().enumerate()
+    pub(super) fn numbered(&self) -> impl Iterator<Item = (usize, &[Part])> {
+        self.0.iter().map(Vec::as_slice).enumerate()
     }
 }
 
 impl<'a> Columns<'a> {
     /// The columns of documents that are in no batch yet.
-    pub(crate) fn of_documents(documents: &[RawDoc<'a>], paths: Paths<'a>) -> Columns<'a> {
+    pub(crate) fn of_documents(documents: &[RawDoc<'a>], paths: Paths) -> Columns<'a> {
         let roots: Vec<_> = documents.iter().map(|raw| RawValue::root(DocRef::Raw(*raw))).collect();
         Columns::extract(&roots, paths)
     }
 
     /// The columns at paths below these values.
-    pub(crate) fn extract(rows: &[RawValue<'a>], paths: Paths<'a>) -> Columns<'a> {
-        let mut values = vec![Vec::new(); paths.len()];
-        descend(rows, &paths.numbered().collect::<Vec<_>>(), &mut values);
-        Columns { rows: rows.len(), paths, values }
+    pub(super) fn extract(rows: &[RawValue<'a>], paths: Paths) -> Columns<'a> {
+        let mut found = vec![Found::default(); paths.len()];
+        descend(rows, &paths.numbered().collect::<Vec<_>>(), &mut found);
+        Columns { rows: rows.len(), root: None, paths, found }
+    }
+
+    /// The columns at any path below the values of a column. Those at `paths` share one pass over documents that are bytes.
+    pub(crate) fn below(root: Column<'a>, paths: Paths) -> Columns<'a> {
+        let documents = (paths.len() > 0 && !root.has_any(Types::ARRAYS)).then(|| root.borrowed());
+        match documents.flatten() {
+            Some(documents) => Columns { root: Some(root), ..Columns::extract(&documents, paths) },
+            None => {
+                Columns { rows: root.rows(), root: Some(root), paths: Paths::default(), found: Vec::new() }
+            }
+        }
     }
 
     /// The number of rows.
@@ -139,77 +126,39 @@ impl<'a> Columns<'a> {
         self.rows
     }
 
-    /// The values at a path.
+    /// Whether the rows are a column, so that a deferred row must be assembled.
+    pub(crate) fn is_columnar(&self) -> bool {
+        self.root.is_some()
+    }
+
+    /// The values at a path. One that leads through an array is deferred.
     pub(crate) fn column(&self, path: &[Part]) -> Column<'a> {
-        self.values(path).map_or_else(|| Column::constant(Cell::Deferred, self.rows), Column::decode)
+        let (column, rest) = self.reach(path);
+        column.at(rest)
     }
 
-    /// Whether a row has an array at a path.
-    pub(crate) fn has_arrays(&self, path: &[Part]) -> bool {
-        self.values(path).is_some_and(|values| values.iter().any(|value| value.is_array()))
-    }
-
-    /// The arrays at a path, of the rows that are wanted.
-    pub(crate) fn arrays(&self, path: &[Part], is_wanted: impl Fn(usize) -> bool) -> Arrays<'a> {
-        let (mut rows, mut elements) = (vec![None; self.rows], Vec::with_capacity(4 * self.rows));
-        for (row, value) in self.values(path).unwrap_or_default().iter().enumerate() {
-            if !value.is_array() || !is_wanted(row) {
-                continue;
-            }
-            let (start, mut fields) = (elements.len(), RawDoc::new(value.bytes).iter());
-            while let Some(element) = fields.next_element() {
-                elements.push(RawValue { tag: element.tag, bytes: element.value });
-            }
-            if elements.len() > ELEMENTS_MAX {
-                elements.truncate(start);
-                break;
-            }
-            rows[row] = Some(start..elements.len());
+    /// Follows a path until it ends or a row has an array. Returns the values there, and the rest of the path.
+    pub(crate) fn reach<'p>(&self, mut path: &'p [Part]) -> (Column<'a>, &'p [Part]) {
+        if let Some((_, found)) = self.paths.0.iter().zip(&self.found).find(|(known, _)| **known == path) {
+            return (Column::decode(&found.values), &path[path.len() - found.parts_left..]);
         }
-        Arrays { rows, elements }
-    }
-
-    fn values(&self, path: &[Part]) -> Option<&[RawValue<'a>]> {
-        self.paths.0.iter().position(|known| *known == path).map(|column| &self.values[column][..])
-    }
-}
-
-impl<'a> Arrays<'a> {
-    /// Keeps the elements for whose number `keeps` is true. `None` defers the element's row.
-    pub(crate) fn retain(mut self, keeps: impl Fn(usize, RawValue<'a>) -> Option<bool>) -> Arrays<'a> {
-        let mut kept = 0;
-        for row in &mut self.rows {
-            *row = row.take().and_then(|elements| {
-                let start = kept;
-                for element in elements {
-                    self.elements[kept] = self.elements[element];
-                    kept += usize::from(keeps(element, self.elements[element])?);
-                }
-                Some(start..kept)
-            });
+        let Some(mut column) = self.root.as_ref().map(Cow::Borrowed) else {
+            return (Column::constant(Cell::Deferred, self.rows), &[]);
+        };
+        while let Some((part, rest)) = path.split_first().filter(|_| !column.has_any(Types::ARRAYS)) {
+            (column, path) = (Cow::Owned(column.field(&part.name)), rest);
         }
-        self.elements.truncate(kept);
-        self
-    }
-
-    /// The arrays of the values that the elements have in a field.
-    pub(crate) fn field(self, name: &str) -> Arrays<'a> {
-        let elements = find_fields(&self.elements, &[name]).swap_remove(0);
-        Arrays { elements, ..self }
-            .retain(|_, value| (value.tag != tag::DEFERRED).then_some(value.tag != tag::MISSING))
+        (column.into_owned(), path)
     }
 }
 
 /// Finds the values at each path below `parents`, and puts them at the path's number in `out`.
-pub(super) fn descend<'a>(
-    parents: &[RawValue<'a>],
-    paths: &[(usize, &[Part])],
-    out: &mut [Vec<RawValue<'a>>],
-) {
+pub(super) fn descend<'a>(parents: &[RawValue<'a>], paths: &[(usize, &[Part])], out: &mut [Found<'a>]) {
+    let has_arrays = parents.iter().any(|parent| parent.tag == tag::ARRAY);
     let mut names: Vec<&str> = Vec::new();
     for (column, path) in paths {
-        match path.first() {
-            None => out[*column] = parents.to_vec(),
+        match path.first().filter(|_| !has_arrays) {
+            None => out[*column] = Found { values: parents.to_vec(), parts_left: path.len() },
             Some(part) if names.contains(&part.name.as_str()) => {}
             Some(part) => names.push(&part.name),
         }
@@ -222,7 +171,7 @@ pub(super) fn descend<'a>(
             path.split_first().filter(|(first, _)| first.name == *name).map(|(_, rest)| (*column, rest))
         });
         match below.collect::<Vec<_>>()[..] {
-            [(column, [])] => out[column] = values,
+            [(column, [])] => out[column].values = values,
             ref below => descend(&values, below, out),
         }
     }
@@ -238,14 +187,14 @@ struct Walk<'a> {
 }
 
 /// For each name, the value of each parent.
-fn find_fields<'a>(parents: &[RawValue<'a>], names: &[&str]) -> Vec<Vec<RawValue<'a>>> {
+pub(super) fn find_fields<'a>(parents: &[RawValue<'a>], names: &[&str]) -> Vec<Vec<RawValue<'a>>> {
     let absent = |parent: &RawValue<'_>| match parent.tag {
         tag::ARRAY | tag::DEFERRED => RawValue::DEFERRED,
         _ => RawValue::MISSING,
     };
     let mut found: Vec<Vec<RawValue<'a>>> = vec![parents.iter().map(absent).collect(); names.len()];
     let (mut walks, wanted) = (Vec::with_capacity(parents.len()), u32::MAX >> (PATHS_MAX - names.len()));
-    for (row, parent) in (0..).zip(parents).filter(|(_, parent)| parent.is_document()) {
+    for (row, parent) in (0..).zip(parents).filter(|(_, parent)| parent.tag == tag::DOCUMENT) {
         walks.push(Walk { rest: parent.bytes.get(4..).unwrap_or_default(), row, wanted });
     }
     while !walks.is_empty() {

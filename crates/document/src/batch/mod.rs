@@ -1,29 +1,43 @@
 //! Batches: the rows that operators pass to each other, and their typed columns.
 //!
-//! A batch holds documents as they are stored. An operator names the paths that it needs, `extract` finds them in one pass over
-//! each document, and `column` decodes each into a vector of one type. Filters, expressions, groups and sorts have loops over
-//! these vectors. A loop never fails because of a value. It *defers* the rows that it cannot decide, and the operator gives
-//! those to the row evaluator, in their order. So errors are those of a run that takes one row at a time.
+//! A batch holds documents as they are stored, or is *columnar*: a column of documents whose fields are columns too (`stored`,
+//! `nested`). An operator names the paths that it needs. `extract` finds them in one pass over each document, or gathers them
+//! from the columns. Filters, expressions, groups and sorts have loops over the result. A loop never fails because of a value. It
+//! *defers* the rows that it cannot decide, and the operator gives those to the row evaluator, in their order. So errors are those
+//! of a run that takes one row at a time.
 //!
-//! Invariants: a full batch fits the CPU's cache unless its last row is large, also after its unwound rows are written out.
-//! Columns live only during one call of an operator, and their size is bounded.
+//! Invariants: a full batch of documents fits the CPU's cache unless its last row is large, also after its unwound rows are written
+//! out. A columnar batch is written out in such pieces. The size of each column is bounded.
 
+mod builder;
 mod column;
+mod distinct;
 mod extract;
+mod nested;
 mod row;
+pub(crate) mod simd;
+mod stored;
 mod unwound;
+mod write;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use base::Error;
 use bytes::Bytes;
 
-pub(crate) use self::column::{Cell, Column, Vector};
-pub(crate) use self::extract::{Arrays, Columns, Paths, RawValue};
+pub(crate) use self::builder::ColumnBuilder;
+pub(crate) use self::column::{Cell, Column, Types, double_of, word_of};
+pub(crate) use self::distinct::Distinct;
+use self::extract::RawValue;
+pub(crate) use self::extract::{Columns, Paths};
+pub(crate) use self::nested::{Arrays, Edit};
 pub use self::row::{AnnotatedRow, Row};
 pub(crate) use self::row::{remove_path, set_path};
+pub use self::stored::{ColumnId, Dictionary, StoredBlock, StoredColumn, Tags, range_word, tag, word_range};
 use self::unwound::Unwound;
 pub(crate) use self::unwound::{ArrayPlace, UnwoundBuilder};
+use crate::path::Path;
 use crate::value::DocBuf;
 
 /// Fewer rows are not worth the allocations of columns.
@@ -36,7 +50,7 @@ pub struct Batch {
     documents: Vec<Row>,
     layout: Layout,
     origins: Origins,
-    /// The memory of `documents`.
+    /// The memory of `documents`, or of computed columns.
     bytes: usize,
 }
 
@@ -46,6 +60,8 @@ enum Layout {
     #[default]
     Documents,
     Unwound(Box<Unwound>),
+    /// A column of documents, none of which is deferred.
+    Columnar(Box<Column<'static>>),
     /// So many rows without fields, and no documents.
     Empty(usize),
 }
@@ -73,6 +89,65 @@ impl Batch {
     pub const ROWS_MAX: usize = 256;
     /// The memory at which a batch with fewer rows is full.
     pub const BYTES_MAX: usize = 256 * 1024;
+    /// The rows of a full columnar batch. Several of its columns fit the CPU's cache.
+    pub const COLUMNAR_ROWS_MAX: usize = 4096;
+
+    /// These rows of a block, in this order.
+    pub fn of_stored(block: Arc<dyn StoredBlock>, rows: impl IntoIterator<Item = u32>) -> Batch {
+        Batch::of_column(Column::of_block(&block, rows.into_iter().map(i64::from).collect()))
+    }
+
+    /// The rows of a column of documents.
+    pub(crate) fn of_column(documents: Column<'static>) -> Batch {
+        Batch {
+            bytes: documents.memory_bytes(),
+            layout: Layout::Columnar(Box::new(documents)),
+            ..Batch::default()
+        }
+    }
+
+    /// Whether its rows are in columns, so that each must be assembled before it is read as a document.
+    #[inline]
+    pub fn is_columnar(&self) -> bool {
+        self.as_column().is_some()
+    }
+
+    /// The rows of a columnar batch.
+    #[inline]
+    pub(crate) fn as_column(&self) -> Option<&Column<'static>> {
+        if let Layout::Columnar(documents) = &self.layout { Some(documents) } else { None }
+    }
+
+    /// Takes out all rows, and returns these documents in their places. `None`, and no change, unless they can be assembled.
+    pub(crate) fn take_as(&mut self, documents: Column<'static>) -> Option<Batch> {
+        (documents.has_only(Types::DOCUMENTS) && documents.is_writable())
+            .then(|| Batch { origins: std::mem::take(self).origins, ..Batch::of_column(documents) })
+    }
+
+    /// Takes out the first rows of a columnar batch, as one batch of documents. Of another batch, it takes all rows.
+    pub fn take_written(&mut self) -> Batch {
+        if !self.is_columnar() {
+            return std::mem::take(self);
+        }
+        let mut written = Batch::with_capacity(self.len().min(Batch::ROWS_MAX));
+        while written.len() < self.len() && !written.is_full() {
+            written.push(self.row(written.len()).into_owned());
+        }
+        Batch { origins: self.take_first(written.len()).origins, ..written }
+    }
+
+    /// Takes out at most the first `rows` rows.
+    pub(crate) fn take_first(&mut self, rows: usize) -> Batch {
+        let rest = self.split_off(rows);
+        std::mem::replace(self, rest)
+    }
+
+    /// Drops rows of a columnar batch whose values at a path, or the elements of those, are all in earlier rows.
+    pub fn keep_distinct(&mut self, path: &Path) {
+        if let Some(documents) = self.as_column() {
+            self.keep(&simd::positions(&distinct::has_new_values(documents, path.parts()), |is_new| is_new));
+        }
+    }
 
     /// An empty batch with room for this many rows.
     pub fn with_capacity(rows: usize) -> Batch {
@@ -90,6 +165,7 @@ impl Batch {
         match &self.layout {
             Layout::Documents => self.documents.len(),
             Layout::Unwound(unwound) => unwound.rows.len(),
+            Layout::Columnar(documents) => documents.rows(),
             Layout::Empty(rows) => *rows,
         }
     }
@@ -153,6 +229,7 @@ impl Batch {
         self.origins.listed = rows.iter().map(|row| self.origin(*row as usize)).collect();
         match &mut self.layout {
             Layout::Empty(count) => *count = rows.len(),
+            Layout::Columnar(documents) => **documents = documents.select(rows),
             Layout::Unwound(unwound) => keep_of(&mut unwound.rows, rows),
             Layout::Documents => {
                 keep_of(&mut self.documents, rows);
@@ -173,6 +250,11 @@ impl Batch {
         }
         let rest = match &mut self.layout {
             Layout::Empty(count) => Batch::of_empty(std::mem::replace(count, rows) - rows),
+            Layout::Columnar(documents) => {
+                let rest = Batch::of_column(documents.slice(rows..documents.rows()));
+                **documents = documents.slice(0..rows);
+                rest
+            }
             Layout::Unwound(unwound) => Batch {
                 layout: Layout::Unwound(Box::new(unwound.split_off(rows))),
                 ..Batch::from(self.documents.clone())
@@ -190,12 +272,17 @@ impl Batch {
         }
     }
 
-    /// The row with this number. An unwound row is written out for each call. Panics if there is no such row.
+    /// The row with this number. An unwound or columnar row is written out for each call. Panics if there is no such row.
     #[inline]
     pub fn row(&self, row: usize) -> Cow<'_, Row> {
         match &self.layout {
             Layout::Documents => Cow::Borrowed(&self.documents[row]),
             Layout::Unwound(unwound) => unwound.row(&self.documents, row),
+            Layout::Columnar(documents) => {
+                let mut bytes = Vec::with_capacity(128);
+                documents.write(row, &mut bytes);
+                Cow::Owned(Row::Raw(DocBuf::from_validated(bytes.into())))
+            }
             Layout::Empty(_) => {
                 Cow::Owned(Row::Raw(DocBuf::from_validated(Bytes::from_static(&[5, 0, 0, 0, 0]))))
             }
@@ -217,10 +304,11 @@ impl Batch {
     }
 
     /// The columns at these paths.
-    pub(crate) fn columns<'a>(&'a self, paths: Paths<'a>) -> Columns<'a> {
+    pub(crate) fn columns(&self, paths: Paths) -> Columns<'_> {
         let roots: Vec<_> = self.documents.iter().map(|row| RawValue::root(row.as_doc())).collect();
         match &self.layout {
             Layout::Empty(rows) => Columns::extract(&vec![RawValue::MISSING; *rows], paths),
+            Layout::Columnar(documents) => Columns::below((**documents).clone(), paths),
             Layout::Documents => Columns::extract(&roots, paths),
             Layout::Unwound(unwound) => unwound.columns(&self.documents, &roots, paths),
         }

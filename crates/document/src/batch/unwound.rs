@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::extract::{self, Columns, Paths, RawValue};
+use super::extract::{self, Columns, Found, Paths, RawValue};
 use super::{Batch, Layout, Row};
 use crate::path::Path;
 use crate::value::{DocRef, RawDoc, RawElement, RawFields};
@@ -77,26 +77,28 @@ impl Unwound {
         &self,
         documents: &'a [Row],
         roots: &[RawValue<'a>],
-        paths: Paths<'a>,
+        paths: Paths,
     ) -> Columns<'a> {
         let array = self.path.parts();
         let (mut inside, mut outside) = (Vec::new(), Vec::new());
-        let mut values = vec![Vec::new(); paths.len()];
+        let mut found = vec![Found::default(); paths.len()];
         for (column, path) in paths.numbered() {
             match path.strip_prefix(array) {
                 Some(rest) => inside.push((column, rest)),
                 // The value contains the element, and does not exist until the row is written out.
-                None if array.starts_with(path) => values[column] = vec![RawValue::DEFERRED; self.rows.len()],
+                None if array.starts_with(path) => {
+                    found[column].values = vec![RawValue::DEFERRED; self.rows.len()]
+                }
                 None => outside.push((column, path)),
             }
         }
         let element = |row: &UnwoundRow| row.element(documents).map_or(RawValue::DEFERRED, RawValue::bounded);
-        extract::descend(&self.rows.iter().map(element).collect::<Vec<_>>(), &inside, &mut values);
-        extract::descend(roots, &outside, &mut values);
+        extract::descend(&self.rows.iter().map(element).collect::<Vec<_>>(), &inside, &mut found);
+        extract::descend(roots, &outside, &mut found);
         for (column, _) in outside {
-            values[column] = self.rows.iter().map(|row| values[column][row.document]).collect();
+            found[column].values = self.rows.iter().map(|row| found[column].values[row.document]).collect();
         }
-        Columns { rows: self.rows.len(), paths, values }
+        Columns { rows: self.rows.len(), root: None, paths, found }
     }
 }
 

@@ -91,7 +91,7 @@ impl<'v> Folder<'v> {
         let scope = Scope { root: DocRef::Tree(&root), cx: &self.cx, frame: None };
         if !operator.is_pure || !arguments.iter().flatten().all(Expression::is_constant) {
             if let Some(check) = operator.check
-                && let Err(error) = check(&Call { operator, arguments: &arguments, scope })
+                && let Err(error) = check(&Call { operator, arguments: &arguments, given: &[], scope })
             {
                 self.fail(operator, error);
             }

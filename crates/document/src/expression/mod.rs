@@ -3,7 +3,7 @@
 //! Filters, projections, updates and pipeline stages use them. An expression is parsed once into a tree, and its
 //! constant parts are evaluated at that time. It is then evaluated for each document, whose fields are read in place.
 //! Each family of operators has its own file, and `operators` has the sorted table of all of them.
-//! `vectorized` evaluates the common ones for a whole batch, and defers all that it cannot decide to this evaluator.
+//! `vectorized` evaluates them for a whole batch, and defers all that it cannot decide to this evaluator.
 //!
 //! Invariants: evaluation never panics. Its depth and memory are bounded for every expression. It counts its steps, and
 //! fails if its operation was cancelled. The result depends only on the document and the context.
@@ -26,9 +26,9 @@ mod equalities;
 mod exponential;
 pub(crate) mod field;
 mod folding;
-mod kernel;
 mod limit;
 mod meta;
+mod needed;
 mod object;
 mod operand;
 mod operators;
@@ -57,7 +57,6 @@ use bson::{Bson, Document};
 
 pub(crate) use date_arithmetic::TimeUnit;
 pub use equalities::FieldRange;
-pub(crate) use kernel::truth;
 pub(crate) use operand::{Operand, is_nullish, kind_name};
 use operators::Operator;
 pub(crate) use operators::is_operator;
@@ -68,8 +67,8 @@ pub(crate) use select::{Counted, value_count};
 pub use system::refers_to_system_variables;
 pub(crate) use variable::check_name as check_variable_name;
 pub use variable::command_variables;
-pub(crate) use vectorized::{Evaluated, Program};
 
+use crate::batch::Cell;
 use crate::context::{EvalContext, Variables};
 use crate::memory::{FIELD_BYTES, memory_bytes};
 use crate::path::Path;
@@ -227,6 +226,17 @@ impl Expression {
         self.collect_paths(&mut paths).then_some(paths)
     }
 
+    /// The expressions that it consists of, in their order.
+    fn children(&self) -> impl Iterator<Item = &Expression> {
+        let (fields, elements, arguments): (&[_], &[_], &[_]) = match &self.node {
+            ExpressionNode::Object(fields) => (fields, &[], &[]),
+            ExpressionNode::Array(elements) => (&[], elements, &[]),
+            ExpressionNode::Call { arguments, .. } => (&[], &[], arguments),
+            _ => (&[], &[], &[]),
+        };
+        fields.iter().map(|(_, field)| field).chain(elements).chain(arguments.iter().flatten())
+    }
+
     /// Returns false when the expression reads the whole document.
     fn collect_paths(&self, paths: &mut BTreeSet<Path>) -> bool {
         match &self.node {
@@ -282,7 +292,7 @@ impl Expression {
             }
             ExpressionNode::Call { operator, arguments } => {
                 let held = scope.cx.memory.used();
-                let result = (operator.apply)(&Call { operator, arguments, scope: *scope })?;
+                let result = (operator.apply)(&Call { operator, arguments, given: &[], scope: *scope })?;
                 // The arguments are gone, and only the result is left.
                 scope.cx.release_to(held, limit::result_bytes(&result))?;
                 result
@@ -318,6 +328,8 @@ impl<'a> Scope<'a> {
 pub(crate) struct Call<'a> {
     operator: &'static Operator,
     arguments: &'a [Option<Expression>],
+    /// The values of the arguments, as far as columns have them.
+    given: &'a [Cell<'a>],
     scope: Scope<'a>,
 }
 
@@ -384,12 +396,17 @@ impl<'a> Call<'a> {
     fn in_place(&self, index: usize) -> Option<Option<Value<'a>>> {
         match &self.arguments.get(index)?.as_ref()?.node {
             ExpressionNode::Constant(value) => Some(value.as_ref().map(Value::from)),
-            ExpressionNode::Field(path) if path.parts().len() == 1 => Some(self.scope.root.get(path.first())),
+            ExpressionNode::Field(path) if path.parts().len() == 1 && self.given.is_empty() => {
+                Some(self.scope.root.get(path.first()))
+            }
             _ => None,
         }
     }
 
     fn evaluate(&self, index: usize) -> Result<Option<Operand<'a>>> {
+        if let Some(value) = self.given.get(index).and_then(|given| given.known()) {
+            return Ok(value.map(Operand::Borrowed));
+        }
         match self.arguments.get(index) {
             Some(Some(argument)) => argument.eval(&self.scope),
             _ => Ok(None),

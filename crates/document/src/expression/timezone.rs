@@ -99,6 +99,18 @@ impl TimeZone {
         }
     }
 
+    /// The offsets from `first` to `last`, each after the time at which it begins. `None` if they change more often than allowed.
+    pub(crate) fn offsets(&self, first: i64, last: i64, changes_max: usize) -> Option<Vec<(i64, i64)>> {
+        let mut starts = vec![first];
+        if let TimeZone::Named(zone) = self {
+            let changes = zone.following(Timestamp::from_second(first.div_euclid(SECOND_MS)).ok()?);
+            let times = changes.map(|change| change.timestamp().as_millisecond());
+            starts.extend(times.take_while(|time| *time <= last).take(changes_max + 1));
+        }
+        (starts.len() <= changes_max + 1)
+            .then(|| starts.into_iter().map(|start| (start, self.offset_ms(start))).collect())
+    }
+
     /// Milliseconds since the epoch on the local clock.
     pub(crate) fn local_ms(&self, millis: i64) -> i64 {
         millis.saturating_add(self.offset_ms(millis))

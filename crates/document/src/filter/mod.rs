@@ -11,6 +11,7 @@ mod bits;
 mod comparison;
 mod element;
 mod fields;
+mod kernel;
 mod matching;
 mod modulo;
 mod order;
@@ -19,6 +20,7 @@ mod random;
 pub mod schema;
 mod search;
 mod select;
+mod summary;
 mod text;
 
 use std::sync::Arc;
@@ -39,6 +41,7 @@ pub use self::element::TypeSet;
 pub use self::modulo::Modulo;
 pub use self::search::is_by_distance;
 pub(crate) use self::search::not_available;
+pub use self::summary::Summary;
 pub use self::text::{TextQuery, no_text_index};
 pub use crate::regex::{Regex, has_regex};
 
@@ -183,6 +186,20 @@ impl Filter {
     /// The tree of conditions, for the planner.
     pub fn root(&self) -> &Node {
         &self.root
+    }
+}
+
+impl Predicate {
+    /// The operator and the operand of a comparison.
+    fn as_comparison(&self) -> Option<(Comparison, &Bson)> {
+        Some(match self {
+            Predicate::Eq(operand) => (Comparison::Eq, operand),
+            Predicate::Gt(operand) => (Comparison::Gt, operand),
+            Predicate::Gte(operand) => (Comparison::Gte, operand),
+            Predicate::Lt(operand) => (Comparison::Lt, operand),
+            Predicate::Lte(operand) => (Comparison::Lte, operand),
+            _ => return None,
+        })
     }
 }
 

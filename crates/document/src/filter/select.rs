@@ -1,33 +1,23 @@
 //! Selects the rows of a batch that a filter matches.
 //!
-//! Each condition narrows a vector of verdicts. Comparisons have loops over typed vectors, and over the elements of arrays. Other
-//! predicates test the extracted values one by one. The rows that remain deferred go to `matching`, in their order.
+//! Each condition narrows a vector of verdicts. This file follows paths through documents and arrays, and `kernel` tests the values
+//! at their ends. The rows that remain deferred go to `matching`, in their order.
 //!
 //! Invariant: a row is deferred at the first condition that cannot be decided, so later conditions never hide its error.
-
-use std::cmp::Ordering;
 
 use base::Result;
 use bson::Bson;
 
-use super::matching::{leaf_matches, value_matches};
-use super::{Comparison, Filter, Node, Predicate};
-use crate::batch::{Arrays, Batch, COLUMN_ROWS_MIN, Column, Columns, Paths, RowError, Vector};
+use super::kernel::{Test, Verdict, has, narrow_by};
+use super::matching::leaf_matches;
+use super::{Filter, Node, Predicate};
+use crate::batch::{Arrays, Batch, COLUMN_ROWS_MIN, Column, Columns, Paths, RowError, Types, simd, tag};
 use crate::context::EvalContext;
-use crate::expression::{Program, truth};
 use crate::path::Part;
-use crate::value::{DocRef, RawDoc, Value};
+use crate::value::{DocRef, RawDoc};
 
-/// Whether a row has passed the conditions so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    No,
-    Yes,
-    Deferred,
-}
-
-/// How the row evaluator tests one value.
-type Test = fn(&Predicate, Option<&Value<'_>>, &EvalContext) -> Result<bool>;
+/// Tests the rows that have passed so far. Fails only for the context's steps.
+type Narrow<'f> = &'f dyn Fn(&mut [Verdict]) -> Result<()>;
 
 impl Filter {
     /// Appends the numbers of the matching rows to `out`. If a row fails like [`Filter::matches`], those before it are there.
@@ -59,7 +49,7 @@ impl Filter {
     fn select_of<'a>(
         &'a self,
         rows: usize,
-        extract: &dyn Fn(Paths<'a>) -> Columns<'a>,
+        extract: &dyn Fn(Paths) -> Columns<'a>,
         matches: &dyn Fn(usize) -> Result<bool>,
         cx: &EvalContext,
         out: &mut Vec<u32>,
@@ -73,6 +63,10 @@ impl Filter {
             verdicts.resize(rows, Verdict::Yes);
             narrow(&self.root, &extract(paths_of(&self.root)), cx, &mut verdicts)
                 .map_err(|error| RowError { row: 0, error })?;
+            if !has(&verdicts, Verdict::Deferred) {
+                out.extend(simd::positions(&verdicts, |verdict| verdict == Verdict::Yes));
+                return Ok(());
+            }
         }
         for row in 0..rows {
             let is_match = match verdicts.get(row) {
@@ -87,23 +81,14 @@ impl Filter {
     }
 }
 
-impl From<bool> for Verdict {
-    #[inline]
-    fn from(holds: bool) -> Verdict {
-        if holds { Verdict::Yes } else { Verdict::No }
-    }
-}
-
-fn paths_of(node: &Node) -> Paths<'_> {
-    fn add<'a>(node: &'a Node, paths: &mut Paths<'a>) {
+fn paths_of(node: &Node) -> Paths {
+    fn add(node: &Node, paths: &mut Paths) {
         match node {
             Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => {
                 nodes.iter().for_each(|node| add(node, paths))
             }
             Node::Field { path, .. } => paths.add(path.parts()),
-            Node::Expr(expression) => {
-                Program::of(expression).iter().for_each(|program| program.add_paths(paths))
-            }
+            Node::Expr(expression) => expression.add_kernel_paths(paths),
             Node::True | Node::False | Node::Schema(_) | Node::Text(_) | Node::Sample(_) => {}
         }
     }
@@ -112,236 +97,198 @@ fn paths_of(node: &Node) -> Paths<'_> {
     paths
 }
 
-/// Gives each row that has passed so far a new verdict.
-#[inline]
-fn decide(verdicts: &mut [Verdict], mut verdict_of: impl FnMut(usize) -> Verdict) {
-    for (row, verdict) in verdicts.iter_mut().enumerate().filter(|(_, verdict)| **verdict == Verdict::Yes) {
-        *verdict = verdict_of(row);
-    }
+/// Gives all rows that have passed so far this verdict.
+fn decide(verdicts: &mut [Verdict], decided: Verdict) {
+    verdicts.iter_mut().for_each(|verdict| *verdict = verdict.and(decided));
+}
+
+fn passed(verdicts: &[Verdict]) -> Vec<bool> {
+    simd::map(verdicts, |verdict| verdict == Verdict::Yes)
 }
 
 /// Narrows by the opposite of a condition.
-fn negate(verdicts: &mut [Verdict], narrow: &dyn Fn(&mut [Verdict]) -> Result<()>) -> Result<()> {
+fn negate(verdicts: &mut [Verdict], narrow: Narrow<'_>) -> Result<()> {
     let mut opposite = verdicts.to_vec();
     narrow(&mut opposite)?;
-    for (verdict, opposite) in verdicts.iter_mut().zip(opposite) {
-        *verdict = match opposite {
-            Verdict::No => *verdict,
-            Verdict::Yes => Verdict::No,
-            Verdict::Deferred => Verdict::Deferred,
-        };
+    narrow_by(verdicts, &opposite, Verdict::opposite);
+    Ok(())
+}
+
+/// Narrows the marked rows by one condition, and the others by another.
+fn branch(verdicts: &mut [Verdict], marks: &[bool], marked: Narrow<'_>, others: Narrow<'_>) -> Result<()> {
+    for (wanted, narrow) in [(true, marked), (false, others)] {
+        let mut part =
+            simd::zip(verdicts, marks, move |verdict, mark| Verdict::from(mark == wanted).and(verdict));
+        if has(&part, Verdict::Yes) {
+            narrow(&mut part)?;
+            simd::update_by_pairs(
+                verdicts,
+                &part,
+                marks,
+                move |old, new, mark| if mark == wanted { new } else { old },
+            );
+        }
     }
     Ok(())
 }
 
-/// Tests the rows that have passed so far. Fails only for the context's steps.
-fn narrow<'a>(
-    node: &'a Node,
-    columns: &Columns<'a>,
-    cx: &EvalContext,
-    verdicts: &mut [Verdict],
-) -> Result<()> {
-    if !verdicts.contains(&Verdict::Yes) {
+fn narrow(node: &Node, columns: &Columns<'_>, cx: &EvalContext, verdicts: &mut [Verdict]) -> Result<()> {
+    if !has(verdicts, Verdict::Yes) {
         return Ok(());
     }
-    let none_of = |nodes: &'a [Node], verdicts: &mut [Verdict]| {
+    let none_of = |nodes: &[Node], verdicts: &mut [Verdict]| {
         nodes.iter().try_for_each(|node| negate(verdicts, &|verdicts| narrow(node, columns, cx, verdicts)))
     };
     match node {
         Node::True => {}
-        Node::False => decide(verdicts, |_| Verdict::No),
+        Node::False => decide(verdicts, Verdict::No),
         Node::And(nodes) => nodes.iter().try_for_each(|node| narrow(node, columns, cx, verdicts))?,
         Node::Or(nodes) => negate(verdicts, &|verdicts| none_of(nodes, verdicts))?,
         Node::Nor(nodes) => none_of(nodes, verdicts)?,
         Node::Field { path, predicate } => {
-            let field = Field { columns, path: path.parts(), column: columns.column(path.parts()), cx };
-            field.narrow(predicate, verdicts)?;
+            let (column, rest) = columns.reach(path.parts());
+            compose(predicate, cx, verdicts, &|test, verdicts| test.at_path(&column, rest, verdicts))?;
         }
         Node::Expr(expression) => {
-            let values = Program::of(expression).map(|program| program.run(columns, cx)).transpose()?;
-            decide(verdicts, |row| {
-                values.as_ref().and_then(|values| truth(values, row)).map_or(Verdict::Deferred, Verdict::from)
-            });
+            let truths = expression.truths(columns, &passed(verdicts), cx)?;
+            narrow_by(verdicts, &truths, |truth| truth.map_or(Verdict::Deferred, Verdict::from));
         }
-        Node::Schema(_) | Node::Text(_) | Node::Sample(_) => decide(verdicts, |_| Verdict::Deferred),
+        Node::Schema(_) | Node::Text(_) | Node::Sample(_) => decide(verdicts, Verdict::Deferred),
     }
     Ok(())
 }
 
-/// The values that the predicates of one path test.
-struct Field<'c, 'a> {
-    columns: &'c Columns<'a>,
-    path: &'a [Part],
-    column: Column<'a>,
-    cx: &'c EvalContext,
-}
+/// Narrows by one test.
+type RunTest<'f> = &'f dyn Fn(Test<'_>, &mut [Verdict]) -> Result<()>;
 
-impl<'a> Field<'_, 'a> {
-    fn narrow(&self, predicate: &'a Predicate, verdicts: &mut [Verdict]) -> Result<()> {
-        self.cx.step(verdicts.len())?;
-        let all_of = |inner: &'a [Predicate], verdicts: &mut [Verdict]| {
-            inner.iter().try_for_each(|predicate| self.narrow(predicate, verdicts))
-        };
-        match predicate {
-            Predicate::All(inner) if !inner.is_empty() => all_of(inner, verdicts),
-            Predicate::Not(inner) => negate(verdicts, &|verdicts| all_of(inner, verdicts)),
-            Predicate::ElemMatchDocument(node) => {
-                self.any_element(predicate, verdicts, &|arrays, elements| {
-                    decide(elements, |element| match arrays.elements[element] {
-                        element if element.is_array() => Verdict::Deferred,
-                        element => element.is_document().into(),
-                    });
-                    narrow(node, &Columns::extract(&arrays.elements, paths_of(node)), self.cx, elements)
-                })
-            }
-            _ if matches!(self.column.vector(), Vector::Encoded(_)) && is_about_elements(predicate) => self
-                .any_element(predicate, verdicts, &|arrays, elements| {
-                    test_column(
-                        &Column::decode(&arrays.elements),
-                        predicate,
-                        value_matches,
-                        self.cx,
-                        elements,
-                    );
-                    Ok(())
-                }),
-            _ => {
-                test_column(&self.column, predicate, leaf_matches, self.cx, verdicts);
-                Ok(())
-            }
-        }
-    }
-
-    /// Narrows by a predicate that holds for an array if one of its elements passes `narrow`.
-    fn any_element(
-        &self,
-        predicate: &Predicate,
-        verdicts: &mut [Verdict],
-        narrow: &NarrowElements<'_, 'a>,
-    ) -> Result<()> {
-        let arrays = self.columns.arrays(self.path, |row| verdicts[row] == Verdict::Yes);
-        self.cx.step(arrays.elements.len())?;
-        let mut elements = vec![Verdict::Yes; arrays.elements.len()];
-        narrow(&arrays, &mut elements)?;
-        let mut single = one_by_one(&self.column, predicate, leaf_matches, self.cx);
-        decide(verdicts, |row| match arrays.rows[row].clone() {
-            Some(range) => {
-                elements[range].iter().copied().find(|verdict| *verdict != Verdict::No).unwrap_or(Verdict::No)
-            }
-            None => single(row),
-        });
-        Ok(())
-    }
-}
-
-type NarrowElements<'f, 'a> = dyn Fn(&Arrays<'a>, &mut [Verdict]) -> Result<()> + 'f;
-
-/// Whether it is a comparison that no array satisfies as a whole.
-fn is_about_elements(predicate: &Predicate) -> bool {
-    comparison_of(predicate)
-        .is_some_and(|(_, operand)| !matches!(operand, Bson::Array(_) | Bson::MinKey | Bson::MaxKey))
-}
-
-fn comparison_of(predicate: &Predicate) -> Option<(Comparison, &Bson)> {
-    Some(match predicate {
-        Predicate::Eq(operand) => (Comparison::Eq, operand),
-        Predicate::Gt(operand) => (Comparison::Gt, operand),
-        Predicate::Gte(operand) => (Comparison::Gte, operand),
-        Predicate::Lt(operand) => (Comparison::Lt, operand),
-        Predicate::Lte(operand) => (Comparison::Lte, operand),
-        _ => return None,
-    })
-}
-
-/// Tests the vector in a loop if there is one for its type, and all other rows with `test`.
-fn test_column(
-    column: &Column<'_>,
+/// Narrows by a predicate, which consists of tests that some value must pass, or that none may.
+fn compose(
     predicate: &Predicate,
-    test: Test,
     cx: &EvalContext,
     verdicts: &mut [Verdict],
-) {
-    let mut single = one_by_one(column, predicate, test, cx);
-    let Some(holds) = test_vector(column, predicate, cx) else { return decide(verdicts, single) };
-    decide(verdicts, |row| if column.is_odd(row) { single(row) } else { holds[row].into() });
-}
-
-/// The verdict of the row evaluator on the value of a row. After a failure, which may have taken long, all rows are deferred.
-fn one_by_one(
-    column: &Column<'_>,
-    predicate: &Predicate,
-    test: Test,
-    cx: &EvalContext,
-) -> impl FnMut(usize) -> Verdict {
-    let (mut has_failed, missing) =
-        (false, test(predicate, None, cx).map_or(Verdict::Deferred, Verdict::from));
-    move |row| {
-        if column.is_missing(row) {
-            return missing;
-        }
-        let Some(value) = column.get(row).known().filter(|_| !has_failed) else { return Verdict::Deferred };
-        test(predicate, value.as_ref(), cx)
-            .inspect_err(|_| has_failed = true)
-            .map_or(Verdict::Deferred, Verdict::from)
-    }
-}
-
-/// Whether the predicate holds for each entry of the vector. `None` if there is no loop for these types.
-fn test_vector(column: &Column<'_>, predicate: &Predicate, cx: &EvalContext) -> Option<Vec<bool>> {
-    /// A longer list is searched for each row.
-    const LISTED_MAX: usize = 8;
-    let equal = |operand| compare(column.vector(), Comparison::Eq, operand, cx);
-    match predicate {
-        Predicate::Exists(wanted) => Some(vec![*wanted; column.rows()]),
-        Predicate::Ne(operand) => Some(equal(operand)?.into_iter().map(|is_equal| !is_equal).collect()),
-        Predicate::In(list) if list.regexes().is_empty() && list.values().len() <= LISTED_MAX => {
-            list.values().iter().try_fold(vec![false; column.rows()], |found, operand| {
-                Some(found.into_iter().zip(equal(operand)?).map(|(before, now)| before | now).collect())
-            })
-        }
-        _ => comparison_of(predicate)
-            .and_then(|(comparison, operand)| compare(column.vector(), comparison, operand, cx)),
-    }
-}
-
-fn compare(
-    vector: &Vector<'_>,
-    comparison: Comparison,
-    operand: &Bson,
-    cx: &EvalContext,
-) -> Option<Vec<bool>> {
-    /// NaN is neither below, at nor above a bound.
-    fn each<T: PartialOrd>(values: impl Iterator<Item = T>, comparison: Comparison, bound: T) -> Vec<bool> {
-        let [below, at, above] =
-            [Ordering::Less, Ordering::Equal, Ordering::Greater].map(|order| comparison.accepts(order));
-        values
-            .map(|value| (below && value < bound) | (at && value == bound) | (above && value > bound))
-            .collect()
-    }
-    let long = || operand.as_i64().or(operand.as_i32().map(i64::from));
-    // Not every long is a double.
-    let double = || {
-        operand
-            .as_f64()
-            .filter(|bound| !bound.is_nan())
-            .or_else(|| i32::try_from(long()?).ok().map(f64::from))
+    run: RunTest<'_>,
+) -> Result<()> {
+    let all_of = |inner: &[Predicate], verdicts: &mut [Verdict]| {
+        inner.iter().try_for_each(|predicate| compose(predicate, cx, verdicts, run))
     };
-    Some(match (vector, operand) {
-        (Vector::Int32(values), _) => each(values.iter().copied().map(f64::from), comparison, double()?),
-        (Vector::Int64(values), _) => each(values.iter().copied(), comparison, long()?),
-        (Vector::Double(values), _) => each(values.iter().copied(), comparison, double()?),
-        (Vector::Date(values), Bson::DateTime(bound)) => {
-            each(values.iter().copied(), comparison, bound.timestamp_millis())
+    let test = Test { predicate, cx };
+    match predicate {
+        Predicate::All(inner) if !inner.is_empty() => all_of(inner, verdicts),
+        Predicate::Not(inner) => negate(verdicts, &|verdicts| all_of(inner, verdicts)),
+        Predicate::Near(_) => {
+            decide(verdicts, Verdict::Deferred);
+            Ok(())
         }
-        (Vector::Boolean(values), Bson::Boolean(bound)) => each(values.iter(), comparison, bound),
-        (Vector::String(values), Bson::String(bound))
-            if cx.collation().is_simple() && comparison == Comparison::Eq =>
-        {
-            values.iter().map(|value| *value == bound.as_bytes()).collect()
+        _ if test.is_negated() => negate(verdicts, &|verdicts| run(test, verdicts)),
+        _ => run(test, verdicts),
+    }
+}
+
+/// Narrows to the rows with an element that passes.
+fn any_element(arrays: &Arrays<'_>, verdicts: &mut [Verdict], narrow: Narrow<'_>) -> Result<()> {
+    let mut elements = vec![Verdict::Yes; arrays.elements.rows()];
+    narrow(&mut elements)?;
+    if has(&elements, Verdict::Deferred) {
+        let deferred = arrays.any(&simd::map(&elements, |verdict| verdict == Verdict::Deferred));
+        narrow_by(
+            verdicts,
+            &deferred,
+            |is_deferred| if is_deferred { Verdict::Deferred } else { Verdict::Yes },
+        );
+    }
+    narrow_by(
+        verdicts,
+        &arrays.is_listed,
+        |is_listed| if is_listed { Verdict::Yes } else { Verdict::Deferred },
+    );
+    narrow_by(verdicts, &arrays.any(&passed(&elements)), Verdict::from);
+    Ok(())
+}
+
+/// Narrows to the documents of a column. Arrays get a verdict of their own.
+fn only_documents(column: &Column<'_>, of_arrays: Verdict, verdicts: &mut [Verdict]) {
+    if !column.has_only(Types::DOCUMENTS) {
+        narrow_by(verdicts, &column.tags(), move |tag| match tag {
+            tag::DEFERRED => Verdict::Deferred,
+            _ if Types::ARRAYS.has(tag) => of_arrays,
+            _ => Types::DOCUMENTS.has(tag).into(),
+        });
+    }
+}
+
+impl Test<'_> {
+    /// Narrows to the rows in which one of the values at a path below `column` passes. It follows `path::walk`.
+    fn at_path(self, column: &Column<'_>, path: &[Part], verdicts: &mut [Verdict]) -> Result<()> {
+        let of_others = |verdicts: &mut [Verdict]| match path.split_first() {
+            Some((part, rest)) => self.at_path(&column.field(&part.name), rest, verdicts),
+            None => self.values(column, verdicts),
+        };
+        if !column.has_any(Types::ARRAYS) {
+            return of_others(verdicts);
         }
-        (Vector::String(values), Bson::String(bound)) if cx.collation().is_simple() => {
-            each(values.iter().copied(), comparison, bound.as_bytes())
+        let of_arrays = |verdicts: &mut [Verdict]| match path.split_first() {
+            Some((part, rest)) => self.through(&column.arrays(Some(&passed(verdicts))), part, rest, verdicts),
+            None => self.arrays(column, verdicts),
+        };
+        branch(verdicts, &simd::map(&column.tags(), |tag| Types::ARRAYS.has(tag)), &of_arrays, &of_others)
+    }
+
+    /// The same for arrays on the path. A number in the path is a name and an index.
+    fn through(
+        self,
+        arrays: &Arrays<'_>,
+        part: &Part,
+        rest: &[Part],
+        verdicts: &mut [Verdict],
+    ) -> Result<()> {
+        self.cx.step(arrays.elements.rows())?;
+        let by_name = |verdicts: &mut [Verdict]| {
+            any_element(arrays, verdicts, &|elements| {
+                only_documents(&arrays.elements, Verdict::No, elements);
+                self.at_path(&arrays.elements.field(&part.name), rest, elements)
+            })
+        };
+        let Some(index) = part.index else { return by_name(verdicts) };
+        let element = arrays.element_at(index.cast_signed());
+        let by_index = |verdicts: &mut [Verdict]| {
+            if rest.is_empty() {
+                narrow_by(verdicts, &element.tags(), |tag| (tag != tag::MISSING).into());
+                return self.values(&element, verdicts);
+            }
+            only_documents(&element, Verdict::Deferred, verdicts);
+            self.at_path(&element, rest, verdicts)
+        };
+        negate(verdicts, &|verdicts| negate(verdicts, &by_name).and_then(|()| negate(verdicts, &by_index)))
+    }
+
+    /// The same for arrays at the end of the path.
+    fn arrays(self, column: &Column<'_>, verdicts: &mut [Verdict]) -> Result<()> {
+        let is_scalar = |operand: &Bson| !matches!(operand, Bson::Array(_) | Bson::MinKey | Bson::MaxKey);
+        let is_about_elements = match self.predicate {
+            Predicate::Exists(_) | Predicate::Size(_) => return self.values(column, verdicts),
+            Predicate::In(list) => list.values().iter().all(is_scalar),
+            Predicate::ElemMatchDocument(_)
+            | Predicate::ElemMatchValue(_)
+            | Predicate::Regex(_)
+            | Predicate::Mod(_)
+            | Predicate::Bits { .. } => true,
+            _ => self.comparison().is_some_and(|(_, operand)| is_scalar(operand)),
+        };
+        if !is_about_elements {
+            return self.one_by_one(column, leaf_matches, verdicts);
         }
-        _ => return None,
-    })
+        let arrays = column.arrays(Some(&passed(verdicts)));
+        let elements = &arrays.elements;
+        self.cx.step(elements.rows())?;
+        any_element(&arrays, verdicts, &|verdicts| match self.predicate {
+            Predicate::ElemMatchDocument(node) => {
+                only_documents(elements, Verdict::Deferred, verdicts);
+                narrow(node, &Columns::below(elements.clone(), paths_of(node)), self.cx, verdicts)
+            }
+            Predicate::ElemMatchValue(inner) => inner.iter().try_for_each(|predicate| {
+                compose(predicate, self.cx, verdicts, &|test, verdicts| test.values(elements, verdicts))
+            }),
+            _ => self.values(elements, verdicts),
+        })
+    }
 }

@@ -28,6 +28,7 @@ pub enum Numeric {
 
 impl Numeric {
     /// The value as a number. `None` for other types.
+    #[inline]
     pub fn of(value: &Value<'_>) -> Option<Numeric> {
         match *value {
             Value::Int32(number) => Some(Numeric::Int32(number)),
@@ -260,12 +261,39 @@ fn round_double(number: f64, place: i64, rounding: Rounding) -> f64 {
             Rounding::Ceiling => number.ceil(),
         };
     }
+    if let Ok(digits @ ..=15) = u32::try_from(place)
+        && (1e-15..1e14).contains(&(number.abs() * 10_i64.pow(digits) as f64))
+    {
+        // Rounding the product can move it onto a tie or an integer, but not beyond. Then its exact error tells the side.
+        let scale = 10_i64.pow(digits) as f64;
+        let scaled = number * scale;
+        let is_at_boundary = (2.0 * scaled) as i64 as f64 == 2.0 * scaled;
+        let error = if is_at_boundary { number.mul_add(scale, -scaled) } else { 0.0 };
+        let nudge = if error == 0.0 { 0.0 } else { 0.25_f64.copysign(error) };
+        return (round_double(scaled + nudge, 0, rounding) / scale).copysign(number);
+    }
+    round_as_decimal(number, place, rounding)
+}
+
+fn round_as_decimal(number: f64, place: i64, rounding: Rounding) -> f64 {
     Decimal::of_double_exact(number).quantize(-place, rounding).to_double().copysign(number)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn a_double_rounds_as_its_decimal_digits_do(digits in -99_999..99_999, shift in 0..9, place in 1..8_i64) {
+            let near_tie = f64::from(5 * digits) / 10_f64.powi(shift);
+            for number in [near_tie.next_down(), near_tie, near_tie.next_up()] {
+                for rounding in [Rounding::HalfEven, Rounding::Truncate] {
+                    assert_eq!(round_double(number, place, rounding).to_bits(), round_as_decimal(number, place, rounding).to_bits());
+                }
+            }
+        }
+    }
 
     fn decimal(text: &str) -> Numeric {
         Numeric::Decimal(Decimal::parse(text).expect("a decimal"))

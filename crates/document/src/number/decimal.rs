@@ -197,7 +197,26 @@ impl Decimal {
         }
     }
 
+    /// The digits with their sign, and the exponent, if they are so small that no sum or product of two must be rounded.
+    fn small_parts(self) -> Option<(i128, i32)> {
+        match self {
+            Decimal::Finite {
+                negative,
+                coefficient: digits @ ..100_000_000_000_000_000,
+                exponent: exponent @ -16..=0,
+            } => Some((if negative { -digits.cast_signed() } else { digits.cast_signed() }, exponent)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn add(self, other: Decimal) -> Decimal {
+        if let Some(((a, a_exponent), (b, b_exponent))) = self.small_parts().zip(other.small_parts()) {
+            let exponent = a_exponent.min(b_exponent);
+            let sum = a * 10_i128.pow(a_exponent.abs_diff(exponent))
+                + b * 10_i128.pow(b_exponent.abs_diff(exponent));
+            let negative = sum < 0 || (self.has_minus() && other.has_minus());
+            return Decimal::Finite { negative, coefficient: sum.unsigned_abs(), exponent };
+        }
         let (Some((a, a_exponent)), Some((b, b_exponent))) = (self.parts(), other.parts()) else {
             return match (self, other) {
                 (Decimal::Infinity { negative: a }, Decimal::Infinity { negative: b }) if a != b => {
@@ -231,6 +250,14 @@ impl Decimal {
     }
 
     pub(crate) fn multiply(self, other: Decimal) -> Decimal {
+        if let Some(((a, a_exponent), (b, b_exponent))) = self.small_parts().zip(other.small_parts()) {
+            let negative = self.has_minus() != other.has_minus();
+            return Decimal::Finite {
+                negative,
+                coefficient: (a * b).unsigned_abs(),
+                exponent: a_exponent + b_exponent,
+            };
+        }
         match (self.parts(), other.parts()) {
             (Some((a, a_exponent)), Some((b, b_exponent))) => {
                 round(a * b, a_exponent + b_exponent, false).with_sign(self.has_minus() != other.has_minus())

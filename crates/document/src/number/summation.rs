@@ -15,14 +15,20 @@ use crate::value::Value;
 pub struct Summation {
     /// The sum of the integers alone. Exact: 2^64 additions of longs fit 128 bits.
     integers: i128,
-    /// The sum of the integers and the doubles, rounded.
-    doubles: f64,
+    /// The sum of the integers and the doubles.
+    doubles: DoubleSum,
+    decimals: Decimal,
+    widest: Widest,
+}
+
+/// A compensated sum of doubles.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DoubleSum {
+    rounded: f64,
     /// What was rounded off.
     compensation: f64,
     /// The uncompensated sum. It has the right result for infinities and NaN.
     plain: f64,
-    decimals: Decimal,
-    widest: Widest,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,16 +43,62 @@ impl Default for Summation {
     fn default() -> Summation {
         Summation {
             integers: 0,
-            doubles: 0.0,
-            compensation: 0.0,
-            plain: 0.0,
+            doubles: DoubleSum::default(),
             decimals: Decimal::ZERO,
             widest: Widest::Int32,
         }
     }
 }
 
+impl DoubleSum {
+    pub(crate) fn of_parts([rounded, compensation, plain]: [f64; 3]) -> DoubleSum {
+        DoubleSum { rounded, compensation, plain }
+    }
+
+    pub(crate) fn parts(&self) -> [f64; 3] {
+        [self.rounded, self.compensation, self.plain]
+    }
+
+    #[inline(always)]
+    pub(crate) fn add(&mut self, number: f64) {
+        self.plain += number;
+        let (number, lost) = exact_sum(number, self.compensation);
+        let (sum, rest) = exact_sum(self.rounded, number);
+        (self.rounded, self.compensation) = (sum, rest + lost);
+    }
+
+    /// The same if neither this sum nor an earlier one must be rounded.
+    #[inline(always)]
+    pub(crate) fn add_exactly(&mut self, number: f64) {
+        self.plain += number;
+        self.rounded = self.plain;
+    }
+
+    #[inline]
+    pub(crate) fn merge(&mut self, other: &DoubleSum) {
+        let plain = self.plain + other.plain;
+        self.add(other.compensation);
+        self.add(other.rounded);
+        self.plain = plain;
+    }
+
+    #[inline]
+    pub(crate) fn total(&self) -> f64 {
+        if self.plain.is_finite() { self.rounded } else { self.plain }
+    }
+}
+
 impl Summation {
+    /// The sum of numbers that were all added as doubles. It must be exact unless one of them was a double.
+    pub(crate) fn of_doubles(doubles: DoubleSum, has_long: bool, has_double: bool) -> Summation {
+        let (widest, integers) = match (has_double, has_long) {
+            (true, _) => (Widest::Double, 0),
+            (_, true) => (Widest::Int64, doubles.rounded as i64),
+            _ => (Widest::Int32, doubles.rounded as i64),
+        };
+        Summation { integers: integers.into(), doubles, decimals: Decimal::ZERO, widest }
+    }
+
     /// Adds one number.
     #[inline(always)]
     pub fn add(&mut self, number: Numeric) {
@@ -60,7 +112,7 @@ impl Summation {
                 Widest::Int64
             }
             Numeric::Double(number) => {
-                self.add_double(number);
+                self.doubles.add(number);
                 Widest::Double
             }
             Numeric::Decimal(number) => {
@@ -81,7 +133,7 @@ impl Summation {
         match number {
             Numeric::Int32(number) => self.add_integer(-i128::from(number)),
             Numeric::Int64(number) => self.add_integer(-i128::from(number)),
-            Numeric::Double(number) => self.add_double(-number),
+            Numeric::Double(number) => self.doubles.add(-number),
             Numeric::Decimal(number) => self.decimals = self.decimals.add(number.negate()),
         }
     }
@@ -89,10 +141,7 @@ impl Summation {
     /// Adds all numbers of another sum.
     pub fn merge(&mut self, other: &Summation) {
         self.integers = self.integers.saturating_add(other.integers);
-        let plain = self.plain + other.plain;
-        self.add_double(other.compensation);
-        self.add_double(other.doubles);
-        self.plain = plain;
+        self.doubles.merge(&other.doubles);
         self.decimals = self.decimals.add(other.decimals);
         self.widest = self.widest.max(other.widest);
     }
@@ -103,9 +152,9 @@ impl Summation {
         take([
             Value::Int32(self.widest as i32),
             Value::Binary { subtype: 0, bytes: &self.integers.to_le_bytes() },
-            Value::Double(self.doubles),
-            Value::Double(self.compensation),
-            Value::Double(self.plain),
+            Value::Double(self.doubles.rounded),
+            Value::Double(self.doubles.compensation),
+            Value::Double(self.doubles.plain),
             Value::Decimal128(self.decimals.to_bson()),
         ])
     }
@@ -133,9 +182,7 @@ impl Summation {
         let kinds = [Widest::Int32, Widest::Int64, Widest::Double, Widest::Decimal];
         Some(Summation {
             integers: i128::from_le_bytes(integers.try_into().ok()?),
-            doubles,
-            compensation,
-            plain,
+            doubles: DoubleSum::of_parts([doubles, compensation, plain]),
             decimals: Decimal::new(decimals),
             widest: kinds.into_iter().find(|kind| *kind as i32 == widest)?,
         })
@@ -149,7 +196,7 @@ impl Summation {
                 Ok(total) => Numeric::Int64(total),
                 Err(_) => Numeric::Double(self.integers as f64),
             },
-            Widest::Double => Numeric::Double(self.double_total()),
+            Widest::Double => Numeric::Double(self.doubles.total()),
             Widest::Decimal => Numeric::Decimal(self.decimal_total()),
         }
     }
@@ -158,7 +205,7 @@ impl Summation {
     pub fn compensated_total(&self) -> Numeric {
         match self.total() {
             Numeric::Double(total) if total.is_finite() && self.widest == Widest::Double => {
-                Numeric::Double(total + self.compensation)
+                Numeric::Double(total + self.doubles.compensation)
             }
             total => total,
         }
@@ -182,42 +229,31 @@ impl Summation {
         self.integers = self.integers.saturating_add(number);
         if let Ok(small) = i32::try_from(number) {
             // The conversions of 128 bits are slow.
-            return self.add_double(f64::from(small));
+            return self.doubles.add(f64::from(small));
         }
         let rounded = number as f64;
         let rest = (number - rounded as i128) as f64;
         if rest != 0.0 {
-            self.add_double(rest);
+            self.doubles.add(rest);
         }
-        self.add_double(rounded);
-    }
-
-    #[inline]
-    fn add_double(&mut self, number: f64) {
-        self.plain += number;
-        let (number, lost) = exact_sum(number, self.compensation);
-        let (sum, rest) = exact_sum(self.doubles, number);
-        (self.doubles, self.compensation) = (sum, rest + lost);
-    }
-
-    fn double_total(&self) -> f64 {
-        if self.plain.is_finite() { self.doubles } else { self.plain }
+        self.doubles.add(rounded);
     }
 
     fn decimal_total(&self) -> Decimal {
         // Adding a zero limits the exponent of the result.
         let mut total = self.decimals.add(Decimal::ZERO);
-        if !self.plain.is_finite() {
-            total = total.add(Decimal::of_double(self.plain));
-        } else if self.doubles != 0.0 || self.compensation != 0.0 {
-            total = total.add(Decimal::of_double_exact(self.doubles));
-            total = total.add(Decimal::of_double_exact(self.compensation));
+        if !self.doubles.plain.is_finite() {
+            total = total.add(Decimal::of_double(self.doubles.plain));
+        } else if self.doubles.rounded != 0.0 || self.doubles.compensation != 0.0 {
+            total = total.add(Decimal::of_double_exact(self.doubles.rounded));
+            total = total.add(Decimal::of_double_exact(self.doubles.compensation));
         }
         total
     }
 }
 
 /// The rounded sum of two doubles, and what was rounded off (Knuth's two-sum).
+#[inline(always)]
 fn exact_sum(a: f64, b: f64) -> (f64, f64) {
     let sum = a + b;
     let back = sum - a;

@@ -24,6 +24,7 @@ impl Variance {
         Variance { sample: true, ..Variance::default() }
     }
 
+    #[inline]
     pub(crate) fn add(&mut self, number: f64) {
         self.count += 1;
         let delta = number - self.mean;

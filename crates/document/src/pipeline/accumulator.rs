@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
-pub(crate) use self::groups::GroupsAccumulator;
+pub(crate) use self::groups::{Assignment, GroupsAccumulator, PackedStates};
 use crate::collation::Collation;
 use crate::display::show_bson;
 use crate::expression::{Expression, Fractions};
@@ -127,6 +127,20 @@ pub fn accumulator_names() -> impl Iterator<Item = &'static str> {
 }
 
 impl Accumulator {
+    /// Whether the number of values that it keeps depends on the key of the group.
+    pub(crate) fn reads_key(&self) -> bool {
+        use Accumulator::{Bottom, FirstN, LastN, MaxN, MinN, Top};
+        match self {
+            FirstN(count)
+            | LastN(count)
+            | MaxN(count)
+            | MinN(count)
+            | Top { count: Some(count), .. }
+            | Bottom { count: Some(count), .. } => count.as_constant().is_none(),
+            _ => false,
+        }
+    }
+
     /// The initial state for rows whose strings compare by this collation.
     pub(crate) fn start(&self, collation: &Collation) -> AccumulatorState {
         let extreme = |wanted| AccumulatorState::Extreme { wanted, best: None, collation: collation.clone() };

@@ -35,7 +35,7 @@ impl Stage {
 fn count_group(field: &str) -> Group {
     let argument = Expression::constant(Bson::Null);
     let count = GroupField { name: field.to_owned(), accumulator: Accumulator::Count, argument };
-    Group { id: Expression::constant(Bson::Null), buckets: None, fields: vec![count] }
+    Group { id: Expression::constant(Bson::Null), buckets: None, fields: vec![count], packs_states: false }
 }
 
 fn without_id() -> Stage {

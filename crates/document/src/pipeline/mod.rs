@@ -8,8 +8,10 @@
 //! rows. Above the limit they use the disk, or fail with code 292 if the context has no place there. `$group` returns its groups in the order in which their keys
 //! first appeared.
 
+mod key_table;
 pub mod accumulator;
 mod needs;
+mod paths;
 mod halves;
 pub mod legacy;
 mod router_stage;
@@ -22,6 +24,7 @@ use bson::Bson;
 
 pub use crate::batch::{AnnotatedRow, Row};
 pub use needs::{NeededFields, fields_of_read, needed_fields};
+pub use paths::{depends_on_order, needed_paths};
 pub use router_stage::graph_lookup::value_key;
 pub use router_stage::{
     CollectionStatistics, Facet, FieldMatch, Fusion, GraphLookup, Lookup, Merge, Out, OutputCollection,

@@ -61,6 +61,9 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
                 }
             })
         }
+        Stage::PartialFacets(pipelines) => pipelines
+            .iter()
+            .try_fold(BTreeSet::new(), |all, stages| Some(&all | &needed_fields(stages.iter(), variables)?)),
         Stage::SetWindowFields(stage) => {
             let (expressions, paths) = stage.inputs();
             expressions.into_iter().fold(paths.into_iter().fold(later, with_path), with_expression)

@@ -136,6 +136,8 @@ pub struct Apply<C: Context> {
     mapping: usize,
     /// Whether the first step knows that its input has ended.
     has_ended: bool,
+    /// The rest of a columnar batch of the last step. Other operators get documents.
+    unwritten: Batch,
 }
 
 impl<C: Context> Apply<C> {
@@ -154,6 +156,7 @@ impl<C: Context> Apply<C> {
             steps: stages.iter().map(Stage::step).collect(),
             mapping,
             has_ended: false,
+            unwritten: Batch::default(),
         })
     }
 
@@ -194,7 +197,10 @@ impl<C: Context> Apply<C> {
 impl<C: Context> Operator<C> for Apply<C> {
     fn next<'a>(&'a mut self, cx: &'a mut C, wanted: usize) -> NextBatch<'a, C> {
         Box::pin(async move {
-            let mut output = self.advance(cx.eval(), wanted)?;
+            let mut output = match self.unwritten.is_empty() {
+                true => self.advance(cx.eval(), wanted)?,
+                false => Some(std::mem::take(&mut self.unwritten)),
+            };
             if output.is_none() {
                 let batch = self.input.next(cx, self.wanted_by(0, wanted)).await?;
                 if let Some(first) = self.steps.front_mut().filter(|_| !batch.is_empty()) {
@@ -202,7 +208,11 @@ impl<C: Context> Operator<C> for Apply<C> {
                 }
                 output = self.advance(cx.eval(), wanted)?;
             }
-            Ok((output.unwrap_or_default(), Flow::done_if(self.steps.is_empty())))
+            self.unwritten = output.unwrap_or_default();
+            Ok((
+                self.unwritten.take_written(),
+                Flow::done_if(self.steps.is_empty() && self.unwritten.is_empty()),
+            ))
         })
     }
 

@@ -6,8 +6,9 @@ use base::Result;
 use smallvec::SmallVec;
 
 use super::{FieldAction, Fields, Mode};
+use crate::batch::Column;
 use crate::context::EvalContext;
-use crate::expression::{Evaluated, Operand};
+use crate::expression::Operand;
 use crate::value::{DocBuf, DocRef, DocWriter, ElementNames, RawDoc, RawElement};
 
 /// Up to this many names are compared one by one.
@@ -28,7 +29,7 @@ pub(super) fn write(
     fields: &Fields,
     mode: Mode,
     raw: RawDoc<'_>,
-    (evaluated, row): (&[Evaluated<'_>], usize),
+    (evaluated, row): (&[Column<'_>], usize),
     cx: &EvalContext,
 ) -> Result<Option<DocBuf>> {
     let root = DocRef::Raw(raw);
@@ -38,10 +39,12 @@ pub(super) fn write(
     let mut evaluated = evaluated.iter();
     for (_, action) in fields.entries.iter().filter(|_| fields.computes) {
         computed.push(match action {
-            FieldAction::Computed(expression) => match evaluated.next().and_then(|values| values.get(row)) {
-                None => Some(expression.borrow(root, cx)?),
-                known => known,
-            },
+            FieldAction::Computed(expression) => {
+                match evaluated.next().and_then(|values| values.get(row).known()) {
+                    None => Some(expression.borrow(root, cx)?),
+                    Some(known) => Some(known.map(Operand::Borrowed)),
+                }
+            }
             _ => None,
         });
     }

@@ -9,6 +9,7 @@
 
 mod apply;
 mod bytes;
+mod columns;
 mod elements;
 mod parse;
 
@@ -19,12 +20,15 @@ use base::{Code, Error, Result};
 use bson::Document;
 
 use self::elements::{ElementMatch, Slice};
-use crate::batch::{Batch, Row};
+use crate::batch::{Batch, COLUMN_ROWS_MIN, Column, Row, Types};
 use crate::context::{EvalContext, Variables};
-use crate::expression::{Evaluated, Expression};
+use crate::expression::Expression;
 use crate::filter::MatchDetails;
 use crate::path::Path;
 use crate::value::{DocBuf, DocRef, Value};
+
+/// The fields of a projection that may be columns. Further ones are left to the row evaluator.
+const COLUMNS_MAX: usize = 64;
 
 /// A parsed projection.
 #[derive(Clone, Debug)]
@@ -193,15 +197,19 @@ impl Projection {
     }
 
     /// The computed fields of the rows of a batch, for [`Projection::apply_to_row`].
-    pub(crate) fn evaluate<'a>(&'a self, batch: &'a Batch, cx: &EvalContext) -> Result<Vec<Evaluated<'a>>> {
-        if !(self.writes_bytes && self.root.computes) {
+    pub(crate) fn evaluate<'a>(&'a self, batch: &'a Batch, cx: &EvalContext) -> Result<Vec<Column<'a>>> {
+        if !(self.writes_bytes && self.root.computes) || batch.len() < COLUMN_ROWS_MIN {
             return Ok(Vec::new());
         }
         let computed = self.root.entries.iter().filter_map(|(_, action)| match action {
             FieldAction::Computed(expression) => Some(expression),
             _ => None,
         });
-        Evaluated::of(&computed.collect::<Vec<_>>(), batch, cx)
+        let columns =
+            Expression::columns(&computed.take(COLUMNS_MAX).collect::<Vec<_>>(), batch, cx)?.into_iter();
+        Ok(columns
+            .map(|column| if column.has_any(Types::SHREDDED) { column.assembled(&|_| true) } else { column })
+            .collect())
     }
 
     /// Projects one row of a batch, for a stage.
@@ -209,7 +217,7 @@ impl Projection {
         &self,
         batch: &Batch,
         row: usize,
-        evaluated: &[Evaluated<'_>],
+        evaluated: &[Column<'_>],
         cx: &EvalContext,
     ) -> Result<Row> {
         let input = batch.row(row);
@@ -225,7 +233,7 @@ impl Projection {
     fn write(
         &self,
         doc: DocRef<'_>,
-        evaluated: (&[Evaluated<'_>], usize),
+        evaluated: (&[Column<'_>], usize),
         cx: &EvalContext,
     ) -> Result<Option<DocBuf>> {
         match doc {

@@ -1,6 +1,8 @@
 //! Shared test helpers: values in shell syntax, and a runner for scripts.
 
 pub(crate) mod any;
+pub(crate) mod block;
+pub(crate) mod generator;
 pub(crate) mod json;
 pub(crate) mod seed;
 

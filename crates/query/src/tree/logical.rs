@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use base::versions::{ClusterVersion, Feature};
 use bson::Bson;
 use document::display::show_document;
 use document::filter::Filter;
@@ -21,6 +22,8 @@ pub struct LogicalPlan<'t> {
     pub(super) nodes: Vec<Node<'t>>,
     /// What the router makes of all rows. `None` if it returns them.
     pub summary: Option<Summary>,
+    /// Whether all nodes have [`Feature::PackedGroups`].
+    pub(super) packs_groups: bool,
 }
 
 /// What each shard does for a command, from the leaf to the root, and how its rows reach the router.
@@ -92,7 +95,18 @@ impl<'t> LogicalPlan<'t> {
         parsed: Pipeline,
         summary: Option<Summary>,
     ) -> LogicalPlan<'t> {
-        LogicalPlan { exchange: read.map(Exchange::new), nodes: node::of_pipeline(given, parsed), summary }
+        LogicalPlan {
+            exchange: read.map(Exchange::new),
+            nodes: node::of_pipeline(given, parsed),
+            summary,
+            packs_groups: false,
+        }
+    }
+
+    /// Lets the rules use what the nodes of a cluster with this version can do.
+    #[must_use]
+    pub fn for_version(self, version: ClusterVersion) -> Self {
+        LogicalPlan { packs_groups: version.has(Feature::PackedGroups), ..self }
     }
 
     /// The stages of the router.

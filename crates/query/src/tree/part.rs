@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use document::display::show_document;
-use document::pipeline::{Pipeline, Stage, needed_fields};
+use document::pipeline::{Group, Pipeline, Stage, needed_fields};
 use document::sort::SortSpec;
 use document::{DocBuf, Variables};
 use minicbor::{Decode, Encode};
@@ -15,6 +15,8 @@ use crate::read::ReadRequest;
 
 /// The greatest limit of a search for vectors for which the read finds the best documents. Otherwise the stage compares all.
 const SORTED_VECTORS_MAX: u64 = 1_000;
+/// The most stages that a shard runs for one pipeline of a `$facet`. Each takes room on the stack.
+pub(super) const FACET_STAGES_MAX: usize = 16;
 
 /// A stage that a shard runs.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -42,6 +44,12 @@ pub(super) enum Role {
     /// Of a sort, it returns this many rows.
     #[n(2)]
     Top(#[n(0)] u64),
+    /// Like `Partial`, with many groups in one row.
+    #[n(3)]
+    Packed,
+    /// It is no stage, but begins a pipeline of a `$facet`. Each gets the rows of the stages before the first one.
+    #[n(4)]
+    Facet,
 }
 
 /// The parsed stages of a shard.
@@ -54,14 +62,36 @@ pub struct ShardStages {
 impl ShardStages {
     /// Parses a shard's part. Fails like the parsers of its stages, and with `InternalError` (1) if a shard cannot run them.
     pub fn parse(specs: &[StageSpec], variables: &Variables) -> Result<ShardStages> {
-        let invalid = || Error::new(Code::INTERNAL_ERROR, "A shard cannot run its part of the pipeline");
+        let mut parts = specs
+            .split(|spec| spec.role == Role::Facet)
+            .map(|specs| ShardStages::parse_list(specs, variables));
+        let (mut common, facets) = (parts.next().ok_or_else(invalid)??, parts.collect::<Result<Vec<_>>>()?);
+        if facets.iter().any(|facet| {
+            common.is_blocking() || !facet.is_blocking() || facet.stages.len() > FACET_STAGES_MAX
+        }) {
+            return Err(invalid());
+        }
+        if !facets.is_empty() {
+            common.stages.push(Stage::PartialFacets(facets.into_iter().map(|facet| facet.stages).collect()));
+        }
+        Ok(common)
+    }
+
+    fn parse_list(specs: &[StageSpec], variables: &Variables) -> Result<ShardStages> {
         let mut stages = Vec::with_capacity(specs.len());
         for (position, StageSpec { text, nth, role }) in specs.iter().enumerate() {
             let stage = Pipeline::parse_stage(text.as_doc(), variables)?.into_iter().nth(*nth as usize);
             let is_last = position + 1 == specs.len();
             stages.push(match (stage.ok_or_else(invalid)?, role) {
                 (stage, Role::Whole) if stage.is_local() => stage,
-                (stage, Role::Partial) if is_last => stage.halves().ok_or_else(invalid)?.0,
+                (stage, Role::Partial | Role::Packed) if is_last => {
+                    match stage.halves().ok_or_else(invalid)?.0 {
+                        Stage::PartialGroup(group) => {
+                            Stage::PartialGroup(Group { packs_states: *role == Role::Packed, ..group })
+                        }
+                        partial => partial,
+                    }
+                }
                 (Stage::Sort { spec, .. }, Role::Top(limit)) if is_last => {
                     Stage::Sort { spec, limit: Some(*limit) }
                 }
@@ -101,11 +131,15 @@ impl ShardStages {
     }
 }
 
+fn invalid() -> Error {
+    Error::new(Code::INTERNAL_ERROR, "A shard cannot run its part of the pipeline")
+}
+
 impl fmt::Display for StageSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.role {
-            Role::Whole => {}
-            Role::Partial => write!(f, "partial ")?,
+            Role::Whole | Role::Facet => {}
+            Role::Partial | Role::Packed => write!(f, "partial ")?,
             Role::Top(limit) => write!(f, "first {limit} of ")?,
         }
         write!(f, "{}", show_document(self.text.as_doc()))

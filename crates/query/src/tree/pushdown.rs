@@ -7,12 +7,12 @@ use bson::{Bson, Document, doc};
 use document::filter::is_by_distance;
 use document::metadata::MetadataField;
 use document::pipeline::accumulator::Accumulator;
-use document::pipeline::{Stage, needed_fields};
+use document::pipeline::{Facet, Pipeline, RouterStage, Stage, needed_fields};
 use document::{DocBuf, Variables};
 
-use super::logical::{LogicalPlan, Merge, Summary};
+use super::logical::{Exchange, LogicalPlan, Merge, Summary};
 use super::node::{Node, Text};
-use super::part::{Role, StageSpec};
+use super::part::{FACET_STAGES_MAX, Role, StageSpec};
 use crate::demand::Demand;
 
 /// The most rows that each shard returns of a sort that is not that of its read. The router holds those of all shards.
@@ -89,9 +89,9 @@ pub(super) fn declare_demand(plan: &mut LogicalPlan<'_>, variables: &Variables) 
 }
 
 /// Partial aggregation: after an unordered read, the shards run everything up to a stage whose work can be shared, and their share of it.
-/// That is a group, a sample, a search for vectors, or a sort with a small limit.
+/// That is a group, a sample, a search for vectors, a sort with a small limit, or a `$facet` of such stages.
 pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Variables) -> Result<()> {
-    let LogicalPlan { exchange: Some(exchange), nodes, .. } = plan else { return Ok(()) };
+    let LogicalPlan { exchange: Some(exchange), nodes, packs_groups, .. } = plan else { return Ok(()) };
     let local = nodes.iter().take_while(|node| is_local(node)).count();
     let Some(shared) = nodes.get(local).filter(|_| !exchange.is_cut() && exchange.read.sort.is_none()) else {
         return Ok(());
@@ -101,14 +101,20 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
         exchange.merge != Merge::Any
             || (exchange.is_search() && nodes[local..].iter().any(Node::may_read_metadata))
     };
-    let (role, merging) = match (&shared.stage, shared.stage.halves()) {
-        (_, Some((_, merging))) => (Role::Partial, merging),
+    let in_role = |role| shared.spec(role).map(|spec| spec.map(|spec| vec![spec]));
+    let (shared, merging) = match (&shared.stage, shared.stage.halves()) {
+        (Stage::Group(_), Some((_, merging))) if *packs_groups => (in_role(Role::Packed)?, merging),
+        (_, Some((_, merging))) => (in_role(Role::Partial)?, merging),
         (sort @ Stage::Sort { limit: Some(limit @ ..=TOP_ROWS_MAX), .. }, _) if !needs_search() => {
-            (Role::Top(*limit), vec![sort.clone()])
+            (in_role(Role::Top(*limit))?, vec![sort.clone()])
         }
+        (Stage::Router(RouterStage::Facet(facet)), _) if *packs_groups && !exchange.is_search() => (
+            split_facets(facet, variables)?,
+            vec![Stage::Router(RouterStage::Facet(Facet { is_merging: true, ..facet.clone() }))],
+        ),
         _ => return Ok(()),
     };
-    let Some(shared) = shared.spec(role)? else { return Ok(()) };
+    let Some(shared) = shared else { return Ok(()) };
     for (position, node) in nodes[..local].iter().enumerate() {
         // Each of its rows may become a copy of the document.
         if matches!(node.stage, Stage::Unwind(_)) {
@@ -116,10 +122,46 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
         }
         exchange.stages.extend(node.spec(Role::Whole)?);
     }
-    exchange.stages.push(shared);
+    exchange.stages.extend(shared);
     exchange.merge = Merge::Complete;
     nodes.splice(..=local, merging.into_iter().map(|stage| Node { stage, text: Text::None }));
     Ok(())
+}
+
+/// The shards' part of a `$facet`. `None` unless they can share the work of each pipeline.
+fn split_facets(facet: &Facet, variables: &Variables) -> Result<Option<Vec<StageSpec>>> {
+    let mut specs = Vec::new();
+    for (name, pipeline) in &facet.pipelines {
+        // A copy, which counts the memory of the parsed stages only while they exist.
+        let (stages, _) = LogicalPlan::of_facet(&pipeline.stages, true, &variables.clone())?;
+        // A shard does not pause within a batch, whose rows each further `$unwind` multiplies.
+        let unwinds = stages.iter().filter(|spec| spec.text.as_doc().get("$unwind").is_some()).count();
+        if !(1..=FACET_STAGES_MAX).contains(&stages.len()) || unwinds > 1 {
+            return Ok(None);
+        }
+        specs.push(StageSpec { text: DocBuf::encode(&doc! { "$facet": name })?, nth: 0, role: Role::Facet });
+        specs.extend(stages);
+    }
+    Ok(Some(specs))
+}
+
+impl<'t> LogicalPlan<'t> {
+    /// The shards' part of a pipeline of a `$facet`, and the router's. The first is empty unless the pipeline is to be shared, and can be.
+    pub fn of_facet(
+        given: &'t [Bson],
+        is_shared: bool,
+        variables: &Variables,
+    ) -> Result<(Vec<StageSpec>, LogicalPlan<'t>)> {
+        let plan =
+            LogicalPlan::new(None, given, Pipeline::parse(given, variables)?, None).optimized(variables)?;
+        let mut plan = LogicalPlan {
+            exchange: is_shared.then(|| Exchange::new(Box::default())),
+            packs_groups: true,
+            ..plan
+        };
+        split_blocking_stage(&mut plan, variables)?;
+        Ok((plan.exchange.take().map(|exchange| exchange.stages).unwrap_or_default(), plan))
+    }
 }
 
 /// Projection pushdown: otherwise, the shards run the stages that make at most one row of each document, and drop the fields that the

@@ -65,6 +65,7 @@ impl ShardService {
         let variables = self.cluster.read_context(cx, place, &command.read).variables;
         let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
         let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
+            .for_version(self.cluster.version())
             .optimized(&variables)?;
         let exchange = tree.exchange.as_ref().expect("the plan has a read");
         let mut read = exchange.read.clone();

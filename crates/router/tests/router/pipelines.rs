@@ -213,6 +213,22 @@ async fn a_facet_passes_all_rows_to_each_pipeline() {
 }
 
 #[tokio::test]
+async fn a_facet_has_the_same_results_if_the_shards_share_its_work() {
+    let node = Node::new().await;
+    node.insert((0..700).map(|id| doc! { "_id": id, "tags": [id % 3, id % 7] })).await;
+    let facet = doc! { "$facet": {
+        "count": [{ "$count": "n" }],
+        "last": [{ "$sort": { "_id": -1 } }, { "$skip": 1 }, { "$limit": 2 }],
+        "none": [{ "$match": { "_id": -1 } }, { "$count": "n" }],
+        "tags": [{ "$unwind": "$tags" }, { "$sortByCount": "$tags" }, { "$limit": 1 }],
+    } };
+    let shared = node.aggregate(vec![facet.clone()]).await;
+    assert_eq!(shared[0].get("tags"), Some(&bson::bson!([{ "_id": 0, "count": 334 }])));
+    // After a limit, the router runs all of it.
+    assert_eq!(shared, node.aggregate(vec![doc! { "$limit": 700 }, facet]).await);
+}
+
+#[tokio::test]
 async fn a_cursor_continues_in_the_middle_of_a_tree_of_pipelines() {
     let node = Node::new().await;
     node.insert((0..300).map(|id| doc! { "_id": id, "group": id % 10 })).await;

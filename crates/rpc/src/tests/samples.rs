@@ -179,11 +179,13 @@ fn shard_part() -> Vec<query::tree::StageSpec> {
     let part = |given: Vec<Bson>| {
         let variables = document::Variables::default();
         let parsed = document::pipeline::Pipeline::parse(&given, &variables).expect("valid");
-        let plan = query::tree::LogicalPlan::new(Some(Box::default()), &given, parsed, None);
+        let plan = query::tree::LogicalPlan::new(Some(Box::default()), &given, parsed, None)
+            .for_version(base::versions::SUPPORTED.max);
         plan.optimized(&variables).expect("planned").exchange.expect("it has a read").stages
     };
     let top = [doc! { "$set": { "b": "$a" } }, doc! { "$sort": { "b": 1 } }, doc! { "$limit": 3 }];
-    [part(top.map(Bson::from).into()), part(vec![doc! { "$sortByCount": "$a" }.into()])].concat()
+    let facet = doc! { "$facet": { "a": [{ "$sortByCount": "$a" }], "n": [{ "$count": "n" }] } };
+    [part(top.map(Bson::from).into()), part(vec![facet.into()])].concat()
 }
 
 /// One shard's part of an aggregation, without optional fields.

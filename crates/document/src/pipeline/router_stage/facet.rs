@@ -16,6 +16,8 @@ use crate::value::Value;
 pub struct Facet {
     /// The name of each result, and its pipeline.
     pub pipelines: Vec<(String, SubPipeline)>,
+    /// Whether its input are the results of [`Stage::PartialFacets`].
+    pub is_merging: bool,
 }
 
 pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -46,7 +48,7 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
         }
         pipelines.push((name.to_owned(), SubPipeline::parse(&value, None, variables, refused)?));
     }
-    out.push(Stage::Router(RouterStage::Facet(Facet { pipelines })));
+    out.push(Stage::Router(RouterStage::Facet(Facet { pipelines, is_merging: false })));
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use bson::Bson;
 
 use super::Stage;
 use super::group::{self, Group, GroupField};
+use crate::batch::{Cell, Column, ColumnBuilder, Types, double_of, simd, tag};
 use crate::collation::Collation;
 use crate::context::Variables;
 use crate::display::{show_bson, show_value};
@@ -28,17 +29,64 @@ pub struct Buckets {
 }
 
 impl Buckets {
+    /// The number of boundaries that are not above a value.
+    fn passed(&self, value: Value<'_>, collation: &Collation) -> usize {
+        self.boundaries.partition_point(|boundary| collation.compare(&Value::from(boundary), &value).is_le())
+    }
+
+    /// The key of the values that have passed so many boundaries.
+    fn key_after(&self, passed: usize) -> Option<&Bson> {
+        match passed.checked_sub(1) {
+            Some(start) if passed < self.boundaries.len() => self.boundaries.get(start),
+            _ => self.default.as_ref(),
+        }
+    }
+
+    /// The key of each row. A row without one is deferred, and so are all if they are fewer than the ranges.
+    pub(super) fn keys_of(&self, values: &Column<'_>, collation: &Collation) -> Column<'static> {
+        if self.boundaries.len() > values.rows() {
+            return Column::constant(Cell::Deferred, values.rows());
+        }
+        let mut keys = ColumnBuilder::default();
+        for passed in 0..=self.boundaries.len() {
+            keys.push(self.key_after(passed).map_or(Cell::Deferred, |key| Cell::Value(key.into())));
+        }
+        keys.push(Cell::Deferred);
+        // Numbers and dates compare with such boundaries as their nearest doubles do.
+        let exact = |boundary: &Bson| match Cell::Value(boundary.into()).to_word()? {
+            (tag::DOUBLE, word) => {
+                Some(double_of(word)).filter(|bound| bound.abs() < 9e15 || *bound == f64::INFINITY)
+            }
+            (tag::INT32 | tag::INT64 | tag::DATE, word) => {
+                Some(word as f64).filter(|bound| bound.abs() < 9e15)
+            }
+            _ => None,
+        };
+        let bounds: Vec<f64> = self.boundaries.iter().map(exact).collect::<Option<_>>().unwrap_or_default();
+        let (types, numbers) = match self.boundaries.first() {
+            _ if bounds.is_empty() => (Types::of(&[]), vec![0.0; values.rows()]),
+            Some(Bson::DateTime(_)) => {
+                (Types::of(&[tag::DATE]), simd::map(values.words(), |millis| millis as f64))
+            }
+            _ => (Types::NUMBERS, simd::map(&values.doubles(), double_of)),
+        };
+        let passed = |(row, number): (usize, f64)| match types.has(values.tag(row)) {
+            true => bounds.partition_point(|bound| *bound <= number),
+            false => values
+                .get(row)
+                .known()
+                .flatten()
+                .map_or(self.boundaries.len() + 1, |value| self.passed(value, collation)),
+        };
+        keys.finish()
+            .gather(&numbers.into_iter().enumerate().map(|row| passed(row) as i64).collect::<Vec<_>>())
+    }
+
     /// The key of the group that a value belongs to: the lower boundary of its range, or the default.
     ///
     /// Errors: 40066 when the value is in no range and there is no default.
     pub(super) fn key_of(&self, value: Value<'_>, collation: &Collation) -> Result<&Bson> {
-        let not_above =
-            |boundary: &Bson| collation.compare(&Value::from(boundary), &value) != Ordering::Greater;
-        let end = self.boundaries.partition_point(not_above);
-        let key = match end.checked_sub(1) {
-            Some(start) if end < self.boundaries.len() => self.boundaries.get(start),
-            _ => self.default.as_ref(),
-        };
+        let key = self.key_after(self.passed(value, collation));
         key.ok_or_else(|| {
             let message =
                 "$switch could not find a matching branch for an input, and no default was specified.";
@@ -74,7 +122,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
     }
     let fields = output.map_or_else(|| Ok(vec![count_field()]), |output| parse_output(output, vars))?;
     let buckets = Some(Arc::new(Buckets { boundaries, default }));
-    out.push(Stage::Group(Group { id, buckets, fields }));
+    out.push(Stage::Group(Group { id, buckets, fields, packs_states: false }));
     let keys = vec![(Path::parse("_id"), SortDirection::Ascending)];
     out.push(Stage::Sort { spec: SortSpec { keys }, limit: None });
     Ok(())

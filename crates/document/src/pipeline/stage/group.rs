@@ -24,6 +24,8 @@ pub struct Group {
     pub buckets: Option<Arc<Buckets>>,
     /// The other fields, in order.
     pub fields: Vec<GroupField>,
+    /// Whether a shard may send many groups in one row, which older routers cannot read.
+    pub packs_states: bool,
 }
 
 /// One computed field of a `$group`.
@@ -53,7 +55,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
         }
     }
     let id = id.ok_or_else(|| Error::new(Code(15955), "a group specification must include an _id"))?;
-    out.push(Stage::Group(Group { id, buckets: None, fields }));
+    out.push(Stage::Group(Group { id, buckets: None, fields, packs_states: false }));
     Ok(())
 }
 

@@ -18,6 +18,7 @@ mod grouping;
 mod limit;
 mod matching;
 pub(super) mod options;
+mod partial_facets;
 mod project;
 mod queue;
 pub(super) mod rank;
@@ -75,6 +76,8 @@ pub enum Stage {
     PartialGroup(Group),
     /// The router's part of a `$group`: merges the shards' states. Only a split creates it.
     MergeGroups(Group),
+    /// The shards' part of each pipeline of a `$facet`. Only a split creates it.
+    PartialFacets(Vec<Vec<Stage>>),
     /// `$sort`
     Sort {
         /// The sort order.
@@ -248,6 +251,7 @@ impl Stage {
             Stage::Group(_)
             | Stage::PartialGroup(_)
             | Stage::MergeGroups(_)
+            | Stage::PartialFacets(_)
             | Stage::Sort { .. }
             | Stage::Limit(_)
             | Stage::Skip(_)
@@ -288,7 +292,13 @@ impl Stage {
     /// Whether the stage is a shard's part of one that needs all rows. Its results are known after the shard's last row,
     /// and only the router's part can read them.
     pub fn is_partial(&self) -> bool {
-        matches!(self, Stage::PartialGroup(_) | Stage::PartialSample { .. } | Stage::PartialVectorSearch(_))
+        matches!(
+            self,
+            Stage::PartialGroup(_)
+                | Stage::PartialFacets(_)
+                | Stage::PartialSample { .. }
+                | Stage::PartialVectorSearch(_)
+        )
     }
 
     /// The stage's name, as `explain` shows it.
@@ -300,6 +310,7 @@ impl Stage {
             Stage::Group(_) => "$group",
             Stage::PartialGroup(_) => "partial $group",
             Stage::MergeGroups(_) => "merging $group",
+            Stage::PartialFacets(_) => "partial $facet",
             Stage::Sort { .. } => "$sort",
             Stage::Limit(_) => "$limit",
             Stage::Skip(_) => "$skip",
@@ -338,6 +349,7 @@ impl Stage {
             Stage::Group(group) => Box::new(GroupStep::new(group.clone(), Part::Whole)),
             Stage::PartialGroup(group) => Box::new(GroupStep::new(group.clone(), Part::Shard)),
             Stage::MergeGroups(group) => Box::new(GroupStep::new(group.clone(), Part::Router)),
+            Stage::PartialFacets(pipelines) => Box::new(partial_facets::PartialFacetsStep::new(pipelines)),
             Stage::Sort { spec, limit } => Box::new(sort::SortStep::new(spec.clone(), *limit)),
             Stage::Limit(count) => Box::new(limit::LimitStep::new(*count)),
             Stage::Skip(count) => Box::new(skip::SkipStep::new(*count)),

@@ -23,12 +23,20 @@ pub(super) struct ProjectStep {
     /// The rows that are not projected yet, and their memory in the node's budget.
     input: Batch,
     reserved: Option<Reservation>,
+    /// The rest of a columnar batch that is projected row by row. It follows `input`.
+    unwritten: Batch,
     output: Output,
 }
 
 impl ProjectStep {
     pub(super) fn new(projection: Projection) -> ProjectStep {
-        ProjectStep { projection, input: Batch::default(), reserved: None, output: Output::default() }
+        ProjectStep {
+            projection,
+            input: Batch::default(),
+            reserved: None,
+            unwritten: Batch::default(),
+            output: Output::default(),
+        }
     }
 }
 
@@ -39,6 +47,17 @@ impl Step for ProjectStep {
     }
 
     fn next(&mut self, _: usize, cx: &EvalContext) -> Result<Option<Batch>> {
+        if self.input.is_columnar() && !self.input.is_empty() {
+            if let Some(projected) =
+                self.projection.apply_to_columns(&self.input, cx)?.and_then(|rows| self.input.take_as(rows))
+            {
+                return Ok(Some(projected));
+            }
+            self.unwritten = std::mem::take(&mut self.input);
+        }
+        if self.input.is_empty() && !self.unwritten.is_empty() {
+            self.input = self.unwritten.take_written();
+        }
         if self.input.is_empty() {
             return self.output.deliver(Batch::default());
         }
@@ -47,8 +66,9 @@ impl Step for ProjectStep {
             rows.next().map(|row| self.projection.apply_to_row(&self.input, row, &evaluated, cx)).transpose()
         })?;
         let projected = projected.map(|batch| batch.with_origins(self.input.origins()));
+        drop(evaluated);
         self.input = self.input.split_off(rows.start);
-        cx.reserve(&mut self.reserved, self.input.memory_bytes())?;
+        cx.reserve(&mut self.reserved, self.input.memory_bytes() + self.unwritten.memory_bytes())?;
         Ok(projected)
     }
 }

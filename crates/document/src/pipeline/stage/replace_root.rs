@@ -5,7 +5,7 @@ use bson::Bson;
 
 use super::options::Options;
 use super::{RowStep, Stage};
-use crate::batch::Row;
+use crate::batch::{Column, Row};
 use crate::context::{EvalContext, Variables};
 use crate::display::{show_bson, show_document};
 use crate::expression::Expression;
@@ -72,6 +72,10 @@ impl ReplaceRootStep {
 }
 
 impl RowStep for ReplaceRootStep {
+    fn map_columns(&self, rows: &Column<'static>, cx: &EvalContext) -> Result<Option<Column<'static>>> {
+        Ok(Expression::columns_of(&[&self.root.expression], rows, cx)?.pop())
+    }
+
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let document = self.root.apply(&row, cx)?;
         Ok(Some(Row::Tree(document).with_metadata(row.metadata())))

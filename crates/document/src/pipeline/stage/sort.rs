@@ -28,6 +28,7 @@ pub(super) fn parse(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -
 
 pub(super) struct SortStep {
     spec: SortSpec,
+    limit: Option<u64>,
     sorter: Sorter,
     /// `None` until the input has ended.
     output: Option<Output>,
@@ -35,19 +36,22 @@ pub(super) struct SortStep {
 
 impl SortStep {
     pub(super) fn new(spec: SortSpec, limit: Option<u64>) -> SortStep {
-        SortStep { spec, sorter: Sorter::new(limit), output: None }
+        SortStep { spec, limit, sorter: Sorter::new(limit), output: None }
     }
 }
 
 impl Step for SortStep {
     fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
-        cx.step(batch.len())?;
-        if let Some(last_key) = self.sorter.last_key() {
-            batch.keep(&self.spec.select_up_to(&batch, last_key, cx.collation()));
-        }
-        for row in batch.into_rows() {
-            let key = self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
-            self.sorter.add(key, row, cx)?;
+        while !batch.is_empty() {
+            cx.step(batch.len())?;
+            if let Some(limit) = self.limit.and_then(|limit| usize::try_from(limit).ok()) {
+                self.spec.keep_best(&mut batch, limit, self.sorter.last_key(), cx.collation());
+            }
+            for row in batch.take_written().into_rows() {
+                let key =
+                    self.spec.key_with(row.as_doc(), row.metadata().map(AsRef::as_ref), cx.collation())?;
+                self.sorter.add(key, row, cx)?;
+            }
         }
         Ok(())
     }

@@ -35,6 +35,7 @@ pub(super) fn parse(argument: &Value<'_>, vars: &Variables, out: &mut Vec<Stage>
         argument: Expression::constant(Bson::Int32(1)),
     };
     out.push(Stage::Group(Group {
+        packs_states: false,
         id: Expression::parse(argument, vars)?,
         buckets: None,
         fields: vec![count],

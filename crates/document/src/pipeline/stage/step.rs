@@ -5,7 +5,7 @@
 
 use base::{Error, Reservation, Result};
 
-use crate::batch::{Batch, Row};
+use crate::batch::{Batch, Column, Row};
 use crate::context::EvalContext;
 
 /// A running stage. It must not be used after an error.
@@ -28,8 +28,13 @@ pub trait Step: Send {
     }
 }
 
-/// A running stage that gains nothing from columns. [`RowByRow`] makes a step of it.
+/// A running stage that takes one row at a time. [`RowByRow`] makes a step of it.
 pub(super) trait RowStep: Send {
+    /// The results of all rows of a columnar batch, if each has one, and columns can compute them.
+    fn map_columns(&self, _rows: &Column<'static>, _cx: &EvalContext) -> Result<Option<Column<'static>>> {
+        Ok(None)
+    }
+
     /// Takes a row, and returns the first that results at once.
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>>;
 
@@ -93,24 +98,30 @@ impl Output {
 #[derive(Default)]
 pub(super) struct Input {
     rows: std::vec::IntoIter<Row>,
+    /// The rest of a columnar batch, which follows `rows`.
+    unwritten: Batch,
     reserved: Option<Reservation>,
 }
 
 impl Input {
-    pub(super) fn fill(&mut self, batch: Batch, cx: &EvalContext) -> Result<()> {
+    pub(super) fn fill(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
         cx.reserve(&mut self.reserved, batch.memory_bytes())?;
-        self.rows = batch.into_rows().into_iter();
+        self.rows = batch.take_written().into_rows().into_iter();
+        self.unwritten = batch;
         Ok(())
     }
 
     pub(super) fn len(&self) -> usize {
-        self.rows.len()
+        self.rows.len() + self.unwritten.len()
     }
 
     #[inline]
     pub(super) fn pop(&mut self) -> Option<Row> {
         if self.rows.as_slice().is_empty() {
-            self.reserved = None;
+            match self.unwritten.is_empty() {
+                true => self.reserved = None,
+                false => self.rows = self.unwritten.take_written().into_rows().into_iter(),
+            }
         }
         self.rows.next()
     }
@@ -122,6 +133,8 @@ pub(super) struct RowByRow {
     input: Input,
     /// Those of the rows in `input`.
     origins: std::vec::IntoIter<usize>,
+    /// The results of a columnar batch.
+    mapped: Option<Batch>,
     has_ended: bool,
     output: Output,
 }
@@ -132,6 +145,7 @@ impl RowByRow {
             step: Box::new(step),
             input: Input::default(),
             origins: Vec::new().into_iter(),
+            mapped: None,
             has_ended: false,
             output: Output::default(),
         })
@@ -139,12 +153,17 @@ impl RowByRow {
 }
 
 impl Step for RowByRow {
-    fn push(&mut self, batch: Batch, cx: &EvalContext) -> Result<()> {
+    fn push(&mut self, mut batch: Batch, cx: &EvalContext) -> Result<()> {
+        let results = batch.as_column().map_or(Ok(None), |rows| self.step.map_columns(rows, cx))?;
+        self.mapped = results.and_then(|results| batch.take_as(results));
         self.origins = batch.origins().collect::<Vec<_>>().into_iter();
         self.input.fill(batch, cx)
     }
 
     fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>> {
+        if self.mapped.is_some() {
+            return Ok(self.mapped.take());
+        }
         let (held, mut origins) = (cx.memory.used(), Vec::new());
         let batch = self.output.collect(wanted, cx, &mut || {
             if self.has_ended {

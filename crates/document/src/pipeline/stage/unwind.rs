@@ -1,6 +1,7 @@
 //! `$unwind`: one row for each element of an array.
 //!
 //! The rows of a stored document refer to it and to their elements, and are written out only if a later stage needs that.
+//! Those of a columnar batch stay columns.
 
 use std::sync::Arc;
 
@@ -9,7 +10,9 @@ use bson::{Bson, Document};
 
 use super::step::Input;
 use super::{Stage, Step};
-use crate::batch::{ArrayPlace, Batch, Row, UnwoundBuilder, remove_path, set_path};
+use crate::batch::{
+    ArrayPlace, Arrays, Batch, Column, Row, Types, UnwoundBuilder, remove_path, set_path, simd, tag,
+};
 use crate::context::{BYTES_PER_STEP, EvalContext, Variables};
 use crate::metadata::Metadata;
 use crate::path::{Path, parse_field_path};
@@ -27,6 +30,48 @@ pub struct Unwind {
 }
 
 impl Unwind {
+    /// The rows of these documents, which have `values` at the path. `None` if they must be unwound one by one.
+    fn apply_to_columns(
+        &self,
+        documents: &Column<'static>,
+        values: Column<'static>,
+    ) -> Option<Column<'static>> {
+        let arrays = values.arrays(None);
+        let needs_listing = simd::map(&values.tags(), |tag| Types::ARRAYS.with(tag::DEFERRED).has(tag));
+        if arrays.is_listed != needs_listing
+            || self.index_field.as_ref().is_some_and(|field| field.parts().len() > 1)
+        {
+            return None;
+        }
+        if !self.preserves_empty
+            && self.index_field.is_none()
+            && values.has_only(Types::ARRAYS.or(Types::NULLISH))
+        {
+            return Some(
+                documents.gather(&arrays.owners()).with_values_at(self.path.parts(), arrays.elements),
+            );
+        }
+        // A row without elements stays once, or not at all.
+        let stays = |row| self.preserves_empty || !Types::ARRAYS.or(Types::NULLISH).has(values.tag(row));
+        let lengths = (0..values.rows()).map(|row| arrays.range(row).len().max(stays(row).into()));
+        let results = Arrays::of_lengths(lengths, values.slice(0..0));
+        let (owners, mut places) = (results.owners(), Vec::new());
+        let indexes = Column::from_fn(owners.len(), |row| {
+            let (elements, index) =
+                (arrays.range(owners[row] as usize), row - results.range(owners[row] as usize).start);
+            places.push((elements.start + index) as i64);
+            (if elements.is_empty() { tag::NULL } else { tag::INT64 }, index as i64)
+        });
+        let tags = values.map_tags(|tag| if Types::ARRAYS.has(tag) { tag::MISSING } else { tag });
+        let options = vec![arrays.elements.gather(&places), values.with_tags(tags).gather(&owners)];
+        let elements = Column::choose(options, &simd::map(&indexes.tags(), |tag| u8::from(tag == tag::NULL)));
+        let rows = documents.gather(&owners).with_values_at(self.path.parts(), elements);
+        Some(match &self.index_field {
+            Some(field) => rows.with_values_at(field.parts(), indexes),
+            None => rows,
+        })
+    }
+
     /// Adds the index of the element to a row, if it is wanted.
     pub fn add_index(&self, row: &mut Document, index: Bson) {
         if let Some(field) = &self.index_field {
@@ -106,6 +151,8 @@ pub(super) struct UnwindStep {
     unwind: Unwind,
     path: Arc<Path>,
     input: Input,
+    /// The documents of a columnar batch, their values at the path, and how many of them are done. They follow `input`.
+    columns: Option<(Column<'static>, Column<'static>, usize)>,
     /// The row whose elements did not all fit into the last batch.
     unfinished: Option<Elements>,
 }
@@ -124,7 +171,50 @@ enum Elements {
 
 impl UnwindStep {
     pub(super) fn new(unwind: Unwind) -> UnwindStep {
-        UnwindStep { path: Arc::new(unwind.path.clone()), unwind, input: Input::default(), unfinished: None }
+        UnwindStep {
+            path: Arc::new(unwind.path.clone()),
+            unwind,
+            input: Input::default(),
+            columns: None,
+            unfinished: None,
+        }
+    }
+
+    /// Unwinds the next rows of a columnar batch. If columns cannot do that, it moves them to `input`.
+    fn advance_columns(&mut self, cx: &EvalContext) -> Result<Batch> {
+        let Some((documents, values, start)) = self.columns.take() else { return Ok(Batch::default()) };
+        let mut elements = 0;
+        let fits = |row: &usize| {
+            elements += values.array_len(*row).unwrap_or(1).max(1);
+            elements <= Batch::COLUMNAR_ROWS_MAX
+        };
+        let end = start + (start..values.rows()).take_while(fits).count().max(1);
+        cx.step(elements)?;
+        let taken = documents.slice(start..end);
+        let rows = self.unwind.apply_to_columns(&taken, values.slice(start..end));
+        self.columns = (end < values.rows()).then_some((documents, values, end));
+        match rows.filter(|rows| !rows.has(tag::DEFERRED) && rows.is_writable()) {
+            Some(rows) => Ok(Batch::of_column(rows)),
+            None => self.input.fill(Batch::of_column(taken), cx).map(|()| Batch::default()),
+        }
+    }
+
+    /// Unwinds the next rows of `input`.
+    fn advance_rows(&mut self, cx: &EvalContext) -> Result<Batch> {
+        let mut out = UnwoundBuilder::new(Arc::clone(&self.path), self.input.len());
+        while !out.is_full() {
+            self.unfinished = match self.unfinished.take() {
+                Some(elements) => self.advance(elements, cx, &mut out)?,
+                None => {
+                    let Some(row) = self.input.pop() else { break };
+                    cx.read_document(row.as_doc())?;
+                    self.begin(row, &mut out)
+                }
+            };
+        }
+        // A later stage may write the rows out.
+        cx.step(out.written_bytes() / BYTES_PER_STEP)?;
+        Ok(out.finish())
     }
 
     /// The elements of a row. A row without any goes to `out` if it stays.
@@ -191,24 +281,26 @@ impl UnwindStep {
 
 impl Step for UnwindStep {
     fn push(&mut self, batch: Batch, cx: &EvalContext) -> Result<()> {
-        self.input.fill(batch, cx)
+        let Some(documents) = batch.as_column().filter(|_| !batch.is_empty()) else {
+            return self.input.fill(batch, cx);
+        };
+        self.columns = Some((documents.clone(), documents.clone().at(self.path.parts()), 0));
+        Ok(())
     }
 
     fn next(&mut self, _: usize, cx: &EvalContext) -> Result<Option<Batch>> {
-        let mut out = UnwoundBuilder::new(Arc::clone(&self.path), self.input.len());
-        while !out.is_full() {
-            self.unfinished = match self.unfinished.take() {
-                Some(elements) => self.advance(elements, cx, &mut out)?,
-                None => {
-                    let Some(row) = self.input.pop() else { break };
-                    cx.read_document(row.as_doc())?;
-                    self.begin(row, &mut out)
-                }
-            };
+        loop {
+            let mut batch = self.advance_rows(cx)?;
+            if batch.is_empty() && self.columns.is_none() {
+                return Ok(None);
+            }
+            if batch.is_empty() {
+                batch = self.advance_columns(cx)?;
+            }
+            if !batch.is_empty() {
+                return Ok(Some(batch));
+            }
         }
-        // A later stage may write the rows out.
-        cx.step(out.written_bytes() / BYTES_PER_STEP)?;
-        Ok(Some(out.finish()).filter(|batch| !batch.is_empty()))
     }
 }
 

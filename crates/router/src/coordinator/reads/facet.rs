@@ -1,15 +1,16 @@
 //! `$facet`: passes each row of its input to several pipelines, and returns one document with all results.
 //!
 //! The pipelines run concurrently, in one task. Each has a channel with room for one batch, so the input is never
-//! held as a whole, and a slow pipeline slows down the others.
+//! held as a whole, and a slow pipeline slows down the others. If the shards have run the beginning of each pipeline, each
+//! takes only its own rows.
 
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use bson::Bson;
 use document::batch::Batch;
+use document::pipeline::Facet;
 use document::pipeline::operator::{Flow, Input, NextBatch, Operator, Tree};
-use document::pipeline::{Facet, Pipeline};
 use futures::future::{try_join, try_join_all};
 use query::tree::LogicalPlan;
 use tokio::sync::mpsc;
@@ -27,7 +28,11 @@ pub(super) struct Facets {
 }
 
 /// The leaf of one of the pipelines.
-struct SharedInput(mpsc::Receiver<Arc<Batch>>);
+struct SharedInput {
+    batches: mpsc::Receiver<Arc<Batch>>,
+    /// The position of the pipeline, if it merges the results of the shards.
+    merged: Option<usize>,
+}
 
 impl Facets {
     pub(super) fn tree(input: Tree<RouterContext>, scope: &Arc<Scope>, facet: Facet) -> Tree<RouterContext> {
@@ -39,10 +44,11 @@ impl Operator<RouterContext> for Facets {
     fn next<'a>(&'a mut self, cx: &'a mut RouterContext, _: usize) -> NextBatch<'a, RouterContext> {
         Box::pin(async move {
             let (mut senders, mut pipelines) = (Vec::new(), Vec::new());
-            for (_, pipeline) in &self.facet.pipelines {
-                let (sender, receiver) = mpsc::channel(1);
+            for (position, (_, pipeline)) in self.facet.pipelines.iter().enumerate() {
+                let (sender, batches) = mpsc::channel(1);
+                let input = SharedInput { batches, merged: self.facet.is_merging.then_some(position) };
                 senders.push(sender);
-                pipelines.push(run(cx.clone(), &self.scope, &pipeline.stages, SharedInput(receiver)));
+                pipelines.push(run(cx.clone(), &self.scope, &pipeline.stages, input));
             }
             let ((), results) = try_join(feed(cx, &mut self.input, senders), try_join_all(pipelines)).await?;
             let names = self.facet.pipelines.iter().map(|(name, _)| name.clone());
@@ -61,10 +67,11 @@ impl Operator<RouterContext> for Facets {
 impl Operator<RouterContext> for SharedInput {
     fn next<'a>(&'a mut self, _: &'a mut RouterContext, _: usize) -> NextBatch<'a, RouterContext> {
         Box::pin(async move {
-            Ok(self.0.recv().await.map_or_else(
-                || (Batch::default(), Flow::Done),
-                |batch| (Arc::unwrap_or_clone(batch), Flow::More),
-            ))
+            Ok(match (self.batches.recv().await, self.merged) {
+                (None, _) => (Batch::default(), Flow::Done),
+                (Some(batch), None) => (Arc::unwrap_or_clone(batch), Flow::More),
+                (Some(batch), Some(position)) => (Facet::partial_rows(&batch, position), Flow::More),
+            })
         })
     }
 
@@ -95,8 +102,7 @@ async fn run(
     input: SharedInput,
 ) -> Result<FoundDocuments> {
     let variables = cx.for_parsing(scope.variables());
-    let plan =
-        LogicalPlan::new(None, given, Pipeline::parse(given, &variables)?, None).optimized(&variables)?;
+    let (_, plan) = LogicalPlan::of_facet(given, input.merged.is_some(), &variables)?;
     let (mut rows, mut found) = (Rows::new(compile(scope, Box::new(input), plan)?), FoundDocuments::new(&cx));
     rows.for_each(&mut cx, &mut |row| found.add(row, &too_much_memory)).await?;
     Ok(found)

@@ -178,7 +178,9 @@ impl Opening<'_> {
         let given = pipeline.as_deref().unwrap_or_default();
         let mut plan = match old_version {
             Some(version) => legacy::plan(version, read, self.parsed, summary),
-            None => LogicalPlan::new(Some(read), given, self.parsed, summary).optimized(self.variables)?,
+            None => LogicalPlan::new(Some(read), given, self.parsed, summary)
+                .for_version(reads.cluster.version())
+                .optimized(self.variables)?,
         };
         let mut exchange = plan.exchange.take().expect("the plan has a read");
         reads.cluster.work.count(record, Some(&exchange.read), 1);
