@@ -6,7 +6,7 @@ import { decode, encode, toPlain } from "./bson/value.js";
 const PROOF = "psdb.proof";
 
 /** Fields of the cluster's replies that are printed or sent back, and must keep their types and order. */
-const EXACT_FIELDS = ["command", "first", "key"];
+const EXACT_FIELDS = ["command", "first", "key", "lsid"];
 
 /** Gets the event "expired" when the node no longer knows the session. */
 export const sessionEvents = new EventTarget();

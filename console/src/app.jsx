@@ -17,6 +17,7 @@ import { consoleAddress } from "./views/cluster/node.jsx";
 import { Log } from "./views/log.jsx";
 import { Operations } from "./views/operations.jsx";
 import { Overview } from "./views/overview.jsx";
+import { Queries } from "./views/queries/queries.jsx";
 import { SignIn } from "./views/sign-in.jsx";
 
 /** Each view gets `health`, the reply of `psdbHealth`, and the `parameters` of the address. */
@@ -24,6 +25,7 @@ const VIEWS = [
   { name: "overview", title: "Overview", View: Overview, needs: "listShards" },
   { name: "cluster", title: "Cluster", View: Cluster, needs: "listShards", shards: true },
   { name: "data", title: "Data", View: LazyData },
+  { name: "queries", title: "Queries", View: Queries, needs: "inprog" },
   { name: "operations", title: "Operations", View: Operations, needs: "inprog" },
   { name: "log", title: "Log", View: Log, needs: "getLog" },
 ];

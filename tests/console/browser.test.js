@@ -58,7 +58,58 @@ scenario("signing in over TLS shows that the data is safe", async () => {
   assert.deepEqual([httpOnly, secure, sameSite], [true, true, "Strict"]);
   await page.reload();
   await sees(panel(page, "Memory"), /\d [MG]iB/);
+  await sees(panel(page, "CPU"), /^[\d.]+$/);
   await checkAccessibility();
+});
+
+scenario("a fast but frequent scan is the first row, and its advice removes it", async () => {
+  const rows = panel(page, "Queries by total time").locator("tbody tr");
+  const search = rows.filter({ hasText: `lines.${HOSTILE}: ?` });
+  async function browseUntil(row) {
+    let isShown = false;
+    const shown = row.waitFor().finally(() => (isShown = true));
+    shown.catch(() => {});
+    while (!isShown) await cluster.call("browse", 2);
+    await shown;
+  }
+  await cluster.call("open_store", HOSTILE);
+  await visit(page, "queries");
+  await browseUntil(
+    rows
+      .first()
+      .and(search)
+      .filter({ hasText: /would help.*collection scan.*3,000/ }),
+  );
+  assert.match(await cluster.psdb("top", `store.${HOSTILE}`), /3,000 +1 .*COLLSCAN\n.*\n +advice: .*createIndex/);
+  await checkAccessibility();
+  await search.getByRole("button").click();
+  await confirm("Create index");
+  await browseUntil(
+    rows
+      .nth(1)
+      .and(search)
+      .filter({ has: page.locator('[data-title="Examined"]:text-is("1")') }),
+  );
+  assert.match(await search.innerText(), /IXSCAN/);
+  assert.equal(await search.locator("button, img").count(), 0);
+});
+
+scenario("errors, a transaction that blocks, and an unused index are named, as text", async () => {
+  const name = JSON.stringify(HOSTILE);
+  await cluster.shell("store", `db.getCollection(${name}).createIndex({${name}: 1})`);
+  await assert.rejects(cluster.psdb("insert", `store.${HOSTILE}`, "{_id: 1}"));
+  await cluster.call("block");
+  await page.reload();
+  await sees(panel(page, "Errors").getByRole("row", { name: "DuplicateKey" }), HOSTILE);
+  await sees(panel(page, "Unused indexes"), `${HOSTILE}_1`);
+  await sees(panel(page, "Open transactions"), /has waited <img .* at n3: 1 time/);
+  assert.equal(await page.locator("main img").count(), 0);
+  assert.match(await cluster.psdb("top"), /DuplicateKey[^]*at n2 has written[^]*at n3 has waited[^]*not read since/);
+  await checkAccessibility();
+  await button(page, "Abort").click();
+  await confirm("Abort transaction");
+  await sees(page, "No transaction is open");
+  await cluster.shell("store", "db.dropDatabase()");
 });
 
 scenario("a find is completed and run with the keyboard", async () => {

@@ -65,6 +65,25 @@ class ConsoleCluster(Cluster):
             orders = connect(self.uri([number])).shop.orders
             threading.Thread(target=steady_load, args=(orders, per_second), daemon=True).start()
 
+    def open_store(self, name):
+        """An application with clients at all nodes. `name` is that of its collection, of a field, and of itself."""
+        self.store = [connect(self.uri([number]), appname=name).store[name] for number in self.numbers()]
+        self.store[0].insert_many({"_id": n, "lines": [{name: n}] * 20} for n in range(3000))
+
+    def browse(self, rounds):
+        """Each client searches by a field without an index, and reads three times as often by `_id`."""
+        for orders in self.store * rounds:
+            list(orders.find({f"lines.{orders.name}": random.randrange(3000)}))
+            for _ in range(3):
+                orders.find_one(random.randrange(3000))
+
+    def block(self):
+        """Leaves a transaction open, after a write of another client has waited for it."""
+        self.session = self.store[1].database.client.start_session()
+        self.session.start_transaction()
+        self.store[1].update_one({"_id": 1}, {"$set": {"paid": True}}, session=self.session)
+        self.store[2].update_one({"_id": 1}, {"$set": {"paid": False}})
+
 
 def steady_load(orders, per_second):
     started = time.monotonic()

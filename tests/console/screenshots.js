@@ -40,6 +40,13 @@ await end.click();
 await button(page, "End operation").click();
 await endless;
 
+await cluster.call("open_store", "items");
+await cluster.call("browse", 120);
+await visit(page, "queries");
+await sees(page, "would help");
+await take("queries");
+await cluster.shell("store", "db.dropDatabase()");
+
 await visit(page, "overview");
 await sleep(60_000);
 await sees(page, "every shard has");

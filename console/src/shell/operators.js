@@ -17,7 +17,7 @@ export const UPDATE = names(`
 export const STAGES = names(`
   $addFields $bucket $bucketAuto $collStats $count $currentOp $densify $documents $facet $fill $geoNear $graphLookup
   $group $indexStats $limit $listClusterCatalog $listLocalSessions $listSearchIndexes $listSessions $lookup $match
-  $merge $out $planCacheStats $project $querySettings $rankFusion $redact $replaceRoot $replaceWith $sample
+  $merge $out $planCacheStats $project $querySettings $queryStats $rankFusion $redact $replaceRoot $replaceWith $sample
   $score $scoreFusion $search $searchMeta $set $setWindowFields $shardedDataDistribution $skip $sort $sortByCount
   $unionWith $unset $unwind $vectorSearch`);
 

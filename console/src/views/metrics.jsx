@@ -21,6 +21,18 @@ const chartsOf = (node) => [
   { title: "Latency", series: { p50Ms: "p50", p99Ms: "p99" }, format: duration, binary: false },
   { title: "Errors a second", series: { errors: "errors" }, format: number, binary: false },
   {
+    title: "CPU",
+    series: { cpuCores: node ? "busy cores" : "busy cores of all nodes" },
+    format: number,
+    binary: false,
+  },
+  {
+    title: "Time of an fsync",
+    series: { fsyncMs: node ? "mean" : "mean on the slowest node" },
+    format: duration,
+    binary: false,
+  },
+  {
     title: "Data on disk",
     series: { storedBytes: node ? "with indexes and logs" : "all copies, with indexes and logs" },
     format: bytes,

@@ -1,40 +1,16 @@
 // What is running now, which queries have been slow, and how far change streams are.
 
 import { useState } from "preact/hooks";
-import { admin, splitNamespace } from "../api.js";
+import { admin } from "../api.js";
 import { preview, print, printLines } from "../bson/print.js";
 import { duration, number, time } from "../format.js";
 import { usePoll } from "../hooks.js";
 import { useMay } from "../privileges.js";
 import { Action, Dialog } from "../ui/dialog.jsx";
 import { IndexAdvice } from "../ui/index-advice.jsx";
-import { Badge, Loaded, Panel, Pause, Table } from "../ui/parts.jsx";
+import { AdvisedShape, Client, PLAN, Statement } from "../ui/operation.jsx";
+import { Loaded, Panel, Pause, Table } from "../ui/parts.jsx";
 import { ChangeStreams } from "./streams.jsx";
-
-const PLAN = {
-  title: "Plan",
-  cell: ({ planSummary: plan }) =>
-    plan === "COLLSCAN" ? <Badge level="warning">collection scan</Badge> : <code>{plan ?? "–"}</code>,
-};
-
-const Statement = ({ ns, text }) => (
-  <>
-    <strong>{ns}</strong>
-    <br />
-    <code>{text}</code>
-  </>
-);
-
-function Client({ operation: { client, appName, effectiveUsers = [] } }) {
-  const names = [appName, ...effectiveUsers.map(({ user, db }) => `${user}@${db}`)];
-  return (
-    <>
-      {client}
-      <br />
-      <span class="muted">{names.filter(Boolean).join(", ")}</span>
-    </>
-  );
-}
 
 function EndOperation({ operation, onClose }) {
   const command = { killOp: 1, op: operation.opid };
@@ -79,7 +55,7 @@ function Running() {
           <Table
             label="Operations"
             columns={columns}
-            rows={operations}
+            rows={operations.filter((operation) => !operation.isChangeStream)}
             rowKey={({ opid }) => opid}
             size={10}
             empty="Nothing is running at this moment."
@@ -91,26 +67,11 @@ function Running() {
   );
 }
 
-function SlowQuery({ query: { ns, shape, suggestedIndex: index }, onAdvice }) {
-  const [db, collection] = splitNamespace(ns);
-  return (
-    <>
-      <Statement ns={ns} text={shape} />
-      {index && (
-        <p class="advice">
-          <button onClick={() => onAdvice({ db, collection, index })}>Index {print(index.key)} would help</button>{" "}
-          {index.cost}
-        </p>
-      )}
-    </>
-  );
-}
-
 function SlowQueries() {
   const [advice, setAdvice] = useState();
   const slow = usePoll((signal) => admin({ psdbSlowQueries: 1 }, signal), []);
   const columns = [
-    { title: "Shape", kind: "text", cell: (query) => <SlowQuery query={query} onAdvice={setAdvice} /> },
+    { title: "Shape", kind: "text", cell: (query) => <AdvisedShape query={query} onAdvice={setAdvice} /> },
     PLAN,
     { title: "Count", kind: "number", cell: (query) => number(query.count) },
     { title: "Total", kind: "number", cell: (query) => duration(query.totalMillis) },
@@ -121,7 +82,13 @@ function SlowQueries() {
   return (
     <Panel
       title="Slow queries"
-      tools={slow.data && <span class="muted">{duration(slow.data.slowMs)} or more, grouped by shape</span>}
+      tools={
+        slow.data && (
+          <span class="muted">
+            Only executions of {duration(slow.data.slowMs)} or more. The view Queries counts all.
+          </span>
+        )
+      }
     >
       <Loaded from={slow}>
         {({ queries }) => (

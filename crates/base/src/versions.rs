@@ -106,6 +106,8 @@ pub enum Feature {
     SeriesBuckets,
     /// Shards send many groups in one row, and group for the pipelines of a `$facet`.
     PackedGroups,
+    /// Nodes list their errors, the waits for transactions, and unused indexes.
+    WorkloadSurveys,
 }
 
 impl Feature {
@@ -146,7 +148,7 @@ impl Feature {
             | Feature::QueryShapes
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
-            Feature::SeriesBuckets | Feature::PackedGroups => 14,
+            Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
         })
     }
 }

@@ -59,5 +59,7 @@ pub use cursor::CursorMetrics;
 pub use node::{Router, RouterOptions};
 pub use peer::{ClientRequest, SessionSelection};
 pub use shard_service::directory::DirectoryMetrics;
+pub use shard_service::index_uses::UnusedIndex;
 pub use shard_service::metrics::QueryMetrics;
+pub use shard_service::open_transactions::waits::LockWait;
 pub use shard_service::pinned::PinnedMemory;

@@ -44,6 +44,16 @@ impl Facts for ProcessFacts {
         stat_field(&read("/proc/self/stat"), 12).unwrap_or(0)
     }
 
+    fn effort(&self) -> wire::Effort {
+        let (ticks, _) = times(&read("/proc/self/stat")).unwrap_or_default();
+        let fsyncs = (self.log_statistics)().durations;
+        wire::Effort {
+            cpu_us: ticks.saturating_mul(1_000_000) / rustix::param::clock_ticks_per_second(),
+            fsyncs: fsyncs.count(),
+            fsync_us: fsyncs.sum_ns / 1_000,
+        }
+    }
+
     fn disk(&self) -> (u64, u64) {
         let Ok(facts) = rustix::fs::statvfs(&self.settings.data) else { return (0, 0) };
         let bytes = |blocks: u64| blocks.saturating_mul(facts.f_frsize);

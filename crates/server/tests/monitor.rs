@@ -16,7 +16,7 @@ pub(crate) async fn start(directory: &Path, name: &str, other: Option<&Server>) 
     Server::start(options.resolve().expect("valid options")).await.expect("starts")
 }
 
-async fn run(server: &Server, database: &str, command: &str) -> Document {
+pub(crate) async fn run(server: &Server, database: &str, command: &str) -> Document {
     let mut client = TcpStream::connect(server.address()).await.expect("connects");
     let reply = ask(&mut client, database, parse_document(command).expect("a command")).await;
     assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{reply}");
@@ -30,11 +30,11 @@ async fn await_summary(server: &Server, summary: &str) -> Document {
     .await
 }
 
-fn text<'d>(document: &'d Document, name: &str) -> &'d str {
+pub(crate) fn text<'d>(document: &'d Document, name: &str) -> &'d str {
     document.get_str(name).unwrap_or_default()
 }
 
-fn suggested(advice: &Document) -> Option<String> {
+pub(crate) fn suggested(advice: &Document) -> Option<String> {
     Some(advice.get_document("suggestedIndex").ok()?.get_document("key").ok()?.to_string().replace('"', ""))
 }
 
@@ -77,7 +77,16 @@ async fn the_verdict_follows_the_loss_of_nodes_and_replies_name_them() {
         Vec::from_iter(parts(&health, "problems").iter().map(|problem| text(problem, "advice"))).join(" ");
     assert!(advice.contains("gone for good, stop the remaining nodes and run `psdb recover"), "{advice}");
     assert!(!advice.contains("add a node"), "{advice}");
-    for name in ["Log", "Metrics", "Operations", "QueryShapes", "SlowQueries"] {
+    for name in [
+        "Errors",
+        "Log",
+        "Metrics",
+        "Operations",
+        "QueryShapes",
+        "SlowQueries",
+        "Transactions",
+        "UnusedIndexes",
+    ] {
         let reply = run(&ash, "admin", &format!("{{psdb{name}: 1}}")).await;
         assert!(
             parts(&reply, "silent").iter().map(|silent| text(silent, "node")).eq(["elm", "oak"]),

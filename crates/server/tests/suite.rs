@@ -10,3 +10,4 @@ mod peers;
 mod security;
 mod support;
 mod views;
+mod workload;

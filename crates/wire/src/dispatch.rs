@@ -26,6 +26,7 @@ use crate::fail_point::Fault;
 use crate::metrics::LatencyKind;
 use crate::operations::namespace;
 use crate::profiler::Ended;
+use crate::profiler::shape_statistics::Execution;
 use crate::state::WireState;
 
 /// How many times larger a parsed command may be than its message.
@@ -74,7 +75,10 @@ pub(crate) async fn run(
 ) -> Outcome {
     let (position, spec) = match command::locate_request(state, request.body.as_raw()) {
         Ok(located) => located,
-        Err(error) => return Outcome::Reply(Reply::from_error(&error, &[])),
+        Err(error) => {
+            count_error(state, client, "", request, error.code);
+            return Outcome::Reply(Reply::from_error(&error, &[]));
+        }
     };
     count_command(state, position, spec);
     let (started, offload) = (control.started, control.offload.clone());
@@ -82,8 +86,12 @@ pub(crate) async fn run(
     let outcome =
         run_with_fail_point(state, client, spec, request, default_database, control, &mut authorized).await;
     let now = state.clock.monotonic();
-    let elapsed = now.since(started);
-    record_latency(state, spec, elapsed);
+    let mut elapsed = now.since(started);
+    match offload.data_wait() {
+        // What is left would only dilute the latencies of other reads.
+        Some(waited) => elapsed = elapsed.saturating_sub(waited),
+        None => record_latency(state, spec, elapsed),
+    }
     state.usage.record(spec.name, spec.latency, || namespace(request.body.as_raw()), now, elapsed);
     let reply = match &outcome {
         Outcome::Reply(reply) => Some(reply),
@@ -92,7 +100,13 @@ pub(crate) async fn run(
     if let Some(reply) = reply {
         count_documents(state, spec, &reply.effects);
         if let Some(database) = authorized {
-            state.profiler.shapes.record(spec.name, database, request, &reply.effects, elapsed);
+            let (command, connection, offload) = (spec.name, client.id, &offload);
+            let execution =
+                Execution { command, database, connection, request, reply, offload, ended: now, elapsed };
+            state.profiler.shapes.record(&execution);
+        }
+        if let Some(code) = reply.effects.failure.filter(|_| spec.latency != LatencyKind::None) {
+            count_error(state, client, spec.name, request, code);
         }
     }
     // How long a command without a latency waits is the client's decision.
@@ -174,7 +188,9 @@ async fn execute<'r>(
         state.backend.fail_transaction(&call.context);
     }
     let mut reply = match result {
-        Ok(reply) => with_write_concern_error(&call, in_transaction(&call, reply), fault.as_deref()).await,
+        Ok(reply) => {
+            with_write_concern_error(&call, request, in_transaction(&call, reply), fault.as_deref()).await
+        }
         Err(error) => {
             error_reply(state, spec, &error, retryable, labels(&call, continues_stream, &error).as_deref())
         }
@@ -288,7 +304,12 @@ fn error_reply(
 }
 
 /// Adds the error for a write concern that was not satisfied, or that of a fail point.
-async fn with_write_concern_error(call: &Call<'_>, mut reply: Reply, fault: Option<&Fault>) -> Reply {
+async fn with_write_concern_error(
+    call: &Call<'_>,
+    request: &Request,
+    mut reply: Reply,
+    fault: Option<&Fault>,
+) -> Reply {
     if let Some(forced) = fault.and_then(|fault| fault.write_concern_error.as_ref()) {
         let code = forced.get_i32("code").map_or(Code(0), Code);
         reply.value("writeConcernError", &bson::Bson::Document(forced.clone()));
@@ -316,6 +337,7 @@ async fn with_write_concern_error(call: &Call<'_>, mut reply: Reply, fault: Opti
         return reply.ok();
     }
     if let Err(error) = Box::pin(acknowledgement::satisfy(concern, call)).await {
+        count_error(call.state, call.client, call.spec.name, request, error.code);
         reply.begin_document("writeConcernError");
         reply.i32("code", error.code.0);
         reply.str("codeName", &error.code.name());
@@ -339,6 +361,14 @@ fn count_command(state: &WireState, position: usize, spec: &Spec) {
         // The command file counts the statements.
         OpCounter::ByStatement => {}
     }
+}
+
+/// Counts the error of a whole command. A client that has yet to sign in adds no names to the statistics.
+#[cold]
+fn count_error(state: &WireState, client: &Client, command: &'static str, request: &Request, code: Code) {
+    let is_stranger = state.settings.authorization && client.identity.current().users.is_empty();
+    let namespace = if is_stranger { String::new() } else { namespace(request.body.as_raw()) };
+    state.profiler.errors.record(state.clock.monotonic(), command, &namespace, code, 1);
 }
 
 /// Adds the documents and the write errors of a reply to the metrics.

@@ -19,6 +19,8 @@ pub trait Facts: Send + Sync + 'static {
     fn memory(&self) -> (u64, u64);
     /// How often this process has waited for a page of memory that had to be read from the disk.
     fn page_faults(&self) -> u64;
+    /// What this process has asked of the processors and the disk.
+    fn effort(&self) -> Effort;
     /// The used and the total bytes of the disk with the data.
     fn disk(&self) -> (u64, u64);
     /// The machine that the process runs on.
@@ -48,6 +50,17 @@ pub struct Machine {
     pub os_name: String,
     /// The version of the kernel.
     pub os_version: String,
+}
+
+/// What a process has asked of the processors and the disk since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Effort {
+    /// CPU time, in microseconds.
+    pub cpu_us: u64,
+    /// The fsyncs of the Raft log.
+    pub fsyncs: u64,
+    /// Their time, in microseconds.
+    pub fsync_us: u64,
 }
 
 /// An entry of the log.

@@ -16,9 +16,11 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
 use parking_lot::Mutex;
 
+use crate::facts::Effort;
+
 /// How often [`crate::WireState::sample_metrics`] must be called.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long samples are kept. They take 1 MB.
+/// How long samples are kept. They take less than 2 MB.
 pub(crate) const KEPT: Duration = Duration::from_hours(3);
 const SAMPLES_MAX: usize = (KEPT.as_secs() / SAMPLE_INTERVAL.as_secs()) as usize;
 /// Most points in an answer.
@@ -49,6 +51,9 @@ pub(crate) struct Point {
     pub(crate) values: Values,
     /// What all nodes store, and what is free on the fullest one. Nodes of older releases do not report it.
     pub(crate) space: Option<DiskSpace>,
+    /// How many cores all nodes keep busy, and the mean time of an fsync on the slowest one. Older releases report neither.
+    pub(crate) cpu_cores: Option<f64>,
+    pub(crate) fsync_ms: Option<f64>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,6 +64,8 @@ struct Sample {
     is_final: bool,
     values: Values,
     space: DiskSpace,
+    /// All zeros if an older release has saved it.
+    effort: Effort,
 }
 
 /// The samples, oldest first.
@@ -72,33 +79,38 @@ fn timeline(now: MonoTime) -> Duration {
 
 impl History {
     /// Adds a sample, which replaces the oldest one if the ring is full.
-    pub(crate) fn add(&self, now: MonoTime, values: Values, space: DiskSpace) {
+    pub(crate) fn add(&self, now: MonoTime, values: Values, space: DiskSpace, effort: Effort) {
         let mut samples = self.0.lock();
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
-        samples.push_back(Sample { time: timeline(now), is_final: false, values, space });
+        samples.push_back(Sample { time: timeline(now), is_final: false, values, space, effort });
     }
 
     /// Encodes points that are `step` apart, from the one that is `age` old back to the oldest that is known. The point of a
     /// time at which the node did not run has only zeros, which change no sum.
     pub(crate) fn answer(&self, now: MonoTime, age: Duration, step: Duration, count: u32) -> Document {
         let samples = self.0.lock();
-        let (mut points, mut spaces) = (Vec::new(), Vec::new());
+        let (mut points, mut spaces, mut efforts) = (Vec::new(), Vec::new(), Vec::new());
         let ends =
             (0..count.min(POINTS_MAX)).map_while(|number| timeline(now).checked_sub(age + step * number));
         for end in ends.take_while(|end| samples.front().is_some_and(|oldest| oldest.time < *end)) {
-            let (values, space) = rates(&samples, end.saturating_sub(step), end).unwrap_or_default();
+            let Point { values, space, cpu_cores, fsync_ms } =
+                rates(&samples, end.saturating_sub(step), end).unwrap_or_default();
+            let space = space.unwrap_or_default();
+            efforts.extend(
+                [cpu_cores, fsync_ms].into_iter().flat_map(|value| value.unwrap_or(f64::NAN).to_le_bytes()),
+            );
             points.extend(values.into_iter().flat_map(f64::to_le_bytes));
             spaces.extend([space.stored_bytes, space.free_bytes].into_iter().flat_map(u64::to_le_bytes));
         }
         let binary = |bytes| Binary { subtype: BinarySubtype::Generic, bytes };
-        doc! { "points": binary(points), "space": binary(spaces) }
+        doc! { "points": binary(points), "space": binary(spaces), "effort": binary(efforts) }
     }
 }
 
 /// The gauges at the end of a period, and the rates within it. If the node was restarted in it, the last process counts.
-fn rates(samples: &VecDeque<Sample>, begin: Duration, end: Duration) -> Option<(Values, DiskSpace)> {
+fn rates(samples: &VecDeque<Sample>, begin: Duration, end: Duration) -> Option<Point> {
     let last_until = |time: Duration| samples.partition_point(|sample| sample.time <= time).checked_sub(1);
     let last = last_until(end)?;
     let after = samples.get(last).filter(|sample| !sample.is_final || sample.time > begin)?;
@@ -110,20 +122,32 @@ fn rates(samples: &VecDeque<Sample>, begin: Duration, end: Duration) -> Option<(
     for (value, before) in values.iter_mut().zip(before.values).skip(GAUGES) {
         *value = (*value - before) / seconds;
     }
-    Some((values, after.space))
+    let grown = |of: fn(&Effort) -> u64| of(&after.effort).saturating_sub(of(&before.effort)) as f64;
+    let fsyncs = grown(|effort| effort.fsyncs);
+    Some(Point {
+        values,
+        space: Some(after.space),
+        cpu_cores: (after.effort != Effort::default()).then(|| grown(|effort| effort.cpu_us) / 1e6 / seconds),
+        fsync_ms: (fsyncs > 0.0).then(|| grown(|effort| effort.fsync_us) / 1e3 / fsyncs),
+    })
 }
 
 /// Adds the points in a node's answer to those of others.
 pub(crate) fn add_answer(sums: &mut [Option<Point>], answer: &Document) {
     let words = |name| answer.get_binary_generic(name).map_or(&[][..], |bytes| bytes.as_chunks::<8>().0);
     let mut spaces = words("space").as_chunks::<2>().0.iter();
+    let mut efforts = words("effort").as_chunks::<2>().0.iter();
     for (sum, values) in sums.iter_mut().zip(words("points").as_chunks::<VALUES>().0) {
         let (values, space) = (values.map(f64::from_le_bytes), spaces.next());
+        let known = |word| Some(f64::from_le_bytes(word)).filter(|value| value.is_finite());
+        let [cpu_cores, fsync_ms] = efforts.next().map_or([None; 2], |effort| effort.map(known));
         if values == Values::default() {
             continue;
         }
         let sum = sum.get_or_insert_default();
         sum.values.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+        sum.cpu_cores = sum.cpu_cores.into_iter().chain(cpu_cores).reduce(|all, one| all + one);
+        sum.fsync_ms = sum.fsync_ms.into_iter().chain(fsync_ms).reduce(f64::max);
         if let Some([stored_bytes, free_bytes]) = space.map(|space| space.map(u64::from_le_bytes)) {
             let all = sum.space.get_or_insert(DiskSpace { stored_bytes: 0, free_bytes });
             all.stored_bytes = all.stored_bytes.saturating_add(stored_bytes);
@@ -159,7 +183,14 @@ mod tests {
             values[0] = 7.0;
             values[GAUGES] = rate * time.as_secs_f64();
             values[SERIES.len() + bucket] = values[GAUGES];
-            history.add(MonoTime(time), values, DiskSpace { stored_bytes: 5, free_bytes: samples.into() });
+            let fsyncs = time.as_secs();
+            let effort = Effort { cpu_us: 250_000 * fsyncs, fsyncs, fsync_us: 1_000 * fsyncs * rate as u64 };
+            history.add(
+                MonoTime(time),
+                values,
+                DiskSpace { stored_bytes: 5, free_bytes: samples.into() },
+                effort,
+            );
         }
         assert!(history.0.lock().len() <= SAMPLES_MAX);
         MonoTime(SAMPLE_INTERVAL * samples)
@@ -183,6 +214,7 @@ mod tests {
         add_answer(&mut sums, &answer(3, 2.0, 6));
         let [Some(newest), Some(older), None] = sums else { panic!("{sums:?}") };
         assert_eq!(newest.space, Some(DiskSpace { stored_bytes: 10, free_bytes: 3 }));
+        assert_eq!((newest.cpu_cores, newest.fsync_ms), (Some(0.5), Some(98.0)));
         let (newest, older) = (newest.values, older.values);
         assert_eq!((newest[0], newest[GAUGES], older[0], older[GAUGES]), (14.0, 100.0, 7.0, 98.0));
         assert_eq!(quantile_ms(&newest, 0.99), Some(7.5));
@@ -210,6 +242,23 @@ mod tests {
     }
 
     #[test]
+    fn the_samples_of_format_1_are_restored_without_cpu_and_fsyncs() {
+        let mut saved = [&[1][..], &0_i64.to_le_bytes()].concat();
+        for (age_ms, reads) in [(0, 30.0), (10_000, 0.0)] {
+            let mut words = [0; 27];
+            (words[0], words[7]) = (age_ms, f64::to_bits(reads));
+            saved.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        }
+        let (history, now, mut sums) = (History::default(), MonoTime::default(), [None]);
+        history.restore(now, 0, &saved).expect("a known format");
+        add_answer(&mut sums, &history.answer(now, Duration::ZERO, STEP, 1));
+        assert_eq!(
+            sums[0].map(|point| (point.values[GAUGES], point.cpu_cores, point.fsync_ms)),
+            Some((3.0, None, None))
+        );
+    }
+
+    #[test]
     fn old_samples_and_other_formats_are_not_restored() {
         let history = History::default();
         let saved = history.encode(run(&history, 10, 1.0, 0), 0);
@@ -220,6 +269,6 @@ mod tests {
         assert_eq!((restored(0, &saved), restored(i64::MIN, &saved)), (Some(11), Some(11)));
         assert_eq!((restored(4 * 3_600_000, &saved), restored(i64::MAX, &saved)), (Some(0), Some(0)));
         assert_eq!(restored(0, &saved[..saved.len() - 1]), None);
-        assert_eq!(restored(0, &[&[2], &saved[1..]].concat()), None);
+        assert_eq!(restored(0, &[&[3], &saved[1..]].concat()), None);
     }
 }

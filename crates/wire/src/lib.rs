@@ -59,7 +59,7 @@ pub mod browser;
 mod password_reset;
 mod service;
 
-pub use facts::{Facts, LogEntry, Machine};
+pub use facts::{Effort, Facts, LogEntry, Machine};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};
 pub use listener::serve;
 pub use password_reset::PasswordReset;

@@ -3,24 +3,26 @@
 //! Each connection runs one command at a time. Its number consists of the connection's id and a counter, so that a late
 //! `killOp` never cancels the next command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use access::user_digest;
-use base::{MonoTime, NodeId};
+use base::{MonoTime, NodeId, Result, SessionId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
 use catalog::UserRecord;
 use document::{RawDoc, Value};
-use router::{ClientOperations, ClientRequest, OpenTransaction, OperationId};
+use futures::future::BoxFuture;
+use router::command::CursorId;
+use router::{ClientOperations, ClientRequest, OpenTransaction, OperationContext, OperationId};
 
 use crate::call::Spec;
 use crate::clients::{Client, Running};
 use crate::command;
-use crate::command::diagnostics::{psdb_log, server_status};
+use crate::command::diagnostics::{psdb_log, psdb_unused_indexes, server_status};
 use crate::metrics::LatencyKind;
-use crate::monitor::LONGEST_MAX;
+use crate::monitor::{LONGEST_MAX, query_statistics};
 use crate::state::WireState;
 use crate::summary::{EXAMPLE, effective_users, example, kind, long, shown, shown_user};
 
@@ -68,6 +70,20 @@ impl ClientOperations for WireState {
             ClientRequest::ListQueryShapes { namespace, period_s } => {
                 return self.profiler.shapes.list(self.clock.monotonic(), namespace.as_deref(), *period_s);
             }
+            ClientRequest::ListErrors { period_s } => {
+                return self.profiler.errors.list(self.clock.monotonic(), *period_s);
+            }
+            ClientRequest::ListUnusedIndexes { period_s } => {
+                return psdb_unused_indexes::answer(self, *period_s);
+            }
+            ClientRequest::ListTransactions => return self.transactions_and_waits(node),
+            ClientRequest::ListClients(connections) => {
+                let own = connections
+                    .iter()
+                    .filter(|(of, _)| *of == node)
+                    .filter_map(|(_, id)| self.clients.get(*id));
+                return own.map(|client| describe_client(node, &client)).collect();
+            }
             ClientRequest::ListHistory { age_ms, step_ms, points } => {
                 let [age, step] = [*age_ms, *step_ms].map(|ms| Duration::from_millis(ms.into()));
                 return vec![self.history.answer(self.clock.monotonic(), age, step, *points)];
@@ -86,6 +102,14 @@ impl ClientOperations for WireState {
             }
         }
         Vec::new()
+    }
+
+    fn query_statistics<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        seconds: Option<i64>,
+    ) -> BoxFuture<'a, Result<Vec<Document>>> {
+        Box::pin(query_statistics::rows(self, cx, seconds))
     }
 
     fn status(&self) -> Document {
@@ -112,9 +136,42 @@ impl WireState {
             if self.clock.monotonic().since(started) >= PLANNED_FROM {
                 entry.insert(EXAMPLE, example(command.name, RawDoc::new(&command.body), &[]));
             }
+            if let Some(("getMore", Value::Int64(cursor))) = RawDoc::new(&command.body).iter().next()
+                && self.backend.cursor_watch(CursorId(cursor)).is_some()
+            {
+                entry.insert("isChangeStream", true);
+            }
             Some(entry)
         };
         by_start.into_iter().take(LONGEST_MAX).filter_map(listed).collect()
+    }
+
+    /// The oldest transactions of this node's clients, and the waits at its primaries. `holder` joins the two.
+    fn transactions_and_waits(&self, node: NodeId) -> Vec<Document> {
+        let holder =
+            |session: SessionId, number: i64| format!("{:x} {number}", u128::from_be_bytes(session.0));
+        let collection = |shard| self.backend.namespace_of(shard).map(|namespace| namespace.full_name());
+        let mut open = self.backend.open_transactions();
+        open.sort_by_key(|open| std::cmp::Reverse(open.age));
+        let transactions = open.iter().take(LONGEST_MAX).map(|open| {
+            let collections = BTreeSet::from_iter(open.shards.iter().copied().filter_map(collection));
+            let mut entry = describe_transaction(self, node, open);
+            entry.insert("collections", Vec::from_iter(collections));
+            entry.insert("holder", holder(open.shard_session, open.number));
+            entry
+        });
+        let waits = self.backend.lock_waits().into_iter().map(|wait| {
+            doc! {
+                "holder": holder(wait.holder.session, wait.holder.number),
+                "nodeId": i64::from(wait.connection.0.get()),
+                "connectionId": long(wait.connection.1),
+                "ns": collection(wait.shard),
+                "count": long(wait.count),
+                "waitedMicros": wait.waited.as_micros() as i64,
+                "waiting": wait.is_waiting,
+            }
+        });
+        transactions.chain(waits).collect()
     }
 
     fn kill(&self, number: u64) {
@@ -165,6 +222,17 @@ fn describe(state: &WireState, node: NodeId, client: &Client, idle: bool) -> Opt
         entry.insert("lsid", with_owner(session, client.identity.current().users.first()));
     }
     Some(entry)
+}
+
+/// Who has a connection.
+fn describe_client(node: NodeId, client: &Client) -> Document {
+    doc! {
+        "nodeId": i64::from(node.get()),
+        "connectionId": long(client.id),
+        "client": client.peer.to_string(),
+        "appName": client.application.lock().clone().unwrap_or_default(),
+        "effectiveUsers": effective_users(client),
+    }
 }
 
 /// An entry of `currentOp` for an open transaction. `killSessions` with its `lsid` aborts it.

@@ -36,8 +36,9 @@ impl WireState {
         let mut values =
             [memory, disk_used, disk_total, reads.count(), writes.count(), errors].into_iter().chain(buckets);
         let values = std::array::from_fn(|_| values.next().unwrap_or(0) as f64);
-        self.history.add(self.clock.monotonic(), values, space);
+        self.history.add(self.clock.monotonic(), values, space, self.facts.effort());
         self.profiler.shapes.collect(self.clock.monotonic());
+        self.profiler.errors.collect(self.clock.monotonic());
     }
 
     /// The history of the metrics, for [`WireState::restore_metrics`] after a restart.

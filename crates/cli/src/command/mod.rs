@@ -50,6 +50,7 @@ mod snapshot_cursor;
 mod start;
 mod status;
 mod stream_status;
+mod top;
 mod update;
 mod user;
 mod watch;
@@ -96,6 +97,7 @@ enum Command {
     Export(export::Arguments),
     Bench(bench::Arguments),
     Status(status::Arguments),
+    Top(top::Arguments),
     Shard(shard::Arguments),
     Reshard(reshard::Arguments),
     Node(node::Arguments),
@@ -160,6 +162,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Export(arguments) => export::run(arguments).await,
             Command::Bench(arguments) => bench::run(arguments).await,
             Command::Status(arguments) => status::run(arguments).await,
+            Command::Top(arguments) => top::run(arguments).await,
             Command::Shard(arguments) => shard::run(arguments).await,
             Command::Reshard(arguments) => reshard::run(arguments).await,
             Command::Node(arguments) => node::run(arguments).await,

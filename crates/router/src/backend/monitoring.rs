@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use base::{Namespace, NodeId, Result};
+use base::{Namespace, NodeId, Result, ShardId};
 use bson::Document;
 use catalog::CollectionRecord;
 use futures::future::BoxFuture;
 
 use crate::command::{ChangeMetrics, CollectionStats, OperationContext, ReadSpec};
 use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
-use crate::{ClientRequest, CursorMetrics, ExpiryMetrics, QueryMetrics, Router, Survey};
+use crate::{
+    ClientRequest, CursorMetrics, ExpiryMetrics, LockWait, QueryMetrics, Router, Survey, UnusedIndex,
+};
 
 /// The part of [`Backend`](super::Backend) for monitoring.
 #[expect(missing_docs, reason = "each method is the command of its name")]
@@ -72,6 +75,12 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     fn transaction_metrics(&self) -> TransactionMetrics;
     /// The open transactions of this node's clients.
     fn open_transactions(&self) -> Vec<OpenTransaction>;
+    /// Who has met the locks of open transactions at this node's primaries.
+    fn lock_waits(&self) -> Vec<LockWait>;
+    /// The collection of a shard.
+    fn namespace_of(&self, shard: ShardId) -> Option<Namespace>;
+    /// The indexes that this process has never read, or not in the last `period`.
+    fn unused_indexes(&self, period: Duration) -> Vec<UnusedIndex>;
 }
 
 impl MonitoringBackend for Router {
@@ -170,5 +179,17 @@ impl MonitoringBackend for Router {
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.coordinator.transactions.list()
+    }
+
+    fn lock_waits(&self) -> Vec<LockWait> {
+        self.shards.lock_waits()
+    }
+
+    fn namespace_of(&self, shard: ShardId) -> Option<Namespace> {
+        self.cluster.catalog_copy().placement(shard).map(|(record, _)| record.namespace.clone())
+    }
+
+    fn unused_indexes(&self, period: Duration) -> Vec<UnusedIndex> {
+        self.shards.unused_indexes(period)
     }
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{Code, Error, NodeId, Result};
 use bson::{Bson, Document, doc};
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 
+use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::catalog::unanswered;
 use crate::peer::{ClientRequest, PeerReply, PeerRequest};
@@ -31,6 +32,15 @@ pub trait ClientOperations: Send + Sync + 'static {
     /// The fields about its clients in the node's status.
     fn status(&self) -> Document {
         Document::new()
+    }
+
+    /// The rows of `$queryStats`, for the clients of all nodes.
+    fn query_statistics<'a>(
+        &'a self,
+        _cx: &'a OperationContext,
+        _seconds: Option<i64>,
+    ) -> BoxFuture<'a, Result<Vec<Document>>> {
+        Box::pin(async { Ok(Vec::new()) })
     }
 }
 
@@ -111,6 +121,16 @@ impl Cluster {
     /// See [`ClientOperations::status`].
     pub(crate) fn clients_status(&self) -> Document {
         self.clients.get().and_then(Weak::upgrade).map(|clients| clients.status()).unwrap_or_default()
+    }
+
+    /// See [`ClientOperations::query_statistics`].
+    pub(crate) async fn query_statistics(
+        &self,
+        cx: &OperationContext,
+        seconds: Option<i64>,
+    ) -> Result<Vec<Document>> {
+        let Some(clients) = self.clients.get().and_then(Weak::upgrade) else { return Ok(Vec::new()) };
+        clients.query_statistics(cx, seconds).await
     }
 
     /// Executes a request of another node.

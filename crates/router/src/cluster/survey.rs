@@ -68,9 +68,8 @@ impl Cluster {
     pub(crate) async fn survey(&self, only: Option<&str>, request: ClientRequest) -> Result<Survey> {
         let catalog = self.catalog_copy();
         let mut nodes = members(&catalog)?;
-        if matches!(request, ClientRequest::ListQueryShapes { .. }) && !catalog.has(Feature::QueryShapes) {
-            let message =
-                "statistics of query shapes need all nodes to run this release: upgrade the others first";
+        if !catalog.has(request.feature()) {
+            let message = "these statistics need all nodes to run this release: upgrade the others first";
             return Err(Error::new(Code::ILLEGAL_OPERATION, message));
         }
         nodes.retain(|node| only.is_none_or(|name| node.facts.name == name));

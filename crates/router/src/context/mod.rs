@@ -1,6 +1,7 @@
 //! What an operation carries through all roles: who has requested it, its deadline, where and at which time it reads, what its
 //! transaction has written, and the statistics of its plans.
 
+pub(crate) mod connection;
 pub mod offload;
 pub(crate) mod plan_statistics;
 pub mod read_time;

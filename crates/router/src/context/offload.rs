@@ -6,13 +6,14 @@
 //! operation is cancelled if its caller is dropped or its deadline passes.
 
 use std::future::{Future, poll_fn};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
 use base::{Interrupt, InterruptReason, Timestamp};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::context::plan_statistics::{PlanRecorder, PlanStatistics};
@@ -44,12 +45,62 @@ struct Shared {
     cutoff: AtomicU64,
     /// For how long it has waited for the locks of open transactions.
     lock_wait_us: AtomicU64,
+    /// For how long it has waited for new data, as its client has asked.
+    data_wait_us: AtomicU64,
+    /// Of the client's cursor that it has opened or continued.
+    cursor_account: OnceLock<Arc<Mutex<CursorAccount>>>,
+}
+
+/// What statistics remember of a client's cursor between its batches. The router only keeps it for as long as the cursor.
+#[derive(Debug, Default)]
+pub struct CursorAccount {
+    /// The fingerprint of the query that has opened it.
+    pub shape: Option<u64>,
+    /// Its microseconds, returned documents, examined keys and examined documents so far.
+    pub spent: [u64; 4],
 }
 
 impl Offload {
     /// The plans of the operation so far. `None` if it has none.
     pub fn plan_statistics(&self) -> Option<PlanStatistics> {
         self.shared.as_ref()?.plans.read()
+    }
+
+    /// The same without its indexes, which takes neither a lock nor an allocation.
+    #[inline]
+    pub fn plan_counts(&self) -> PlanStatistics {
+        self.shared.as_ref().map(|shared| shared.plans.counts()).unwrap_or_default()
+    }
+
+    /// The account of the cursor that the operation has opened or continued.
+    #[inline]
+    pub fn cursor_account(&self) -> Option<&Arc<Mutex<CursorAccount>>> {
+        self.shared.as_ref()?.cursor_account.get()
+    }
+
+    /// Notes that the operation opens or continues the cursor with this account.
+    pub(crate) fn note_cursor(&self, account: &Arc<Mutex<CursorAccount>>) {
+        if let Some(shared) = &self.shared {
+            shared.cursor_account.get_or_init(|| Arc::clone(account));
+        }
+    }
+
+    /// For how long a change stream or a tailable cursor has waited for new data. `None` for other operations.
+    #[inline]
+    pub fn data_wait(&self) -> Option<Duration> {
+        Some(self.shared.as_ref()?.data_wait_us.load(Ordering::Relaxed))
+            .filter(|waited| *waited > 0)
+            .map(Duration::from_micros)
+    }
+
+    /// Adds the time of `wait` to [`Offload::data_wait`].
+    pub(crate) async fn await_data<T>(&self, wait: impl Future<Output = T>) -> T {
+        let began = tokio::time::Instant::now();
+        let outcome = wait.await;
+        if let Some(shared) = &self.shared {
+            shared.data_wait_us.fetch_add(began.elapsed().as_micros() as u64, Ordering::Relaxed);
+        }
+        outcome
     }
 
     /// Adds to the statistics of the operation's plans. The default value has none.

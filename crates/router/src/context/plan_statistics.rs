@@ -67,6 +67,11 @@ impl PlanStatistics {
         self.has(PlanStage::Sort)
     }
 
+    /// Whether a collection was read without an index.
+    pub fn has_collection_scan(&self) -> bool {
+        self.has(PlanStage::CollectionScan)
+    }
+
     fn has(&self, stage: PlanStage) -> bool {
         self.stages & stage as u8 != 0
     }
@@ -128,14 +133,20 @@ impl PlanRecorder {
         }
     }
 
-    /// What was recorded. `None` if that is nothing, as for an insert.
-    pub(crate) fn read(&self) -> Option<PlanStatistics> {
-        let statistics = PlanStatistics {
+    /// What was recorded, without the indexes.
+    #[inline]
+    pub(crate) fn counts(&self) -> PlanStatistics {
+        PlanStatistics {
             keys_examined: self.keys_examined.load(Ordering::Relaxed),
             docs_examined: self.docs_examined.load(Ordering::Relaxed),
             stages: self.stages.load(Ordering::Relaxed),
-            indexes: self.indexes.lock().clone(),
-        };
+            indexes: Vec::new(),
+        }
+    }
+
+    /// What was recorded. `None` if that is nothing, as for an insert.
+    pub(crate) fn read(&self) -> Option<PlanStatistics> {
+        let statistics = PlanStatistics { indexes: self.indexes.lock().clone(), ..self.counts() };
         (statistics != PlanStatistics::default()).then_some(statistics)
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use base::{Reservation, Result, Timestamp};
 use document::DocBuf;
+use parking_lot::Mutex;
 
 use super::changes::{OpenedStream, Stream};
 
@@ -15,6 +16,7 @@ use super::transactions::Transactions;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::command::{CursorId, CursorReply, GetMoreCommand};
+use crate::context::offload::CursorAccount;
 use crate::cursor::{OpenCursor, Registry};
 
 /// The rest of a client's result.
@@ -32,6 +34,7 @@ pub(crate) struct ClientCursor {
     pub(super) rest: Cursor,
     /// The time up to which it has every write.
     pub(super) cutoff: Option<Timestamp>,
+    account: Arc<Mutex<CursorAccount>>,
 }
 
 /// The open cursors of this node's clients.
@@ -98,7 +101,8 @@ impl Cursors {
             if let Cursor::Changes(stream) = &cursor { Some(Arc::clone(&stream.watch)) } else { None };
         let (connection, session, user) = (cx.connection, cx.session, cx.user);
         let (inputs, plans) = (cx.inputs.clone(), cx.offload.plan_statistics());
-        let cursor = ClientCursor { rest: cursor, cutoff: cx.offload.cutoff() };
+        let cursor = ClientCursor { rest: cursor, cutoff: cx.offload.cutoff(), account: Arc::default() };
+        cx.offload.note_cursor(&cursor.account);
         let open =
             OpenCursor { namespace, collection: None, connection, session, user, inputs, plans, cursor };
         let id = self.registry.insert(open, self.cluster.entropy.as_ref(), self.cluster.clock.monotonic())?;
@@ -116,6 +120,7 @@ impl Cursors {
         command: &GetMoreCommand,
     ) -> Result<OpenCursor<ClientCursor>> {
         let open = self.registry.take(command.cursor, &command.namespace, cx)?;
+        cx.offload.note_cursor(&open.cursor.account);
         if let Some(earlier) = &open.plans {
             cx.offload.record(|plans| plans.add_stages_of(earlier));
         }

@@ -139,12 +139,13 @@ impl Router {
         assert!(self.cluster.clients.set(clients).is_ok(), "a node has one list of clients");
     }
 
-    /// Closes cursors that have been idle for too long, and forgets dropped shards. Call it about once a minute.
+    /// Closes cursors that have been idle for too long, forgets dropped shards, and dates the uses of indexes. Call it about once a minute.
     pub fn expire_cursors(&self) {
         let now = self.cluster.clock.monotonic();
         self.coordinator.expire(now);
         self.shards.cursors().expire(now);
         self.shards.directory.sweep();
+        self.shards.date_index_uses();
     }
 
     /// The state of [`Router::limit_pinned`], before its first call.

@@ -9,6 +9,7 @@ use replica::bugs::Bug;
 
 use crate::Router;
 use crate::cluster::leadership::refused;
+use crate::context::connection;
 use crate::controller::loads::loads_here;
 use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
@@ -31,7 +32,8 @@ impl Router {
                         operations.into_iter().map(|one| self.shards.run_operation(from, one, &interrupt));
                     Ok(PeerReply::Operations(join_all(each).await))
                 }
-                PeerRequest::InTurn(write) => {
+                PeerRequest::InTurn(mut write) => {
+                    write.connection = connection::of_node(from, write.connection);
                     let executed = self.coordinator.writes.serve_in_turn(*write, interrupt).await?;
                     Ok(PeerReply::Operation(Box::new(executed)))
                 }

@@ -1,5 +1,6 @@
 //! What nodes ask each other about the operations of their clients (`cluster::client_operations`).
 
+use base::versions::Feature;
 use base::{NodeId, SessionId, UserId};
 use minicbor::{Decode, Encode};
 
@@ -74,6 +75,40 @@ pub enum ClientRequest {
         #[n(1)]
         period_s: u32,
     },
+    /// Lists the errors by collection and code. From cluster version 14 on, like the next three.
+    #[n(20)]
+    ListErrors {
+        /// How far to look back, in seconds.
+        #[n(0)]
+        period_s: u32,
+    },
+    /// Lists the oldest open transactions, and the waits for locks at the node's primaries.
+    #[n(21)]
+    ListTransactions,
+    /// Lists the clients of these connections.
+    #[n(22)]
+    ListClients(#[n(0)] Vec<(NodeId, u64)>),
+    /// Lists the indexes that the node's replicas have not read.
+    #[n(23)]
+    ListUnusedIndexes {
+        /// How long ago the last read must be, if there was one, in seconds.
+        #[n(0)]
+        period_s: u32,
+    },
+}
+
+impl ClientRequest {
+    /// What all nodes must have before a survey asks them this.
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            ClientRequest::ListQueryShapes { .. } => Feature::QueryShapes,
+            ClientRequest::ListErrors { .. }
+            | ClientRequest::ListTransactions
+            | ClientRequest::ListClients(_)
+            | ClientRequest::ListUnusedIndexes { .. } => Feature::WorkloadSurveys,
+            _ => Feature::AccessControl,
+        }
+    }
 }
 
 /// Selects sessions by their ids and their users. An empty list allows all.

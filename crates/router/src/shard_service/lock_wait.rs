@@ -13,6 +13,7 @@ use query::evaluate::{ShardCommand, ShardReply, Statement, WriteOp, WriteRequest
 
 use super::ShardService;
 use super::open_transactions::Writing;
+use super::open_transactions::waits::LockWait;
 use super::write::{PutOff, WriteContext, candidates_mut};
 use crate::{OperationContext, ShardHandle};
 
@@ -24,6 +25,11 @@ pub(super) struct Locked {
 }
 
 impl ShardService {
+    /// Who has met the locks of open transactions at this node's primaries.
+    pub(crate) fn lock_waits(&self) -> Vec<LockWait> {
+        self.open.waits()
+    }
+
     /// Announces a request. Inserts need not be announced, because no stream of them can hit one document.
     #[inline]
     pub(super) fn begin_write(&self, shard: ShardId, request: &WriteRequest) -> Option<Writing<'_>> {

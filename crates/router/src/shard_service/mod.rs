@@ -26,14 +26,14 @@ mod explain;
 mod explain_change;
 mod find_and_modify;
 mod index_options;
-mod index_uses;
+pub(crate) mod index_uses;
 mod joint;
 mod lock_wait;
 pub(crate) mod metrics;
 pub(crate) mod pinned;
 mod prepare;
 pub(crate) mod members;
-mod open_transactions;
+pub(crate) mod open_transactions;
 mod parallel;
 mod read;
 mod run;
@@ -66,15 +66,12 @@ use crate::cluster::Cluster;
 use crate::cluster::leadership::{check_fresh, not_here, refused};
 use crate::cluster::resolve::Place;
 use crate::command::{ReadPreference, ReadSource};
+use crate::context::connection;
 use crate::context::offload::{self, Offload};
 use crate::context::read_time::{Cutoff, ReadAt};
 use crate::cursor::Registry;
 use crate::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
 use scan::ScanCursor;
-
-/// Bits of a connection's number. The id of its node is above them, so that connections of different nodes are
-/// counted separately.
-const CONNECTION_BITS: u32 = 40;
 
 /// See the module's comment.
 pub(crate) struct ShardService {
@@ -299,7 +296,7 @@ impl ShardService {
                 ..ReadPreference::default()
             },
             at,
-            connection: (u64::from(from.get()) << CONNECTION_BITS) | request.connection,
+            connection: connection::of_node(from, request.connection),
             ..OperationContext::default()
         };
         if request.operation.has_regex() {

@@ -502,6 +502,13 @@ pub(super) fn requests() -> Vec<PeerRequest> {
     let shapes =
         ClientRequest::ListQueryShapes { namespace: Some("shop.orders".to_owned()), period_s: 3_600 };
     requests.push(PeerRequest::ClientOperations(shapes));
+    let workload = [
+        ClientRequest::ListErrors { period_s: 60 },
+        ClientRequest::ListTransactions,
+        ClientRequest::ListClients(vec![(NodeId(2), 7)]),
+        ClientRequest::ListUnusedIndexes { period_s: 86_400 },
+    ];
+    requests.extend(workload.map(PeerRequest::ClientOperations));
     requests
         .push(PeerRequest::ClientOperations(ClientRequest::RefreshSessions(vec![base::SessionId([7; 16])])));
     requests.extend(

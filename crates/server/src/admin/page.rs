@@ -221,7 +221,7 @@ fn commands(out: &mut Exposition, running: &Running) {
     out.histograms(
         "psdb_command_duration_seconds",
         "Duration of commands that read documents, write documents, or do neither. Commands that may wait \
-         on purpose (hello) are not counted.",
+         on purpose (hello, and a getMore that awaits new data) are not counted.",
         "kind",
         [
             ("read", durations.read.read()),

@@ -24,6 +24,7 @@ const CHANGE_STREAM: ActionSet = actions("changeStream find");
 const COLLECTION_STATISTICS: ActionSet = actions("collStats");
 const INDEX_STATISTICS: ActionSet = actions("indexStats");
 const PLAN_CACHE: ActionSet = actions("planCacheRead");
+const QUERY_STATISTICS: ActionSet = actions("queryStatsRead");
 const IN_PROGRESS: ActionSet = actions("inprog");
 const LIST_COLLECTIONS: ActionSet = actions("listCollections");
 const LIST_SEARCH_INDEXES: ActionSet = actions("listSearchIndexes");
@@ -140,6 +141,7 @@ impl PipelineCheck<'_> {
             "$listClusterCatalog" => self.authority.allows(Target::Database(self.database), LIST_COLLECTIONS),
             "$listSearchIndexes" => on_input(LIST_SEARCH_INDEXES),
             "$planCacheStats" => on_input(PLAN_CACHE),
+            "$queryStats" => on_cluster(QUERY_STATISTICS),
             "$shardedDataDistribution" => on_cluster(DISTRIBUTION),
             _ => return None,
         })

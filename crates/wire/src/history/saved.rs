@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use base::MonoTime;
 
-use super::{DiskSpace, History, KEPT, SAMPLES_MAX, Sample, VALUES, timeline};
+use super::{DiskSpace, Effort, History, KEPT, SAMPLES_MAX, Sample, VALUES, timeline};
 
-const VERSION: u8 = 1;
-/// The words of a sample: its age, whether it is final, its disk space, and its values.
-const WORDS: usize = 4 + VALUES;
+const VERSION: u8 = 2;
+/// The words of a sample: its age, whether it is final, its disk space, its values, and since version 2 its effort.
+const WORDS_V1: usize = 4 + VALUES;
+const WORDS: usize = WORDS_V1 + 3;
 /// Two saved samples are at least their age divided by this apart.
 const AGE_PER_DISTANCE: u32 = 200;
 
@@ -31,25 +32,33 @@ impl History {
             if is_final || is_first || newer_age <= Some(age - age / AGE_PER_DISTANCE) {
                 let DiskSpace { stored_bytes, free_bytes } = sample.space;
                 let head = [age.as_millis() as u64, is_final.into(), stored_bytes, free_bytes];
-                encoded.extend(
-                    head.into_iter().chain(sample.values.map(f64::to_bits)).flat_map(u64::to_le_bytes),
-                );
+                let Effort { cpu_us, fsyncs, fsync_us } = sample.effort;
+                let words =
+                    head.into_iter().chain(sample.values.map(f64::to_bits)).chain([cpu_us, fsyncs, fsync_us]);
+                encoded.extend(words.flat_map(u64::to_le_bytes));
                 newer_age = Some(age);
             }
         }
         encoded
     }
 
-    /// Replaces the samples with those of an earlier process. `None` if the encoding is not that of this program.
+    /// Replaces the samples with those of an earlier process. `None` if the encoding is unknown.
     pub(crate) fn restore(&self, now: MonoTime, wall_ms: i64, encoded: &[u8]) -> Option<()> {
-        let (saved_ms, rest) = encoded.strip_prefix(&[VERSION])?.split_first_chunk()?;
+        let (width, rest) = match encoded.split_first()? {
+            (&1, rest) => (WORDS_V1, rest),
+            (&VERSION, rest) => (WORDS, rest),
+            _ => return None,
+        };
+        let (saved_ms, rest) = rest.split_first_chunk()?;
         let (words, []) = rest.as_chunks::<8>() else { return None };
-        let (saved, []) = words.as_chunks::<WORDS>() else { return None };
+        let saved = Some(words.chunks_exact(width)).filter(|saved| saved.remainder().is_empty())?;
         // A clock that was set back must not put samples into the future.
         let pause_ms = wall_ms.saturating_sub(i64::from_le_bytes(*saved_ms)).max(0).unsigned_abs();
         let (mut samples, mut age) = (VecDeque::new(), Duration::ZERO);
-        for sample in saved.iter().take(SAMPLES_MAX) {
-            let [age_ms, is_final, stored_bytes, free_bytes, values @ ..] = sample.map(u64::from_le_bytes);
+        for sample in saved.take(SAMPLES_MAX) {
+            let sample: [u64; WORDS] =
+                std::array::from_fn(|at| sample.get(at).copied().map_or(0, u64::from_le_bytes));
+            let [age_ms, is_final, stored_bytes, free_bytes, values @ .., cpu_us, fsyncs, fsync_us] = sample;
             age = age.max(Duration::from_millis(age_ms.saturating_add(pause_ms)));
             if age > KEPT {
                 break;
@@ -59,6 +68,7 @@ impl History {
                 is_final: is_final != 0,
                 values: values.map(f64::from_bits),
                 space: DiskSpace { stored_bytes, free_bytes },
+                effort: Effort { cpu_us, fsyncs, fsync_us },
             });
         }
         *self.0.lock() = samples;

@@ -19,7 +19,8 @@ use document::{DocRef, ShardKey};
 use self::command_line::key_text;
 use self::pattern::AccessPattern;
 use self::skew::Skew;
-use crate::profiler::shape_statistics::{ShapeTotals, Workload};
+use crate::profiler::shape_statistics::Workload;
+use crate::profiler::shape_totals::ShapeTotals;
 use crate::summary::long;
 
 /// The least evidence for a verdict. A search is any operation except an insert, which reaches one shard under any key.
@@ -125,8 +126,9 @@ pub(crate) struct Analysis {
 impl Analysis {
     /// Chooses the candidates. The caller then shows a sample of documents to [`Analysis::observe`].
     pub(crate) fn new(layout: Layout, workload: &Workload) -> Analysis {
-        let patterns =
-            Vec::from_iter(workload.shapes.iter().map(|(shape, totals)| AccessPattern::of(shape, *totals)));
+        let patterns = Vec::from_iter(
+            workload.shapes.iter().map(|report| AccessPattern::of(&report.shape, report.totals)),
+        );
         let mut keys = vec![layout.key.clone()];
         for fields in
             [layout.key.fields.clone(), vec!["_id".to_owned()]].into_iter().chain(frequent_fields(&patterns))
@@ -181,7 +183,7 @@ impl Analysis {
 
     fn sum(&self, counts: &dyn Fn(&AccessPattern) -> bool) -> ShapeTotals {
         let mut sum = ShapeTotals::default();
-        self.patterns.iter().filter(|pattern| counts(pattern)).for_each(|pattern| sum.add(pattern.totals));
+        self.patterns.iter().filter(|pattern| counts(pattern)).for_each(|pattern| sum += pattern.totals);
         sum
     }
 
@@ -242,7 +244,8 @@ impl Analysis {
             share(of(rating.one_shard), of(searches)) - share(of(present.one_shard), of(searches))
         };
         let pays = |rating: &&Rating<'_>| {
-            let (count, time) = (gain(rating, |totals| totals.count), gain(rating, |totals| totals.micros));
+            let (count, time) =
+                (gain(rating, |totals| totals.count), gain(rating, |totals| totals.micros.sum));
             let mends = !present.drawbacks.is_empty() && rating.drawbacks.is_empty() && count > -GAIN_MIN;
             count >= GAIN_MIN || (count >= SLOW_GAIN_MIN && time >= SLOW_TIME_GAIN_MIN) || mends
         };
@@ -301,7 +304,7 @@ impl Analysis {
             "uniqueIds": key.unique_ids,
             "present": *key == self.layout.key,
             "oneShardShare": share(rating.one_shard.count, all.count),
-            "oneShardTimeShare": share(rating.one_shard.micros, all.micros),
+            "oneShardTimeShare": share(rating.one_shard.micros.sum, all.micros.sum),
             "directShare": share(rating.direct.count, all.count),
             "distinctValues": long(skew.distinct()),
             "mostFrequentShare": share(skew.most_frequent(), self.sampled),
@@ -321,7 +324,7 @@ fn frequent_fields(patterns: &[AccessPattern]) -> impl Iterator<Item = Vec<Strin
         let is_compound = (2..=FIELDS_MAX).contains(&equal.len()) && !equal.contains("_id");
         let together = is_compound.then(|| Vec::from_iter(equal.iter().cloned()));
         for fields in equal.iter().map(|field| vec![field.clone()]).chain(together) {
-            uses.entry(fields).or_default().add(*totals);
+            *uses.entry(fields).or_default() += *totals;
         }
     }
     let mut uses = Vec::from_iter(uses);

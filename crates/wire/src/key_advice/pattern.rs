@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bson::{Bson, Document};
 
 use crate::profiler::shape::QueryShape;
-use crate::profiler::shape_statistics::ShapeTotals;
+use crate::profiler::shape_totals::ShapeTotals;
 
 /// The statements of one shape.
 #[derive(Default)]

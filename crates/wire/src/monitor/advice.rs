@@ -18,7 +18,7 @@ use crate::state::WireState;
 use crate::summary::EXAMPLE;
 
 /// Only the first operations of a list get advice.
-const ADVISED_MAX: usize = 20;
+pub(super) const ADVISED_MAX: usize = 20;
 /// How long a list waits for advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -44,7 +44,12 @@ fn take_read(operation: &mut Document) -> Option<(Namespace, ReadSpec)> {
 
 /// Replaces the examples with `planSummary` and `suggestedIndex`, as far as shards answer in time. Returns how many were asked for.
 pub(crate) async fn add(state: &WireState, operations: &mut [Document]) -> usize {
-    let deadline = Some(state.clock.monotonic() + ADVICE_TIMEOUT);
+    add_within(state, operations, ADVICE_TIMEOUT).await
+}
+
+/// The same with another limit of time.
+pub(super) async fn add_within(state: &WireState, operations: &mut [Document], limit: Duration) -> usize {
+    let deadline = Some(state.clock.monotonic() + limit);
     let context =
         OperationContext { deadline, interrupt: base::Interrupt::new(), ..OperationContext::default() };
     let mut pending = Vec::new();
@@ -62,7 +67,7 @@ pub(crate) async fn add(state: &WireState, operations: &mut [Document]) -> usize
         }));
         pending.push((operation, receiver));
     }
-    let (asked, until) = (pending.len(), Instant::now() + ADVICE_TIMEOUT);
+    let (asked, until) = (pending.len(), Instant::now() + limit);
     for (operation, receiver) in pending {
         if let Ok(Ok(Some(advice))) = timeout_at(until, receiver).await {
             operation.extend(advice);

@@ -4,11 +4,13 @@
 //! and what it answers is bounded, and these commands do not count in what they show.
 
 pub(crate) mod advice;
+pub(crate) mod query_statistics;
+mod stand_in;
 pub(crate) mod workload;
 
 use std::time::Duration;
 
-use bson::Document;
+use bson::{DateTime, Document};
 use protocol::reply::Reply;
 use router::Survey;
 
@@ -34,4 +36,20 @@ pub(crate) fn with_nodes(survey: &mut Survey) -> Vec<Document> {
         }
     }
     all
+}
+
+/// A 64-bit integer in the answer of a node.
+pub(crate) fn number(entry: &Document, name: &str) -> i64 {
+    entry.get_i64(name).unwrap_or(0)
+}
+
+/// The time that has this age. Nodes answer with ages, so that their wall clocks are never compared.
+pub(crate) fn before(now_ms: i64, age_ms: i64) -> DateTime {
+    DateTime::from_millis(now_ms.saturating_sub(age_ms))
+}
+
+/// Replaces `ageMillis` with a time of this name.
+pub(crate) fn replace_age(entry: &mut Document, name: &str, now_ms: i64) {
+    let age_ms = entry.remove("ageMillis").and_then(|age| age.as_i64()).unwrap_or(0);
+    entry.insert(name, before(now_ms, age_ms));
 }

@@ -1,4 +1,4 @@
-//! The profiler: records slow operations for `system.profile`, and logs them. It also has the statistics of all query shapes.
+//! The profiler: records slow operations for `system.profile`, and logs them. It also has the statistics of all query shapes and errors.
 //!
 //! `dispatch` tells it of every command that has ended. [`Profiler::may_concern`] decides with two numbers whether a command
 //! could be of interest, so that others cost almost nothing. The settings of the cluster say what is slow, and which
@@ -10,6 +10,9 @@
 
 mod config;
 mod entries;
+mod errors;
+pub(crate) mod shape_totals;
+pub(crate) mod timeline;
 pub(crate) mod shape;
 pub(crate) mod shape_statistics;
 pub(crate) mod slow_queries;
@@ -30,6 +33,7 @@ use router::PlanStatistics;
 
 pub(crate) use self::config::{Config, DatabaseConfig, OperationFilter};
 use self::entries::Entries;
+use self::errors::ErrorStatistics;
 use self::shape_statistics::ShapeStatistics;
 use self::slow_queries::SlowQueries;
 use crate::clients::Client;
@@ -45,6 +49,7 @@ pub(crate) struct Profiler {
     entries: Mutex<Entries>,
     pub(crate) slow_queries: SlowQueries,
     pub(crate) shapes: ShapeStatistics,
+    pub(crate) errors: ErrorStatistics,
 }
 
 /// A command that has ended.
@@ -72,6 +77,7 @@ impl Default for Profiler {
             entries: Mutex::default(),
             slow_queries: SlowQueries::default(),
             shapes: ShapeStatistics::default(),
+            errors: ErrorStatistics::default(),
         }
     }
 }

@@ -1,14 +1,15 @@
-//! How often each shape of statement has run for this node's clients, and for how long (`docs/decisions/076-choosing-a-shard-key.md`).
+//! How often each shape of statement has run for this node's clients, and at what cost (`docs/decisions/085-query-statistics.md`).
 //!
-//! The table is set-associative, like a processor's cache. A statement finds its slot by its fingerprint, and adds to atomic
-//! counters. Only the first one of a shape allocates and locks. [`ShapeStatistics::collect`] regularly moves the counters to
-//! the shapes' histories, and evicts from full sets the shapes that took the least time. Until then, statements that find their set
-//! full are only counted together.
+//! The table is set-associative, like a processor's cache. A statement finds its slot by its fingerprint, and adds to the slot's
+//! tally for its connection. A `getMore` has the fingerprint from its cursor. [`ShapeStatistics::collect`] regularly moves the
+//! tallies to the shapes' timelines, and evicts from full sets the shapes that took the least time. Until then, statements that find
+//! their set full are only counted together.
 //!
 //! Always holds: memory is bounded, and has no values. Counts are exact, except that a statement which ends just when its shape is
 //! evicted may count for the next shape of that slot.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -18,116 +19,77 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
 use parking_lot::Mutex;
 use protocol::message::Request;
-use protocol::reply::Effects;
+use protocol::reply::Reply;
+use router::PlanStatistics;
+use router::offload::{CursorAccount, Offload};
 
 use super::shape::QueryShape;
 use super::shape::statements::{self, Statement};
+use super::shape_totals::{ShapeTotals, Work};
+use super::timeline::{HOUR_S, KEPT, Timeline};
 use crate::summary::long;
 
 const SETS: usize = 64;
 const WAYS: usize = 16;
+/// How many tallies a slot has, so that connections rarely wait for each other.
+const STRIPES: usize = 8;
 /// How many shapes a full set loses at a time.
 const EVICTED: usize = 4;
 /// The fingerprint of a slot without a shape.
 const FREE: u64 = 0;
 
-/// How long counts are kept. Those of the last hour are kept by the minute, and older ones by the hour.
-pub(crate) const KEPT: Duration = Duration::from_hours(24);
-const MINUTE_S: u64 = 60;
-const HOUR_S: u64 = 3_600;
-
-/// What the statements of a shape have done in some period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ShapeTotals {
-    pub(crate) count: u64,
-    /// The statements of one command share its time and its documents evenly.
-    pub(crate) micros: u64,
-    longest_micros: u64,
-    /// Returned in the first batch, or written.
-    documents: u64,
+/// A command that its client was allowed to run, when it has ended.
+pub(crate) struct Execution<'a> {
+    pub(crate) command: &'static str,
+    pub(crate) database: &'a str,
+    pub(crate) connection: u64,
+    pub(crate) request: &'a Request,
+    pub(crate) reply: &'a Reply,
+    pub(crate) offload: &'a Offload,
+    pub(crate) ended: MonoTime,
+    pub(crate) elapsed: Duration,
 }
 
-impl ShapeTotals {
-    pub(crate) fn add(&mut self, other: ShapeTotals) {
-        self.count = self.count.saturating_add(other.count);
-        self.micros = self.micros.saturating_add(other.micros);
-        self.longest_micros = self.longest_micros.max(other.longest_micros);
-        self.documents = self.documents.saturating_add(other.documents);
-    }
-
-    pub(crate) fn to_document(self) -> Document {
-        doc! {
-            "count": long(self.count),
-            "totalMicros": long(self.micros),
-            "maxMicros": long(self.longest_micros),
-            "documents": long(self.documents),
-        }
-    }
-
-    fn from_document(listed: &Document) -> ShapeTotals {
-        let [count, micros, longest_micros, documents] = ["count", "totalMicros", "maxMicros", "documents"]
-            .map(|name| listed.get_i64(name).map_or(0, |number| number.max(0).cast_unsigned()));
-        ShapeTotals { count, micros, longest_micros, documents }
-    }
+/// The last execution of a shape.
+#[derive(Default)]
+struct Latest {
+    ended: MonoTime,
+    micros: u64,
+    /// A copy allocates. So they are those of the tally's first execution, until one has other stages.
+    plans: Option<PlanStatistics>,
 }
 
-/// The totals since they were last taken. Each has a cache line of its own.
+/// What was counted since it was last taken.
+#[derive(Default)]
+struct Tally {
+    totals: ShapeTotals,
+    latest: Latest,
+}
+
 #[derive(Default)]
 #[repr(align(64))]
-struct Counters {
-    count: AtomicU64,
-    micros: AtomicU64,
-    longest_micros: AtomicU64,
-    documents: AtomicU64,
-}
+struct Stripe(Mutex<Tally>);
 
-impl Counters {
-    #[inline]
-    fn add(&self, micros: u64, documents: u64) {
-        self.count.fetch_add(1, Relaxed);
-        self.micros.fetch_add(micros, Relaxed);
-        self.documents.fetch_add(documents, Relaxed);
-        if micros > self.longest_micros.load(Relaxed) {
-            self.longest_micros.fetch_max(micros, Relaxed);
-        }
-    }
-
-    fn take(&self) -> ShapeTotals {
-        let [count, micros, longest_micros, documents] =
-            [&self.count, &self.micros, &self.longest_micros, &self.documents]
-                .map(|counter| counter.swap(0, Relaxed));
-        ShapeTotals { count, micros, longest_micros, documents }
-    }
-}
-
-/// Totals by the second at which their minute or hour ends, oldest first.
+/// Its memory is allocated when it is first used.
 #[derive(Default)]
-struct Timeline {
-    minutes: VecDeque<(u64, ShapeTotals)>,
-    hours: VecDeque<(u64, ShapeTotals)>,
-}
+struct Slot(OnceLock<Box<[Stripe; STRIPES]>>);
 
-impl Timeline {
-    fn add(&mut self, now_s: u64, totals: ShapeTotals) {
-        for (buckets, width_s, kept_s) in
-            [(&mut self.minutes, MINUTE_S, HOUR_S), (&mut self.hours, HOUR_S, KEPT.as_secs())]
-        {
-            while buckets.front().is_some_and(|(end_s, _)| end_s + kept_s <= now_s) {
-                buckets.pop_front();
-            }
-            match buckets.back_mut() {
-                Some((end_s, sum)) if now_s < *end_s => sum.add(totals),
-                _ if totals == ShapeTotals::default() => {}
-                _ => buckets.push_back(((now_s + 1).next_multiple_of(width_s), totals)),
-            }
-        }
+impl Slot {
+    #[inline]
+    fn tally(&self, connection: u64) -> parking_lot::MutexGuard<'_, Tally> {
+        self.0.get_or_init(Box::default)[connection as usize % STRIPES].0.lock()
     }
 
-    /// The sum of the buckets that reach into the last `period_s` seconds.
-    fn sum(&self, now_s: u64, period_s: u64) -> ShapeTotals {
-        let (buckets, mut sum) =
-            (if period_s <= HOUR_S { &self.minutes } else { &self.hours }, ShapeTotals::default());
-        buckets.iter().filter(|(end_s, _)| end_s + period_s > now_s).for_each(|(_, totals)| sum.add(*totals));
+    /// Takes all tallies, and advances `latest`.
+    fn take(&self, latest: &mut Latest) -> ShapeTotals {
+        let mut sum = ShapeTotals::default();
+        for stripe in self.0.get().into_iter().flat_map(|stripes| stripes.iter()) {
+            let tally = std::mem::take(&mut *stripe.0.lock());
+            sum += tally.totals;
+            if tally.latest.ended > latest.ended {
+                *latest = Latest { plans: tally.latest.plans.or(latest.plans.take()), ..tally.latest };
+            }
+        }
         sum
     }
 }
@@ -135,14 +97,16 @@ impl Timeline {
 struct Entry {
     way: usize,
     shape: QueryShape,
-    timeline: Timeline,
+    admitted: MonoTime,
+    latest: Latest,
+    timeline: Timeline<ShapeTotals>,
 }
 
 #[derive(Default)]
 struct Set {
     /// They change only under the lock of `entries`.
     fingerprints: [AtomicU64; WAYS],
-    counters: [Counters; WAYS],
+    slots: [Slot; WAYS],
     entries: Mutex<Vec<Entry>>,
 }
 
@@ -154,13 +118,19 @@ impl Set {
 
     /// Gives a new shape a slot, if one is free.
     #[cold]
-    fn admit(&self, fingerprint: u64, statement: &Statement<'_>) -> Option<usize> {
+    fn admit(&self, fingerprint: u64, statement: &Statement<'_>, now: MonoTime) -> Option<usize> {
         self.way_of(FREE)?;
         let shape = QueryShape::of(statement)?;
         let mut entries = self.entries.lock();
         self.way_of(fingerprint).or_else(|| {
             let way = self.way_of(FREE)?;
-            entries.push(Entry { way, shape, timeline: Timeline::default() });
+            entries.push(Entry {
+                way,
+                shape,
+                admitted: now,
+                latest: Latest::default(),
+                timeline: Timeline::default(),
+            });
             self.fingerprints[way].store(fingerprint, Relaxed);
             Some(way)
         })
@@ -169,7 +139,9 @@ impl Set {
     /// The entries with all that was counted so far.
     fn current(&self, now_s: u64) -> parking_lot::MutexGuard<'_, Vec<Entry>> {
         let mut entries = self.entries.lock();
-        entries.iter_mut().for_each(|entry| entry.timeline.add(now_s, self.counters[entry.way].take()));
+        entries
+            .iter_mut()
+            .for_each(|entry| entry.timeline.add(now_s, self.slots[entry.way].take(&mut entry.latest)));
         entries
     }
 }
@@ -178,59 +150,96 @@ impl Set {
 pub(crate) struct ShapeStatistics {
     sets: Vec<Set>,
     /// The statements whose shapes found no slot, or were evicted.
-    others: Counters,
-    others_timeline: Mutex<Timeline>,
+    others: Slot,
+    others_timeline: Mutex<Timeline<ShapeTotals>>,
 }
 
 impl Default for ShapeStatistics {
     fn default() -> ShapeStatistics {
         let sets = std::iter::repeat_with(Set::default).take(SETS).collect();
-        ShapeStatistics { sets, others: Counters::default(), others_timeline: Mutex::default() }
+        ShapeStatistics { sets, others: Slot::default(), others_timeline: Mutex::default() }
     }
 }
 
 impl ShapeStatistics {
-    /// Counts the statements of a command that its client was allowed to run.
+    /// Counts the statements of a command, or the batch of a `getMore`.
     #[inline(never)]
-    pub(crate) fn record(
-        &self,
-        command: &'static str,
-        database: &str,
-        request: &Request,
-        effects: &Effects,
-        elapsed: Duration,
-    ) {
-        let mut micros_left = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-        let (mut documents_left, mut done) = (effects.written.or(effects.returned).unwrap_or(0), 0);
+    pub(crate) fn record(&self, execution: &Execution<'_>) {
+        let Execution { command, database, connection, request, reply, offload, ended, elapsed } = *execution;
+        let (plans, effects) = (offload.plan_counts(), &reply.effects);
+        let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        let mut left = [
+            micros,
+            effects.written.or(effects.returned).unwrap_or(0),
+            plans.keys_examined,
+            plans.docs_examined,
+        ];
+        // The cursor of a `bulkWrite` has only its results.
+        let account = offload.cursor_account().filter(|_| command != "bulkWrite");
+        if let Some(account) = account.filter(|_| command == "getMore") {
+            return self.record_batch(execution, &mut account.lock(), left);
+        }
+        let mut done = 0;
         statements::for_each(command, database, request, &mut |statement| {
             let fingerprint = statement.fingerprint();
             let set = &self.sets[fingerprint as usize % SETS];
-            let way = set.way_of(fingerprint).or_else(|| set.admit(fingerprint, statement));
-            let (own, all) = statement.share;
-            let [micros, documents] =
-                [micros_left, documents_left].map(|left| left.saturating_mul(own) / (all - done));
-            (micros_left, documents_left, done) =
-                (micros_left - micros, documents_left - documents, done + own);
-            way.map_or(&self.others, |way| &set.counters[way]).add(micros, documents);
+            let way = set.way_of(fingerprint).or_else(|| set.admit(fingerprint, statement, ended));
+            let ((own, all), mut work) = (statement.share, left);
+            if done + own < all {
+                work = left.map(|left| left.saturating_mul(own) / (all - done));
+                left.iter_mut().zip(work).for_each(|(left, taken)| *left -= taken);
+                done += own;
+            }
+            if let Some(account) = account {
+                *account.lock() = CursorAccount { shape: Some(fingerprint), spent: work };
+            }
+            let Tally { totals, latest } =
+                &mut *way.map_or(&self.others, |way| &set.slots[way]).tally(connection);
+            totals.add_start(work[0], &plans);
+            totals.add_batch(Work::default(), work, account.is_none());
+            (latest.ended, latest.micros) = (ended, work[0]);
+            if totals.count == 1 || latest.plans.as_ref().map_or(0, |known| known.stages) != plans.stages {
+                latest.plans = offload.plan_statistics();
+            }
         });
+    }
+
+    fn record_batch(&self, execution: &Execution<'_>, account: &mut CursorAccount, work: Work) {
+        let Some(fingerprint) = account.shape else { return };
+        let set = &self.sets[fingerprint as usize % SETS];
+        let mut tally =
+            set.way_of(fingerprint).map_or(&self.others, |way| &set.slots[way]).tally(execution.connection);
+        tally.totals.add_batch(account.spent, work, !execution.reply.streams);
+        account.spent.iter_mut().zip(work).for_each(|(spent, more)| *spent = spent.saturating_add(more));
+        (tally.latest.ended, tally.latest.micros) = (execution.ended, account.spent[0]);
     }
 
     /// Dates what was counted since the last call, and makes room for new shapes. Call it every few seconds.
     pub(crate) fn collect(&self, now: MonoTime) {
-        let (now_s, mut others) = (now.0.as_secs(), self.others.take());
+        let now_s = now.0.as_secs();
+        let mut others = self.current_others(now_s);
         for set in &self.sets {
             let mut entries = set.current(now_s);
             if entries.len() == WAYS {
                 entries.sort_by_cached_key(|entry| {
-                    [HOUR_S, KEPT.as_secs()].map(|period_s| entry.timeline.sum(now_s, period_s).micros)
+                    // A new shape competes by its rate, or it could never displace those with an hour behind them.
+                    let known_s = now.since(entry.admitted).as_secs().clamp(60, HOUR_S);
+                    let [hour, day] = [HOUR_S, KEPT.as_secs()]
+                        .map(|period_s| entry.timeline.sum(now_s, period_s).micros.sum);
+                    (hour / known_s, day)
                 });
                 for evicted in entries.drain(..EVICTED) {
                     set.fingerprints[evicted.way].store(FREE, Relaxed);
-                    others.add(evicted.timeline.sum(now_s, KEPT.as_secs()));
+                    others.absorb(evicted.timeline);
                 }
             }
         }
-        self.others_timeline.lock().add(now_s, others);
+    }
+
+    fn current_others(&self, now_s: u64) -> parking_lot::MutexGuard<'_, Timeline<ShapeTotals>> {
+        let mut others = self.others_timeline.lock();
+        others.add(now_s, self.others.take(&mut Latest::default()));
+        others
     }
 
     /// This node's part of a [`Workload`], of one collection or of all.
@@ -238,20 +247,23 @@ impl ShapeStatistics {
         let (now_s, period_s) = (now.0.as_secs(), u64::from(period_s));
         let mut listed = Vec::new();
         for set in &self.sets {
-            for Entry { shape, timeline, .. } in set.current(now_s).iter() {
+            for Entry { shape, admitted, latest, timeline, .. } in set.current(now_s).iter() {
                 let totals = timeline.sum(now_s, period_s);
-                if totals.count > 0 && namespace.is_none_or(|name| name == shape.namespace) {
-                    let command =
-                        Binary { subtype: BinarySubtype::Generic, bytes: shape.command.bytes().to_vec() };
-                    let mut entry = doc! { "ns": &shape.namespace, "command": command };
-                    entry.extend(totals.to_document());
+                if totals != ShapeTotals::default() && namespace.is_none_or(|name| name == shape.namespace) {
+                    let mut entry = doc! {
+                        "ns": &shape.namespace,
+                        "command": Binary { subtype: BinarySubtype::Generic, bytes: shape.command.bytes().to_vec() },
+                        "firstAgeMillis": now.since(*admitted).as_millis() as i64,
+                        "lastAgeMillis": now.since(latest.ended).as_millis() as i64,
+                        "lastMicros": long(latest.micros),
+                        "plan": latest.plans.as_ref().map(PlanStatistics::summary),
+                    };
+                    entry.extend(totals.encode());
                     listed.push(entry);
                 }
             }
         }
-        let mut others = self.others_timeline.lock();
-        others.add(now_s, self.others.take());
-        listed.push(others.sum(now_s, period_s).to_document());
+        listed.push(self.current_others(now_s).sum(now_s, period_s).encode());
         listed
     }
 }
@@ -259,33 +271,62 @@ impl ShapeStatistics {
 /// The statistics of several nodes for one period.
 pub(crate) struct Workload {
     /// The shape with the most time first.
-    pub(crate) shapes: Vec<(QueryShape, ShapeTotals)>,
+    pub(crate) shapes: Vec<ShapeReport>,
     /// The statements of all collections whose shapes were not kept.
     pub(crate) others: ShapeTotals,
+}
+
+/// One shape of a [`Workload`].
+pub(crate) struct ShapeReport {
+    pub(crate) shape: QueryShape,
+    pub(crate) totals: ShapeTotals,
+    /// How long ago a node began to count it, and how long ago it last ran. Nodes of older releases do not say.
+    pub(crate) first_age_ms: Option<i64>,
+    pub(crate) last_age_ms: Option<i64>,
+    pub(crate) last_micros: i64,
+    /// The `planSummary` of a recent execution.
+    pub(crate) plan: Option<String>,
+}
+
+impl ShapeReport {
+    fn decode(listed: &Document) -> Option<ShapeReport> {
+        let command =
+            document::validate::into_document(listed.get_binary_generic("command").ok()?.clone().into())
+                .ok()?;
+        Some(ShapeReport {
+            shape: QueryShape { namespace: listed.get_str("ns").ok()?.to_owned(), command },
+            totals: ShapeTotals::decode(listed),
+            first_age_ms: listed.get_i64("firstAgeMillis").ok(),
+            last_age_ms: listed.get_i64("lastAgeMillis").ok(),
+            last_micros: listed.get_i64("lastMicros").unwrap_or(0),
+            plan: listed.get_str("plan").ok().map(str::to_owned),
+        })
+    }
+
+    fn add(&mut self, mut other: ShapeReport) {
+        if other.last_age_ms.unwrap_or(i64::MAX) < self.last_age_ms.unwrap_or(i64::MAX) {
+            std::mem::swap(self, &mut other);
+        }
+        self.totals += other.totals;
+        self.first_age_ms = self.first_age_ms.max(other.first_age_ms);
+    }
 }
 
 impl Workload {
     /// Adds up what nodes have listed.
     pub(crate) fn merge(listed: impl IntoIterator<Item = Document>) -> Workload {
         let (mut by_shape, mut others) = (BTreeMap::new(), ShapeTotals::default());
-        let shape_of = |entry: &Document| {
-            let command =
-                document::validate::into_document(entry.get_binary_generic("command").ok()?.clone().into())
-                    .ok()?;
-            Some(QueryShape { namespace: entry.get_str("ns").ok()?.to_owned(), command })
-        };
         for entry in listed {
-            let sum = match shape_of(&entry) {
-                Some(shape) => {
-                    let key = (shape.namespace.clone(), shape.command.bytes().clone());
-                    &mut by_shape.entry(key).or_insert((shape, ShapeTotals::default())).1
-                }
-                None => &mut others,
+            let Some(mut report) = ShapeReport::decode(&entry) else {
+                others += ShapeTotals::decode(&entry);
+                continue;
             };
-            sum.add(ShapeTotals::from_document(&entry));
+            let key = (report.shape.namespace.clone(), report.shape.command.bytes().clone());
+            by_shape.remove(&key).into_iter().for_each(|known| report.add(known));
+            by_shape.insert(key, report);
         }
         let mut shapes = Vec::from_iter(by_shape.into_values());
-        shapes.sort_by_key(|(_, totals)| std::cmp::Reverse(totals.micros));
+        shapes.sort_by_key(|report| std::cmp::Reverse(report.totals.micros.sum));
         Workload { shapes, others }
     }
 }

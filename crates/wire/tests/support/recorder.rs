@@ -613,6 +613,18 @@ impl Recorder {
 }
 
 impl MonitoringBackend for Recorder {
+    fn lock_waits(&self) -> Vec<router::LockWait> {
+        Vec::new()
+    }
+
+    fn namespace_of(&self, _: base::ShardId) -> Option<Namespace> {
+        None
+    }
+
+    fn unused_indexes(&self, _: std::time::Duration) -> Vec<router::UnusedIndex> {
+        Vec::new()
+    }
+
     fn collection_stats<'a>(
         &'a self,
         cx: &'a OperationContext,

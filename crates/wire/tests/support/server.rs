@@ -75,6 +75,10 @@ impl Facts for FixedFacts {
         5
     }
 
+    fn effort(&self) -> wire::Effort {
+        wire::Effort::default()
+    }
+
     fn disk(&self) -> (u64, u64) {
         (1 << 30, 4 << 30)
     }

@@ -30,6 +30,11 @@ pub enum Source {
         /// Whether the shapes of the queries are returned, too.
         with_shapes: bool,
     },
+    /// `$queryStats`
+    QueryStatistics {
+        /// `psdbSeconds`: how far to look back.
+        seconds: Option<i64>,
+    },
     /// `$currentOp`, with its options
     Operations(Document),
     /// `$listSessions` and `$listLocalSessions`
@@ -104,7 +109,7 @@ pub(crate) fn requirement(name: &str) -> Option<Requirement> {
         "$collStats" | "$indexStats" | "$listSearchIndexes" | "$planCacheStats" | "$search"
         | "$searchMeta" => Requirement::Collection,
         "$documents" | "$querySettings" => Requirement::Database,
-        "$currentOp" | "$shardedDataDistribution" => Requirement::AdminDatabase,
+        "$currentOp" | "$queryStats" | "$shardedDataDistribution" => Requirement::AdminDatabase,
         "$listSessions" => Requirement::Sessions,
         "$listLocalSessions" => Requirement::LocalSessions,
         "$listClusterCatalog" => Requirement::ClusterCatalog,
@@ -122,6 +127,7 @@ impl Source {
             Source::IndexStatistics => "$indexStats",
             Source::PlanCache => "$planCacheStats",
             Source::QuerySettings { .. } => "$querySettings",
+            Source::QueryStatistics { .. } => "$queryStats",
             Source::Operations(_) => "$currentOp",
             Source::Sessions { local: false, .. } => "$listSessions",
             Source::Sessions { local: true, .. } => "$listLocalSessions",
@@ -270,6 +276,22 @@ pub(crate) fn parse_query_settings(argument: &Value<'_>, _: &Variables, out: &mu
         }
     }
     push(out, Source::QuerySettings { with_shapes })
+}
+
+pub(crate) fn parse_query_statistics(
+    argument: &Value<'_>,
+    _: &Variables,
+    out: &mut Vec<Stage>,
+) -> Result<()> {
+    let options = Options::of_stage("$queryStats", argument, &["psdbSeconds", "transformIdentifiers"])?;
+    if options.document("transformIdentifiers")?.is_some() {
+        let message = "$queryStats does not support 'transformIdentifiers': shapes have no values, but keep their names";
+        return Err(Error::new(Code::NOT_IMPLEMENTED, message));
+    }
+    push(
+        out,
+        Source::QueryStatistics { seconds: options.number("psdbSeconds")?.map(|seconds| seconds as i64) },
+    )
 }
 
 pub(crate) fn parse_operations(argument: &Value<'_>, _: &Variables, out: &mut Vec<Stage>) -> Result<()> {

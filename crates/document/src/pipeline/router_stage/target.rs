@@ -83,7 +83,7 @@ mod tests {
     fn an_unsupported_stage_on_a_database_names_its_alternative() {
         let target = PipelineTarget { database: Some("admin"), collection: None };
         for (name, alternative) in
-            [("$listSampledQueries", "psdbSlowQueries"), ("$queryStats", "psdbSlowQueries")]
+            [("$listSampledQueries", "$queryStats"), ("$listCatalog", "listCollections")]
         {
             let error = check_target(&[bson::bson!({ name: {} })], target).expect_err("unsupported");
             assert_eq!(error.code, Code(40324));

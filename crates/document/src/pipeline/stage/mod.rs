@@ -176,6 +176,7 @@ static STAGES: &[(&str, Parse)] = &[
     ("$planCacheStats", router_stage::source::parse_plan_cache),
     ("$project", project::parse),
     ("$querySettings", router_stage::source::parse_query_settings),
+    ("$queryStats", router_stage::source::parse_query_statistics),
     ("$rankFusion", router_stage::fusion::parse_ranks),
     ("$redact", redact::parse),
     ("$replaceRoot", replace_root::parse_root),
@@ -232,7 +233,7 @@ pub(super) fn find(name: &str) -> Result<Parse> {
 fn alternative(name: &str) -> Option<&'static str> {
     Some(match name {
         "$listCatalog" => "use $listClusterCatalog, listCollections or listIndexes",
-        "$listSampledQueries" | "$queryStats" => "use the command psdbSlowQueries, or the profiler",
+        "$listSampledQueries" => "use $queryStats, or the profiler",
         _ => return None,
     })
 }

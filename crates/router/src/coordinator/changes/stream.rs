@@ -170,7 +170,7 @@ impl Stream {
             if has_enough || has_advanced && tokio::time::Instant::now() >= until {
                 break;
             }
-            self.failure = self.window.advance(cx, self.next, goal, until).await.err();
+            self.failure = cx.offload.await_data(self.window.advance(cx, self.next, goal, until)).await.err();
             has_advanced = true;
         }
         if self.ready.is_empty() {

@@ -28,6 +28,7 @@ pub(super) async fn source_rows(
         (Source::Sessions { local, users }, _) => session_rows(reads, cx, *local, users).await?,
         (Source::DataDistribution, _) => reads.statistics.data_distribution(cx).await?,
         (Source::QuerySettings { with_shapes }, _) => query_settings_rows(reads, *with_shapes),
+        (Source::QueryStatistics { seconds }, _) => reads.cluster.query_statistics(cx, *seconds).await?,
         (Source::CollectionStatistics(parts), Some(namespace)) => {
             reads.statistics.statistics_rows(cx, namespace, parts).await?
         }

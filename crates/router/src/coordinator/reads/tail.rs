@@ -106,7 +106,9 @@ impl Tail {
         };
         // The client's limit ends the wait, and not the operation.
         let cx = &OperationContext { deadline: None, reads: self.reads.clone(), ..cx.clone() };
-        self.fill(client, cx, size, wait, batch).await
+        let filled = self.fill(client, cx, size, wait, batch);
+        // The shard waits, and does not say for how long.
+        if wait.is_zero() { filled.await } else { cx.offload.await_data(filled).await }
     }
 
     async fn fill(

@@ -77,6 +77,8 @@ pub struct TransactionMetrics {
 pub struct OpenTransaction {
     /// Its session, as the client calls it.
     pub session: SessionId,
+    /// The same as shards know it.
+    pub shard_session: SessionId,
     /// The connection of its first statement.
     pub connection: u64,
     /// The session's user.
@@ -152,12 +154,13 @@ impl Transaction {
     }
 
     /// `None` unless it is open.
-    fn describe(&self, now: MonoTime) -> Option<OpenTransaction> {
+    fn describe(&self, shard_session: SessionId, now: MonoTime) -> Option<OpenTransaction> {
         let (Phase::Open(at) | Phase::Committing(at)) = &self.phase else { return None };
         let writes = at.writes.as_ref()?;
         let size = writes.size();
         Some(OpenTransaction {
             session: self.client_session,
+            shard_session,
             connection: self.connection,
             user: self.user,
             number: self.number,
@@ -454,11 +457,11 @@ impl TransactionRegistry {
 
     /// The open transactions.
     pub(super) fn list(&self, now: MonoTime) -> Vec<OpenTransaction> {
-        let describe = |known: &mut Transaction| {
+        let describe = |(session, known): (&SessionId, &mut Transaction)| {
             self.abort_if_old(known, now);
-            known.describe(now)
+            known.describe(*session, now)
         };
-        self.sessions.lock().values_mut().filter_map(describe).collect()
+        self.sessions.lock().iter_mut().filter_map(describe).collect()
     }
 
     pub(super) fn metrics(&self, now: MonoTime) -> TransactionMetrics {

@@ -111,6 +111,7 @@ impl Writes {
                 .map(|left| self.cluster.clock.monotonic() + Duration::from_millis(left)),
             interrupt: interrupt.clone(),
             session: request.session,
+            connection: request.connection,
             txn_number: request.txn_number,
             identity: Some(request.identity),
             bypasses_validator: request.bypasses_validator,

@@ -7,6 +7,7 @@
 //! Always holds: nothing here is replicated, and all of it may be lost at any time. The commit still compares versions.
 
 mod table;
+pub(crate) mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use replica::bugs::Bug;
 use tokio::sync::Notify;
 
 use self::table::{Ahead, DocumentId, LockTable, Ticket, of_session};
+use self::waits::{LockWait, Waits};
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::large_transactions::SILENCE_MAX;
@@ -56,6 +58,7 @@ pub(super) struct OpenTransactions {
 
 struct Held {
     locks: LockTable,
+    waits: Waits,
     cached: BTreeMap<(Owner, ShardId), CachedWrites>,
     cached_bytes: usize,
     is_swept: bool,
@@ -64,6 +67,7 @@ struct Held {
 impl Held {
     fn release(&mut self, session: SessionId, selects: &dyn Fn(Owner, ShardId) -> bool) {
         self.locks.release(session, selects);
+        self.waits.release(session, selects);
         let removed =
             self.cached.extract_if(of_session(session), |(owner, shard), _| selects(*owner, *shard));
         self.cached_bytes -= removed.map(|(_, cached)| cached.memory_bytes()).sum::<usize>();
@@ -88,6 +92,19 @@ impl Drop for Queued<'_> {
     }
 }
 
+/// A connection that waits for the holder of a lock.
+struct Waiting<'a> {
+    open: &'a OpenTransactions,
+    holder: (Owner, ShardId),
+    connection: u64,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.open.held.lock().waits.end(self.holder, self.connection);
+    }
+}
+
 /// A plain write that is under way.
 pub(super) struct Writing<'a>(&'a AtomicU32);
 
@@ -102,7 +119,13 @@ impl OpenTransactions {
         let locks = LockTable::new(cluster.memory.reservation());
         Arc::new(OpenTransactions {
             cluster: Arc::clone(cluster),
-            held: Mutex::new(Held { locks, cached: BTreeMap::new(), cached_bytes: 0, is_swept: false }),
+            held: Mutex::new(Held {
+                locks,
+                waits: Waits::default(),
+                cached: BTreeMap::new(),
+                cached_bytes: 0,
+                is_swept: false,
+            }),
             has_locks: AtomicBool::new(false),
             writing: [const { AtomicU32::new(0) }; STRIPES],
         })
@@ -239,6 +262,21 @@ impl OpenTransactions {
         })
     }
 
+    /// Who has met the locks of the transactions that are still open.
+    pub(super) fn waits(&self) -> Vec<LockWait> {
+        self.held.lock().waits.list(self.cluster.node)
+    }
+
+    /// What is ahead of a place in a queue. If that is a holder, the connection waits for it until the guard is dropped.
+    fn look_ahead(&self, queued: &Queued<'_>, connection: u64) -> (Ahead, Option<Waiting<'_>>) {
+        let mut held = self.held.lock();
+        let ahead = held.locks.ahead_of(&queued.document, queued.ticket);
+        let Ahead::Holder { owner, .. } = ahead else { return (ahead, None) };
+        let holder = (owner, queued.document.0);
+        held.waits.begin(holder, connection, queued.ticket);
+        (ahead, Some(Waiting { open: self, holder, connection }))
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Held) -> T) -> T {
         let mut held = self.held.lock();
         let result = change(&mut held);
@@ -326,10 +364,8 @@ impl OpenTransactions {
             let waited = before + began.elapsed();
             cx.offload.note_lock_wait(waited);
             cx.check(now)?;
-            let (ahead, left) = (
-                self.held.lock().locks.ahead_of(&queued.document, queued.ticket),
-                limit.saturating_sub(waited),
-            );
+            let (ahead, _waiting) = self.look_ahead(queued, cx.connection);
+            let left = limit.saturating_sub(waited);
             if !waits_for(ahead) || left.is_zero() {
                 return Ok(ahead);
             }

@@ -36,7 +36,8 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             let message = format!("{namespace} is capped, so it has one shard under any key");
             return Err(Error::new(Code::INVALID_OPTIONS, message));
         }
-        let (workload, survey) = workload::collect(call, Some(&namespace), period_s).await?;
+        let (workload, survey) =
+            workload::collect(call.state, &call.context, Some(&namespace), period_s).await?;
         let mut analysis = Analysis::new(Layout::of(&record), &workload);
         sample(call, namespace, &mut analysis).await?;
         let mut report = analysis.report();

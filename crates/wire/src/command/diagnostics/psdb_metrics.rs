@@ -71,6 +71,8 @@ fn add_columns(fields: &mut Document, points: &[Option<Point>]) {
     }
     add("storedBytes", &|point| Some(point.space?.stored_bytes as f64));
     add("diskFreeBytes", &|point| Some(point.space?.free_bytes as f64));
+    add("cpuCores", &|point| point.cpu_cores);
+    add("fsyncMs", &|point| point.fsync_ms);
     add("p50Ms", &|point| quantile_ms(&point.values, 0.5));
     add("p99Ms", &|point| quantile_ms(&point.values, 0.99));
 }

@@ -1,8 +1,8 @@
-//! `psdbQueryShapes`: the reads and writes of all nodes by shape, slow or not.
+//! `psdbQueryShapes`: the reads and writes of all nodes by shape, slow or not, with the indexes that would help.
 
 use access::action;
 use base::{Namespace, Result};
-use bson::doc;
+use bson::{Document, doc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
@@ -11,12 +11,12 @@ use crate::call::{Call, Needs, Spec};
 use crate::fields::{Accepts, Field, field};
 use crate::metrics::LatencyKind;
 use crate::monitor::{self, workload};
-use crate::profiler::shape_statistics::Workload;
+use crate::profiler::shape_statistics::{ShapeReport, Workload};
 
-const FIELDS: &[Field] = &[field("ns", Accepts::String), workload::SECONDS];
+const FIELDS: &[Field] = &[field("limit", Accepts::Integer), field("ns", Accepts::String), workload::SECONDS];
 
 /// Further shapes count among the others.
-const LISTED_MAX: usize = 500;
+const LISTED_MAX: u64 = 500;
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
@@ -34,15 +34,27 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let namespace = call.fields.str("ns").map(Namespace::parse).transpose()?;
         let period_s = workload::period_s(call)?;
-        let (Workload { shapes, mut others }, survey) = workload::collect(call, namespace.as_ref(), period_s).await?;
-        shapes.iter().skip(LISTED_MAX).for_each(|(_, totals)| others.add(*totals));
-        let listed = shapes.iter().take(LISTED_MAX).map(|(shape, totals)| {
-            let mut listed = doc! { "ns": &shape.namespace, "shape": shape.text(), "command": shape.command.to_document() };
-            listed.extend(totals.to_document());
-            listed
-        });
-        let fields = doc! { "seconds": period_s, "shapes": Vec::from_iter(listed), "others": others.to_document() };
-        Ok(monitor::reply(fields, survey, 0))
+        let limit = call.fields.non_negative("limit")?.filter(|limit| *limit > 0).unwrap_or(LISTED_MAX);
+        let (Workload { shapes, mut others }, survey) =
+            workload::collect(call.state, &call.context, namespace.as_ref(), period_s).await?;
+        let (shapes, rest) = shapes.split_at(shapes.len().min(limit.min(LISTED_MAX) as usize));
+        rest.iter().for_each(|report| others += report.totals);
+        let now_ms = call.state.clock.wall_ms();
+        let (plans, advised) = workload::plans(call.state, shapes).await;
+        let listed =
+            Vec::from_iter(shapes.iter().zip(plans).map(|(report, plan)| describe(report, plan, now_ms)));
+        let fields = doc! { "seconds": period_s, "shapes": listed, "others": others.to_document() };
+        Ok(monitor::reply(fields, survey, advised))
     }
     .boxed()
+}
+
+fn describe(report: &ShapeReport, plan: Document, now_ms: i64) -> Document {
+    let shape = &report.shape;
+    let mut listed =
+        doc! { "ns": &shape.namespace, "shape": shape.text(), "command": shape.command.to_document() };
+    listed.extend(report.totals.to_document());
+    listed.insert("lastSeen", report.last_age_ms.map(|age_ms| monitor::before(now_ms, age_ms)));
+    listed.extend(plan);
+    listed
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use access::action;
 use base::Result;
-use bson::{DateTime, Document, doc};
+use bson::{Document, doc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use protocol::reply::Reply;
@@ -37,11 +37,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         }
         let mut queries = Vec::from_iter(by_shape.into_values());
         keep_largest(&mut queries, "totalMillis", LISTED_MAX);
-        for query in &mut queries {
-            let age_ms = query.remove("ageMillis").and_then(|age| age.as_i64()).unwrap_or(0);
-            query
-                .insert("lastSeen", DateTime::from_millis(call.state.clock.wall_ms().saturating_sub(age_ms)));
-        }
+        queries
+            .iter_mut()
+            .for_each(|query| monitor::replace_age(query, "lastSeen", call.state.clock.wall_ms()));
         let advised = advice::add(call.state, &mut queries).await;
         let slow_ms = long(call.state.profiler.slow_ms());
         Ok(monitor::reply(doc! { "slowMs": slow_ms, "queries": queries }, survey, advised))

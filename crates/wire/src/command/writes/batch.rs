@@ -25,11 +25,11 @@ pub(crate) fn check_retryable(call: &Call<'_>, any_multi: bool, what: &str) -> R
 /// The reply to insert, update or delete if nothing was written, because the first statement failed.
 pub(crate) fn refused_write(call: &Call<'_>, error: Error) -> Reply {
     let outcome = WriteReply { write_errors: vec![(0, error)], ..WriteReply::default() };
-    write_reply(&outcome, call.spec.name == "update")
+    write_reply(call, &outcome, call.spec.name == "update")
 }
 
 /// The reply to insert, update or delete.
-pub(crate) fn write_reply(outcome: &WriteReply, with_modified: bool) -> Reply {
+pub(crate) fn write_reply(call: &Call<'_>, outcome: &WriteReply, with_modified: bool) -> Reply {
     let mut reply = Reply::new();
     reply.effects.written = Some(outcome.n);
     reply.count("n", outcome.n);
@@ -49,6 +49,7 @@ pub(crate) fn write_reply(outcome: &WriteReply, with_modified: bool) -> Reply {
         reply.end();
     }
     if !outcome.write_errors.is_empty() {
+        count_errors(call, &outcome.write_errors);
         write_errors(&mut reply, &outcome.write_errors);
     }
     if !outcome.retried_statement_ids.is_empty() {
@@ -57,6 +58,15 @@ pub(crate) fn write_reply(outcome: &WriteReply, with_modified: bool) -> Reply {
         reply.values("retriedStmtIds", &ids);
     }
     reply.ok()
+}
+
+#[cold]
+fn count_errors(call: &Call<'_>, errors: &[(usize, Error)]) {
+    let collection = call.target.decode().and_then(|target| target.as_str()).unwrap_or_default();
+    let (namespace, now) = (format!("{}.{collection}", call.database), call.state.clock.monotonic());
+    for run in errors.chunk_by(|(_, one), (_, next)| one.code == next.code) {
+        call.state.profiler.errors.record(now, call.spec.name, &namespace, run[0].1.code, run.len());
+    }
 }
 
 fn write_errors(reply: &mut Reply, errors: &[(usize, Error)]) {

@@ -58,7 +58,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         check_retryable(call, command.statements.iter().any(WriteStatement::is_multi), "limit=0")?;
         call.state.metrics.operations.delete.add(command.statements.len() as u64);
         let outcome = call.state.backend.write(&call.context, command).await?;
-        Ok(write_reply(&outcome, false))
+        Ok(write_reply(call, &outcome, false))
     }
     .boxed()
 }

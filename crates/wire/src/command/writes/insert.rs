@@ -62,7 +62,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
                 Err(error) => return Box::pin(insert_buckets::after_error(call, error)).await,
             }
         };
-        Ok(write_reply(&merge(outcome, ordered, &positions, refusals), false))
+        Ok(write_reply(call, &merge(outcome, ordered, &positions, refusals), false))
     }
     .boxed()
 }

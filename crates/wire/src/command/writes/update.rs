@@ -73,7 +73,7 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             true => config_writes::run(call, &command).await?,
             false => call.state.backend.write(&call.context, command).await?,
         };
-        Ok(write_reply(&outcome, true))
+        Ok(write_reply(call, &outcome, true))
     }
     .boxed()
 }

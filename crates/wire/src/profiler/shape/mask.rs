@@ -1,6 +1,7 @@
 //! Takes the values out of a statement. One walk makes either a fingerprint, without allocating, or the masked fields.
 //!
-//! A value becomes `"?"`, and a regular expression an empty one. An array keeps two elements, which tell one value from several.
+//! A value becomes `"?"`, and a regular expression an empty one, or `^x` if an index can serve its prefix.
+//! An array keeps two elements, which tell one value from several.
 //! What only says how a statement works stays: directions of sorts, hints, `multi`, and the names of fields.
 //! Always holds: statements that differ only in values have the same fingerprint.
 
@@ -23,6 +24,8 @@ const DEPTH_MAX: u8 = 16;
 /// The values that stand for others, in BSON.
 const ANY_VALUE: &[u8] = b"\x02\0\0\0?\0";
 const ANY_REGEX: &[u8] = b"\0\0";
+const PREFIX_REGEX: &[u8] = b"^x\0\0";
+const PREFIX_PATTERN: &[u8] = b"\x03\0\0\0^x\0";
 
 /// What a value is to its statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +122,14 @@ impl<S: Sink> Walk<S> {
         if field.is_document() || field.is_array() {
             self.nested(field, role, depth);
         } else if field.tag == ElementType::RegularExpression as u8 {
-            self.sink.kept(RawElement { value: ANY_REGEX, ..field });
+            let is_prefix =
+                has_prefix(field.value) && !field.value.rsplit(|byte| *byte == 0).nth(1).is_some_and(widens);
+            self.sink.kept(RawElement { value: if is_prefix { PREFIX_REGEX } else { ANY_REGEX }, ..field });
+        } else if field.name == b"$regex"
+            && field.tag == ElementType::String as u8
+            && field.value.get(4..).is_some_and(has_prefix)
+        {
+            self.sink.kept(RawElement { value: PREFIX_PATTERN, ..field });
         } else if role == Role::Structure && field.value.len() <= KEPT_BYTES_MAX {
             self.bytes_left = self.bytes_left.saturating_sub(field.value.len());
             self.sink.kept(field);
@@ -164,6 +174,17 @@ impl<S: Sink> Walk<S> {
         }
         self.sink.close(outer.name, is_array);
     }
+}
+
+/// Whether all matches of a pattern begin with the same character.
+fn has_prefix(pattern: &[u8]) -> bool {
+    matches!(pattern, [b'^', first, next, ..] if !b"\0.[(\\$".contains(first) && !b"?*{".contains(next))
+        && !pattern.contains(&b'|')
+}
+
+/// Whether the options of a regular expression let it match without its prefix.
+fn widens(options: &[u8]) -> bool {
+    options.iter().any(|option| b"imx".contains(option))
 }
 
 /// `items.` of `items.17.price`: positions, dates and ids in a path are values.

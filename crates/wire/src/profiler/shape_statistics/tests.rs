@@ -15,8 +15,17 @@ fn request(command: &str) -> (&'static str, Request) {
 
 fn run(statistics: &ShapeStatistics, times: usize, command: &str) {
     let (name, request) = request(command);
-    for _ in 0..times {
-        statistics.record(name, "shop", &request, &Effects::default(), Duration::from_millis(1));
+    for connection in 0..times {
+        statistics.record(&Execution {
+            command: name,
+            database: "shop",
+            connection: connection as u64,
+            request: &request,
+            reply: &Reply::new(),
+            offload: &Offload::default(),
+            ended: minute(0),
+            elapsed: Duration::from_millis(1),
+        });
     }
 }
 
@@ -37,6 +46,8 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
         "{find: 'c', filter: {a: VALUE, b: {$in: [1, 2, VALUE]}}, sort: {at: -1}, comment: VALUE}",
         "{find: 'c', filter: {a: VALUE, b: {$in: [1, 2, VALUE]}}, sort: {at: 1}}",
         "{find: 'c', filter: {a: /secret/}}",
+        "{find: 'c', filter: {a: /^secret/}}",
+        "{find: 'c', filter: {a: {$regex: '^secret'}}}",
         "{find: 'c', filter: {a: VALUE}}",
         "{find: 'c', limit: 1, filter: {_id: {secret: VALUE}}}",
         "{find: 'c', filter: {_id: {$gt: VALUE}}}",
@@ -54,7 +65,7 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
     }
     let listed = statistics.list(minute(0), None, 60);
     assert_eq!(listed.len(), commands.len() + 1);
-    for (shape, totals) in Workload::merge(listed).shapes {
+    for ShapeReport { shape, totals, .. } in Workload::merge(listed).shapes {
         let kept = shape.command.to_document().to_string();
         assert!(totals.count == 2 && !kept.contains("secret"), "{kept}");
     }
@@ -64,7 +75,7 @@ fn statements_that_differ_in_values_share_a_shape_without_them() {
 fn a_read_has_the_shape_that_it_has_among_slow_operations() {
     let command = "{find: 'c', filter: {$or: [{a: 1}, {b: {$in: [1, 2]}}, {c: /x/}]}, sort: {at: -1}, limit: 9, lsid: {}}";
     let (name, request) = request(command);
-    assert_eq!(workload(&[(1, command)]).shapes[0].0.text(), crate::profiler::shape::of(name, &request));
+    assert_eq!(workload(&[(1, command)]).shapes[0].shape.text(), crate::profiler::shape::of(name, &request));
 }
 
 #[test]
@@ -74,9 +85,9 @@ fn each_statement_of_a_batch_counts_with_its_part_of_the_time() {
         "{bulkWrite: 1, nsInfo: [{ns: 'x.y'}, {ns: 'shop.c'}], ops: [{insert: 0}, {insert: 0}, {insert: 0},
         {update: 1, filter: {a: 2}, updateMods: {$inc: {n: 1}}}]}";
     let shapes = workload(&[(1, update), (1, bulk)]).shapes;
-    let seen = Vec::from_iter(
-        shapes.iter().map(|(shape, totals)| (shape.namespace.as_str(), totals.count, totals.micros)),
-    );
+    let seen = Vec::from_iter(shapes.iter().map(|ShapeReport { shape, totals, .. }| {
+        (shape.namespace.as_str(), totals.count, totals.micros.sum)
+    }));
     assert_eq!(seen, [("shop.c", 2, 750), ("x.y", 1, 750), ("shop.c", 1, 500)]);
 }
 
@@ -88,7 +99,7 @@ fn a_period_has_only_its_own_statements() {
         statistics.collect(minute(at));
     }
     let count = |period_s| {
-        Workload::merge(statistics.list(minute(2_000), Some("shop.c"), period_s)).shapes[0].1.count
+        Workload::merge(statistics.list(minute(2_000), Some("shop.c"), period_s)).shapes[0].totals.count
     };
     assert_eq!([300, 3_600, u32::MAX].map(count), [1, 11, 111]);
 }
@@ -104,8 +115,8 @@ fn a_flood_of_shapes_is_bounded_and_displaces_no_frequent_one() {
         statistics.collect(minute(round));
     }
     let Workload { shapes, others } = Workload::merge(statistics.list(minute(3), None, 3_600));
-    assert!(shapes.len() <= SETS * WAYS && shapes[..3].iter().all(|(_, totals)| totals.count == 5));
-    assert_eq!(shapes.iter().map(|(_, totals)| totals.count).sum::<u64>() + others.count, 3 * 1_505);
+    assert!(shapes.len() <= SETS * WAYS && shapes[..3].iter().all(|report| report.totals.count == 5));
+    assert_eq!(shapes.iter().map(|report| report.totals.count).sum::<u64>() + others.count, 3 * 1_505);
 }
 
 #[test]
@@ -113,5 +124,5 @@ fn a_large_statement_is_cut_and_keeps_its_options() {
     let fields = Vec::from_iter((0..2_000).map(|number| format!("f{number}: 1"))).join(", ");
     let shapes =
         workload(&[(1, &format!("{{update: 'c', updates: [{{q: {{{fields}}}, multi: true}}]}}"))]).shapes;
-    assert_eq!(shapes[0].0.statement().get_bool("multi").ok(), Some(true));
+    assert_eq!(shapes[0].shape.statement().get_bool("multi").ok(), Some(true));
 }

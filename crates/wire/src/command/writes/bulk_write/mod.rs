@@ -73,9 +73,11 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             .collect::<Result<_>>()?;
         check_retryable(call, operations.iter().any(Operation::is_multi), "multi=true")?;
         count(call, &operations);
-        let kinds: Vec<Kind> = operations.iter().map(|operation| operation.kind).collect();
+        let (kinds, targets): (Vec<Kind>, Vec<_>) =
+            operations.iter().map(|operation| (operation.kind, namespaces.get(operation.namespace))).unzip();
         let ordered = call.fields.bool("ordered").unwrap_or(true);
         let executed = execute::execute(call, &namespaces, operations, &statement_ids, ordered).await?;
+        count_errors(call, &targets, &executed);
         reply(call, &kinds, &executed).await
     }
     .boxed()
@@ -105,6 +107,16 @@ fn count(call: &Call<'_>, operations: &[Operation]) {
         [(Kind::Insert, &counters.insert), (Kind::Update, &counters.update), (Kind::Delete, &counters.delete)]
     {
         counter.add(operations.iter().filter(|operation| operation.kind == kind).count() as u64);
+    }
+}
+
+/// Adds the failed operations to the statistics of errors, each under its own collection.
+fn count_errors(call: &Call<'_>, targets: &[Option<&Namespace>], executed: &Executed) {
+    for operation in targets.iter().zip(&executed.outcomes) {
+        if let (Some(target), Some(Outcome::Failed(error))) = operation {
+            let now = call.state.clock.monotonic();
+            call.state.profiler.errors.record(now, call.spec.name, &target.full_name(), error.code, 1);
+        }
     }
 }
 

@@ -70,7 +70,7 @@ async fn run(call: &Call<'_>, namespace: Namespace) -> Result<Reply> {
         tokio::task::yield_now().await;
     }
     writer.flush().await?;
-    Ok(write_reply(&writer.outcome(buckets.len()), false))
+    Ok(write_reply(call, &writer.outcome(buckets.len()), false))
 }
 
 /// Writes measurements in batches, and collects the errors of their buckets.
