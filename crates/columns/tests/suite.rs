@@ -1,0 +1,14 @@
+//! The tests of `columns`, in one program.
+
+#[path = "../../../fuzz/checks/block.rs"]
+mod checks;
+#[path = "../../document/tests/support/seed.rs"]
+mod seed;
+
+mod generate;
+
+mod damage;
+mod format;
+mod reading;
+mod round_trips;
+mod sizes;
