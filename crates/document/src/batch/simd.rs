@@ -26,11 +26,14 @@ pub(crate) fn zip<A: Copy, B: Copy, R: Copy + Default>(
 
 /// Replaces each target by a function of it and an item.
 pub(crate) fn update<T: Copy, A: Copy>(targets: &mut [T], items: &[A], function: impl Fn(T, A) -> T) {
-    dispatch!(Level::new(), _simd => {
-        for (target, item) in targets.iter_mut().zip(items) {
-            *target = function(*target, *item);
+    // Parameters tell the compiler what captures do not: no target overlaps an item or the function's constants.
+    #[inline(always)]
+    fn run<T: Copy, A: Copy>(targets: &mut [T], items: &[A], function: impl Fn(T, A) -> T) {
+        for at in 0..targets.len().min(items.len()) {
+            targets[at] = function(targets[at], items[at]);
         }
-    });
+    }
+    dispatch!(Level::new(), _simd => run(targets, items, function));
 }
 
 /// Replaces each target by a function of it and a pair of items.
@@ -40,13 +43,20 @@ pub(crate) fn update_by_pairs<T: Copy, A: Copy, B: Copy>(
     right: &[B],
     function: impl Fn(T, A, B) -> T,
 ) {
-    dispatch!(Level::new(), _simd => {
+    #[inline(always)]
+    fn run<T: Copy, A: Copy, B: Copy>(
+        targets: &mut [T],
+        left: &[A],
+        right: &[B],
+        function: impl Fn(T, A, B) -> T,
+    ) {
         let count = targets.len();
         let (left, right) = (&left[..count], &right[..count]);
         for at in 0..count {
             targets[at] = function(targets[at], left[at], right[at]);
         }
-    });
+    }
+    dispatch!(Level::new(), _simd => run(targets, left, right, function));
 }
 
 /// Combines all items.
