@@ -89,31 +89,46 @@ fn assert_same(
     );
 }
 
+/// The documents with only the paths that the stages need. `None` if they need all.
+fn with_needed_paths(
+    documents: &[Document],
+    stages: &[Stage],
+    variables: &Variables,
+) -> Option<Vec<Document>> {
+    let paths = needed_paths(&Filter::everything(), None, None, stages, variables)?;
+    let paths: Vec<_> = paths.iter().map(|(path, need)| (path.parts(), need)).collect();
+    documents.iter().map(|document| prune(&document.into(), &paths).as_document().cloned()).collect()
+}
+
+#[test]
+fn a_replaced_field_is_needed_for_its_place() {
+    let given = [bson!({ "$set": { "a": 7 } }), bson!({ "$project": { "b": 1, "a": 1 } })];
+    let stages = parse(&given, &Variables::default()).expect("valid");
+    let needed =
+        with_needed_paths(&[doc! { "a": { "x": 1 }, "b": 2, "c": 3 }], &stages, &Variables::default());
+    assert_eq!(needed, Some(vec![doc! { "a": {}, "b": 2 }]));
+}
+
 #[test]
 fn columns_of_the_needed_paths_give_the_rows_and_the_errors_of_the_row_evaluator() {
     const CASES: usize = 2_000;
     let (mut answered, mut failed, mut pruned) = (0, 0, 0);
     for generator in generators(CASES) {
-        let (given, variables) = (
-            Vec::from_iter((0..=generator.below(3)).flat_map(|_| generator.stages())),
-            generator.variables(),
-        );
+        let given = Vec::from_iter((0..=generator.below(3)).flat_map(|_| generator.stages()));
+        let variables = generator.variables();
         let Some(stages) = parse(&given, &variables) else { continue };
-        let (mut documents, cx) = (
-            Vec::from_iter((0..36).map(|_| generator.document())),
-            context().with_variables(variables.clone()),
-        );
+        // Long runs and small dictionaries have loops of their own.
+        let repeats = if generator.below(20) == 0 { 20 } else { 1 };
+        let mut documents = Vec::from_iter((0..36).flat_map(|_| vec![generator.document(); repeats]));
+        let cx = context().with_variables(variables.clone());
         let expected = run(&stages, &stored(documents.clone()), true, &cx);
-        if let Some(paths) = needed_paths(&Filter::everything(), None, None, &stages, &variables) {
-            let paths: Vec<_> = paths.iter().map(|(path, need)| (path.parts(), need)).collect();
-            documents = documents
-                .into_iter()
-                .filter_map(|document| prune(&document.into(), &paths).as_document().cloned())
-                .collect();
+        if let Some(needed) = with_needed_paths(&documents, &stages, &variables) {
+            documents = needed;
             pruned += 1;
         }
-        let batches =
-            documents.chunks(generator.pick(&[17, 33])).map(|documents| batch(&generator, documents));
+        let batches = documents
+            .chunks(repeats * generator.pick(&[17, 33]))
+            .map(|documents| batch(&generator, documents));
         assert_same(&run_batches(&stages, batches.collect(), false, &cx), &expected, &given);
         answered += usize::from(!expected.0.is_empty());
         failed += usize::from(expected.1.is_some());
@@ -143,6 +158,34 @@ fn packed_groups_merge_like_partial_rows() {
             run(&merging, &stored(partials), false, &cx)
         });
         assert_same(&actual, &expected, &given);
+    }
+}
+
+#[test]
+fn a_packed_row_with_a_wrong_column_is_refused() {
+    let given = [
+        bson!({ "$group": { "_id": "$a", "sum": { "$sum": "$b" }, "set": { "$addToSet": "$a" }, "all": { "$push": "$b" } } }),
+    ];
+    let halves = parse(&given, &Variables::default()).and_then(|stages| stages[0].halves());
+    let Some((Stage::PartialGroup(mut group), merging)) = halves else { panic!("a group has halves") };
+    group.packs_states = true;
+    let rows = stored([doc! { "a": "x", "b": 1 }, doc! { "a": "y", "b": 2.5 }]);
+    let packed = run(&[Stage::PartialGroup(group)], &rows, false, &context()).0.remove(0);
+    assert_eq!(run(&merging, &stored([packed.clone()]), false, &context()).0.len(), 2);
+    let faults: [fn(&mut Vec<u8>); 4] = [
+        |bytes| bytes.truncate(9),
+        |bytes| bytes.push(0),
+        |bytes| bytes[4] = 0x14,
+        |bytes| *bytes = vec![0; 4],
+    ];
+    for (field, column) in [(0, 1), (0, 4), (1, 1), (1, 2), (2, 1)] {
+        for fault in faults {
+            let mut row = packed.clone();
+            let columns = row.get_array_mut("s").expect("states")[field].as_array_mut().expect("columns");
+            let Bson::Binary(binary) = &mut columns[column] else { panic!("a column is binary") };
+            fault(&mut binary.bytes);
+            assert!(run(&merging, &stored([row]), false, &context()).1.is_some(), "{field} {column}");
+        }
     }
 }
 

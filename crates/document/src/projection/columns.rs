@@ -144,7 +144,13 @@ impl Fields {
                     paths.add_below(&part, inner.needs(mode, below, root)?.as_ref())
                 }
                 FieldAction::Keep | FieldAction::Drop | FieldAction::Fields(_) => {}
-                FieldAction::Computed(expression) => expression.add_needs(below, root)?,
+                FieldAction::Computed(expression) => {
+                    expression.add_needs(below, root)?;
+                    if mode == Mode::Exclusion && used.is_some() {
+                        // The new value takes the place of the old one among the fields.
+                        paths.add(&part, Need::Shape);
+                    }
+                }
                 FieldAction::Slice(_) => paths.add(&part, Need::Whole),
                 FieldAction::ElementMatch(_) => return None,
             }
