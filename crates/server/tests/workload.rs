@@ -73,6 +73,10 @@ async fn query_stats_has_whole_cursors_of_all_nodes_and_no_waiting() {
     assert!(number(row, "metrics.totalExecMicros.sum") > number(row, "metrics.firstResponseExecMicros.sum"));
     assert!(!listed.to_string().contains("private"), "{listed}");
 
+    run(&elm, "test", "{findAndModify: 'd', query: {}, update: {a: 1}, upsert: true}").await;
+    let listed = run(&ash, "admin", "{psdbQueryShapes: 1, ns: 'test.d'}").await;
+    assert_eq!(number(parts(&listed, "shapes")[0], "documents"), 1);
+
     run(&elm, "test", "{create: 'log', capped: true, size: 4096}").await;
     run(&elm, "test", "{insert: 'log', documents: [{}]}").await;
     let reads = async || number(&run(&elm, "admin", "{serverStatus: 1}").await, "opLatencies.reads.ops");
@@ -136,10 +140,14 @@ async fn errors_and_unused_indexes_are_those_of_all_nodes() {
 
     let before = bson::DateTime::now();
     let indexes = "{key: {idle: 1}, name: 'idle'}, {key: {r: 1}, name: 'read'}, {key: {w: 1}, name: 'write'},
+        {key: {t: 'text'}, name: 'text'}, {key: {j: 1}, name: 'join'},
         {key: {n: 1}, name: 'unique', unique: true}, {key: {at: 1}, name: 'ttl', expireAfterSeconds: 9}";
     run(&ash, "test", &format!("{{createIndexes: 'c', indexes: [{indexes}]}}")).await;
-    await_reply(&elm, doc! { "psdbUnusedIndexes": 1 }, &|reply| parts(reply, "indexes").len() == 3).await;
+    await_reply(&elm, doc! { "psdbUnusedIndexes": 1 }, &|reply| parts(reply, "indexes").len() == 5).await;
     run(&elm, "test", "{find: 'c', filter: {r: 1}}").await;
+    let stages = "{$limit: 1}, {$lookup: {from: 'c', localField: 'n', foreignField: 'j', as: 'x'}}";
+    run(&elm, "test", &format!("{{aggregate: 'c', pipeline: [{stages}], cursor: {{}}}}")).await;
+    run(&elm, "test", "{find: 'c', filter: {$text: {$search: 'word'}}}").await;
     run(&elm, "test", "{delete: 'c', deletes: [{q: {w: 1}, limit: 0}]}").await;
     let listed = run(&elm, "admin", "{psdbUnusedIndexes: 1}").await;
     let [index] = parts(&listed, "indexes")[..] else { panic!("{listed}") };
@@ -148,7 +156,7 @@ async fn errors_and_unused_indexes_are_those_of_all_nodes() {
         "{index}"
     );
     await_reply(&elm, doc! { "psdbUnusedIndexes": 1, "seconds": 1 }, &|reply| {
-        parts(reply, "indexes").len() == 3
+        parts(reply, "indexes").len() == 5
     })
     .await;
     stop([elm, ash]).await;

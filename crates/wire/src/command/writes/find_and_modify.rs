@@ -111,6 +111,7 @@ fn statement(call: &Call<'_>, target: ReadSpec) -> Result<WriteStatement> {
 
 fn reply(call: &Call<'_>, outcome: &FindAndModifyReply) -> Reply {
     let mut reply = Reply::with_capacity(outcome.value.as_ref().map_or(0, |value| value.bytes().len()) + 256);
+    reply.effects.written = Some(outcome.n);
     reply.begin_document("lastErrorObject");
     reply.count("n", outcome.n);
     if let Some(updated_existing) = outcome.updated_existing {
