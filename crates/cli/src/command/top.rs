@@ -23,7 +23,7 @@ const PERIOD_S_MAX: i64 = 86_400;
 #[command(after_help = "Examples:\n  \
     psdb top\n  \
     psdb top --last 10s --watch\n  \
-    psdb top shop.orders --last 1d --limit 50 --json")]
+    psdb top shop.orders --last 1d --limit 50")]
 pub(super) struct Arguments {
     /// Show only this collection, as DATABASE.COLLECTION.
     namespace: Option<String>,
@@ -35,8 +35,8 @@ pub(super) struct Arguments {
     /// Most rows of each list.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=500))]
     limit: u16,
-    /// Print one JSON document.
-    #[arg(long)]
+    /// Print one JSON document, with all rows.
+    #[arg(long, conflicts_with = "limit")]
     json: bool,
     /// Refresh until Ctrl-C.
     #[arg(long)]
@@ -74,8 +74,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 /// The document of `--json`, and the pause that the server asks for.
 async fn read(client: &Client, arguments: &Arguments) -> Result<(Document, Duration), Failure> {
-    let mut shapes =
-        doc! { "psdbQueryShapes": 1, "seconds": arguments.last, "limit": i32::from(arguments.limit) };
+    let mut shapes = doc! { "psdbQueryShapes": 1, "seconds": arguments.last };
     shapes.extend(arguments.namespace.iter().map(|name| ("ns".to_owned(), Bson::from(name))));
     let commands = [
         (&[("shapes", "shapes"), ("others", "otherShapes")][..], shapes),

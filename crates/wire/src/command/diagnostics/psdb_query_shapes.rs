@@ -13,10 +13,10 @@ use crate::metrics::LatencyKind;
 use crate::monitor::{self, workload};
 use crate::profiler::shape_statistics::{ShapeReport, Workload};
 
-const FIELDS: &[Field] = &[field("limit", Accepts::Integer), field("ns", Accepts::String), workload::SECONDS];
+const FIELDS: &[Field] = &[field("ns", Accepts::String), workload::SECONDS];
 
 /// Further shapes count among the others.
-const LISTED_MAX: u64 = 500;
+const LISTED_MAX: usize = 500;
 
 pub(crate) const SPEC: Spec = Spec {
     fields: FIELDS,
@@ -34,10 +34,9 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let namespace = call.fields.str("ns").map(Namespace::parse).transpose()?;
         let period_s = workload::period_s(call)?;
-        let limit = call.fields.non_negative("limit")?.filter(|limit| *limit > 0).unwrap_or(LISTED_MAX);
         let (Workload { shapes, mut others }, survey) =
             workload::collect(call.state, &call.context, namespace.as_ref(), period_s).await?;
-        let (shapes, rest) = shapes.split_at(shapes.len().min(limit.min(LISTED_MAX) as usize));
+        let (shapes, rest) = shapes.split_at(shapes.len().min(LISTED_MAX));
         rest.iter().for_each(|report| others += report.totals);
         let now_ms = call.state.clock.wall_ms();
         let (plans, advised) = workload::plans(call.state, shapes).await;
