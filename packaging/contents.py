@@ -30,11 +30,16 @@ class BuildError(Exception):
 
 @dataclass(frozen=True)
 class File:
-    """A file with these bytes or those of another file. Without a source, it is a folder."""
+    """A file with these bytes or those of another file. Without a source, it is a folder or a symbolic link."""
 
     source: bytes | Path | None
     mode: int = 0o644
     owner: int = 0
+    link: str = ""
+
+    @staticmethod
+    def link_to(target: str) -> "File":
+        return File(None, 0o777, link=target)
 
     def read(self) -> bytes:
         return self.source.read_bytes() if isinstance(self.source, Path) else self.source or b""
@@ -42,6 +47,8 @@ class File:
 
 # Files by their relative paths.
 Tree = dict[str, File]
+# The other names of the program, under a prefix. They are not on the path, where MongoDB's programs may be.
+OTHER_NAMES = {f"lib/psdb/bin/{name}": File.link_to("../../../bin/psdb") for name in ("mongod", "mongosh")}
 
 
 @dataclass(frozen=True)
@@ -96,6 +103,8 @@ def write_tar(path: Path, tree: Tree, time: int, *, with_folders: bool = True) -
         for name, file in sorted(entries.items()):
             contents, entry = file.read(), tarfile.TarInfo(name)
             entry.type = tarfile.DIRTYPE if file.source is None else tarfile.REGTYPE
+            if file.link:
+                entry.type, entry.linkname = tarfile.SYMTYPE, file.link
             entry.size, entry.mode, entry.mtime = len(contents), file.mode, time
             entry.uid = entry.gid = file.owner
             archive.addfile(entry, io.BytesIO(contents))

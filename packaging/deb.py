@@ -5,7 +5,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from contents import DESCRIPTION, PACKAGING, File, Release, Tree, output
+from contents import DESCRIPTION, OTHER_NAMES, PACKAGING, File, Release, Tree, output
 
 COPYRIGHT = b"""PSDB is licensed under the Apache License 2.0: see /usr/share/common-licenses/Apache-2.0.
 THIRD-PARTY.md has the licences of the libraries and data that the program contains.
@@ -19,6 +19,7 @@ def installed_files(release: Release) -> Tree:
         "usr/share/doc/psdb/copyright": File(COPYRIGHT),
         "usr/share/doc/psdb/THIRD-PARTY.md": release.licences["THIRD-PARTY.md"],
     }
+    tree |= {f"usr/{path}": file for path, file in OTHER_NAMES.items()}
     tree |= {f"usr/share/{path}": file for path, file in release.completions.items()}
     tree |= {f"usr/share/doc/psdb/{path}": file for path, file in release.documents.items()}
     tree |= {f"usr/lib/systemd/system/{path.name}": File(path) for path in PACKAGING.glob("systemd/*.service")}
@@ -58,7 +59,8 @@ def write(folder: Path, release: Release, work: Path) -> None:
         " The package has systemd units for a node and for a continuous backup.",
     }
     settings = [path for path in sorted(tree) if path.startswith("etc/")]
-    sums = {path: hashlib.md5(tree[path].read(), usedforsecurity=False) for path in sorted(tree) if path not in settings}
+    regular = [path for path in sorted(tree) if path not in settings and not tree[path].link]
+    sums = {path: hashlib.md5(tree[path].read(), usedforsecurity=False) for path in regular}
     tree["DEBIAN/control"] = File("".join(f"{name}: {value}\n" for name, value in control.items()).encode())
     tree["DEBIAN/conffiles"] = File("".join(f"/{path}\n" for path in settings).encode())
     tree["DEBIAN/md5sums"] = File("".join(f"{md5.hexdigest()}  {path}\n" for path, md5 in sums.items()).encode())
@@ -66,6 +68,9 @@ def write(folder: Path, release: Release, work: Path) -> None:
     root = work / "root"
     for name, file in tree.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
+        if file.link:
+            (root / name).symlink_to(file.link)
+            continue
         (root / name).write_bytes(file.read())
         (root / name).chmod(file.mode)
     # Folders inherit the setgid bit, which dpkg-deb refuses.

@@ -7,6 +7,8 @@ import gzip
 import hashlib
 import json
 import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -36,20 +38,38 @@ SETTINGS = {
 }
 
 
-def libraries(program: Path) -> Tree:
-    """The loader and the libraries, with the records and licences of their packages. Scanners for vulnerabilities read the records."""
+@dataclass(frozen=True)
+class Image:
+    name: str
+    settings: Mapping[str, object]
+    layer: Tree
+
+
+def linked(program: Path) -> list[Path]:
+    """The loader and the libraries of a program."""
     listed = output("ldd", program)
     if "not found" in listed:
         raise BuildError(f"this machine lacks a library of the program:\n{listed}")
-    paths = [Path(path) for path in re.findall(r"(/\S+) \(0x", listed)]
+    return [Path(path) for path in re.findall(r"(/\S+) \(0x", listed)]
+
+
+def package_records(packages: Iterable[str]) -> Tree:
+    """The records and licences of Debian packages. Scanners for vulnerabilities read the records."""
+    tree = {}
+    for package in packages:
+        record = output("dpkg-query", "--status", f"{package}:{output('dpkg', '--print-architecture').strip()}")
+        tree[f"var/lib/dpkg/status.d/{package}"] = File(record.encode())
+        tree[f"usr/share/doc/{package}/copyright"] = File(Path("/usr/share/doc", package, "copyright"))
+    return tree
+
+
+def libraries(program: Path) -> Tree:
+    paths = linked(program)
     # Before version 2.34, the C library loads these to resolve host names.
     paths += [found for path in paths if path.name == "libc.so.6" for kind in ("files", "dns")
               if (found := path.with_name(f"libnss_{kind}.so.2")).exists()]
     tree = {str(path.relative_to("/")): File(path, 0o755) for path in paths}
-    for package in ("libc6", "libgcc-s1"):
-        record = output("dpkg-query", "--status", f"{package}:{output('dpkg', '--print-architecture').strip()}")
-        tree[f"var/lib/dpkg/status.d/{package}"] = File(record.encode())
-        tree[f"usr/share/doc/{package}/copyright"] = File(Path("/usr/share/doc", package, "copyright"))
+    tree |= package_records(("libc6", "libgcc-s1"))
     for name in ("GPL-3", "LGPL-2.1"):
         tree[f"usr/share/common-licenses/{name}"] = File(Path("/usr/share/common-licenses", name))
     return tree | {"etc/os-release": File(Path("/etc/os-release"))}
@@ -66,21 +86,28 @@ def public_authorities() -> Tree:
     }
 
 
-def layer(release: Release) -> Tree:
+def common_files(release: Release) -> Tree:
+    """What the program needs in any image."""
     tree = {
         "usr/bin/psdb": File(release.program, 0o755),
+        "etc/nsswitch.conf": File(b"passwd: files\ngroup: files\nhosts: files dns\n"),
+        "tmp": File(None, 0o1777),
+    }
+    tree |= {f"usr/share/doc/psdb/{path}": file for path, file in release.licences.items()}
+    return tree | libraries(release.program) | public_authorities()
+
+
+def image(release: Release) -> Image:
+    tree = {
         "etc/passwd": File(f"root:x:0:0::/:\npsdb:x:{USER}:{USER}::/var/lib/psdb:\n".encode()),
         "etc/group": File(f"root:x:0:\npsdb:x:{USER}:\n".encode()),
-        "etc/nsswitch.conf": File(b"passwd: files\ngroup: files\nhosts: files dns\n"),
         "etc/psdb": File(None, 0o755),
-        "tmp": File(None, 0o1777),
         # A new volume gets the owner of the folder where it is mounted. The compose file uses all three.
         "var/lib/psdb": File(None, 0o700, USER),
         "srv/secret": File(None, 0o700, USER),
         "srv/public": File(None, 0o755, USER),
     }
-    tree |= {f"usr/share/doc/psdb/{path}": file for path, file in release.licences.items()}
-    return tree | libraries(release.program) | public_authorities()
+    return Image("psdb", SETTINGS, common_files(release) | tree)
 
 
 def digest(contents: bytes) -> str:
@@ -99,8 +126,8 @@ def encode(value: object) -> bytes:
     return json.dumps(value, sort_keys=True).encode()
 
 
-def write(path: Path, release: Release, work: Path) -> None:
-    write_tar(work / "layer.tar", layer(release), release.time)
+def write(path: Path, image: Image, release: Release, work: Path) -> None:
+    write_tar(work / "layer.tar", image.layer, release.time)
     files = (work / "layer.tar").read_bytes()
     compressed = gzip.compress(files, 6, mtime=0)
     created = datetime.fromtimestamp(release.time, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -109,7 +136,7 @@ def write(path: Path, release: Release, work: Path) -> None:
         "created": created,
         "os": "linux",
         "architecture": ARCHITECTURES.get(release.architecture, release.architecture),
-        "config": SETTINGS | {"Labels": {f"org.opencontainers.image.{name}": value for name, value in labels.items()}},
+        "config": dict(image.settings) | {"Labels": {f"org.opencontainers.image.{name}": value for name, value in labels.items()}},
         "rootfs": {"type": "layers", "diff_ids": [digest(files)]},
         "history": [{"created": created, "created_by": "packaging/build"}],
     })
@@ -119,7 +146,7 @@ def write(path: Path, release: Release, work: Path) -> None:
         "config": descriptor("config.v1+json", config),
         "layers": [descriptor("layer.v1.tar+gzip", compressed)],
     })
-    tag = f"psdb:{release.version}"
+    tag = f"{image.name}:{release.version}"
     # Engines expand the short name in the same way, so `psdb:VERSION` finds the loaded image.
     names = dict.fromkeys(("io.containerd.image.name", "org.opencontainers.image.ref.name"), f"docker.io/library/{tag}")
     index = {"schemaVersion": 2, "manifests": [descriptor("manifest.v1+json", manifest) | {"annotations": names}]}

@@ -1,6 +1,6 @@
 """Loads the image with buildah, and runs it with runc, the runtime of Docker and Kubernetes.
 
-Every container has a read-only root, no capabilities, and the program as its process 1.
+Every container has a read-only root, no capabilities unless its plan has some, and the program as its process 1.
 """
 
 import itertools
@@ -17,10 +17,10 @@ RUNC = ("runc", "--root", "/run/runc", "--rootless", "true")
 
 
 class Image:
-    def __init__(self, transport: str) -> None:
+    def __init__(self, transport: str, pattern: str = "*.image.tar") -> None:
         store = WORK / f"images-{next(NUMBERS)}"
         buildah = ("buildah", "--storage-driver", "vfs", "--root", store / "root", "--runroot", store / "run")
-        run(*buildah, "pull", "--quiet", f"{transport}:{built('*.image.tar')}")
+        run(*buildah, "pull", "--quiet", f"{transport}:{built(pattern)}")
         (self.name,) = json.loads(run(*buildah, "images", "--json"))[0]["names"]
         self.settings = json.loads(run(*buildah, "inspect", "--type", "image", self.name))["OCIv1"]["config"]
         self.root = Path(run(*buildah, "mount", run(*buildah, "from", "--pull-never", self.name).strip()).strip())
@@ -42,6 +42,7 @@ class Plan:
     # The source and `ro` or `rw`, by target.
     mounts: dict[str, tuple[Path, str]] = field(default_factory=dict)
     user: tuple[int, int] | None = None
+    capabilities: list[str] = field(default_factory=list)
 
 
 class Container:
@@ -89,7 +90,7 @@ def specification(image: Image, plan: Plan, network_namespace: str | None) -> di
             "args": image.settings["Entrypoint"] + (plan.arguments or image.settings["Cmd"]),
             "env": [f"{name}={value}" for name, value in environment.items()],
             "cwd": image.settings["WorkingDir"],
-            "capabilities": {},
+            "capabilities": dict.fromkeys(("bounding", "effective", "permitted"), plan.capabilities),
             "noNewPrivileges": True,
         },
     }

@@ -38,6 +38,12 @@ def installed() -> Root:
     return root
 
 
+def test_the_names_of_mongodb_stay_off_the_path(installed: Root) -> None:
+    paths = installed.run("dpkg", "--listfiles", "psdb").split()
+    assert sorted(path for path in paths if "/mongo" in path) == ["/usr/lib/psdb/bin/mongod", "/usr/lib/psdb/bin/mongosh"]
+    assert installed.run("/usr/lib/psdb/bin/mongod", "--version").startswith("db version")
+
+
 def test_a_driver_writes_within_a_minute_and_the_data_outlasts_the_package() -> None:
     root, began = Root(), time.monotonic()
     install(root)

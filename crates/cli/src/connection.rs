@@ -21,6 +21,8 @@ const PASSWORD_VARIABLE: &str = "PSDB_PASSWORD";
 /// The variable with the name server for the records of `mongodb+srv://`, if that is not the system's.
 const NAME_SERVER_VARIABLE: &str = "PSDB_NAME_SERVER";
 const DNS_PORT: u16 = 53;
+/// The variable with the private port of the node whose init script is running. Such scripts expect it at `localhost:27017`.
+pub(crate) const INIT_PORT_VARIABLE: &str = "PSDB_INITDB_PORT";
 
 /// The options for the address, the user and TLS, shared by all subcommands that need a server.
 #[derive(clap::Args, Clone)]
@@ -224,7 +226,7 @@ pub fn prompted_options(uri: &str) -> Result<ConnectionString, Failure> {
 /// Parses a connection string, or just HOST:PORT.
 fn parse_uri(uri: &str) -> Result<ConnectionString, Failure> {
     let uri = if uri.contains("://") { uri.to_owned() } else { format!("mongodb://{uri}") };
-    let options = ConnectionString::parse_with(&uri, name_server()?).map_err(|error| match error {
+    let mut options = ConnectionString::parse_with(&uri, name_server()?).map_err(|error| match error {
         ClientError::Unreachable(reason) => Failure::unreachable(reason),
         error => Failure::usage(format!("the connection string is not valid: {error}")),
     })?;
@@ -232,7 +234,17 @@ fn parse_uri(uri: &str) -> Result<ConnectionString, Failure> {
         .warnings
         .iter()
         .for_each(|warning| crate::output::warn(format!("psdb: in the connection string, {warning}")));
+    redirect_init_script(&mut options);
     Ok(options)
+}
+
+fn redirect_init_script(options: &mut ConnectionString) {
+    if let Some(port) = std::env::var(INIT_PORT_VARIABLE).ok().and_then(|port| port.parse().ok())
+        && let [only] = options.hosts.as_mut_slice()
+        && matches!((only.host.as_str(), only.port), ("localhost" | "127.0.0.1" | "::1", 27_017))
+    {
+        (only.host, only.port, options.direct) = ("127.0.0.1".to_owned(), port, true);
+    }
 }
 
 fn name_server() -> Result<Option<SocketAddr>, Failure> {

@@ -6,6 +6,7 @@ mod administer;
 mod architecture;
 mod backups;
 mod connecting;
+mod doctor;
 mod earlier_directories;
 mod end_to_end;
 mod environment;

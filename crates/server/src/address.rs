@@ -27,7 +27,7 @@ pub(crate) fn default_admin(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Parses `address:port` or `address`, where the address may be a host name.
-pub(crate) fn address(text: &str) -> Result<SocketAddr, Failure> {
+pub fn address(text: &str) -> Result<SocketAddr, Failure> {
     address_or_port(text, PORT_DEFAULT)
 }
 

@@ -160,6 +160,11 @@ impl Certificates {
         Ok(())
     }
 
+    /// When the certificate for other nodes expires, in seconds since 1970.
+    pub(crate) fn expiry_s(&self) -> Option<i64> {
+        tls::expiry_s(self.issued.lock().as_ref()?.credential.certificates().next()?)
+    }
+
     /// Issues the certificate for other nodes, and the one for clients.
     fn issue(&self, authority: &Authority) -> tls::Result<Credential> {
         if let Some(clients) = self.clients.as_ref().filter(|clients| clients.needs_issued()) {

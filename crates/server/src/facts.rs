@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bson::{Document, doc};
 use router::Host;
+use rustix::process::{Signal, getpid, kill_process};
 use storage::DataDirectory;
 use storage::group_commit::GroupCommitStatistics;
-use wire::{Facts, Machine};
+use wire::{Facts, Machine, ProcessRequest};
 
 use crate::logging::RecentLog;
 use crate::memory::{machine_memory_bytes, read, status_bytes};
@@ -78,7 +79,7 @@ impl Facts for ProcessFacts {
         let settings = &self.settings;
         let mut options = doc! {
             "net": {
-                "bindIp": settings.listen.ip().to_string(),
+                "bindIp": Vec::from_iter(settings.client_ips().map(|ip| ip.to_string())).join(","),
                 "port": i32::from(settings.listen.port()),
                 "maxIncomingConnections": long(settings.max_connections as u64),
             },
@@ -110,6 +111,15 @@ impl Facts for ProcessFacts {
 
     fn set_log_level(&self, level: i32) {
         self.recent.set_level(level);
+    }
+
+    fn request(&self, request: ProcessRequest) {
+        let signal = match request {
+            ProcessRequest::Stop => Signal::TERM,
+            ProcessRequest::RotateLog if self.settings.is_initialising => return,
+            ProcessRequest::RotateLog => Signal::USR1,
+        };
+        kill_process(getpid(), signal).expect("a process may signal itself");
     }
 
     fn status(&self) -> Document {

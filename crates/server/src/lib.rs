@@ -47,24 +47,28 @@ mod place;
 
 // What operators see of the node.
 mod facts;
+mod setup;
 mod startup;
 mod admin;
 
 // The node, and the ways to run it.
 mod node;
 mod process;
+mod initialisation;
 mod read_only;
 mod recover;
 
+pub use address::address as client_address;
 pub use advertise::Advertise;
 pub use config::check_config;
 pub use failure::Failure;
 pub use first_user::{FirstUser, FirstUserOptions};
+pub use initialisation::{Initialisation, initialise};
 pub use logging::LogFormat;
 pub use node::Server;
 pub use options::{Options, Settings};
 pub use password_reset::reset_password;
-pub use process::main;
+pub use process::{check_not_mongodb, directory_holder, main, main_with};
 pub use read_only::read_only_main;
 pub use recover::Recovery;
 pub use recovery::{Member, Plan, ShardPlan};
@@ -72,3 +76,4 @@ pub use security_options::{
     AdmissionFiles, ClientTls, SecurityOptions, SecuritySettings, TlsMode, create_secret,
 };
 pub use system::{OsEntropy, SystemClock};
+pub use wire::{MONGODB_VERSION, StartupParameters};

@@ -21,7 +21,7 @@ use replica::ThreadSpawner;
 use replica::spawn::Spawner;
 use router::{Host, Router, RouterOptions};
 use rpc::Network;
-use storage::{EngineRaftLog, TemporaryFiles};
+use storage::{DataDirectory, EngineRaftLog, TemporaryFiles};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::info;
@@ -40,6 +40,7 @@ const APPLY_THREADS: usize = 2;
 
 /// A running node.
 pub struct Server {
+    directory: Arc<DataDirectory>,
     address: SocketAddr,
     peer_address: SocketAddr,
     admin: Option<Admin>,
@@ -100,7 +101,7 @@ impl Server {
             node: place.identity.node_id,
             host: Arc::new(host.clone()),
             peers: Arc::new(network.clone()),
-            describe: ground.describe(described.clone()),
+            describe: ground.describe(described.clone(), certificates.clone()),
             entropy: ground.entropy.clone(),
             spawner,
             memory: ground.memory,
@@ -118,6 +119,11 @@ impl Server {
         let state = ground.wire_state(&engines, &host, &router, recent.clone());
         Recorder::restore(state.clone(), ground.directory.clone()).await;
         ground.service.set_router(router.clone());
+        if let Some(parameters) = &ground.settings.mongod {
+            // Before the background tasks, because a parameter may turn expiry off.
+            let applied = parameters.apply(&state).await;
+            applied.map_err(|error| Failure::Start(format!("cannot set the parameters: {error}")))?;
+        }
         let mut background = background::start(&ground, &router, &host, &network, certificates, &recent);
         background.push(tokio::spawn(locating));
         background.push(tokio::spawn(founding.clone().watch(ground.warnings.clone())));
@@ -130,6 +136,10 @@ impl Server {
             }
         }
         ground.serve(engines, (host, router, network), background, state, founding)
+    }
+
+    pub(crate) fn directory(&self) -> &DataDirectory {
+        &self.directory
     }
 
     /// The address for clients.

@@ -4,7 +4,7 @@
 //! defaults, and refuses invalid values with a message that names the option.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use base::limits::{CONNECTIONS_MAX, DISK_RESERVE_BYTES_DEFAULT};
@@ -32,6 +32,10 @@ pub struct Options {
     /// `address:port`; port 0 for any free one. Default: port 27017 on 127.0.0.1, or, if the node joins a cluster on other
     /// machines, on the address from which this machine reaches them.
     pub listen: Option<String>,
+    /// Further addresses for clients, with the same port.
+    pub also_listen: Vec<IpAddr>,
+    /// The parameters of a node that is started as `mongod`. Its process must handle SIGUSR1, which asks for a new log file.
+    pub mongod: Option<wire::StartupParameters>,
     /// The address for other nodes: `address:port`. Default: the address of `listen`, with its port plus 100.
     pub peer_listen: Option<String>,
     /// The host name or address by which others reach the node, with a port if that is forwarded. Default: the addresses
@@ -92,6 +96,12 @@ pub struct Settings {
     pub data: PathBuf,
     /// The address for clients.
     pub listen: SocketAddr,
+    /// Further addresses for clients, with the same port.
+    pub also_listen: Vec<IpAddr>,
+    /// The parameters of a node that is started as `mongod`.
+    pub mongod: Option<wire::StartupParameters>,
+    /// Whether the node runs only for init scripts.
+    pub is_initialising: bool,
     /// The address for other nodes.
     pub peer_listen: SocketAddr,
     /// Where others reach the node, if not at these addresses.
@@ -205,16 +215,22 @@ impl Options {
             Some(given) => Some(admin_address(given)?),
             None => Some(configured_admin.unwrap_or_else(|| default_admin(listen))),
         };
-        for reachable in [Some(listen), Some(peer_listen), admin].into_iter().flatten() {
+        let for_clients = || {
+            [listen].into_iter().chain(self.also_listen.iter().map(|ip| SocketAddr::new(*ip, listen.port())))
+        };
+        for reachable in for_clients().chain([peer_listen]).chain(admin) {
             check_loopback(reachable, auth || insecure)?;
         }
-        let needs_tls = !listen.ip().is_loopback() && !insecure;
+        let needs_tls = for_clients().any(|address| !address.ip().is_loopback()) && !insecure;
         let security = self.security.clone().or(file.security()).resolve(needs_tls)?;
         let others = nodes.iter().enumerate().filter(|(other, _)| Some(*other) != position);
         let name = self.name.clone().or_else(|| Some(node?.name.clone()));
         Ok(Settings {
             data,
             listen,
+            also_listen: self.also_listen.clone(),
+            mongod: self.mongod.clone(),
+            is_initialising: false,
             peer_listen,
             advertise: advertise.or_else(|| node?.advertise.clone()),
             advertise_client: advertise_client.or_else(|| node?.advertise_client.clone()),
@@ -256,6 +272,11 @@ impl Options {
 }
 
 impl Settings {
+    /// The addresses on which the node listens for clients.
+    pub(crate) fn client_ips(&self) -> impl Iterator<Item = IpAddr> {
+        [self.listen.ip()].into_iter().chain(self.also_listen.iter().copied())
+    }
+
     /// The node's name, or its address if it has no name. The catalog then gives it a short one.
     pub(crate) fn name_at(&self, address: &str) -> String {
         if self.is_named { self.name.clone() } else { address.to_owned() }

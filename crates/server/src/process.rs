@@ -1,8 +1,11 @@
 //! Runs a node as a process, with a runtime, logs and signal handlers.
 
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
+use storage::DataDirectory;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
 
@@ -12,22 +15,41 @@ use crate::options::{Options, Settings};
 use crate::runtime::run_until_exit;
 use crate::{Failure, Server};
 
+/// Is told the address for clients when the node serves them. It runs in the node's runtime, and its failure stops the node.
+type OnServing<'a> = &'a dyn Fn(SocketAddr) -> Result<(), Failure>;
+
+/// Fails if this is a data directory of MongoDB. Changes nothing in it.
+pub fn check_not_mongodb(data: &Path) -> Result<(), Failure> {
+    DataDirectory::check_not_mongodb(data).map_err(|fault| Failure::Start(fault.message))
+}
+
+/// The id of the process that runs a node in this directory.
+pub fn directory_holder(data: &Path) -> Option<u32> {
+    DataDirectory::holder(data)
+}
+
 /// Runs a node until SIGTERM or SIGINT, or until it fails. The result determines the exit code. It was already logged
 /// unless it is [`Failure::Options`]. A node that must be rebuilt executes the program again, with the same arguments.
 /// The process must exit afterwards.
 pub fn main(options: &Options) -> Result<(), Failure> {
+    main_with(options, &|_| Ok(()))
+}
+
+/// Like [`main`], for a caller that must know when the node serves.
+pub fn main_with(options: &Options, on_serving: OnServing<'_>) -> Result<(), Failure> {
     let settings = options.resolve()?;
     let recent = Arc::new(RecentLog::default());
     logging::start(settings.log_format, &recent);
-    run_until_exit(run(settings, recent)).inspect_err(|failure| error!("{failure}"))
+    run_until_exit(run(settings, recent, on_serving)).inspect_err(|failure| error!("{failure}"))
 }
 
-async fn run(settings: Settings, recent: Arc<RecentLog>) -> Result<(), Failure> {
+async fn run(settings: Settings, recent: Arc<RecentLog>, on_serving: OnServing<'_>) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    match run_server(settings.clone(), recent.clone(), &mut signals).await {
+    match run_server(settings.clone(), recent.clone(), &mut signals, on_serving).await {
         // This happens at most once: the second start creates no cluster.
         Err(Failure::Claimed(call)) => {
-            run_server(Settings { claimed_by: Some(*call), ..settings }, recent, &mut signals).await
+            run_server(Settings { claimed_by: Some(*call), ..settings }, recent, &mut signals, on_serving)
+                .await
         }
         ended => ended,
     }
@@ -37,6 +59,7 @@ async fn run_server(
     settings: Settings,
     recent: Arc<RecentLog>,
     signals: &mut Signals,
+    on_serving: OnServing<'_>,
 ) -> Result<(), Failure> {
     let mut server = tokio::select! {
         started = Server::start_with_log(settings, recent) => {
@@ -48,6 +71,9 @@ async fn run_server(
             return Ok(());
         }
     };
+    if let Err(failure) = on_serving(server.address()) {
+        return server.stop().await.and(Err(failure));
+    }
     let started = Instant::now();
     tokio::select! {
         name = signals.next() => {
@@ -63,13 +89,13 @@ async fn run_server(
     }
 }
 
-struct Signals {
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Signals {
-    fn listen() -> Result<Signals, Failure> {
+    pub(crate) fn listen() -> Result<Signals, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::Start(format!("cannot handle signals: {error}")));
         Ok(Signals {
@@ -78,7 +104,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",

@@ -6,7 +6,7 @@ use crate::Failure;
 
 /// Runs the node until it ends. The process must exit afterwards. It does not wait for tasks that are still running or blocked on the
 /// disk: whatever was acknowledged is durable.
-pub(crate) fn run_until_exit(node: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) fn run_until_exit<T>(node: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(base::limits::STACK_BYTES)

@@ -7,11 +7,13 @@ mod ballast;
 mod as_found;
 mod credentials;
 mod identity;
+mod initialisation;
 mod mailbox;
 mod metrics;
 mod replacement;
 mod saved;
 mod set_aside;
+mod unopened;
 
 use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -38,7 +40,7 @@ pub struct DataDirectory {
 
 impl DataDirectory {
     /// Opens `path`, or creates it, and locks it. Fails with a sentence for the operator when another process has it
-    /// open, when a newer version wrote it, or when it holds data and its identity file is missing.
+    /// open, when MongoDB or a newer version wrote it, or when it holds data and its identity file is missing.
     pub fn open(path: &Path) -> Result<DataDirectory> {
         if path.as_os_str().is_empty() || path.exists() && !path.is_dir() {
             return Err(Fault::directory(format!(
@@ -46,6 +48,7 @@ impl DataDirectory {
                 path.display()
             )));
         }
+        DataDirectory::check_not_mongodb(path)?;
         create_folder(path)?;
         let lock = lock(path)?;
         set_aside::finish(path)?;

@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use crate::credential::{read, read_authorities};
+use crate::credential::{expiry_s, read, read_authorities};
 use crate::nodes::{cannot_use, optional_client_check};
 use crate::provider::provider;
 use crate::{Credential, Fingerprint, Result, Stream, starts_tls};
@@ -45,6 +45,7 @@ struct Loaded {
     issued: Option<Credential>,
     /// The hashes of the files.
     seen: Vec<Fingerprint>,
+    expiry_s: Option<i64>,
 }
 
 /// A connection of a client after the handshake.
@@ -79,6 +80,11 @@ impl ClientAcceptor {
     /// Whether the certificate must come from the cluster's authority.
     pub fn needs_issued(&self) -> bool {
         self.files.credential.is_none()
+    }
+
+    /// When the first certificate of the chain in use expires, in seconds since 1970.
+    pub fn expiry_s(&self) -> Option<i64> {
+        self.config.load().as_ref()?.expiry_s
     }
 
     /// Sets the certificate from the cluster's authority, for new connections.
@@ -124,8 +130,9 @@ impl ClientAcceptor {
                 config.with_client_cert_verifier(optional_client_check(Arc::new(read_authorities(path)?))?)
             }
         };
+        let expiry_s = credential.certificates().filter_map(expiry_s).min();
         let config = config.with_single_cert(credential.chain, credential.key).map_err(cannot_use)?;
-        self.config.store(Some(Arc::new(Loaded { config: Arc::new(config), issued, seen })));
+        self.config.store(Some(Arc::new(Loaded { config: Arc::new(config), issued, seen, expiry_s })));
         Ok(())
     }
 

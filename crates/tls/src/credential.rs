@@ -115,6 +115,11 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<Range<i64>> {
     Some(validity.not_before.timestamp()..validity.not_after.timestamp())
 }
 
+/// When a certificate expires, in seconds since 1970.
+pub fn expiry_s(certificate: &[u8]) -> Option<i64> {
+    validity(certificate).map(|valid| valid.end)
+}
+
 /// Certificates as PEM text.
 pub fn certificates_to_pem(certificates: &[impl AsRef<[u8]>]) -> String {
     certificates.iter().map(|der| pem_block("CERTIFICATE", der.as_ref())).collect()

@@ -35,7 +35,7 @@ mod tests;
 pub use acceptor::{Accepted, AcceptorFiles, ClientAcceptor};
 pub use authority::{Authority, new_key_pair};
 pub use connector::{Connector, ConnectorOptions};
-pub use credential::{Credential, certificates_from_pem, certificates_to_pem};
+pub use credential::{Credential, certificates_from_pem, certificates_to_pem, expiry_s};
 pub use error::{Error, Result};
 pub use invitation::{Fingerprint, Invitation, random_bytes};
 pub use nodes::{Admission, Expected, NodeTls, Peer, is_valid_for, node_name};

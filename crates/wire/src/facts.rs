@@ -37,6 +37,17 @@ pub trait Facts: Send + Sync + 'static {
     fn set_log_level(&self, level: i32);
     /// The section `psdb` of `serverStatus`: storage and replication.
     fn status(&self) -> Document;
+    /// Passes a client's request on to a process that was started as `mongod`.
+    fn request(&self, _request: ProcessRequest) {}
+}
+
+/// What a client may ask of the process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProcessRequest {
+    /// To stop cleanly.
+    Stop,
+    /// To begin a new log file.
+    RotateLog,
 }
 
 /// The machine that the process runs on.

@@ -41,6 +41,7 @@ mod read_only;
 mod query_settings;
 mod monitor;
 mod key_advice;
+mod doctor;
 
 // The commands.
 mod command;
@@ -57,11 +58,15 @@ mod connection;
 mod listener;
 pub mod browser;
 mod password_reset;
+mod startup_parameters;
 mod service;
 
-pub use facts::{Effort, Facts, LogEntry, Machine};
+pub use doctor::{CertificateExpiry, NodeSetup};
+pub use facts::{Effort, Facts, LogEntry, Machine, ProcessRequest};
 pub use history::{DiskSpace, SAMPLE_INTERVAL};
 pub use listener::serve;
 pub use password_reset::PasswordReset;
 pub use replica_set::{OwnNode, REPLICA_SET_LABEL};
+pub use startup_parameters::StartupParameters;
 pub use state::{Settings, WireState};
+pub use version::MONGODB_VERSION;

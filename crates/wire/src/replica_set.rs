@@ -18,7 +18,8 @@ use router::Members;
 /// The label of a node with the name of the set.
 pub const REPLICA_SET_LABEL: &str = "psdbReplicaSet";
 
-/// The setting with the address that `replSetInitiate` has given a node while it was the only one.
+/// The setting with the address that `replSetInitiate` has given a node while it was the only one. It is `true` if a node that
+/// was started as `mongod` was initiated with its own address.
 fn initiated_setting(node: NodeId) -> String {
     format!("replicaSet:{node}")
 }
@@ -30,6 +31,8 @@ pub struct OwnNode {
     pub facts: NodeFacts,
     /// Whether the operator has chosen the address for clients, so that `replSetInitiate` cannot.
     pub has_chosen_address: bool,
+    /// Whether it was started as `mongod`.
+    pub is_mongod: bool,
 }
 
 /// The cluster as a replica set.
@@ -69,6 +72,16 @@ impl ReplicaSet {
     /// The change by which the only node gets this address.
     pub(crate) fn initiate(&self, host: &str) -> Result<SettingChange> {
         SettingChange::set(initiated_setting(self.own), host)
+    }
+
+    /// Whether this is a single node that has no record of a `replSetInitiate`.
+    pub(crate) fn lacks_initiation(&self, settings: &catalog::Settings) -> bool {
+        self.hosts.len() == 1 && settings.get(&initiated_setting(self.own)).is_none()
+    }
+
+    /// The change that records a `replSetInitiate` which leaves the address as it is.
+    pub(crate) fn record_initiation(&self) -> Result<SettingChange> {
+        SettingChange::set(initiated_setting(self.own), true)
     }
 
     /// Whether this node is the primary.

@@ -187,6 +187,11 @@ impl WireState {
         self.topology().set.is_some()
     }
 
+    /// Whether the node was started as `mongod`.
+    pub(crate) fn is_mongod(&self) -> bool {
+        self.settings.node.as_ref().is_some_and(|node| node.is_mongod)
+    }
+
     /// What `hello` says of the cluster now.
     pub(crate) fn topology(&self) -> Topology {
         let Some(own) = &self.settings.node else { return Topology::default() };

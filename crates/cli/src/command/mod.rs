@@ -16,6 +16,7 @@ mod count;
 mod del;
 mod delete;
 mod demo;
+mod doctor;
 mod environment;
 mod export;
 mod file_options;
@@ -31,6 +32,7 @@ mod kv;
 mod load;
 mod manual;
 mod migrate;
+mod mongod;
 mod mongosh;
 mod node;
 mod output_file;
@@ -55,6 +57,7 @@ mod update;
 mod user;
 mod watch;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -75,6 +78,7 @@ struct CommandLine {
 #[derive(Subcommand)]
 enum Command {
     Start(start::Arguments),
+    Mongod(mongod::Arguments),
     Config(config::Arguments),
     Ready(ready::Arguments),
     Demo(demo::Arguments),
@@ -97,6 +101,7 @@ enum Command {
     Export(export::Arguments),
     Bench(bench::Arguments),
     Status(status::Arguments),
+    Doctor(doctor::Arguments),
     Top(top::Arguments),
     Shard(shard::Arguments),
     Reshard(reshard::Arguments),
@@ -111,15 +116,32 @@ enum Command {
     Man,
 }
 
-/// Parses the command line, runs the subcommand, and returns its exit code.
+/// Runs the program that its name stands for, and returns the exit code.
 pub fn main() -> ExitCode {
+    let mut words = Vec::from_iter(std::env::args_os());
+    let name = words.first().and_then(|path| Path::new(path).file_name()?.to_str()).unwrap_or_default();
+    // Launchers keep their programs under names such as `mongod-x64-debian-8.0.16`.
+    match name.split('-').next() {
+        Some("mongod") => exit_code(mongod::run(words)),
+        Some("mongosh" | "mongo") => mongosh::main(words),
+        _ if words.get(1).is_some_and(|word| word == "mongod") => exit_code(mongod::run(words.split_off(1))),
+        _ => psdb(),
+    }
+}
+
+/// Parses the command line, and runs the subcommand.
+fn psdb() -> ExitCode {
     let matches = manual::with_overview(CommandLine::command()).try_get_matches();
     let matches = matches.unwrap_or_else(|error| start::with_environment_note(error).exit());
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Command::Mongosh(forwarded) = line.command {
         return mongosh::main(forwarded.with_name());
     }
-    match run(line.command) {
+    exit_code(run(line.command))
+}
+
+fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {
@@ -141,7 +163,7 @@ fn run(command: Command) -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()?;
     let outcome = runtime.block_on(async {
         match command {
-            Command::Start(_) | Command::Config(_) | Command::Mongosh(_) => Ok(()),
+            Command::Start(_) | Command::Mongod(_) | Command::Config(_) | Command::Mongosh(_) => Ok(()),
             Command::Ready(arguments) => ready::run(arguments).await,
             Command::Demo(arguments) => demo::run(arguments).await,
             Command::Shell(arguments) => shell::run(arguments).await,
@@ -162,6 +184,7 @@ fn run(command: Command) -> Result<(), Failure> {
             Command::Export(arguments) => export::run(arguments).await,
             Command::Bench(arguments) => bench::run(arguments).await,
             Command::Status(arguments) => status::run(arguments).await,
+            Command::Doctor(arguments) => doctor::run(arguments).await,
             Command::Top(arguments) => top::run(arguments).await,
             Command::Shard(arguments) => shard::run(arguments).await,
             Command::Reshard(arguments) => reshard::run(arguments).await,

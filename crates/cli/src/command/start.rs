@@ -1,9 +1,10 @@
 //! `psdb start`: runs a node.
 
 use std::env::VarError;
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 
 use super::environment;
 use crate::failure::Failure;
@@ -198,10 +199,24 @@ fn first_password() -> Result<Option<String>, Failure> {
     }
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
-    let options = server::Options {
+/// The options that the variables give to a node in this directory, which has no other nodes.
+pub(super) fn options_of_single_node(data: &Path) -> Result<server::Options, Failure> {
+    let words = ["start".into(), OsString::from_iter(["--data=".as_ref(), data.as_os_str()])];
+    let matches = Arguments::augment_args(clap::Command::new("start")).try_get_matches_from(words);
+    let arguments = matches.and_then(|matches| Arguments::from_arg_matches(&matches));
+    let arguments = arguments.map_err(|error| Failure::usage(format!("{error}{}", environment_note())))?;
+    if arguments.read_only || arguments.config.is_some() || !arguments.join.is_empty() {
+        return Err(Failure::usage("PSDB_CONFIG, PSDB_JOIN and PSDB_READ_ONLY need 'psdb start'"));
+    }
+    options(arguments)
+}
+
+fn options(arguments: Arguments) -> Result<server::Options, Failure> {
+    Ok(server::Options {
         data: arguments.data,
         listen: arguments.listen,
+        also_listen: Vec::new(),
+        mongod: None,
         peer_listen: arguments.peer_listen,
         advertise: arguments.advertise,
         advertise_client: arguments.advertise_client,
@@ -244,9 +259,12 @@ pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
             LogFormat::Text => server::LogFormat::Text,
             LogFormat::Json => server::LogFormat::Json,
         }),
-    };
+    })
+}
+
+pub(super) fn run(arguments: Arguments) -> Result<(), Failure> {
     let main = if arguments.read_only { server::read_only_main } else { server::main };
-    main(&options).map_err(|failure| {
+    main(&options(arguments)?).map_err(|failure| {
         let message = match &failure {
             server::Failure::Options(_) => format!("{failure}{}", environment_note()),
             // The error was already logged.

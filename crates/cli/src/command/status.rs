@@ -163,7 +163,8 @@ fn page(seen: &Document, rates: &mut Rates, height: usize) -> String {
         }
     });
     let with_shards = |shards| {
-        let parts = [summary(&server, &cluster), nodes_table(&cluster), shards, parts.join("\n\n")];
+        let parts =
+            [summary(&server, &cluster, &part("health")), nodes_table(&cluster), shards, parts.join("\n\n")];
         printable(&parts.join("\n\n"))
     };
     let whole = with_shards(shards_table(&cluster));
@@ -459,11 +460,15 @@ pub(super) fn duration(seconds: i64) -> String {
     format!("{} h {} min {} s", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-fn summary(server: &Document, cluster: &Document) -> String {
+fn summary(server: &Document, cluster: &Document, health: &Document) -> String {
+    let release = server.get_document("psdb").and_then(|own| own.get_str("version")).unwrap_or("?");
     let connections = server.get_document("connections").map_or(0, |c| execute::number(c, "current"));
     let mut lines = vec![
-        format!("process      {} at {}", text(server, "process"), text(server, "host")),
-        format!("version      {}", text(server, "version")),
+        format!(
+            "PSDB {release} at {}: {}",
+            text(server, "host"),
+            health.get_str("summary").unwrap_or("its health is unknown")
+        ),
         format!(
             "cluster      {} at version {}",
             text(cluster, "cluster"),
@@ -482,6 +487,8 @@ fn summary(server: &Document, cluster: &Document) -> String {
             .collect();
         lines.push(format!("operations   {}", counts.join(", ")));
     }
+    lines
+        .push("production   'psdb doctor' checks backups, machines, users, TLS, disks and clocks".to_owned());
     lines.join("\n")
 }
 

@@ -62,7 +62,7 @@ pub(super) fn start(
     );
     tasks.extend(ground.client_tls.clone().map(|tls| tokio::spawn(certificates::follow_files(tls))));
     tasks.extend(ground.audit_log.clone().map(|log| tokio::spawn(audit::reopen_on_hangup(log))));
-    if !ground.settings.auth {
+    if !ground.settings.auth && !ground.settings.is_initialising {
         tasks.push(tokio::spawn(surroundings::watch_users(host.clone(), ground.warnings.clone())));
     }
     tasks

@@ -38,7 +38,7 @@ pub(super) struct Foundation {
     pub(super) clock: Arc<HybridClock>,
     pub(super) entropy: Arc<dyn Entropy>,
     pub(super) directory: Arc<DataDirectory>,
-    pub(super) clients: TcpListener,
+    pub(super) clients: Vec<TcpListener>,
     pub(super) address: SocketAddr,
     pub(super) peer_address: SocketAddr,
     pub(super) published: Published,
@@ -65,6 +65,7 @@ impl Foundation {
         let audit_log = audit::open(settings.audit_log.as_deref())?;
         let files = FileLimits::claim()?;
         let mut directory = DataDirectory::open(&settings.data)?;
+        check_purpose(&settings, &directory)?;
         info!(data = %settings.data.display(), cache_bytes = settings.cache_bytes, "opening the data directory");
         settings.authorities_file.as_deref().map(authorities_file::check).transpose()?;
         founding::clear_directory(&settings, &mut directory)?;
@@ -73,9 +74,13 @@ impl Foundation {
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
         let clients = bind(settings.listen).await?;
+        let address = local_address(&clients)?;
+        let mut clients = vec![clients];
+        for ip in &settings.also_listen {
+            clients.push(bind(SocketAddr::new(*ip, address.port())).await?);
+        }
         let peers = bind(settings.peer_listen).await?;
         let opened = Instant::now();
-        let address = local_address(&clients)?;
         let peer_address = local_address(&peers)?;
         let others = [settings.join.as_slice(), &settings.others].concat();
         let published = Published::new(settings.advertise.as_ref(), &others, address, peer_address)
@@ -154,6 +159,21 @@ impl Foundation {
         };
         Ok((ground, place))
     }
+}
+
+/// Fails if the directory is not meant for this kind of start.
+fn check_purpose(settings: &Settings, directory: &DataDirectory) -> Result<(), Failure> {
+    let path = settings.data.display();
+    if directory.is_initialising()? && !settings.is_initialising {
+        return Err(Failure::Start(format!(
+            "the init scripts of {path} have not completed. Start it with them again ('psdb mongod --initdb DIR'), or remove it"
+        )));
+    }
+    // It would move to an address that the others cannot reach, and reset their parameters.
+    if settings.mongod.is_some() && address_book::load(directory).is_ok_and(|members| members.len() > 1) {
+        return Err(Failure::Start(format!("{path} belongs to a cluster of several nodes: use 'psdb start'")));
+    }
+    Ok(())
 }
 
 fn security(settings: &Settings) -> Result<Arc<Security>, Failure> {

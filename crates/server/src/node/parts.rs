@@ -19,12 +19,12 @@ use tracing::info;
 
 use super::foundation::Foundation;
 use super::rebuild::LocalNode;
-use crate::Failure;
 use crate::certificates::Certificates;
 use crate::engines::Engines;
 use crate::facts::process_status;
 use crate::locator::{self, Locator};
 use crate::place::Place;
+use crate::{Failure, setup};
 
 /// Interval for checking whether a node has received its replica of the catalog.
 pub(super) const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -67,7 +67,7 @@ impl Foundation {
             ip if ip.is_unspecified() => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
             ip => vec![ip],
         };
-        client_names.extend(listening.iter().map(IpAddr::to_string));
+        client_names.extend(listening.iter().chain(&self.settings.also_listen).map(IpAddr::to_string));
         for host in [&self.published.host, &self.published.client_host] {
             if !client_names.contains(host) {
                 client_names.push(host.clone());
@@ -177,14 +177,17 @@ impl Foundation {
     pub(super) fn describe(
         &self,
         router: Arc<OnceLock<Weak<Router>>>,
+        certificates: Arc<Certificates>,
     ) -> Arc<dyn Fn() -> bson::Document + Send + Sync> {
         let (clock, directory) = (self.clock.clone(), self.directory.clone());
         let started = clock.monotonic();
         let admin = self.admin.as_ref().map(|admin| self.published.of(admin.address()));
-        let warnings = self.warnings.clone();
+        let (warnings, settings) = (self.warnings.clone(), self.settings.clone());
         Arc::new(move || {
             let mut status = process_status(clock.monotonic().since(started), &directory, admin.as_deref());
             status.insert("warnings", warnings.all());
+            let setup = bson::serialize_to_document(&setup::describe(&settings, &certificates));
+            status.insert(wire::NodeSetup::FIELD, setup.expect("BSON has all its types"));
             // The router owns this function, and is made after it.
             if let Some(router) = router.get().and_then(Weak::upgrade) {
                 status.insert("changeStreams", router.change_metrics().describe_with_streams());

@@ -5,6 +5,8 @@
 use std::sync::{Arc, Weak};
 
 use base::Entropy;
+use futures::FutureExt;
+use futures::future::join_all;
 use router::{Host, Router};
 use rpc::Network;
 use tokio::task::JoinHandle;
@@ -42,6 +44,7 @@ impl Foundation {
         let node = wire::OwnNode {
             facts: self.facts(),
             has_chosen_address: self.settings.advertise_client.is_some(),
+            is_mongod: self.settings.mongod.is_some(),
         };
         let wire_settings = wire::Settings {
             node: Some(node),
@@ -97,14 +100,16 @@ impl Foundation {
         if founding.is_abandoned() {
             state.stop();
         }
+        let listeners = self.clients.into_iter().map(|listener| wire::serve(state.clone(), listener));
         let server = Server {
+            directory: self.directory.clone(),
             address: self.address,
             peer_address: self.peer_address,
             admin: self.admin,
             spare: SpareKeeper::start(host.clone(), self.directory.clone()),
             recorder: Recorder::start(state.clone(), self.directory.clone()),
             watching: tokio::spawn(self.disk.watch(self.directory, self.warnings)),
-            serving: tokio::spawn(wire::serve(state.clone(), self.clients)),
+            serving: tokio::spawn(join_all(listeners).map(drop)),
             state,
             host,
             raft_log: engines.raft_log,

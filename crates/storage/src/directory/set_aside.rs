@@ -1,5 +1,6 @@
 //! The folder `set-aside` of a data directory: what a node has stopped using, and has not removed. Each occasion has a
-//! numbered folder in it. The node never reads or removes these; the operator does.
+//! numbered folder in it. The node never reads or removes these; the operator does. Only a failed initialisation replaces
+//! the folder of the one before.
 //!
 //! Invariant: once a node has begun to set its data aside, every start completes that before it reads anything.
 
@@ -10,7 +11,7 @@ use super::{DataDirectory, SUBDIRECTORIES, saved};
 use crate::files::{PRIVATE_FILE, create_folder, io, list_folder, replace_file, sync_folder};
 use crate::{Fault, Result};
 
-const FOLDER: &str = "set-aside";
+pub(super) const FOLDER: &str = "set-aside";
 /// The saved file that has the number of the folder to which the node's data is being moved.
 const MOVING: &str = "setting-aside";
 const REASON_FILE: &str = "reason.txt";

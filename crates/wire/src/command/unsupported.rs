@@ -38,7 +38,6 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
         &["getChangeStreamState", "setChangeStreamState"],
     ),
     ("use the profiler or the audit log", &["startRecordingTraffic", "stopRecordingTraffic"]),
-    ("send SIGTERM to the process", &["shutdown"]),
     (
         "the catalog places replicas; use `psdb node` and `psdb shard`",
         &[
@@ -47,7 +46,6 @@ pub(crate) const UNSUPPORTED: &[Group] = &[
             "replSetAbortPrimaryCatchUp",
             "replSetFreeze",
             "replSetMaintenance",
-            "replSetReconfig",
             "replSetResizeOplog",
             "replSetStepDown",
             "replSetStepUp",

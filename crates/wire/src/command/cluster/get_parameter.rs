@@ -29,11 +29,11 @@ const USER_FORMAT_VERSION: i32 = 5;
 pub(super) const LOG_COMPONENTS: &str = "logComponentVerbosity";
 
 /// A parameter that MongoDB can change while it runs, and that has one value in PSDB.
-pub(super) struct Constant {
-    pub(super) name: &'static str,
-    pub(super) value: Bson,
+pub(crate) struct Constant {
+    pub(crate) name: &'static str,
+    pub(crate) value: Bson,
     /// What to do instead of changing it.
-    pub(super) advice: &'static str,
+    pub(crate) advice: &'static str,
 }
 
 /// The fields of `{getParameter: {...}}`.
@@ -119,7 +119,7 @@ pub(super) fn log_components(settings: &Settings) -> Bson {
 }
 
 /// The parameters for which `setParameter` accepts only the value that they have.
-pub(super) fn constants() -> [Constant; 4] {
+pub(crate) fn constants() -> [Constant; 4] {
     let cursor_timeout_ms = i64::try_from(base::limits::CURSOR_IDLE_MS_MAX).unwrap_or(i64::MAX);
     let lifetime_s = i32::try_from(router::TRANSACTION_LIFETIME.as_secs()).unwrap_or(i32::MAX);
     let constant = |name, value, advice| Constant { name, value, advice };

@@ -4,7 +4,7 @@
 
 use access::action;
 use base::id::CATALOG_SHARD;
-use base::{Result, Timestamp};
+use base::{Code, Error, Result, Timestamp};
 use bson::{Bson, Document, doc};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -39,6 +39,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
             nodes.iter().filter_map(Bson::as_document).map(|node| member(node, own)).collect();
         let set = call.state.topology().set;
         if let Some(set) = &set {
+            // Health checks initiate the set, and so name the address for clients, only after this error.
+            if call.state.is_mongod() && set.lacks_initiation(&call.state.backend.settings()) {
+                return Err(Error::new(Code::NOT_YET_INITIALIZED, "no replset config has been received"));
+            }
             members.iter_mut().for_each(|member| complete(member, set, call.state.backend.operation_time()));
         }
         let state = |member: &Document| member.get_i32("state").unwrap_or(DOWN);

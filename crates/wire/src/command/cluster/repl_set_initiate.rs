@@ -1,5 +1,7 @@
 //! `replSetInitiate`, which the health checks of containers send again and again. A node that was started with `--replica-set` is
 //! initiated already, so the command succeeds whenever the configuration describes the cluster. A single node takes its address from it.
+//!
+//! A node that was started as `mongod` accepts one configuration, as MongoDB does: launchers create their users after each success.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +32,7 @@ const CONFIG: &[Field] = &[
     required("members", Accepts::Array),
     ignored("protocolVersion", Accepts::Integer, CHOSEN),
     ignored("settings", Accepts::Object, CHOSEN),
+    ignored("term", Accepts::Integer, CHOSEN),
     ignored("version", Accepts::Integer, CHOSEN),
     ignored("writeConcernMajorityJournalDefault", Accepts::Bool, "every write is durable"),
 ];
@@ -59,7 +62,13 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
         if let Some(Value::Document(DocRef::Raw(config))) = call.target.decode()
             && !DocRef::Raw(config).is_empty()
         {
+            if call.state.is_mongod() && !set.lacks_initiation(&call.state.backend.settings()) {
+                return Err(Error::new(Code::ALREADY_INITIALIZED, "already initialized"));
+            }
             configure(call, &set, config).await?;
+        }
+        if call.state.is_mongod() && set.lacks_initiation(&call.state.backend.settings()) {
+            call.state.change_settings(vec![set.record_initiation()?]).await?;
         }
         let set = call.state.topology().set.unwrap_or(set);
         let mut reply = Reply::new();
@@ -69,11 +78,13 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     .boxed()
 }
 
-async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<'_>) -> Result<()> {
+/// Succeeds if the configuration describes the cluster, or only gives a single node another address.
+pub(super) async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<'_>) -> Result<()> {
     let fields = Fields::read("ReplSetConfig", CONFIG, config).map_err(|error| invalid(error.message))?;
     let name = fields.str("_id").unwrap_or_default();
     if name != set.name {
-        return Err(invalid(format!("The set is called '{}' by --replica-set, and not '{name}'", set.name)));
+        let flag = if call.state.is_mongod() { "--replSet" } else { "--replica-set" };
+        return Err(invalid(format!("The set is called '{}' by {flag}, and not '{name}'", set.name)));
     }
     let members = fields.value("members").and_then(|members| members.as_array());
     let given: Vec<String> =
@@ -85,6 +96,9 @@ async fn configure(call: &Call<'_>, set: &ReplicaSet, config: RawDoc<'_>) -> Res
     let is_free = call.state.settings.node.as_ref().is_some_and(|node| !node.has_chosen_address);
     match given.as_slice() {
         [only] if actual.len() == 1 && is_free => call.state.change_settings(vec![set.initiate(only)?]).await,
+        [_, _, ..] if call.state.is_mongod() => Err(invalid(
+            "PSDB as mongod is a replica set of one member. Several nodes form a cluster with 'psdb start --join'.".to_owned(),
+        )),
         _ => Err(invalid(format!(
             "The members are {}. A node becomes a member with 'psdb start --join', and --advertise-client sets its address.",
             Vec::from_iter(set.hosts.values().map(String::as_str)).join(", ")

@@ -1,5 +1,5 @@
 //! `logRotate`: opens the audit log again, so that its file can be renamed before. The server logs to standard error, which
-//! the program that has started it rotates.
+//! the program that has started it rotates. A node that was started as `mongod` rotates the file of `--logpath`.
 
 use access::action;
 use base::{Code, Error, Result};
@@ -7,6 +7,7 @@ use document::Value;
 use protocol::reply::Reply;
 
 use crate::call::{Call, Needs, Spec};
+use crate::facts::ProcessRequest;
 use crate::fields::{Accepts, missing_field, wrong_type};
 
 pub(crate) const SPEC: Spec = Spec {
@@ -17,17 +18,20 @@ pub(crate) const SPEC: Spec = Spec {
 
 fn run(call: &Call<'_>) -> Result<Reply> {
     let name = call.spec.name;
-    match call.target.decode() {
-        Some(Value::String("server")) => return Ok(Reply::new().ok()),
-        Some(Value::String("audit")) => {}
+    let (of_server, of_audit) = match call.target.decode() {
+        Some(Value::String("server")) => (true, false),
+        Some(Value::String("audit")) => (false, true),
         Some(Value::String(other)) => {
             return Err(Error::new(Code::NO_SUCH_KEY, format!("Unknown log type '{other}' for rotation")));
         }
-        Some(number) if number.is_number() => {}
+        Some(number) if number.is_number() => (true, true),
         None | Some(Value::Null | Value::Undefined) => return Err(missing_field(name, name)),
         Some(other) => return Err(wrong_type(name, name, other.kind(), Accepts::StringOrNumber)),
+    };
+    if of_server && call.state.is_mongod() {
+        call.state.facts.request(ProcessRequest::RotateLog);
     }
-    if let Some(log) = call.state.audit_log() {
+    if let Some(log) = call.state.audit_log().filter(|_| of_audit) {
         log.reopen();
     }
     Ok(Reply::new().ok())

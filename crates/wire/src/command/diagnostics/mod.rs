@@ -18,6 +18,7 @@ pub(super) mod lock_info;
 pub(super) mod log_rotate;
 pub(super) mod ping;
 pub(super) mod profile;
+pub(super) mod psdb_doctor;
 pub(super) mod psdb_errors;
 pub(super) mod psdb_health;
 pub(crate) mod psdb_log;

@@ -1,0 +1,128 @@
+//! The options of `mongod`: each flag, its key in `mongod.conf`, and what PSDB does with it.
+//!
+//! Invariant: an option that is not listed here is refused. One without an effect is listed only if no client and no operator loses a
+//! guarantee by that.
+
+use Support::{Honoured, NoEffect, Only};
+
+/// What follows a flag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Takes {
+    /// Nothing. Its key is true or false.
+    Nothing,
+    /// A value, which the help calls so.
+    Value(&'static str),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Support {
+    /// With its help.
+    Honoured(&'static str),
+    /// With the reason why PSDB does not need it.
+    NoEffect(&'static str),
+    /// With the values that describe what PSDB does anyway, and the reason for refusing others.
+    Only(&'static [&'static str], &'static str),
+}
+
+pub(super) struct MongodOption {
+    pub(super) flag: &'static str,
+    /// Empty if the file has none.
+    pub(super) key: &'static str,
+    pub(super) takes: Takes,
+    pub(super) support: Support,
+}
+
+const fn switch(flag: &'static str, key: &'static str, support: Support) -> MongodOption {
+    MongodOption { flag, key, takes: Takes::Nothing, support }
+}
+
+const fn value(flag: &'static str, name: &'static str, key: &'static str, support: Support) -> MongodOption {
+    MongodOption { flag, key, takes: Takes::Value(name), support }
+}
+
+const OFF: &[&str] = &["false"];
+const ON: &[&str] = &["true"];
+const DURABLE: &str = "every write is durable before it is acknowledged";
+const LAYOUT: &str = "PSDB has its own layout of files";
+const COMPRESSION: &str = "PSDB chooses how it compresses";
+const ROLES: &str = "every node routes and stores: form a cluster with 'psdb start --join'";
+const SOCKET: &str = "PSDB has no Unix socket";
+
+#[rustfmt::skip]
+pub(super) const OPTIONS: &[MongodOption] = &[
+    value("config", "FILE", "", Honoured("A mongod.conf. Flags override it")),
+    value("dbpath", "DIR", "storage.dbPath", Honoured("The data directory [default: /data/db]")),
+    value("port", "PORT", "net.port", Honoured("The port for clients [default: 27017]")),
+    value("bind_ip", "HOSTS", "net.bindIp", Honoured("The addresses for clients, separated by commas [default: 127.0.0.1]")),
+    switch("bind_ip_all", "net.bindIpAll", Honoured("Listen on all addresses. This needs --auth and TLS, or --insecure")),
+    switch("ipv6", "net.ipv6", Honoured("Also listen on the IPv6 addresses of these hosts")),
+    value("maxConns", "NUMBER", "net.maxIncomingConnections", Honoured("Most simultaneous connections")),
+    value("replSet", "NAME", "replication.replSetName", Honoured("Look like a replica set of one member")),
+    value("oplogSize", "MIB", "replication.oplogSizeMB", Honoured("The size of the change log")),
+    switch("auth", "security.authorization", Honoured("Clients must sign in")),
+    switch("noauth", "", Honoured("Clients need not sign in")),
+    value("keyFile", "FILE", "security.keyFile", Honoured("Implies --auth. The file is not read, because there is no other member")),
+    switch("insecure", "", Honoured("Serve other machines without TLS, and without --auth also without a password [env: PSDB_INSECURE]")),
+    value("tlsMode", "MODE", "net.tls.mode", Honoured("disabled, allowTLS, preferTLS or requireTLS")),
+    value("tlsCertificateKeyFile", "FILE", "net.tls.certificateKeyFile", Honoured("The certificate and its key [default: from the node's own authority]")),
+    value("tlsCAFile", "FILE", "net.tls.CAFile", Honoured("The authorities that sign the certificates of clients")),
+    switch("tlsAllowConnectionsWithoutCertificates", "net.tls.allowConnectionsWithoutCertificates", Honoured("Needed with --tlsCAFile")),
+    value("wiredTigerCacheSizeGB", "GIB", "storage.wiredTiger.engineConfig.cacheSizeGB", Honoured("The size of the cache")),
+    value("setParameter", "NAME=VALUE", "", Honoured("Set a server parameter")),
+    value("slowms", "MS", "operationProfiling.slowOpThresholdMs", Honoured("An operation that takes longer is slow [default: 100]")),
+    value("logpath", "FILE", "systemLog.path", Honoured("Log to this file [default: standard output]")),
+    switch("logappend", "systemLog.logAppend", Honoured("Append to that file, and do not rename it first")),
+    value("logRotate", "MODE", "systemLog.logRotate", Honoured("What SIGUSR1 does with that file: rename or reopen")),
+    switch("quiet", "systemLog.quiet", Honoured("Log nothing about connections")),
+    value("verbose", "LEVEL", "systemLog.verbosity", Honoured("Log more: -v to -vvvvv")),
+    switch("fork", "processManagement.fork", Honoured("Go on in the background once clients are served. Needs --logpath")),
+    value("pidfilepath", "FILE", "processManagement.pidFilePath", Honoured("Write the id of the process to this file")),
+    switch("shutdown", "", Honoured("Stop the node that runs in --dbpath, and wait for that")),
+    value("initdb", "DIR", "", Honoured("Fill a new data directory from MONGO_INITDB_* and the .js and .sh files in DIR")),
+
+    switch("journal", "storage.journal.enabled", NoEffect(DURABLE)),
+    switch("nojournal", "", NoEffect(DURABLE)),
+    value("journalCommitInterval", "MS", "storage.journal.commitIntervalMs", NoEffect(DURABLE)),
+    value("syncdelay", "SECONDS", "storage.syncPeriodSecs", NoEffect(DURABLE)),
+    switch("smallfiles", "storage.mmapv1.smallFiles", NoEffect(LAYOUT)),
+    switch("noprealloc", "", NoEffect(LAYOUT)),
+    switch("noscripting", "", NoEffect("the server runs no JavaScript")),
+    switch("nounixsocket", "", NoEffect(SOCKET)),
+    value("timeZoneInfo", "DIR", "processManagement.timeZoneInfo", Only(&["/usr/share/zoneinfo"], "PSDB cannot read other time zones")),
+    value("storageEngine", "NAME", "storage.engine", Only(&["wiredTiger", "ephemeralForTest"], "PSDB has one engine, which writes to --dbpath")),
+    value("enableMajorityReadConcern", "BOOL", "replication.enableMajorityReadConcern", Only(ON, "it is always enabled")),
+    value("profile", "LEVEL", "operationProfiling.mode", Only(&["0", "off"], "use db.setProfilingLevel() for each database")),
+    value("clusterAuthMode", "MODE", "security.clusterAuthMode", Only(&["keyFile"], "there is no other member")),
+    value("timeStampFormat", "FORMAT", "systemLog.timeStampFormat", Only(&["iso8601-utc"], "the log has times in UTC")),
+    value("wiredTigerCollectionBlockCompressor", "NAME", "storage.wiredTiger.collectionConfig.blockCompressor", Only(&[], COMPRESSION)),
+    value("wiredTigerJournalCompressor", "NAME", "storage.wiredTiger.engineConfig.journalCompressor", Only(&[], COMPRESSION)),
+    value("unixSocketPrefix", "DIR", "net.unixDomainSocket.pathPrefix", Only(&[], SOCKET)),
+    value("oplogMinRetentionHours", "HOURS", "storage.oplogMinRetentionHours", Only(&["0"], "use --setParameter changeLogRetentionSeconds=SECONDS")),
+    value("tlsCertificateKeyFilePassword", "TEXT", "net.tls.certificateKeyFilePassword", Only(&[], "decrypt the key first")),
+    switch("directoryperdb", "storage.directoryPerDB", Only(OFF, LAYOUT)),
+    switch("wiredTigerDirectoryForIndexes", "storage.wiredTiger.engineConfig.directoryForIndexes", Only(OFF, LAYOUT)),
+    switch("enableEncryption", "security.enableEncryption", Only(OFF, "use an encrypted file system")),
+    switch("transitionToAuth", "security.transitionToAuth", Only(OFF, "without --auth, clients may sign in and need not")),
+    switch("notablescan", "", Only(OFF, "the console shows the queries that need an index")),
+    switch("syslog", "", Only(OFF, "use --logpath or standard output")),
+    switch("repair", "", Only(OFF, "use 'psdb recover'")),
+    switch("configsvr", "", Only(OFF, ROLES)),
+    switch("shardsvr", "", Only(OFF, ROLES)),
+];
+
+/// The keys that have no flag of the same meaning.
+pub(super) const FILE_ONLY: &[(&str, Support)] = &[
+    ("systemLog.destination", Only(&["file"], "PSDB logs to a file or to standard output")),
+    ("net.unixDomainSocket.enabled", Only(OFF, SOCKET)),
+    ("net.wireObjectCheck", Only(ON, "PSDB checks every message")),
+    ("security.javascriptEnabled", Only(OFF, "the server runs no JavaScript")),
+    ("sharding.clusterRole", Only(&[], ROLES)),
+];
+
+/// Parameters for parts of MongoDB that PSDB does not have.
+pub(super) const PARAMETERS_WITHOUT_EFFECT: [&str; 4] = [
+    "diagnosticDataCollectionEnabled",
+    "disableLogicalSessionCacheRefresh",
+    "maxTransactionLockRequestTimeoutMillis",
+    "periodicNoopIntervalSecs",
+];

@@ -1,0 +1,93 @@
+//! From flags and files to the options of a node. No node is started.
+
+use super::*;
+
+fn translated(flags: &str, file: &str) -> Result<Options, String> {
+    let config = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&config, file).expect("written");
+    let path = config.path().to_str().expect("text");
+    let words = ["mongod", "-f", path].into_iter().chain(flags.split_whitespace());
+    let matches = parse(words.map(OsString::from).collect()).map_err(|error| wrong_usage(&error));
+    let options = matches.and_then(|matches| translate::options(&Given::read(&matches)?));
+    options.map_err(|failure| failure.message.replace(path, "FILE"))
+}
+
+#[test]
+fn flags_and_both_formats_of_the_file_mean_the_same() {
+    let flags = "--dbpath /d --port=1 --auth --replSet 007 -vv --setParameter enableTestCommands=1";
+    let options = translated(flags, "# nothing\n---\n").expect("valid");
+    assert_eq!(
+        (options.listen.as_deref(), options.replica_set.as_deref()),
+        (Some("127.0.0.1:1"), Some("007"))
+    );
+    assert!(options.auth && options.test_commands);
+    for file in [
+        "\u{feff}storage:\r\n  dbPath: /d\r\n  journal:\n    enabled: true\nnet: {port: 1}\nsharding:\nsecurity.authorization: enabled\n\
+         replication:\n  replSetName: 007 # a = b\nsystemLog: {verbosity: 2}\nsetParameter:\n  enableTestCommands: true\n",
+        "# old: yes\ndbpath=/d\nport = 1 # one\nauth = true\nreplSet = 007\nverbose = 2\nsetParameter = enableTestCommands=1\n",
+    ] {
+        assert_eq!(translated("", file).as_ref(), Ok(&options));
+    }
+}
+
+#[test]
+fn flags_override_the_file() {
+    let file = "net: {port: 1, bindIpAll: true}\nsecurity: {authorization: enabled}";
+    let options = translated("--port 2 --bind_ip 127.0.0.2 --noauth", file).expect("valid");
+    assert_eq!((options.listen.as_deref(), options.auth), (Some("127.0.0.2:2"), false));
+}
+
+#[test]
+fn no_address_is_bound_twice() {
+    for (hosts, expected) in [
+        ("127.0.0.1,10.0.0.5,localhost", "10.0.0.5:27017 [127.0.0.1]"),
+        ("127.0.0.1,::1,0.0.0.0", "0.0.0.0:27017 [::1]"),
+        ("::,*", "[::]:27017 []"),
+    ] {
+        let options = translated(&format!("--insecure --bind_ip {hosts}"), "").expect("valid");
+        assert_eq!(format!("{} {:?}", options.listen.expect("one"), options.also_listen), expected);
+    }
+}
+
+#[test]
+fn only_insecure_waives_tls_or_signing_in() {
+    for addresses in ["--bind_ip_all", "--bind_ip 127.0.0.1,10.0.0.5"] {
+        for flags in ["", "--noauth", "--auth", "--auth --tlsMode preferTLS", "--tlsMode requireTLS"] {
+            let refusal = translated(&format!("{addresses} {flags}"), "").expect_err(flags);
+            assert!(refusal.contains("Only --insecure or PSDB_INSECURE"), "{refusal}");
+            assert!(translated(&format!("{addresses} {flags} --insecure"), "").is_ok());
+        }
+        assert!(
+            translated(&format!("{addresses} --keyFile k --tlsMode requireTLS"), "").expect("valid").auth
+        );
+    }
+}
+
+#[test]
+fn what_cannot_be_honoured_is_refused_with_its_place() {
+    for (flags, file, expected) in [
+        ("--shardsvr", "", "--shardsvr: this is not supported"),
+        ("--storageEngine inMemory", "", "--storageEngine: this is not supported"),
+        ("--tlsCRLFile x", "", "PSDB does not have the option '--tlsCRLFile'"),
+        ("--port 65536", "", "--port: '65536' is no number"),
+        ("--wiredTigerCacheSizeGB NaN", "", "is no number"),
+        ("--auth --noauth", "", "contradicts"),
+        ("--tlsMode requireTLS --tlsCAFile x", "", "cannot demand a certificate"),
+        ("--tlsCertificateKeyFile x", "", "TLS is disabled"),
+        ("--setParameter notablescan=1", "", "is always false"),
+        ("--setParameter ttlMonitorSleepSecs=0", "", "Invalid value"),
+        ("", "setParameter: {enableLocalhostAuthBypass: false}", "has no parameter"),
+        ("", "net:\n  prot: 1", "FILE:2: net.prot: PSDB does not have"),
+        ("", "security:\n  authorization:\n", "FILE:2: security.authorization: it needs a value"),
+        ("", "security: {authorization: enable}", "'enable' is none of"),
+        ("", "net: {port: 1}\nnet: {port: 2}", "it is set twice"),
+        ("", "net: {port: &a 1, bindIp: *a}", "no list or alias"),
+        ("", "insecure: true", "PSDB does not have"),
+        ("", "words", "FILE:1: expected"),
+        ("", &"{a: ".repeat(100_000), "FILE:1:"),
+        ("", &"#".repeat((1 << 20) + 1), "has more than"),
+    ] {
+        let refusal = translated(flags, file).expect_err(expected);
+        assert!(refusal.contains(expected), "{refusal}");
+    }
+}

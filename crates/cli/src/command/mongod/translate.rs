@@ -1,0 +1,164 @@
+//! Turns the options of `mongod` into those of a node. The variables of `psdb start` fill in what they leave open.
+//!
+//! Invariant: other machines are served only with TLS and signing in, unless `--insecure` waives these. No option of `mongod` does.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+
+use server::{Options, StartupParameters, TlsMode};
+
+use super::given::Given;
+use super::initdb;
+use crate::command::start;
+use crate::failure::Failure;
+
+const DATA_DEFAULT: &str = "/data/db";
+const PORT_DEFAULT: u16 = 27_017;
+/// Launchers reserve one port. And no cluster can know a port that the system chooses, so the node need not wait for calls before it
+/// creates its own (`server::founding`).
+const PEER_ADDRESS: &str = "127.0.0.1:0";
+const TLS_MODES: [(&str, Option<TlsMode>); 4] = [
+    ("disabled", None),
+    ("allowTLS", Some(TlsMode::Allow)),
+    ("preferTLS", Some(TlsMode::Allow)),
+    ("requireTLS", Some(TlsMode::Require)),
+];
+
+pub(super) fn data_directory(given: &Given) -> PathBuf {
+    let variable = || std::env::var_os("PSDB_DATA").filter(|path| !path.is_empty()).map(PathBuf::from);
+    given.path("dbpath").or_else(variable).unwrap_or_else(|| DATA_DEFAULT.into())
+}
+
+pub(super) fn options(given: &Given) -> Result<Options, Failure> {
+    let mut options = start::options_of_single_node(&data_directory(given))?;
+    let (ips, port) = addresses(given, options.listen.as_deref())?;
+    options.listen = ips.first().map(|ip| SocketAddr::new(*ip, port).to_string());
+    options.also_listen = ips.iter().skip(1).copied().collect();
+    options.peer_listen.get_or_insert_with(|| PEER_ADDRESS.to_owned());
+    options.replica_set = given.get("replSet").map(|name| name.text.clone()).or(options.replica_set);
+    options.max_connections = given.number("maxConns", 1..=i32::MAX as usize)?.or(options.max_connections);
+    if let Some(gibibytes) = given.number("wiredTigerCacheSizeGB", 0.05..=10_000.0_f64)? {
+        options.cache_bytes = Some((gibibytes * f64::from(1 << 30)) as u64);
+    }
+    set_parameters(given, &mut options)?;
+    set_sign_in(given, &mut options)?;
+    set_tls(given, &mut options)?;
+    options.insecure |= given.is_on("insecure");
+    if let Some(ip) = ips.iter().find(|ip| !ip.is_loopback() && !options.insecure) {
+        check_protected(&options, *ip)?;
+    }
+    Ok(options)
+}
+
+/// The addresses for clients, first the one that the node publishes, and their port. `default` is that of `PSDB_LISTEN`.
+fn addresses(given: &Given, default: Option<&str>) -> Result<(Vec<IpAddr>, u16), Failure> {
+    let default = default.map(server::client_address).transpose()?;
+    let default = default.unwrap_or((Ipv4Addr::LOCALHOST, PORT_DEFAULT).into());
+    let with_ipv6 = given.is_on("ipv6");
+    let mut ips = Vec::new();
+    match given.get("bind_ip") {
+        Some(hosts) if given.is_on("bind_ip_all") => {
+            return Err(hosts.wrong("use either this or bind_ip_all"));
+        }
+        Some(hosts) => {
+            for host in hosts.text.split(',').map(str::trim) {
+                let found = resolve(host, with_ipv6);
+                ips.extend(
+                    found.map_err(|reason| hosts.wrong(format!("cannot listen on '{host}': {reason}")))?,
+                );
+            }
+        }
+        None => ips.push(if given.is_on("bind_ip_all") { any_address(with_ipv6) } else { default.ip() }),
+    }
+    ips.sort_by_key(|ip| (ip.is_loopback(), *ip));
+    ips.dedup();
+    // A second listener on an address that a wildcard covers would fail. That of IPv6 covers IPv4 too.
+    let wildcards = Vec::from_iter(ips.iter().copied().filter(IpAddr::is_unspecified));
+    ips.retain(|ip| !wildcards.iter().any(|any| any != ip && (any.is_ipv6() || ip.is_ipv4())));
+    Ok((ips, given.number("port", 0..=u16::MAX)?.unwrap_or(default.port())))
+}
+
+fn any_address(with_ipv6: bool) -> IpAddr {
+    if with_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+fn resolve(host: &str, with_ipv6: bool) -> Result<Vec<IpAddr>, String> {
+    match host.parse() {
+        Ok(ip) => Ok(vec![ip]),
+        Err(_) if host == "*" => Ok(vec![any_address(with_ipv6)]),
+        Err(_) if host.contains('/') => Err("PSDB has no Unix socket".to_owned()),
+        Err(_) => {
+            let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
+            let ips =
+                Vec::from_iter(found.map(|address| address.ip()).filter(|ip| with_ipv6 || ip.is_ipv4()));
+            if ips.is_empty() { Err("it has no IPv4 address: add --ipv6".to_owned()) } else { Ok(ips) }
+        }
+    }
+}
+
+fn set_parameters(given: &Given, options: &mut Options) -> Result<(), Failure> {
+    let mut parameters = StartupParameters::default();
+    parameters.slow_ms = given.number("slowms", -1..=i32::MAX)?;
+    let of_flags = [("quiet", "quiet"), ("verbose", "logLevel"), ("oplogSize", "changeLogNodeMiB")];
+    let of_flags = of_flags.into_iter().filter_map(|(flag, name)| Some((name, given.get(flag)?)));
+    for (name, value) in of_flags.chain(given.parameters.iter().map(|(name, value)| (name.as_str(), value))) {
+        match name {
+            "enableTestCommands" => options.test_commands = value.flag()?,
+            "enableLocalhostAuthBypass" if value.flag()? => {}
+            _ => parameters.set(name, &value.text).map_err(|error| value.wrong(error.message))?,
+        }
+    }
+    options.mongod = Some(parameters);
+    Ok(())
+}
+
+fn set_sign_in(given: &Given, options: &mut Options) -> Result<(), Failure> {
+    if given.get("initdb").is_some()
+        && let Some(root) = initdb::root_user()?
+    {
+        if options.first_user.name.is_some() {
+            return Err(Failure::usage("set either MONGO_INITDB_ROOT_USERNAME or PSDB_FIRST_USER, not both"));
+        }
+        options.first_user = root;
+    }
+    options.auth |=
+        given.is_on("auth") || given.get("keyFile").is_some() || options.first_user.name.is_some();
+    match options.auth && given.is_on("noauth") {
+        true => Err(Failure::usage("--noauth contradicts --auth, --keyFile, PSDB_AUTH and a first user")),
+        false => Ok(()),
+    }
+}
+
+fn set_tls(given: &Given, options: &mut Options) -> Result<(), Failure> {
+    let security = &mut options.security;
+    security.tls = given.choice("tlsMode", &TLS_MODES)?.unwrap_or(security.tls);
+    if let Some(path) = given.path("tlsCertificateKeyFile") {
+        (security.tls_cert, security.tls_key) = (Some(path), None);
+    }
+    if let Some(authorities) = given.get("tlsCAFile") {
+        if !given.is_on("tlsAllowConnectionsWithoutCertificates") {
+            return Err(authorities.wrong(
+                "PSDB cannot demand a certificate from every client: add --tlsAllowConnectionsWithoutCertificates, and use --auth",
+            ));
+        }
+        security.tls_ca = given.path("tlsCAFile");
+    }
+    match security.tls.is_none() && (security.tls_cert.is_some() || security.tls_ca.is_some()) {
+        true => Err(Failure::usage("there are files for TLS, but TLS is disabled: add --tlsMode requireTLS")),
+        false => Ok(()),
+    }
+}
+
+/// `psdb start` would turn TLS on by itself. Clients that were written for this `mongod` would then fail without a reason.
+fn check_protected(options: &Options, ip: IpAddr) -> Result<(), Failure> {
+    let (lacking, flags) = match (options.auth, options.security.tls == Some(TlsMode::Require)) {
+        (true, true) => return Ok(()),
+        (true, false) => ("TLS", "--tlsMode requireTLS"),
+        (false, true) => ("signing in", "--auth"),
+        (false, false) => ("TLS and signing in", "--tlsMode requireTLS and --auth"),
+    };
+    Err(Failure::usage(format!(
+        "refusing to listen on {ip}, which other machines can reach, without {lacking}. Add {flags}. Only --insecure or \
+         PSDB_INSECURE=true waives this, for tests and development; --bind_ip_all, --bind_ip and --noauth do not"
+    )))
+}

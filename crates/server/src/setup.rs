@@ -1,0 +1,50 @@
+//! What a node reports of its own setup, for `psdbDoctor`.
+
+use std::path::Path;
+
+use wire::{CertificateExpiry, NodeSetup};
+
+use crate::certificates::Certificates;
+use crate::memory::read;
+use crate::options::Settings;
+use crate::security_options::AdmissionFiles;
+use crate::system::now_ms;
+
+/// Containers have host names and machine ids of their own, but share this with their host.
+const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
+
+pub(crate) fn describe(settings: &Settings, certificates: &Certificates) -> NodeSetup {
+    let mut expiries = vec![CertificateExpiry { option: None, expiry_s: certificates.expiry_s() }];
+    let mut add = |option: &str, expiry_s| {
+        expiries.push(CertificateExpiry { option: Some(option.to_owned()), expiry_s })
+    };
+    if let Some(clients) = certificates.clients.as_ref().filter(|clients| !clients.needs_issued()) {
+        add("--tls-cert", clients.expiry_s());
+    }
+    // A chain needs all of its certificates. A file of authorities may keep retired ones.
+    if let Some(path) =
+        settings.security.clients.as_ref().and_then(|clients| clients.files.authorities.as_ref())
+    {
+        add("--tls-ca", expiries_in(path).max());
+    }
+    if let Some(AdmissionFiles::Certificate { certificate, authority, .. }) = &settings.security.admission {
+        add("peer_cert", expiries_in(certificate).min());
+        add("peer_ca", expiries_in(authority).max());
+    }
+    NodeSetup {
+        machine: Some(read(BOOT_ID_FILE).trim().to_owned()).filter(|id| !id.is_empty()),
+        is_exposed: settings.client_ips().any(|ip| !ip.is_loopback()),
+        requires_sign_in: settings.auth,
+        requires_tls: settings.security.clients.as_ref().is_some_and(|clients| clients.is_required),
+        is_insecure: settings.insecure,
+        has_test_commands: settings.test_commands,
+        disk_reserve_bytes: i64::try_from(settings.disk_reserve_bytes).unwrap_or(i64::MAX),
+        wall_ms: now_ms(),
+        certificates: expiries,
+    }
+}
+
+fn expiries_in(path: &Path) -> impl Iterator<Item = i64> {
+    let certificates = std::fs::read(path).ok().and_then(|text| tls::certificates_from_pem(&text).ok());
+    certificates.into_iter().flatten().filter_map(|certificate| tls::expiry_s(&certificate))
+}

@@ -1,0 +1,37 @@
+//! What can be said of a data directory without opening it. Invariant: nothing here writes or locks.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::identity::IDENTITY_FILE;
+use super::{DataDirectory, LOCK_FILE};
+use crate::{Fault, Result};
+
+/// Files that only the storage engines of MongoDB write.
+const MONGODB_FILES: [&str; 6] =
+    ["WiredTiger", "WiredTiger.wt", "WiredTiger.turtle", "_mdb_catalog.wt", "storage.bson", "local.ns"];
+
+impl DataDirectory {
+    /// Fails if the directory has the data of MongoDB, and none of PSDB. A node would look as if it had lost that data.
+    pub fn check_not_mongodb(path: &Path) -> Result<()> {
+        match MONGODB_FILES.iter().find(|name| path.join(name).exists()) {
+            Some(name) if !path.join(IDENTITY_FILE).exists() => Err(Fault::directory(format!(
+                "{} is a data directory of MongoDB (it has the file {name}), which PSDB cannot read. Nothing in it was \
+                 changed. Start PSDB on an empty directory and MongoDB on this one, and copy the data with 'psdb migrate \
+                 --from mongodb://OLD --to mongodb://NEW', or with mongodump and mongorestore.",
+                path.display()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The process that has the directory open, if this one can see it. Needs Linux.
+    pub fn holder(path: &Path) -> Option<u32> {
+        let file_id = |path: &Path| path.metadata().ok().map(|facts| (facts.dev(), facts.ino()));
+        let lock = path.join(LOCK_FILE);
+        let (pid, lock_id) = (std::fs::read_to_string(&lock).ok()?.trim().parse().ok()?, file_id(&lock)?);
+        // The number may be left from a process that has ended, or come from another container.
+        let mut open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+        open.any(|file| file_id(&file.path()) == Some(lock_id)).then_some(pid)
+    }
+}

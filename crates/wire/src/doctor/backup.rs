@@ -1,0 +1,45 @@
+//! Whether there is a recent backup that has been read back. The best one counts.
+
+use bson::Document;
+
+use super::evidence::{Evidence, documents, text};
+use super::finding::{DAY_S, Finding, period};
+
+/// A daily backup and a weekly verification may be a little late.
+const AGE_S_MAX: i64 = DAY_S + 2 * 3_600;
+const VERIFIED_AGE_S_MAX: i64 = 8 * DAY_S;
+
+const CREATE: &str = "Run `psdb backup create LOCATION --follow` under a supervisor, with a bucket or a disk of another machine.";
+const VERIFY: &str = "Run `psdb backup verify LOCATION`. The cluster learns the result from `--follow`, or from the next `psdb backup create`.";
+
+pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
+    let best = documents(&evidence.health, "backups").map(judge).max_by_key(|finding| finding.state);
+    vec![best.unwrap_or_else(|| {
+        Finding::problem("No backup is known. Copies do not help against a wrong drop or update.", CREATE)
+    })]
+}
+
+fn judge(backup: &Document) -> Finding {
+    let subject = format!("The backup in {}", text(backup, "location"));
+    if backup.get_str("damage").is_ok() {
+        return Finding::problem(format!("{subject} is damaged."), CREATE);
+    }
+    let Ok(age_s) = backup.get_i64("ageSeconds") else {
+        return Finding::problem(
+            format!("{subject} cannot restore anything yet."),
+            "Let `psdb backup create` complete.",
+        );
+    };
+    let state = format!("{subject} is {} old", period(age_s));
+    match backup.get_i64("verifiedAgeSeconds") {
+        _ if text(backup, "state") == "stopped" => {
+            Finding::problem(format!("{state}, and has stopped."), CREATE)
+        }
+        _ if age_s > AGE_S_MAX => Finding::problem(format!("{state}."), CREATE),
+        Err(_) => Finding::problem(format!("{subject} has never been verified."), VERIFY),
+        Ok(verified_s) if verified_s > VERIFIED_AGE_S_MAX => {
+            Finding::warning(format!("{subject} was last verified {} ago.", period(verified_s)), VERIFY)
+        }
+        Ok(verified_s) => Finding::ok(format!("{state}, and was verified {} ago.", period(verified_s))),
+    }
+}

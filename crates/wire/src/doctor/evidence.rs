@@ -1,0 +1,100 @@
+//! The facts that the checks judge.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use bson::{Bson, Document};
+use serde::{Deserialize, Serialize};
+
+use crate::history::DiskSpace;
+
+/// How a node is set up. It is the field [`NodeSetup::FIELD`] of the node in `psdbHealth`, which older releases pass on unread.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeSetup {
+    /// The same for all processes and containers under one running kernel. `None` if the system does not tell.
+    pub machine: Option<String>,
+    /// Whether other machines can reach its address for clients.
+    pub is_exposed: bool,
+    /// Whether clients must sign in.
+    pub requires_sign_in: bool,
+    /// Whether clients must use TLS.
+    pub requires_tls: bool,
+    /// Whether it runs with `--insecure`.
+    pub is_insecure: bool,
+    /// Whether clients may inject failures.
+    pub has_test_commands: bool,
+    /// The free space below which it refuses writes.
+    pub disk_reserve_bytes: i64,
+    /// Its wall clock, in milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The certificates that it uses.
+    pub certificates: Vec<CertificateExpiry>,
+}
+
+impl NodeSetup {
+    /// Its name in the description of a node.
+    pub const FIELD: &str = "setup";
+}
+
+/// When a certificate expires.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateExpiry {
+    /// The option that names its file. `None` if the node issues it itself.
+    pub option: Option<String>,
+    /// In seconds since 1970. `None` if it cannot be read.
+    pub expiry_s: Option<i64>,
+}
+
+/// Everything that was found out about the cluster.
+pub(crate) struct Evidence {
+    /// The reply to `psdbHealth`, with the shards.
+    pub(crate) health: Document,
+    /// This node's wall clock before and after it asked for that.
+    pub(crate) asked_ms: RangeInclusive<i64>,
+    /// The number of users.
+    pub(crate) users: usize,
+    /// The disk space of each node by its name, newest first, and [`super::DISK_STEP`] apart.
+    pub(crate) space: BTreeMap<String, Vec<Option<DiskSpace>>>,
+}
+
+/// A member of the cluster.
+pub(super) struct Member<'e> {
+    pub(super) name: &'e str,
+    /// Whether it gets copies of shards.
+    pub(super) stores: bool,
+    pub(super) free_bytes: Option<i64>,
+    /// `None` if it is silent, or runs an older release.
+    pub(super) setup: Option<NodeSetup>,
+}
+
+impl Evidence {
+    /// In the order by which shards refer to them.
+    pub(super) fn members(&self) -> Vec<Member<'_>> {
+        let members = documents(&self.health, "nodes").map(|node| {
+            let is = |name| node.get_bool(name).unwrap_or(false);
+            let setup = node.get_document(NodeSetup::FIELD).ok();
+            Member {
+                name: text(node, "name"),
+                stores: is("storage") && !is("draining") && !is("dead"),
+                free_bytes: node.get_i64("diskFreeBytes").ok(),
+                setup: setup.and_then(|setup| bson::deserialize_from_document(setup.clone()).ok()),
+            }
+        });
+        members.collect()
+    }
+
+    /// The shards of all collections.
+    pub(super) fn shards(&self) -> impl Iterator<Item = &Document> {
+        documents(&self.health, "collections").flat_map(|collection| documents(collection, "shards"))
+    }
+}
+
+pub(super) fn documents<'d>(parent: &'d Document, name: &'static str) -> impl Iterator<Item = &'d Document> {
+    parent.get_array(name).into_iter().flatten().filter_map(Bson::as_document)
+}
+
+pub(super) fn text<'d>(parent: &'d Document, name: &str) -> &'d str {
+    parent.get_str(name).unwrap_or_default()
+}

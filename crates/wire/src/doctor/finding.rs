@@ -1,0 +1,116 @@
+//! One result of a check, and how the results of single nodes become those of the cluster.
+
+use std::collections::BTreeMap;
+
+use bson::{Document, doc};
+
+use super::evidence::{Evidence, Member, NodeSetup};
+
+pub(super) const DAY_S: i64 = 86_400;
+/// Most names in a sentence.
+const NAMES_MAX: usize = 4;
+
+/// The worst one is first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    Problem,
+    Warning,
+    /// It could not be checked.
+    Unknown,
+    Ok,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Finding {
+    pub(super) state: State,
+    message: String,
+    remedy: Option<String>,
+}
+
+impl Finding {
+    pub(super) fn new(state: State, message: impl Into<String>, remedy: &str) -> Finding {
+        Finding { state, message: message.into(), remedy: Some(remedy.to_owned()) }
+    }
+
+    pub(super) fn problem(message: impl Into<String>, remedy: &str) -> Finding {
+        Finding::new(State::Problem, message, remedy)
+    }
+
+    pub(super) fn warning(message: impl Into<String>, remedy: &str) -> Finding {
+        Finding::new(State::Warning, message, remedy)
+    }
+
+    pub(super) fn unknown(message: impl Into<String>, remedy: &str) -> Finding {
+        Finding::new(State::Unknown, message, remedy)
+    }
+
+    pub(super) fn ok(message: impl Into<String>) -> Finding {
+        Finding { state: State::Ok, message: message.into(), remedy: None }
+    }
+
+    pub(super) fn describe(&self, check: &str) -> Document {
+        let state = match self.state {
+            State::Problem => "problem",
+            State::Warning => "warning",
+            State::Unknown => "unknown",
+            State::Ok => "ok",
+        };
+        let mut described = doc! { "check": check, "state": state, "message": &self.message };
+        if let Some(remedy) = &self.remedy {
+            described.insert("remedy", remedy);
+        }
+        described
+    }
+}
+
+/// Judges each node. A message continues "On n1 and n2, ", because nodes with the same finding share it.
+pub(super) fn of_nodes<F: IntoIterator<Item = Finding>>(
+    evidence: &Evidence,
+    judge: impl Fn(&Member<'_>, &NodeSetup) -> F,
+) -> Vec<Finding> {
+    let mut found = BTreeMap::<Finding, Vec<&str>>::new();
+    for member in evidence.members() {
+        let findings = match &member.setup {
+            Some(setup) => Vec::from_iter(judge(&member, setup)),
+            None => vec![Finding::unknown(
+                "this could not be checked.",
+                "Start the nodes that are down, and upgrade those that run an older release.",
+            )],
+        };
+        findings.into_iter().for_each(|finding| found.entry(finding).or_default().push(member.name));
+    }
+    let named = |(finding, names): (Finding, Vec<&str>)| Finding {
+        message: format!("On {}, {}", listed(&names), finding.message),
+        ..finding
+    };
+    found.into_iter().map(named).collect()
+}
+
+/// The findings, or this good news if there are none.
+pub(super) fn or_ok(findings: Vec<Finding>, message: impl Into<String>) -> Vec<Finding> {
+    if findings.is_empty() { vec![Finding::ok(message)] } else { findings }
+}
+
+/// "a, b and c", or "a, b, c and 7 others".
+pub(super) fn listed(names: &[&str]) -> String {
+    match names {
+        [] | [_] => names.concat(),
+        [first @ .., last] if names.len() <= NAMES_MAX => format!("{} and {last}", first.join(", ")),
+        _ => {
+            let (first, others) = names.split_at(NAMES_MAX - 1);
+            format!("{} and {} others", first.join(", "), others.len())
+        }
+    }
+}
+
+/// A number with a noun whose plural ends in "s".
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A duration in the largest unit that fits it twice.
+pub(super) fn period(seconds: i64) -> String {
+    let mut units = [(DAY_S, "day"), (3_600, "hour"), (60, "minute")].into_iter();
+    let (unit_s, unit) = units.find(|(unit_s, _)| seconds >= 2 * unit_s).unwrap_or((1, "second"));
+    counted(usize::try_from(seconds / unit_s).unwrap_or(0), unit)
+}

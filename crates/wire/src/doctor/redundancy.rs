@@ -1,0 +1,81 @@
+//! Whether the cluster keeps serving after the loss of a node, or of a machine with all its nodes.
+
+use std::collections::BTreeMap;
+
+use bson::{Bson, Document};
+
+use super::evidence::Evidence;
+use super::finding::{Finding, counted, listed, of_nodes, or_ok};
+
+/// The fewest copies of which a majority is left without one.
+const COPIES_MIN: usize = 3;
+
+const ADD_NODES: &str =
+    "Run three nodes, each on its own machine. `psdb node invite` prints the command that adds one.";
+const SPREAD: &str = "Give each node its own machine: add one with `psdb node invite`, and empty an old one with `psdb node drain NAME`.";
+
+pub(super) fn copies(evidence: &Evidence) -> Vec<Finding> {
+    let nodes = evidence.members().iter().filter(|member| member.stores).count();
+    let factor = evidence.health.get_i64("replicationFactor").unwrap_or(0);
+    let lacking =
+        evidence.shards().filter(|shard| shard.get_i32("copies").unwrap_or(0) < COPIES_MIN as i32).count();
+    let why = format!("It takes {COPIES_MIN} copies to keep serving without one.");
+    vec![if nodes < COPIES_MIN {
+        Finding::problem(format!("The data is on {}. {why}", counted(nodes, "node")), ADD_NODES)
+    } else if factor < COPIES_MIN as i64 {
+        Finding::problem(
+            format!("The replication factor is {factor}. {why}"),
+            "Run `psdb node replication 3`.",
+        )
+    } else if lacking > 0 {
+        Finding::problem(
+            format!("There are fewer than {COPIES_MIN} up-to-date copies of {}.", counted(lacking, "shard")),
+            "Start the nodes that are down, and wait until `psdb status` shows all copies.",
+        )
+    } else {
+        Finding::ok(format!("Every shard has at least {COPIES_MIN} up-to-date copies."))
+    }]
+}
+
+pub(super) fn machines(evidence: &Evidence) -> Vec<Finding> {
+    let mut findings = of_nodes(evidence, |_, setup| {
+        let remedy = "Let the node read /proc/sys/kernel/random/boot_id.";
+        setup.machine.is_none().then(|| Finding::unknown("the machine cannot be identified.", remedy))
+    });
+    let members = evidence.members();
+    // The names of the nodes of each machine, by their positions.
+    let mut machines = BTreeMap::<&str, BTreeMap<i32, &str>>::new();
+    for (position, member) in (0..).zip(&members).filter(|(_, member)| member.stores) {
+        if let Some(machine) = member.setup.as_ref().and_then(|setup| setup.machine.as_deref()) {
+            machines.entry(machine).or_default().insert(position, member.name);
+        }
+    }
+    if findings.is_empty() && machines.len() < COPIES_MIN {
+        let message = match machines.len() {
+            2 => "All copies are on two machines, and the loss of one can stop the cluster.",
+            _ => "All copies are on one machine, and are lost with it.",
+        };
+        return vec![Finding::problem(message, if members.len() < COPIES_MIN { ADD_NODES } else { SPREAD })];
+    }
+    for nodes in machines.values().filter(|nodes| nodes.len() > 1) {
+        let needs_machine = |shard: &&Document| {
+            let placed =
+                Vec::from_iter(shard.get_array("nodes").into_iter().flatten().filter_map(Bson::as_i32));
+            2 * placed.iter().filter(|node| nodes.contains_key(node)).count() >= placed.len()
+        };
+        let shared = format!("{} share a machine", listed(&Vec::from_iter(nodes.values().copied())));
+        findings.push(match evidence.shards().filter(needs_machine).count() {
+            0 => Finding::warning(
+                format!("{shared}, which may have most copies of the catalog or of a new shard."),
+                SPREAD,
+            ),
+            shards => {
+                Finding::problem(format!("{shared}, whose loss stops {}.", counted(shards, "shard")), SPREAD)
+            }
+        });
+    }
+    or_ok(
+        findings,
+        format!("The nodes with data run on {} different machines or virtual machines.", machines.len()),
+    )
+}

@@ -1,0 +1,171 @@
+//! Each test spoils one thing in a cluster that is ready.
+
+use super::finding::DAY_S;
+use super::*;
+use crate::history::DiskSpace;
+
+const NOW_S: i64 = 1_800_000_000;
+const GIB: u64 = 1 << 30;
+
+/// Nodes n1, n2, ... on these machines, with 100 usable GiB each. The first three have a shard. `change` applies to n2.
+fn cluster(machines: &str, change: impl Fn(&mut NodeSetup)) -> Evidence {
+    let (mut nodes, mut space) = (Vec::new(), Vec::new());
+    for (number, machine) in (1..).zip(machines.chars()) {
+        let mut setup = NodeSetup {
+            machine: Some(machine.to_string()),
+            is_exposed: true,
+            requires_sign_in: true,
+            requires_tls: true,
+            is_insecure: false,
+            has_test_commands: false,
+            disk_reserve_bytes: 1 << 30,
+            wall_ms: NOW_S * 1_000,
+            certificates: vec![CertificateExpiry {
+                option: Some("--tls-cert".to_owned()),
+                expiry_s: Some(NOW_S + 60 * DAY_S),
+            }],
+        };
+        if number == 2 {
+            change(&mut setup);
+        }
+        let (name, setup) = (format!("n{number}"), bson::serialize_to_document(&setup).expect("a document"));
+        nodes.push(doc! { "name": &name, "storage": true, "diskFreeBytes": 101_i64 << 30, "setup": setup });
+        space.push((name, vec![Some(DiskSpace::default()); 180]));
+    }
+    let health = doc! {
+        "answeredBy": "n1",
+        "replicationFactor": 3_i64,
+        "nodes": nodes,
+        "collections": [{ "shards": [{ "nodes": [0, 1, 2], "copies": 3 }] }],
+        "backups": [{ "location": "s3://b", "ageSeconds": 3_i64, "verifiedAgeSeconds": DAY_S }],
+    };
+    Evidence { health, asked_ms: NOW_S * 1_000..=NOW_S * 1_000, users: 1, space: space.into_iter().collect() }
+}
+
+fn ready() -> Evidence {
+    cluster("abc", |_| ())
+}
+
+/// The findings that are not `ok`, one in a line.
+fn complaints(evidence: &Evidence) -> String {
+    let reply = examine(evidence);
+    let found =
+        Vec::from_iter(documents(&reply, "findings").filter(|finding| text(finding, "state") != "ok"));
+    assert!(found.iter().all(|finding| !text(finding, "remedy").is_empty()));
+    assert_eq!(
+        reply.get_bool("ready").ok(),
+        Some(found.iter().all(|finding| text(finding, "state") == "warning"))
+    );
+    Vec::from_iter(
+        found.iter().map(|finding| format!("{}: {}", text(finding, "state"), text(finding, "message"))),
+    )
+    .join("\n")
+}
+
+#[test]
+fn a_ready_cluster_passes_every_check() {
+    let reply = examine(&ready());
+    assert_eq!(text(&reply, "summary"), "Ready for production");
+    assert_eq!(documents(&reply, "findings").count(), CHECKS.len());
+}
+
+#[test]
+fn nothing_is_called_fine_for_a_node_that_has_not_reported() {
+    let mut evidence = ready();
+    evidence.health.get_array_mut("nodes").expect("nodes")[2] = doc! { "name": "n3", "storage": true }.into();
+    assert_eq!(complaints(&evidence), ["unknown: On n3, this could not be checked."; 6].join("\n"));
+    assert_eq!(text(&examine(&evidence), "summary"), "Not known to be ready for production: 6 not checked");
+}
+
+#[test]
+fn one_node_is_enough_for_a_finding() {
+    let with = |change: fn(&mut NodeSetup)| complaints(&cluster("abc", change));
+    assert_eq!(
+        with(|node| node.requires_tls = false),
+        "problem: On n2, clients on other machines can connect without TLS."
+    );
+    assert!(with(|node| node.requires_sign_in = false).starts_with("problem: On n2, clients can read"));
+    assert_eq!(with(|node| node.is_insecure = true), "problem: On n2, security is waived.");
+    assert_eq!(with(|node| node.machine = None), "unknown: On n2, the machine cannot be identified.");
+    assert_eq!(with(|node| node.wall_ms += 2_000), "");
+    assert_eq!(
+        with(|node| node.wall_ms += 5_000),
+        "warning: On n2, the clock is 5 seconds ahead of that of n1."
+    );
+    assert_eq!(
+        with(|node| node.wall_ms -= 300_000),
+        "problem: On n2, the clock is 5 minutes behind that of n1."
+    );
+    assert_eq!(
+        with(|node| node.disk_reserve_bytes = i64::MAX),
+        "problem: On n2, the disk has no space beyond its reserve."
+    );
+    for (days, state, end) in [
+        (Some(20), "warning", "expires in 20 days"),
+        (Some(6), "problem", "expires in 6 days"),
+        (Some(-1), "problem", "has expired"),
+        (None, "unknown", "cannot be read"),
+    ] {
+        let evidence =
+            cluster("abc", |node| node.certificates[0].expiry_s = days.map(|days| NOW_S + days * DAY_S));
+        assert_eq!(complaints(&evidence), format!("{state}: On n2, the certificate of --tls-cert {end}."));
+    }
+}
+
+#[test]
+fn a_slow_answer_is_no_wrong_clock() {
+    let evidence = Evidence { asked_ms: NOW_S * 1_000..=(NOW_S + 3) * 1_000, ..ready() };
+    assert!(complaints(&evidence).starts_with("unknown: On n2 and n3, the clock could not be compared"));
+}
+
+#[test]
+fn nodes_of_one_machine_are_lost_together() {
+    let on = |machines| complaints(&cluster(machines, |_| ()));
+    assert!(on("aaa").starts_with("problem: All copies are on one machine"));
+    assert!(on("aab").starts_with("problem: All copies are on two machines"));
+    assert_eq!(on("aabc"), "problem: n1 and n2 share a machine, whose loss stops 1 shard.");
+    assert!(on("abca").starts_with("warning: n1 and n4 share a machine"));
+}
+
+#[test]
+fn a_backup_must_be_recent_whole_and_verified() {
+    for (change, expected) in [
+        (doc! { "verifiedAgeSeconds": null }, "problem: The backup in s3://b has never been verified."),
+        (
+            doc! { "verifiedAgeSeconds": 9 * DAY_S },
+            "warning: The backup in s3://b was last verified 9 days ago.",
+        ),
+        (doc! { "ageSeconds": 3 * DAY_S }, "problem: The backup in s3://b is 3 days old."),
+        (doc! { "ageSeconds": null }, "problem: The backup in s3://b cannot restore anything yet."),
+        (doc! { "state": "stopped" }, "problem: The backup in s3://b is 3 seconds old, and has stopped."),
+        (doc! { "damage": "a file is missing" }, "problem: The backup in s3://b is damaged."),
+    ] {
+        let mut evidence = ready();
+        evidence.health.get_array_mut("backups").expect("backups")[0]
+            .as_document_mut()
+            .expect("one")
+            .extend(change);
+        assert_eq!(complaints(&evidence), expected);
+    }
+}
+
+#[test]
+fn the_days_of_a_disk_follow_its_trend_and_not_its_compactions() {
+    let with = |minutes: u64, free_at_age: fn(u64) -> u64| {
+        let mut evidence = ready();
+        let history =
+            (0..minutes).map(|age| Some(DiskSpace { stored_bytes: 0, free_bytes: free_at_age(age) }));
+        evidence.space.insert("n2".to_owned(), history.collect());
+        complaints(&evidence)
+    };
+    assert_eq!(
+        with(180, |age| age * GIB / 60),
+        "problem: On n2, the disk is full in 4 days at the recent rate."
+    );
+    assert_eq!(
+        with(30, |age| age * GIB / 300),
+        "warning: On n2, the disk is full in 20 days at the recent rate."
+    );
+    assert_eq!(with(180, |age| if age < 20 { GIB } else { 50 * GIB }), "");
+    assert!(with(29, |_| GIB).starts_with("unknown: On n2, there are too few measurements"));
+}

@@ -1,0 +1,143 @@
+"""The process under the name mongod, which `run` has put on the path."""
+
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from pymongo import MongoClient
+from pymongo.errors import OperationFailure
+
+from tests.harness import (
+    ENVIRONMENT,
+    TIMEOUT_S,
+    Mongod,
+    Node,
+    Processes,
+    Word,
+    listens,
+    until,
+)
+
+
+@pytest.fixture
+def server(tmp_path: Path) -> Iterator[Mongod]:
+    with Processes(tmp_path) as processes:
+        yield Mongod(processes, "mongod", "data")
+
+
+def run(*words: Word) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(list(map(str, words)), env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+
+
+def test_a_directory_of_mongodb_is_refused_untouched(tmp_path: Path) -> None:
+    files = {"WiredTiger": "WiredTiger", "mongod.log": "old"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    for done in (
+        run("psdb", "mongod", "--port", 0, "--dbpath", tmp_path, "--logpath", tmp_path / "mongod.log"),
+        run("psdb", "start", "--listen", "127.0.0.1:0", "--data", tmp_path),
+    ):
+        assert done.returncode != 0 and "psdb migrate" in done.stderr
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
+
+
+def test_a_forked_node_serves_rotates_its_log_and_is_shut_down(server: Mongod, tmp_path: Path) -> None:
+    log, pid, config = tmp_path / "log", tmp_path / "pid", tmp_path / "mongod.conf"
+    config.write_text(
+        f"storage:\n  dbPath: {server.data}\nnet:\n  port: {server.port}\n  bindIp: 127.0.0.1, 127.0.0.2\n"
+        f"systemLog:\n  destination: file\n  path: {log}\nprocessManagement:\n  fork: true\n  pidFilePath: {pid}\n"
+    )
+    try:
+        forked = run("mongod", "-f", config)
+        assert forked.returncode == 0 and f"forked process: {pid.read_text()}" in forked.stdout
+        second = run("mongod", "-f", config, "--dbpath", tmp_path / "second", "--logappend")
+        assert second.returncode == 48 and "Address already in use" in second.stderr
+        assert run("mongod", "-f", config).returncode == 100
+        assert "Waiting for connections" in log.read_text() and pid.read_text() in forked.stdout
+        with MongoClient("127.0.0.2", server.port) as client:
+            client.admin.command("logRotate")
+        until(lambda: list(tmp_path.glob("log.*")) and log.exists(), "the rotation")
+    finally:
+        stopped = run("mongod", "-f", config, "--shutdown")
+    assert stopped.returncode == 0 and not listens(server.port)
+    # The lock file names a process that is no node.
+    other = server.processes.start("other", ["sleep", TIMEOUT_S])
+    (server.data / "lock").write_text(str(other.pid))
+    assert run("mongod", "-f", config, "--shutdown").returncode == 1 and other.poll() is None
+
+
+def test_parameters_last_for_one_start(server: Mongod) -> None:
+    for server.options, expected in ((["--setParameter", "ttlMonitorSleepSecs=1", "--slowms", 7], (1, 7)), ([], (60, 100))):
+        with server.start().connect() as client:
+            seconds = client.admin.command("getParameter", ttlMonitorSleepSecs=1)["ttlMonitorSleepSecs"]
+            assert (seconds, client.shop.command("profile", -1)["slowms"]) == expected
+        server.stop()
+
+
+def test_only_a_node_that_was_started_as_mongod_obeys_shutdown(server: Mongod) -> None:
+    assert run("mongosh", "--port", server.start().port, "--eval", "db.adminCommand({shutdown: 1})").returncode == 0
+    assert server.process.wait(TIMEOUT_S) == 0
+    with Node(server.processes, "psdb", "n").start().connect() as client, pytest.raises(OperationFailure, match="SIGTERM"):
+        client.admin.command("shutdown")
+
+
+def test_the_node_grows_into_a_cluster_which_mongod_then_refuses(server: Mongod) -> None:
+    with server.start().connect() as client:
+        client.shop.orders.insert_one({"_id": 1})
+    server.stop()
+    first = Node(server.processes, "psdb", "n1")
+    first.data = server.data
+    second = Node(server.processes, "psdb", "n2", join=first.start()).start()
+    with second.connect() as client:
+        assert client.shop.orders.find_one() == {"_id": 1}
+    second.kill()
+    assert "several nodes" in run("mongod", "--port", 0, "--dbpath", second.data).stderr
+
+
+def test_a_replica_set_is_initiated_once_and_has_no_status_before(server: Mongod) -> None:
+    server.options = ["--replSet", "rs0"]
+    with server.start().connect() as client:
+        with pytest.raises(OperationFailure, match="NotYetInitialized"):
+            client.admin.command("replSetGetStatus")
+        client.admin.command("replSetInitiate")
+    server.kill()
+    with server.start().connect() as client:
+        assert client.admin.command("replSetGetStatus")["members"][0]["name"] == server.address
+        config = client.admin.command("replSetGetConfig")["config"]
+        config["members"][0]["host"] = f"localhost:{server.port}"
+        with pytest.raises(OperationFailure, match="AlreadyInitialized"):
+            client.admin.command("replSetInitiate", config)
+        client.admin.command("replSetReconfig", config, force=True)
+        assert client.admin.command("hello")["hosts"] == [f"localhost:{server.port}"]
+
+
+def test_init_scripts_have_their_effect_once_however_the_first_start_ends(server: Mongod, tmp_path: Path) -> None:
+    (scripts := tmp_path / "scripts").mkdir()
+    (tmp_path / "password").write_text("secret\n")
+    (scripts / "1.js").write_text("db.createUser({user: 'app', pwd: 'a', roles: []}); for (const n of [1, 2, 3]) db.items.insertOne({n})")
+    server.options = ["--initdb", scripts]
+    server.environment = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD_FILE": str(tmp_path / "password")}
+
+    (scripts / "2.js").write_text("throw new Error('a mistake')")
+    server.spawn()
+    assert server.process.wait(TIMEOUT_S) == 100 and "a mistake" in server.log.read_text()
+    (scripts / "2.js").write_text("db.items.insertOne({n: 4})")
+
+    for ending in (signal.SIGKILL, signal.SIGTERM):
+        (scripts / "3.sh").write_text(f"touch {tmp_path / ending.name}; while kill -0 $PPID; do sleep 0.05; done")
+        server.spawn()
+        until((tmp_path / ending.name).exists, "the last script")
+        assert not listens(server.port)
+        server.process.send_signal(ending)
+        server.process.wait(TIMEOUT_S)
+    assert "Waiting for connections" not in server.log.read_text()
+    assert "have not completed" in run("mongod", "--port", 0, "--dbpath", server.data).stderr
+
+    (scripts / "3.sh").unlink()
+    for _ in range(2):
+        with server.start().connect(username="root", password="secret") as client:
+            assert sorted(item["n"] for item in client.test.items.find()) == [1, 2, 3, 4]
+        server.kill()
+    assert len(list((server.data / "set-aside").iterdir())) == 1
