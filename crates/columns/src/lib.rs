@@ -26,6 +26,9 @@ mod assemble;
 mod extracted;
 mod block;
 
+// The columns of a collection that is stored as documents.
+pub mod derived;
+
 pub use block::{Block, Body};
 pub use codec::integers;
 pub use damage::Damage;

@@ -11,7 +11,7 @@ use document::sort::SortDirection;
 use document::{Collation, DocBuf};
 use storage::Direction;
 
-use crate::execute::{Counters, is_covered};
+use crate::execute::{ColumnCounters, ColumnPlan, Counters, is_covered};
 use crate::plan::{self, Access, Bounds, IndexAccess, Interval, Plan};
 use crate::read::{ReadRequest, ReadSpec};
 use crate::state::ShardState;
@@ -87,6 +87,25 @@ pub fn execution_stats(
         "totalDocsExamined": number(counters.docs_examined),
         "executionStages": stages(plan, &Explained::new(read, request), Some(counters)),
     }
+}
+
+/// Adds the derived columns of a read to the scan in one of these sections.
+pub fn show_columns(section: &mut Document, columns: &ColumnPlan, counters: Option<&ColumnCounters>) {
+    for name in ["winningPlan", "executionStages", "inputStage"] {
+        if let Ok(input) = section.get_document_mut(name) {
+            return show_columns(input, columns, counters);
+        }
+    }
+    let mut shown = doc! { "paths": Vec::from_iter(columns::derived::path_names(&columns.paths)) };
+    if let Some(counters) = counters {
+        shown.extend(doc! {
+            "rows": number(counters.rows),
+            "blocksRead": number(counters.blocks_read),
+            "blocksSkipped": number(counters.blocks_skipped),
+            "docsFetched": number(counters.fetched),
+        });
+    }
+    section.insert("psdbColumns", shown);
 }
 
 /// The bounds as text, such as `[1, 5)`, in the direction of the scan.

@@ -25,3 +25,12 @@ impl From<Fault> for Failure {
         Failure::Fault(fault)
     }
 }
+
+impl From<Failure> for segments::Failure {
+    fn from(failure: Failure) -> segments::Failure {
+        match failure {
+            Failure::Error(error) => segments::Failure::Error(error),
+            Failure::Fault(fault) => segments::Failure::Store(fault),
+        }
+    }
+}

@@ -28,12 +28,12 @@ use storage::{Direction, KeyspaceName, KvBatch, Store, View};
 
 use crate::support::context;
 
-const NAME: KeyspaceName =
+pub(crate) const NAME: KeyspaceName =
     KeyspaceName { shard: ShardId(2), replica: ReplicaId(1), generation: Generation(1) };
 
 /// A shard of the collection `db.coll`.
 pub(crate) struct Shard {
-    store: MemoryStore,
+    pub(crate) store: Arc<MemoryStore>,
     evaluator: Evaluator,
     applied: LogIndex,
     clock: u32,
@@ -77,7 +77,7 @@ impl Shard {
         store.apply(NAME, &state.initial_batch(), LogIndex(1)).expect("applies");
         let evaluator =
             Evaluator::load(&store.view(NAME).expect("the keyspace exists")).expect("has a state");
-        Shard { store, evaluator, applied: LogIndex(1), clock: 0, next_index: IndexId(1) }
+        Shard { store: Arc::new(store), evaluator, applied: LogIndex(1), clock: 0, next_index: IndexId(1) }
     }
 
     pub(crate) fn view(&self) -> Arc<dyn View> {

@@ -5,6 +5,7 @@ mod areas;
 mod capped;
 mod change_log;
 mod copying;
+mod derived_columns;
 mod equivalence;
 mod generator;
 mod index_options;

@@ -209,6 +209,8 @@ pub enum Bug {
     SearchWithoutPrepared,
     /// A search expands its fuzzy terms without waiting for prepared transactions.
     TermsWithoutPrepared,
+    /// A scan takes the columns of the replica's newest documents, whatever its view is.
+    ColumnsOfNewestView,
     /// A search continues after the last hit of all shards, though one shard has earlier hits left.
     PageEndsTooLate,
     /// A search returns a document again whose score has fallen since the last page.
@@ -217,7 +219,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs with their names.
-    pub const ALL: [(&'static str, Bug); 97] = [
+    pub const ALL: [(&'static str, Bug); 98] = [
         ("answer-before-fsync", Bug::AnswerBeforeFsync),
         ("applied-index-before-batch", Bug::AppliedIndexBeforeBatch),
         ("evaluate-without-overlay", Bug::EvaluateWithoutOverlay),
@@ -313,6 +315,7 @@ impl Bug {
         ("committed-area-not-read", Bug::CommittedAreaNotRead),
         ("search-without-prepared", Bug::SearchWithoutPrepared),
         ("terms-without-prepared", Bug::TermsWithoutPrepared),
+        ("columns-of-newest-view", Bug::ColumnsOfNewestView),
         ("page-ends-too-late", Bug::PageEndsTooLate),
         ("changed-hit-repeated", Bug::ChangedHitRepeated),
     ];

@@ -14,6 +14,8 @@ mod commands;
 mod config;
 #[path = "router/contention.rs"]
 mod contention;
+#[path = "router/derived_columns.rs"]
+mod derived_columns;
 #[path = "router/directory.rs"]
 mod directory;
 #[path = "router/entries.rs"]

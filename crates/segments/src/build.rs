@@ -39,6 +39,8 @@ pub(crate) struct Node {
     pub(crate) store: Weak<dyn Store>,
     pub(crate) documents: Documents,
     pub(crate) journal_bytes: Arc<AtomicUsize>,
+    /// Apart from the others, because optional indexes let their journals fill up.
+    pub(crate) optional_journal_bytes: Arc<AtomicUsize>,
     medium: Semaphore,
     large: Semaphore,
 }
@@ -50,6 +52,7 @@ impl Node {
             store: Arc::downgrade(store),
             documents,
             journal_bytes: Arc::default(),
+            optional_journal_bytes: Arc::default(),
             medium: Semaphore::new(2),
             large: Semaphore::new(1),
         }
@@ -112,6 +115,13 @@ impl Job<'_> {
             Lane::Large => (self.node.large.acquire().await.ok(), u64::MAX),
         };
         self.write(first, source, bytes_max).map(Some)
+    }
+
+    /// The same segment in a file.
+    pub(crate) fn copy_to_file(&self, segment: &Segment) -> Result<Segment> {
+        let mut out = Output::new(&self.node.files, self.interrupts.clone());
+        out.append(&segment.stored.read(0, segment.stored.bytes as usize)?)?;
+        Ok(Segment::new(out.finish(true)?, segment.facts, segment.live().clone()))
     }
 
     fn write(&self, first: (Bytes, DocBuf), source: &mut Source<'_>, bytes_max: u64) -> Result<Segment> {

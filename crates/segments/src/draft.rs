@@ -54,6 +54,12 @@ impl Draft {
                 missing.push(key);
             }
         }
+        // Much work that a reader has left in memory is not done again.
+        for segment in self.segments.iter_mut().filter(|_| job.needs_files) {
+            if segment.is_resident() && segment.live_bytes() >= SMALL_BYTES_MAX {
+                *segment = job.copy_to_file(segment)?;
+            }
+        }
         let absorbed = take_absorbed(&mut self.segments, bytes, job.needs_files);
         bytes += absorbed.iter().map(Segment::live_bytes).sum::<u64>();
         let mut rows = SortedRows::new(&absorbed)?;

@@ -28,7 +28,9 @@ const RESIDENT_BYTES_MAX: u64 = 8 << 20;
 pub struct Index {
     pub(crate) node: Arc<Node>,
     pub(crate) keyspace: KeyspaceName,
-    hash: DefinitionHash,
+    pub(crate) hash: DefinitionHash,
+    /// Only an optional index has it here.
+    pub(crate) definition: Option<Vec<u8>>,
     pub(crate) state: Mutex<State>,
     pub(crate) journal: Mutex<Journal>,
     pub(crate) writer: tokio::sync::Mutex<()>,
@@ -75,13 +77,22 @@ pub struct Status {
 }
 
 impl Index {
-    pub(crate) fn new(node: &Arc<Node>, keyspace: KeyspaceName, hash: DefinitionHash, state: State) -> Index {
+    pub(crate) fn new(
+        node: &Arc<Node>,
+        keyspace: KeyspaceName,
+        hash: DefinitionHash,
+        definition: Option<Vec<u8>>,
+        state: State,
+    ) -> Index {
+        let journal_bytes =
+            if definition.is_some() { &node.optional_journal_bytes } else { &node.journal_bytes };
         state.set_in_manifest(true);
         Index {
             node: Arc::clone(node),
             keyspace,
             hash,
-            journal: Mutex::new(Journal::new(Arc::clone(&node.journal_bytes))),
+            definition,
+            journal: Mutex::new(Journal::new(Arc::clone(journal_bytes))),
             writer: Default::default(),
             saved: Mutex::new(state.clone()),
             ended: Interrupt::new(),
@@ -151,9 +162,8 @@ impl Index {
         }
         let writer = writer.filter(|_| overlaid.is_empty() && state.applied <= Some(applied));
         if writer.is_some() {
-            let resident = state.segments.iter().filter(|segment| segment.is_resident());
             job = self.job(kind, view, interrupt);
-            job.needs_files &= resident.map(|segment| segment.stored.bytes).sum::<u64>() > RESIDENT_BYTES_MAX;
+            job.needs_files &= state.resident_bytes() > RESIDENT_BYTES_MAX;
         }
         let state = self.derive(&job, &state, overlaid, writer.is_some()).await?;
         Ok(self.snapshot_of(state.segments, view))
@@ -178,21 +188,37 @@ impl Index {
         mut overlaid: Vec<Bytes>,
         is_writer: bool,
     ) -> Result<State> {
-        let (applied, mut draft) = (job.view.applied_index()?, Draft::new(from.segments.to_vec()));
-        if let Some(changes) = self.changes(from, applied) {
+        if let Some(changes) = self.changes(from, job.view.applied_index()?) {
             overlaid.extend(changes.iter().flat_map(unpack));
-            draft.update(job, overlaid).await?;
-        } else {
-            let checkpoint = |draft: &Draft| {
-                if !is_writer {
-                    return Ok(());
-                }
-                *self.state.lock() = State { applied: None, segments: draft.segments() };
-                self.save()
-            };
-            draft.compare(job, &checkpoint).await?;
+            return self.update(job, from, overlaid, is_writer).await;
         }
-        let state = State { applied: Some(applied), segments: draft.segments() };
+        let checkpoint = |draft: &Draft| {
+            if !is_writer {
+                return Ok(());
+            }
+            *self.state.lock() = State { applied: None, segments: draft.segments() };
+            self.save()
+        };
+        let mut draft = Draft::new(from.segments.to_vec());
+        draft.compare(job, &checkpoint).await?;
+        self.conclude(job, &draft, is_writer)
+    }
+
+    /// The same for a view in which only these keys may differ.
+    pub(crate) async fn update(
+        &self,
+        job: &Job<'_>,
+        from: &State,
+        changed: Vec<Bytes>,
+        is_writer: bool,
+    ) -> Result<State> {
+        let mut draft = Draft::new(from.segments.to_vec());
+        draft.update(job, changed).await?;
+        self.conclude(job, &draft, is_writer)
+    }
+
+    fn conclude(&self, job: &Job<'_>, draft: &Draft, is_writer: bool) -> Result<State> {
+        let state = State { applied: Some(job.view.applied_index()?), segments: draft.segments() };
         if is_writer {
             *self.state.lock() = state.clone();
         }
@@ -205,7 +231,9 @@ impl Index {
         self.ended.check()?;
         if let Some(folder) = &self.node.files.folder {
             state = state.on_disk();
-            Manifest::new(self.keyspace, self.hash, &state, None).save(folder).map_err(unwritten)?;
+            Manifest::new(self.keyspace, self.hash, self.definition.clone(), &state, None)
+                .save(folder)
+                .map_err(unwritten)?;
             saved.set_in_manifest(false);
             state.set_in_manifest(true);
             *saved = state.clone();
@@ -225,6 +253,7 @@ impl Index {
             && let Err(fault) = Manifest::new(
                 self.keyspace,
                 self.hash,
+                self.definition.clone(),
                 &saved,
                 Some(LaterChanges::new(journal.through, &changes)),
             )
@@ -247,19 +276,24 @@ impl Index {
         self.ended.reason().is_some()
     }
 
-    fn changes(&self, state: &State, applied: LogIndex) -> Option<Vec<Bytes>> {
+    /// `None` if the keyspace was dropped.
+    pub(crate) fn applied_by_store(&self) -> Option<LogIndex> {
+        self.node.store.upgrade()?.applied_index(self.keyspace).ok()
+    }
+
+    pub(crate) fn changes(&self, state: &State, applied: LogIndex) -> Option<Vec<Bytes>> {
         // At index zero a keyspace may be filled, which the journal does not see.
         let from = state.sound_at().filter(|from| applied.min(*from) > LogIndex(0))?;
         self.journal.lock().between(from, applied)
     }
 
-    fn overlaid(&self, view: &Arc<dyn View>) -> Result<Vec<Bytes>> {
+    pub(crate) fn overlaid(&self, view: &Arc<dyn View>) -> Result<Vec<Bytes>> {
         let mut keys = Vec::new();
         view.overlaid_keys(&self.node.documents.range, &mut keys)?;
         Ok(keys)
     }
 
-    fn snapshot_of(&self, segments: Arc<[Segment]>, view: &Arc<dyn View>) -> Snapshot {
+    pub(crate) fn snapshot_of(&self, segments: Arc<[Segment]>, view: &Arc<dyn View>) -> Snapshot {
         Snapshot { segments, views: vec![Arc::clone(view)], documents: self.node.documents.clone() }
     }
 }

@@ -72,8 +72,13 @@ impl Journal {
     pub(crate) fn between(&self, one: LogIndex, other: LogIndex) -> Option<Vec<Bytes>> {
         let (from, to) = (one.min(other), one.max(other));
         let after = |index| self.batches.partition_point(|(last, _)| *last <= index);
-        let is_known = from == to || self.since <= from && to <= self.through;
-        is_known.then(|| self.batches.range(after(from)..after(to)).map(|(_, keys)| keys.clone()).collect())
+        self.covers(from, to)
+            .then(|| self.batches.range(after(from)..after(to)).map(|(_, keys)| keys.clone()).collect())
+    }
+
+    /// Whether it has all changes from an applied index to a later one.
+    pub(crate) fn covers(&self, from: LogIndex, to: LogIndex) -> bool {
+        from == to || self.since <= from && to <= self.through
     }
 
     /// Whether it has all changes after an applied index.
@@ -84,6 +89,8 @@ impl Journal {
     /// Whether it may soon have to forget what the segments lack.
     pub(crate) fn is_filling(&self) -> bool {
         self.bytes > BYTES_MAX / 4
+            || self.bytes > HISTORY_BYTES_MAX / 8
+                && self.node_bytes.load(Ordering::Relaxed) > NODE_BYTES_MAX / 4 * 3
     }
 
     /// Shortens the history before an index.

@@ -58,7 +58,7 @@ impl KeyWriter {
 }
 
 /// Reads the keys of a segment. It keeps its last block.
-pub(crate) struct KeyReader {
+pub struct KeyReader {
     stored: Arc<Stored>,
     rows: u32,
     offsets: Bytes,
@@ -82,6 +82,13 @@ impl KeyReader {
         })
     }
 
+    /// The key of a row's document.
+    #[inline]
+    pub fn key(&mut self, row: u32) -> Result<&[u8]> {
+        self.load(row)?;
+        Ok(self.loaded(row)?.0)
+    }
+
     pub(crate) fn get(&mut self, row: u32) -> Result<(Bytes, Fingerprint)> {
         self.load(row)?;
         self.loaded(row).map(|(key, fingerprint)| (self.block.slice_ref(key), fingerprint))
@@ -103,11 +110,13 @@ impl KeyReader {
         Ok(low)
     }
 
+    #[inline]
     fn load(&mut self, row: u32) -> Result<()> {
+        if self.block_number == Some(row / BLOCK_ROWS) { Ok(()) } else { self.read_block(row) }
+    }
+
+    fn read_block(&mut self, row: u32) -> Result<()> {
         let number = row / BLOCK_ROWS;
-        if self.block_number == Some(number) {
-            return Ok(());
-        }
         let Some(&[start, end, ..]) = self.offsets.as_chunks().0.get(number as usize..) else {
             return Err(self.stored.damage(&format_args!("it has no row {row}")));
         };
@@ -124,6 +133,7 @@ impl KeyReader {
         Ok(())
     }
 
+    #[inline]
     fn loaded(&self, row: u32) -> Result<(&[u8], Fingerprint)> {
         let within = row % BLOCK_ROWS;
         let decode = || {

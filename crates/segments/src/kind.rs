@@ -24,6 +24,11 @@ pub trait Kind: Send + Sync {
     /// Whether segments depend on this top-level field. A change of other fields keeps the row of a document.
     fn reads(&self, field: &str) -> bool;
 
+    /// Whether segments tell equal values of one type apart, such as 0.0 and -0.0.
+    fn keeps_bytes(&self) -> bool {
+        false
+    }
+
     /// Begins a segment. Many get only one document, so this must be cheap.
     fn builder(&self) -> Box<dyn Builder + '_>;
 }
@@ -41,6 +46,14 @@ pub trait Builder {
 }
 
 pub(crate) fn fingerprint(kind: &dyn Kind, document: DocRef<'_>) -> Fingerprint {
+    if let (true, DocRef::Raw(raw)) = (kind.keeps_bytes(), document) {
+        let mut fields = raw.iter();
+        let read = std::iter::from_fn(|| fields.next_element())
+            .filter(|field| std::str::from_utf8(field.name).is_ok_and(|name| kind.reads(name)));
+        return Fingerprint(read.fold(0, |hash, field| {
+            xxh3_64_with_seed(field.value, xxh3_64_with_seed(field.name, hash ^ u64::from(field.tag)))
+        }));
+    }
     let (mut hash, mut encoded) = (0, Vec::new());
     for (name, value) in document.iter().filter(|(name, _)| kind.reads(name)) {
         let bytes = match value {

@@ -31,6 +31,7 @@ mod draft;
 mod manifest;
 mod index;
 mod maintenance;
+mod optional;
 
 // All indexes of a node.
 mod registry;
@@ -40,8 +41,10 @@ pub use bitmap::Bitmap;
 pub use failure::{Failure, Result};
 pub use file::SegmentFile;
 pub use index::{Index, Status};
+pub use keys::KeyReader;
 pub use kind::{Builder, Documents, Kind};
 pub use manifest::DefinitionHash;
+pub use optional::Lag;
 pub use output::Output;
 pub use registry::{Options, Segments};
 pub use segment::Segment;

@@ -23,10 +23,10 @@ const IDLE_AFTER: u32 = 5;
 const RETRY_AFTER: u32 = 10;
 
 /// The permits of one background task. It catches up, and then it may merge.
-struct Task {
-    catching_up: OwnedMutexGuard<()>,
-    merging: Option<OwnedMutexGuard<()>>,
-    is_idle: bool,
+pub(crate) struct Task {
+    pub(crate) catching_up: OwnedMutexGuard<()>,
+    pub(crate) merging: Option<OwnedMutexGuard<()>>,
+    pub(crate) is_idle: bool,
 }
 
 impl Index {
@@ -35,8 +35,7 @@ impl Index {
         self: &Arc<Index>,
         kind: &Arc<dyn Kind>,
     ) -> Option<BoxFuture<'static, storage::Result<()>>> {
-        // The keyspace may have been dropped.
-        let applied = Some(self.node.store.upgrade()?.applied_index(self.keyspace).ok()?);
+        let applied = Some(self.applied_by_store()?);
         let (state, saved) = (self.state.lock().clone(), self.schedule.lock().saved);
         let is_filling = {
             let mut journal = self.journal.lock();
@@ -69,14 +68,14 @@ impl Index {
         Some(Arc::clone(self).maintain(Arc::clone(kind), task).boxed())
     }
 
-    async fn maintain(self: Arc<Index>, kind: Arc<dyn Kind>, task: Task) -> storage::Result<()> {
+    pub(crate) async fn maintain(self: Arc<Index>, kind: Arc<dyn Kind>, task: Task) -> storage::Result<()> {
         let outcome = guarded(self.work(kind.as_ref(), task).boxed()).await;
         let mut schedule = self.schedule.lock();
         match outcome {
             Err(Failure::Store(fault)) => return Err(fault),
             Err(failure @ Failure::Error(_)) if !self.has_ended() => {
                 if schedule.failure.is_none() {
-                    tracing::warn!(shard = %self.keyspace.shard, %failure, "the work on a search index is tried again later");
+                    tracing::warn!(shard = %self.keyspace.shard, %failure, "the work on a derived index is tried again later");
                 }
                 (schedule.failure, schedule.pause) = (Some(failure), RETRY_AFTER);
             }

@@ -44,6 +44,10 @@ impl State {
         numbers
     }
 
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.segments.iter().filter(|segment| segment.is_resident()).map(|segment| segment.stored.bytes).sum()
+    }
+
     /// What a restart keeps.
     pub(crate) fn on_disk(&self) -> State {
         let segments: Arc<[Segment]> = self
@@ -78,6 +82,9 @@ pub(crate) struct Manifest {
     /// A node that stops adds them, which spares it a scan at its start.
     #[n(5)]
     pub(crate) later: Option<LaterChanges>,
+    /// That of an optional index.
+    #[cbor(n(6), with = "minicbor::bytes")]
+    pub(crate) definition: Option<Vec<u8>>,
 }
 
 #[derive(Encode, Decode)]
@@ -122,6 +129,7 @@ impl Manifest {
     pub(crate) fn new(
         keyspace: KeyspaceName,
         hash: DefinitionHash,
+        definition: Option<Vec<u8>>,
         state: &State,
         later: Option<LaterChanges>,
     ) -> Manifest {
@@ -139,6 +147,7 @@ impl Manifest {
             applied: state.applied,
             segments: state.segments.iter().map(listed).collect(),
             later,
+            definition,
         }
     }
 

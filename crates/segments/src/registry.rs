@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base::{InterruptReason, LogIndex, MemoryBudget};
 use parking_lot::RwLock;
 use storage::derived::DerivedFolder;
-use storage::{KeyspaceName, KvBatch, KvOp, Store};
+use storage::{KeyspaceName, KvBatch, KvOp, Purpose, Store};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::build::Node;
 use crate::cache::{Cache, SegmentNumber};
@@ -73,7 +74,7 @@ impl Segments {
                 .filter(|later| later.through >= applied)
                 .zip(state.applied.filter(|saved| *saved < applied));
             state.applied = state.applied.filter(|saved| *saved == applied || later.is_some());
-            let index = Index::new(&self.node, keyspace, hash, state);
+            let index = Index::new(&self.node, keyspace, hash, manifest.definition, state);
             if let Some((later, saved)) = later {
                 index.journal.lock().add(saved, applied, later.into_keys());
             }
@@ -88,14 +89,38 @@ impl Segments {
 
     /// An index of a keyspace. It begins to exist with the first call.
     pub fn index(&self, keyspace: KeyspaceName, hash: DefinitionHash) -> Arc<Index> {
+        self.find_or_begin(keyspace, hash, None)
+    }
+
+    /// The same for an optional index. Its definition covers all that the bytes of segments depend on.
+    pub fn optional_index(&self, keyspace: KeyspaceName, definition: Vec<u8>) -> Arc<Index> {
+        self.find_or_begin(keyspace, DefinitionHash(xxh3_64(&definition)), Some(definition))
+    }
+
+    /// All optional indexes, also those from before the node's start.
+    pub fn optional_indexes(&self) -> Vec<Arc<Index>> {
+        self.indexes.read().values().filter(|index| index.definition.is_some()).cloned().collect()
+    }
+
+    /// Whether the disk has room for background work.
+    pub fn has_disk_space(&self) -> bool {
+        self.node.files.folder.as_ref().is_none_or(|folder| folder.budget.check(Purpose::Background).is_ok())
+    }
+
+    fn find_or_begin(
+        &self,
+        keyspace: KeyspaceName,
+        hash: DefinitionHash,
+        definition: Option<Vec<u8>>,
+    ) -> Arc<Index> {
         if let Some(index) = self.indexes.read().get(&(keyspace, hash)) {
             return Arc::clone(index);
         }
         self.is_used.store(true, Ordering::Relaxed);
         let mut indexes = self.indexes.write();
-        let index = indexes
-            .entry((keyspace, hash))
-            .or_insert_with(|| Arc::new(Index::new(&self.node, keyspace, hash, State::default())));
+        let index = indexes.entry((keyspace, hash)).or_insert_with(|| {
+            Arc::new(Index::new(&self.node, keyspace, hash, definition, State::default()))
+        });
         self.node.files.closed.reason().into_iter().for_each(|reason| index.ended.raise(reason));
         Arc::clone(index)
     }
@@ -106,11 +131,16 @@ impl Segments {
         self.is_used.load(Ordering::Relaxed)
     }
 
-    /// Drops the other indexes, and frees what the cache has of ended segments. Blocks on disk.
+    /// Drops the other indexes like [`Segments::remove`], except optional ones.
     pub fn retain(&self, is_wanted: &dyn Fn(KeyspaceName, DefinitionHash) -> bool) {
-        let names = Vec::from_iter(self.indexes.read().keys().copied());
-        for name in names.into_iter().filter(|(keyspace, hash)| !is_wanted(*keyspace, *hash)) {
-            let removed = self.indexes.write().remove(&name);
+        self.remove(&|index| index.definition.is_none() && !is_wanted(index.keyspace, index.hash));
+    }
+
+    /// Drops indexes, and frees what the cache has of ended segments. Blocks on disk.
+    pub fn remove(&self, is_dropped: &dyn Fn(&Arc<Index>) -> bool) {
+        let indexes = Vec::from_iter(self.indexes.read().values().cloned());
+        for index in indexes.into_iter().filter(is_dropped) {
+            let removed = self.indexes.write().remove(&(index.keyspace, index.hash));
             removed.inspect(|index| index.remove());
         }
         self.node.files.cache.sweep();

@@ -78,7 +78,8 @@ impl Segment {
         self.keys()?.seek(key, 0)
     }
 
-    pub(crate) fn keys(&self) -> Result<KeyReader> {
+    /// A reader for the keys of many rows.
+    pub fn keys(&self) -> Result<KeyReader> {
         KeyReader::new(&self.stored, self.facts.rows)
     }
 

@@ -42,7 +42,7 @@ impl Store for WatchedStore {
     }
 
     fn drop_keyspace(&self, name: KeyspaceName) -> Result<()> {
-        self.segments.retain(&|keyspace, _| keyspace != name);
+        self.segments.remove(&|index| index.keyspace == name);
         self.store.drop_keyspace(name)
     }
 

@@ -11,3 +11,4 @@ mod numbers;
 
 mod histories;
 mod life_cycle;
+mod optional;

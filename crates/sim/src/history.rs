@@ -58,6 +58,8 @@ pub(crate) struct History {
     pub(crate) lookups: u64,
     /// Searches that were answered and checked.
     pub(crate) searches: u64,
+    /// Scans that columns have served, in the processes that have outlived the faults.
+    pub(crate) column_scans: u64,
     /// Number of retries.
     pub(crate) resent: u64,
     /// What operations have taken, in a run that counts it.

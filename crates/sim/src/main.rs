@@ -258,11 +258,12 @@ fn print(report: &Report, always_trace: bool, out: &mut impl Write) -> std::io::
         transactions,
         lookups,
         searches,
+        column_scans,
         ..
     } = report;
     writeln!(
         out,
-        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions, {lookups} lookups, {searches} searches"
+        "seed {seed}: trace {trace_hash:016x} ({trace_lines} lines), {answered} answered, {resent} resent, {snapshots} snapshots, {transactions} transactions, {lookups} lookups, {searches} searches, {column_scans} column scans"
     )?;
     if fails {
         report.schedule.iter().try_for_each(|line| writeln!(out, "  {line}"))?;

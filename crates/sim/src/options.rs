@@ -99,14 +99,24 @@ pub(crate) const AREA_BUGS: [Bug; 5] = [
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
 /// The bugs that random searches find.
-const SEARCH_BUGS: [Bug; 4] =
-    [Bug::SearchWithoutPrepared, Bug::TermsWithoutPrepared, Bug::PageEndsTooLate, Bug::ChangedHitRepeated];
+const SEARCH_BUGS: [Bug; 5] = [
+    Bug::SearchWithoutPrepared,
+    Bug::TermsWithoutPrepared,
+    Bug::PageEndsTooLate,
+    Bug::ChangedHitRepeated,
+    Bug::ColumnsOfNewestView,
+];
 
 impl Options {
     /// In a third of the seeds, small transactions are staged like large ones: all, or from their second or fourth write on.
     pub(crate) fn staging_threshold(&self) -> Option<usize> {
         let is_staged = self.seed.is_multiple_of(3) && self.bug.0.is_none();
         is_staged.then(|| [0, 0, 600, 2_000][(self.seed / 3 % 4) as usize])
+    }
+
+    /// Whether the clients of a run with searches also scan, which gives their collection columns.
+    pub(crate) fn has_columns(&self) -> bool {
+        self.bug.0.is_none_or(|bug| bug == Bug::ColumnsOfNewestView)
     }
 
     /// The kind of run. A bug is injected into the kind that can detect it.

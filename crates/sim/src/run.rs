@@ -35,6 +35,8 @@ pub struct Report {
     pub lookups: u64,
     /// Number of searches that were answered and checked.
     pub searches: u64,
+    /// Number of scans that derived columns have served at least.
+    pub column_scans: u64,
     /// What must not have happened.
     pub violations: Vec<String>,
     /// The measurements of a large cluster as text.
@@ -92,6 +94,7 @@ fn report(world: &World) -> Report {
         snapshots: history.snapshots,
         lookups: history.lookups,
         searches: history.searches,
+        column_scans: history.column_scans,
         violations: history.violations.clone(),
         figures: world.figures(),
         costs: history.costs.clone(),

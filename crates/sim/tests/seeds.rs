@@ -88,6 +88,7 @@ fn searches_are_checked_and_can_be_replayed() {
         report.searches,
         report.answered
     );
+    assert!(report.column_scans > 0, "no scan has read columns");
     assert_eq!(report, run(options));
 }
 

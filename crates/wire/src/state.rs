@@ -155,6 +155,11 @@ impl WireState {
         self.backend.expiry_metrics()
     }
 
+    /// The work of the queries on this node's replicas.
+    pub fn query_metrics(&self) -> router::QueryMetrics {
+        self.backend.query_metrics()
+    }
+
     /// This node's part of the key directory.
     pub fn directory_metrics(&self) -> router::DirectoryMetrics {
         self.backend.directory_metrics()

@@ -10,6 +10,7 @@ use storage::KeyRange;
 
 use super::context::ShardContext;
 use super::count::StoredCount;
+use super::derived::{ColumnPlan, ColumnScan};
 use super::limit::Limit;
 use super::meter::{Meter, Quota};
 use super::project::{Annotate, Project, Shown};
@@ -39,9 +40,16 @@ pub struct Output {
     pub is_counted: bool,
     /// For light stages that begin on a serving thread.
     pub quota: Option<Quota>,
+    /// How the read would use derived columns.
+    pub columns: Option<Arc<ColumnPlan>>,
 }
 
 impl Output {
+    /// How columns would serve a read for which [`ColumnPlan::is_possible`] holds, in a view with so many documents.
+    pub fn column_plan(&self, plan: &Plan, request: &ReadRequest, documents: u64) -> Option<ColumnPlan> {
+        ColumnPlan::new(plan, request, (&self.shown, &self.part.stages, self.yields(request)), documents)
+    }
+
     /// Whether rows get the metadata of a search.
     fn needs_metadata(&self, request: &ReadRequest) -> bool {
         (self.is_annotated || self.shown.projection.is_some() || !self.part.stages.is_empty())
@@ -88,7 +96,10 @@ pub(super) fn compile(
             let compile = move |plan: &Plan, request: &ReadRequest| documents(plan, request, yields, None);
             Trial::tree(plan, request, limit.saturating_add(request.skip), Box::new(compile))
         }
-        _ => documents(plan, request, yields, partition),
+        _ => match &output.columns {
+            Some(columns) => with_columns((plan, columns), request, yields, partition),
+            None => documents(plan, request, yields, partition),
+        },
     };
     let (adds_metadata, ranks) =
         (output.needs_metadata(request), output.is_ranked && request.sort.is_some() && !plan.sort_needed);
@@ -124,6 +135,26 @@ fn documents(
         scan.source.restrict(range);
     }
     Limit::tree(Box::new(scan), 0, request.limit)
+}
+
+/// The same for a collection scan that may get derived columns.
+fn with_columns(
+    (plan, columns): (&Plan, &Arc<ColumnPlan>),
+    request: &ReadRequest,
+    yields: Yield,
+    partition: Option<KeyRange>,
+) -> Tree<ShardContext> {
+    let yields = if plan.sort_needed { Yield::Documents } else { yields };
+    let mut scan = Scan::new(plan, request, yields, 0, Vec::new());
+    if let Some(range) = partition {
+        scan.source.restrict(range);
+    }
+    let mut tree = ColumnScan::tree(scan, columns, yields);
+    if let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed) {
+        let keep = request.limit.map(|limit| limit.saturating_add(request.skip));
+        tree = Sort::tree(tree, sort, request, SortOptions { keep, ..SortOptions::default() });
+    }
+    Limit::tree(tree, request.skip, request.limit)
 }
 
 fn sorted(plan: &Plan, request: &ReadRequest, sort: &Arc<SortSpec>) -> Tree<ShardContext> {

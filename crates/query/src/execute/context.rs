@@ -30,6 +30,21 @@ pub struct Counters {
     pub matched: u64,
     /// Rows returned.
     pub returned: u64,
+    /// The part of derived columns. Their rows also count as examined documents, even in skipped blocks.
+    pub columns: ColumnCounters,
+}
+
+/// What a read has done with derived columns.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ColumnCounters {
+    /// The live rows of the blocks that were read.
+    pub rows: u64,
+    /// These blocks.
+    pub blocks_read: u64,
+    /// Blocks that their summaries have excluded.
+    pub blocks_skipped: u64,
+    /// Documents that were fetched for rows.
+    pub fetched: u64,
 }
 
 /// See the module's comment.
@@ -39,6 +54,12 @@ pub(super) struct ShardContext {
     /// `None` while the read is suspended, and once it has all that it needs of the shard.
     pub(super) view: Option<Arc<dyn View>>,
     pub(super) needs_view: bool,
+    /// Derived columns for the view, until the scan takes them.
+    pub(super) columns: Option<Arc<segments::Snapshot>>,
+    /// Whether the scan has returned rows of them in any order.
+    pub(super) is_unordered: bool,
+    /// Whether they have failed, until the driver has reported that.
+    pub(super) has_fallen_back: bool,
     /// Whether the view is newer than the plan. An index may then have arrays that its bounds do not allow for.
     pub(super) has_newer_view: bool,
     pub(super) counters: Counters,
@@ -96,7 +117,14 @@ impl ShardContext {
 
     /// Releases the view for good, because a blocking operator has all of its input.
     pub(super) fn finish_reading(&mut self) {
-        (self.view, self.needs_view) = (None, false);
+        (self.view, self.columns, self.needs_view) = (None, None, false);
+    }
+
+    /// Notes why the read goes back from its columns to the documents.
+    #[cold]
+    pub(super) fn note_fallback(&mut self, reason: &dyn std::fmt::Display) {
+        tracing::debug!(%reason, "a scan of columns goes back to the documents");
+        self.has_fallen_back = true;
     }
 
     /// Whether the slice has ended, so that operators must return what they have.

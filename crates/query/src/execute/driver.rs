@@ -1,5 +1,7 @@
 //! Pulls the batches of a shard's tree, a slice at a time, and knows the position after the last row that it has handed out.
 
+mod column_use;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use document::pipeline::Row;
 use document::pipeline::operator::{Context, Input};
 use storage::{Direction, KeyRange, View};
 
+use self::column_use::ColumnUse;
 use super::compile::{Output, compile};
 use super::context::{Counters, ShardContext, TopBound};
 use super::count::collection_count;
@@ -96,6 +99,7 @@ pub struct ShardRead {
     is_metered: bool,
     /// The index entries and the documents that [`ShardRead::take_examined`] has reported.
     reported: (u64, u64),
+    columns: Option<Box<ColumnUse>>,
 }
 
 impl ShardRead {
@@ -152,6 +156,7 @@ impl ShardRead {
             is_blocking: output.part.is_blocking(),
             computes: output.computes(&request),
             is_metered: output.is_metered(&request),
+            columns: ColumnUse::of(&output, partition.as_ref()),
             root: Input::new(compile(&plan, &request, output, partition)),
             ready: VecDeque::new(),
             ready_memory: request.context.memory.clone(),
@@ -163,6 +168,9 @@ impl ShardRead {
                 plan,
                 view: Some(view),
                 needs_view: true,
+                columns: None,
+                is_unordered: false,
+                has_fallen_back: false,
                 has_newer_view: false,
                 counters: Counters::default(),
                 stop_at: 0,
@@ -222,6 +230,7 @@ impl ShardRead {
 
     fn begin(&mut self, slice: &Slice) {
         self.cx.stop_at = self.cx.counters.examined().saturating_add(slice.examined_max);
+        self.stop_after_probe();
         (self.cx.is_paused, self.batches_left) = (false, SLICE_BATCHES_MAX);
     }
 
@@ -249,7 +258,10 @@ impl ShardRead {
             return Ok(None);
         }
         self.batches_left -= 1;
-        let batch = self.root.next_now(&mut self.cx, wanted)?;
+        let batch = match self.root.next_now(&mut self.cx, wanted) {
+            Err(Failure::Error(error)) if self.restart_on_documents(&error) => Batch::default(),
+            batch => batch?,
+        };
         if self.is_blocking && (!batch.is_empty() || self.root.is_done()) {
             self.cx.finish_reading();
         }
@@ -342,6 +354,7 @@ impl ShardRead {
     /// Releases the view. Returns it, because dropping it may take time.
     pub fn release_view(&mut self) -> Option<Arc<dyn View>> {
         self.root.suspend();
+        self.release_columns();
         self.cx.view.take()
     }
 
@@ -353,6 +366,7 @@ impl ShardRead {
     /// Continues with a newer view, directly after the last document or entry that was examined.
     pub fn resume(&mut self, view: Arc<dyn View>) {
         self.root.suspend();
+        self.release_columns();
         (self.cx.view, self.cx.has_newer_view) = (Some(view), true);
     }
 }

@@ -46,7 +46,7 @@ impl Leg {
         Leg { branch: 0, range, direction, kind, order: LegOrder::None }
     }
 
-    fn of_document(key: &Bytes, through_index: bool) -> Leg {
+    pub(super) fn of_document(key: &Bytes, through_index: bool) -> Leg {
         let range = KeyRange { start: key.clone(), end: None };
         Leg::of_documents(range, Direction::Forward, LegKind::Document { through_index })
     }

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `Scan` | the documents of an access path that match the filter (predicate pushdown) |
 //! | `WideningScan`, `BestFirst` | instead of it, the documents of a search that may be among the best |
+//! | `ColumnScan` | the same as a scan of the collection, from derived columns while it has them |
 //! | `StoredCount` | instead of it, as many empty rows as the shard has documents |
 //! | `Sort`, `Fetch` | the documents in order. A top-k ranks index entries where it can, and fetches only the winners |
 //! | `Limit` | what the skip and the limit leave |
@@ -30,6 +31,7 @@ mod count;
 mod project;
 mod trial;
 mod meter;
+mod derived;
 mod compile;
 mod driver;
 mod point;
@@ -43,8 +45,9 @@ mod validate;
 pub use crate::scope::HashScope;
 pub use compile::Output;
 pub(crate) use compile::is_covered;
-pub use context::Counters;
+pub use context::{ColumnCounters, Counters};
 pub use count::collection_count;
+pub use derived::ColumnPlan;
 pub use distinct::Distinct;
 pub use driver::{Found, Progress, ShardRead, Slice};
 pub use duplicates::duplicates;

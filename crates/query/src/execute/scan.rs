@@ -144,6 +144,11 @@ impl Scan {
         }
     }
 
+    /// See [`Source::rest`]. `None` in the middle of a document.
+    pub(super) fn rest(&mut self) -> Option<storage::KeyRange> {
+        self.source.rest().filter(|_| self.unfinished.is_none())
+    }
+
     pub(super) fn fill(&mut self, cx: &mut ShardContext, wanted: usize) -> Result<(Batch, Flow), Failure> {
         cx.keys.clear();
         if std::mem::take(&mut cx.top.is_exceeded) {

@@ -234,6 +234,20 @@ impl Source {
         }
     }
 
+    /// The documents that a collection scan has not read.
+    pub(super) fn rest(&mut self) -> Option<KeyRange> {
+        self.suspend();
+        self.legs
+            .front()
+            .filter(|leg| matches!(leg.kind, LegKind::Documents { .. }))
+            .map(|leg| leg.range.clone())
+    }
+
+    /// Replaces the rest of a suspended scan by these documents.
+    pub(super) fn visit_only(&mut self, keys: &[bytes::Bytes]) {
+        self.legs = keys.iter().map(|key| Leg::of_document(key, false)).collect();
+    }
+
     /// Continues a scan that has ended with further ranges.
     pub(super) fn extend(&mut self, access: &Arc<IndexAccess>, ranges: &[KeyRange]) {
         push_legs(0, access, ranges, &mut self.legs);

@@ -157,7 +157,7 @@ impl MonitoringBackend for Router {
     }
 
     fn query_metrics(&self) -> QueryMetrics {
-        self.shards.counters.read()
+        self.shards.counters.read(self.cluster.columns.metrics())
     }
 
     fn directory_metrics(&self) -> crate::DirectoryMetrics {

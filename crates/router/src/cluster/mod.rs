@@ -67,6 +67,9 @@ pub(crate) struct Cluster {
     /// Decides whether a new cluster may be used.
     pub(crate) use_check: OnceLock<first_use::UseCheck>,
     pub(crate) search: search_indexes::SearchIndexes,
+    pub(crate) columns: columns::derived::DerivedColumns,
+    /// Notified when the upkeep of columns should not wait for its next round.
+    pub(crate) columns_due: tokio::sync::Notify,
     pub(crate) boot: BootId,
     pub(crate) work: work::WorkCounters,
     /// The number of request ids that this node has assigned since it started.

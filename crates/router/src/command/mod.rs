@@ -644,6 +644,9 @@ pub struct CollectionStats {
     /// Bytes on disk of the change log, if it has any. They are not in `storage_bytes`.
     #[n(7)]
     pub log_bytes: Option<u64>,
+    /// Its derived columns, if it has any. They are not in `storage_bytes`.
+    #[n(9)]
+    pub columns: Option<columns::derived::ColumnStats>,
 }
 
 /// How often reads have used an index. Reads of a single document by its `_id` are not counted.

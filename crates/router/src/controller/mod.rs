@@ -45,6 +45,7 @@ pub(crate) mod compact;
 mod expire;
 mod balancing;
 pub(crate) mod segment_upkeep;
+pub(crate) mod column_upkeep;
 
 use std::sync::Arc;
 

@@ -9,6 +9,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use base::{BootId, Entropy, MemoryBudget, NodeId, SpillArea};
+use columns::derived::DerivedColumns;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::spawn::Spawner;
 
@@ -61,6 +63,8 @@ impl Router {
         let cluster = Arc::new(Cluster {
             node,
             clock: host.clock().clone(),
+            columns: DerivedColumns::new(Arc::clone(&segments), host.clock().monotonic()),
+            columns_due: tokio::sync::Notify::new(),
             host,
             peers,
             boot,
@@ -109,9 +113,11 @@ impl Router {
         self.controller.clone().keep_expired()
     }
 
-    /// Builds and merges the segments of search indexes, until the task is dropped.
+    /// Builds and merges the segments of search indexes and columns, until the task is dropped.
     pub fn keep_indexed(&self) -> BoxFuture<'static, ()> {
-        Box::pin(crate::controller::segment_upkeep::keep_indexed(self.cluster.clone()))
+        let indexes = crate::controller::segment_upkeep::keep_indexed(self.cluster.clone());
+        let columns = crate::controller::column_upkeep::keep_columns(self.cluster.clone());
+        futures::future::join(indexes, columns).map(drop).boxed()
     }
 
     /// Looks for damage in this node's files and replicas, from time to time and on request, until the task is dropped.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use base::Result;
+use futures::FutureExt;
 use query::Failure;
 use query::execute::{Found, Output, Progress, ShardRead, Slice};
 use query::plan::{Plan, plan};
@@ -42,10 +43,11 @@ impl ShardService {
         members: &Members,
         view: &ReadView<ShardState>,
         request: Box<ReadRequest>,
-        output: Output,
+        mut output: Output,
     ) -> Result<Box<ShardRead>> {
-        let read =
-            ShardRead::new(self.plan_on(cx, members, view, &request)?, request, output, Arc::clone(&view.0));
+        let plan = self.plan_on(cx, members, view, &request)?;
+        output.columns = self.plan_columns(members, view, (&plan, &request, &output))?.map(Arc::new);
+        let read = ShardRead::new(plan, request, output, Arc::clone(&view.0));
         read.pause_after(self.cluster.steps_allowed(cx));
         Ok(read)
     }
@@ -80,6 +82,9 @@ impl ShardService {
         slice: RunSlice<'_>,
     ) -> Result<Progress> {
         loop {
+            if read.wanted_columns().is_some() {
+                self.offer_columns(cx, members, read).boxed().await;
+            }
             let outcome = slice(read);
             self.counters.count_examined(cx, read.take_examined());
             match self.step_of(members, outcome)? {
@@ -87,7 +92,10 @@ impl ShardService {
                     self.cluster.work.count_slice(&members.first.record);
                     self.cluster.yield_and_check_deadline(cx).await?;
                 }
-                progress => return Ok(progress),
+                progress => {
+                    self.count_missed_columns(members, read);
+                    return Ok(progress);
+                }
             }
         }
     }

@@ -6,7 +6,9 @@ use document::DocBuf;
 use document::pipeline::Pipeline;
 use query::demand::Demand;
 use query::execute::{Counters, Found, Output, ShardRead, Slice};
-use query::explain::{EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, unusable_indexes};
+use query::explain::{
+    EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, show_columns, unusable_indexes,
+};
 use query::plan::{Access, Plan, has_index_filter, plan};
 use query::read::ReadRequest;
 use query::tree::{LogicalPlan, ShardStages};
@@ -42,7 +44,14 @@ impl ShardService {
                 let distinct =
                     request.demand.path().map(|path| path.split('.').take(1).map(str::to_owned).collect());
                 request.need_only(projection.as_ref().filter(|_| !read.return_key), distinct);
-                self.explain_read(cx, (place, namespace), (read, request), verbosity, &mut |_| Ok(())).await
+                self.explain_read(
+                    cx,
+                    (place, namespace),
+                    (read, request, ShardStages::default()),
+                    verbosity,
+                    &mut |_| Ok(()),
+                )
+                .await
             }
             ExplainCommand::Count(command) => self.explain_count(cx, place, command, verbosity).await,
             ExplainCommand::Write { namespace, statement } => {
@@ -79,7 +88,7 @@ impl ShardService {
         part.direct(&mut request);
         let target = (place, &command.namespace);
         let mut explained =
-            self.explain_read(cx, target, (&read, request), verbosity, &mut |_| Ok(())).await?;
+            self.explain_read(cx, target, (&read, request, part), verbosity, &mut |_| Ok(())).await?;
         if let Ok(planner) = explained.get_document_mut("queryPlanner") {
             planner.insert("psdbPlan", tree.describe());
         }
@@ -99,12 +108,12 @@ impl ShardService {
         Ok(doc! { "explainVersion": "1", "stages": all })
     }
 
-    /// The plan of a read. If it is executed, calls `observe` for each document.
+    /// The plan of a read, whose stages only name its columns. If it is executed, calls `observe` for each document.
     pub(super) async fn explain_read(
         &self,
         cx: &OperationContext,
         (place, namespace): (Option<&Place>, &Namespace),
-        (read, request): (&ReadSpec, Box<ReadRequest>),
+        (read, request, part): (&ReadSpec, Box<ReadRequest>, ShardStages),
         verbosity: Verbosity,
         observe: Observe<'_>,
     ) -> Result<Document> {
@@ -117,11 +126,15 @@ impl ShardService {
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
+        let mut columns = None;
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
                 let plan = self.step_of(&members, plan(&state, &view, &request))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
-                let output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
+                let mut output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
+                let whole = (&plan, &*request, &Output { part, ..output.clone() });
+                columns = self.explained_columns(&members, &(view.clone(), state), whole)?;
+                output.columns.clone_from(&columns);
                 (Some((members, ShardRead::new(plan, request.clone(), output, view))), unusable)
             }
             None => (None, Vec::new()),
@@ -129,6 +142,9 @@ impl ShardService {
         let hashes = hashes(&request, &unusable);
         let explanation = |plan: &Plan| {
             let mut planner = query_planner(plan, namespace, read, &request);
+            if let Some(columns) = &columns {
+                show_columns(&mut planner, columns, None);
+            }
             planner.insert("indexFilterSet", is_filtered);
             planner.extend(hashes.clone());
             if !unusable.is_empty() {
@@ -138,6 +154,9 @@ impl ShardService {
         };
         let execution = |plan: &Plan, counters: &Counters, elapsed_ms| {
             let mut stats = execution_stats(plan, read, &request, counters, elapsed_ms);
+            if let Some(columns) = &columns {
+                show_columns(&mut stats, columns, Some(&counters.columns));
+            }
             if verbosity == Verbosity::AllPlansExecution {
                 // Only the plan that wins is ever executed.
                 stats.insert("allPlansExecution", Bson::Array(Vec::new()));

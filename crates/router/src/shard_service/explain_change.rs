@@ -33,8 +33,9 @@ impl ShardService {
             Box::new(ReadRequest { skip: 0, limit, demand: query::demand::Demand::Number, ..*request });
         let shown = ReadSpec { skip: 0, limit: None, projection: None, ..read.clone() };
         let target = (place.filter(|_| scans), namespace);
-        let mut explained =
-            self.explain_read(cx, target, (&shown, request), verbosity, &mut |_| Ok(())).await?;
+        let mut explained = self
+            .explain_read(cx, target, (&shown, request, Default::default()), verbosity, &mut |_| Ok(()))
+            .await?;
         let counted = match (scans, verbosity) {
             (_, Verbosity::QueryPlanner) => 0,
             (false, _) => self.count_here(cx, place, command).await?,
@@ -76,8 +77,9 @@ impl ShardService {
             Ok(())
         };
         let shown = ReadSpec { limit: None, projection: None, ..read.clone() };
-        let mut explained =
-            self.explain_read(cx, target, (&shown, request), verbosity, &mut evaluate).await?;
+        let mut explained = self
+            .explain_read(cx, target, (&shown, request, Default::default()), verbosity, &mut evaluate)
+            .await?;
         let (stage, counts) = match update {
             Some(_) => {
                 let upserted = u64::from(upsert && matched == 0);

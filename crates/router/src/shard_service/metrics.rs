@@ -4,6 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use columns::derived::ColumnMetrics;
 use query::evaluate::{Outcome, StatementResult, WriteOp};
 
 use query::plan::{Access, Plan};
@@ -24,6 +25,8 @@ pub struct QueryMetrics {
     pub sorts: u64,
     /// How often a write had to search again, because another one had changed its document.
     pub write_conflicts: u64,
+    /// Derived columns.
+    pub columns: ColumnMetrics,
 }
 
 /// The counters of [`QueryMetrics`].
@@ -72,8 +75,9 @@ impl QueryCounters {
     }
 
     /// The current values.
-    pub(crate) fn read(&self) -> QueryMetrics {
+    pub(crate) fn read(&self, columns: ColumnMetrics) -> QueryMetrics {
         QueryMetrics {
+            columns,
             keys_examined: self.keys_examined.load(Ordering::Relaxed),
             docs_examined: self.docs_examined.load(Ordering::Relaxed),
             collection_scans: self.collection_scans.load(Ordering::Relaxed),

@@ -15,6 +15,7 @@
 
 mod areas;
 pub(crate) mod change_logs;
+mod column_scan;
 pub(crate) mod contention;
 mod copies;
 pub(crate) mod definition;

@@ -24,6 +24,8 @@ use crate::cluster::Cluster;
 
 /// Fewer documents are grouped sooner than other threads have woken up.
 const DOCUMENTS_MIN: u64 = 30_000;
+/// The rows of columns that are worth a piece.
+const PIECE_ROWS_MIN: u64 = 100_000;
 /// Each piece may have a state for each group, which the router must merge.
 const PIECES_MAX: usize = 8;
 
@@ -48,17 +50,12 @@ impl ShardService {
         &self,
         cx: &OperationContext,
         scan: &mut ScanCursor,
-        undivided: Box<(Output, Arc<dyn View>)>,
+        output: Box<Output>,
     ) -> Result<()> {
         self.cluster.offload(cx).await;
-        let ((output, view), parts) =
-            (*undivided, PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads()));
-        let pieces = ShardRead::partitioned(
-            (scan.read.plan(), scan.read.request(), &output),
-            &view,
-            parts,
-            DOCUMENTS_MIN,
-        );
+        self.offer_columns(cx, &scan.members, &mut scan.read).await;
+        let parts = PIECES_MAX.min(1 + self.cluster.spawner.idle_query_threads());
+        let pieces = scan.read.divided(&output, parts, (DOCUMENTS_MIN, PIECE_ROWS_MIN));
         scan.pieces = self.step_of(&scan.members, pieces)?;
         let Some(first) = scan.pieces.pop_front() else { return Ok(()) };
         scan.read = first;

@@ -21,7 +21,6 @@ use query::read::ReadRequest;
 use query::state::ShardState;
 use query::tree::{ShardStages, legacy};
 use replica::ReadView;
-use storage::View;
 
 use super::ShardService;
 use super::members::Members;
@@ -39,7 +38,7 @@ pub(crate) struct ScanCursor {
     /// The pieces that have grouped later documents on other cores. Their results follow those of this one.
     pub(super) pieces: VecDeque<Box<ShardRead>>,
     /// What pieces are made of, if the scan is large and has not begun.
-    undivided: Option<Box<(Output, Arc<dyn View>)>>,
+    undivided: Option<Box<Output>>,
     ranked: bool,
     pub(super) view_since: MonoTime,
     source: ReadSource,
@@ -182,7 +181,9 @@ impl ShardService {
         let (request, mut output) = self.parse_scan(cx, place, command)?;
         output.quota = quota;
         let Some((members, view)) = shard else { return Ok(Started::Complete(Vec::new())) };
-        let (plan, view) = (self.plan_on(cx, &members, &view, &request)?, view.0);
+        let plan = self.plan_on(cx, &members, &view, &request)?;
+        output.columns = self.plan_columns(&members, &view, (&plan, &request, &output))?.map(Arc::new);
+        let view = view.0;
         // A client whose batch is full expects a cursor.
         if command.size.documents_max > 1
             && command.tail_wait_ms.is_none()
@@ -196,7 +197,7 @@ impl ShardService {
             output.part.is_blocking() && self.is_large_scan(&members, &plan, &request, &view)?;
         Ok(Started::Scan(Box::new(ScanCursor {
             members,
-            undivided: is_divisible.then(|| Box::new((output.clone(), Arc::clone(&view)))),
+            undivided: is_divisible.then(|| Box::new(output.clone())),
             read: ShardRead::new(plan, request, output, view),
             pieces: VecDeque::new(),
             ranked: command.ranked,

@@ -191,10 +191,7 @@ impl ShardService {
     }
 
     async fn progress(&self, cx: &OperationContext, opened: &Opened) -> segments::Result<BuildProgress> {
-        let count = collection_count(opened.view.as_ref()).map_err(|failure| match failure {
-            query::Failure::Error(error) => Failure::Error(error),
-            query::Failure::Fault(fault) => Failure::Store(fault),
-        })?;
+        let count = collection_count(opened.view.as_ref())?;
         if count.bytes <= AT_ONCE_BYTES_MAX {
             self.segments_for(cx, opened).await?;
         }

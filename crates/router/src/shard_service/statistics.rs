@@ -48,6 +48,7 @@ impl ShardService {
             log_bytes: Some(log_bytes).filter(|bytes| *bytes > 0),
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
+            columns: self.cluster.columns.stats(self.cluster.shard_of(place)?.keyspace()),
             index_uses: self.index_uses.of(place.shard, live_indexes(&place.record)),
             capped: place.record.options.capped,
         })

@@ -628,6 +628,7 @@ fn operation_replies() -> Vec<OperationReply> {
         data_bytes: 2,
         storage_bytes: 3,
         log_bytes: Some(8),
+        columns: None,
         indexes: vec![("_id_".to_owned(), 4)],
         shards: 5,
         index_uses: vec![IndexUse { index: "_id_".to_owned(), reads: 6, since_ms: -7 }],

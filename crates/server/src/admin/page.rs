@@ -139,9 +139,26 @@ fn clients(out: &mut Exposition, running: &Running) {
         "Rounds in which expired documents are deleted.",
         expired.passes as f64,
     );
+    derived_columns(out, &state.query_metrics());
     key_directory(out, &state.directory_metrics());
     out.gauge("psdb_cursors_open", "Open cursors.", size(state.open_cursors()));
     transactions(out, &state.transaction_metrics());
+}
+
+fn derived_columns(out: &mut Exposition, router::QueryMetrics { columns, .. }: &router::QueryMetrics) {
+    out.counter("psdb_column_scans_total", "Scans that have read derived columns.", number(columns.scans));
+    out.counter(
+        "psdb_column_fallbacks_total",
+        "Scans that have read documents although their paths had columns.",
+        number(columns.fallbacks),
+    );
+    out.counter("psdb_column_builds_total", "Builds of the columns of a replica.", number(columns.builds));
+    out.counter(
+        "psdb_column_drops_total",
+        "Times that a replica has lost its columns.",
+        number(columns.drops),
+    );
+    out.gauge("psdb_column_bytes", "Size of the derived columns.", number(columns.bytes));
 }
 
 fn key_directory(out: &mut Exposition, directory: &router::DirectoryMetrics) {

@@ -1,7 +1,7 @@
 //! A whole cluster whose clients write and search, during the same faults and reshards as in other runs. The files of segments are
 //! damaged and lost as well.
 //!
-//! Invariants: `$search` and exact `$vectorSearch` agree with a plain evaluator (`model`). No file outlasts its index.
+//! Invariants: `$search`, exact `$vectorSearch` and scans of columns agree with a plain evaluator (`model`). No file outlasts its index.
 
 mod client;
 mod model;
@@ -11,9 +11,13 @@ use std::sync::atomic::Ordering;
 
 use base::Code;
 use bson::doc;
-use catalog::SearchIndexKind;
+use catalog::settings::{COLUMNS_MIN_DOCUMENTS, COLUMNS_UNUSED_SECONDS, Number};
+use catalog::{SearchIndexKind, SettingChange};
 use parking_lot::Mutex;
-use router::{DefinitionBackend, OperationContext, SearchIndexChange, SearchIndexSelector};
+use router::{
+    ClusterBackend, DefinitionBackend, MonitoringBackend, OperationContext, SearchIndexChange,
+    SearchIndexSelector,
+};
 use storage::derived::DerivedFolder;
 
 use self::client::SearchClient;
@@ -63,11 +67,17 @@ pub(crate) async fn run(world: &Arc<World>) {
         keys::create_collections(&mut first.client, "_id", false).await;
         first.insert(STOCK).await;
         change_indexes(&mut first.client, new_indexes(world, has_text)).await;
+        if world.options.has_columns() {
+            set_parameter(&mut first.client, COLUMNS_MIN_DOCUMENTS, 1).await;
+            set_parameter(&mut first.client, COLUMNS_UNUSED_SECONDS, world.pick(&[3, 10])).await;
+        }
         futures::join!(
             end_in_time(world, working),
             run_faults(world, |world| Box::pin(faults::inject(world)))
         );
         end_in_time(world, first.search_everything()).await;
+        let routers = world.processes().into_iter().filter_map(|(_, process)| process.router());
+        world.history.lock().column_scans = routers.map(|router| router.query_metrics().columns.scans).sum();
         drop_indexes(&mut first.client).await;
         check::check(world).await;
     };
@@ -77,6 +87,16 @@ pub(crate) async fn run(world: &Arc<World>) {
         () = all => {}
         () = invariants.run(world) => {}
     }
+}
+
+async fn set_parameter(client: &mut Client, parameter: Number, value: i32) {
+    client
+        .until_done("sets a parameter", move |router| {
+            Box::pin(
+                async move { router.change_settings(vec![SettingChange::set(parameter.name, value)?]).await },
+            )
+        })
+        .await;
 }
 
 fn new_indexes(world: &World, has_text: bool) -> SearchIndexChange {
@@ -129,7 +149,7 @@ async fn drop_indexes(client: &mut Client) {
     if let Err(what) =
         check::await_none(check::RECOVERY_SECONDS_MAX, || world.members().into_iter().find_map(file_of)).await
     {
-        world.violation(format!("the search indexes are dropped, but {what}"));
+        world.violation(format!("the search indexes are dropped and the columns unused, but {what}"));
     }
 }
 

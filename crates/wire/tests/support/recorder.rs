@@ -641,6 +641,7 @@ impl MonitoringBackend for Recorder {
                 indexes,
                 shards: 1,
                 index_uses: Vec::new(),
+                columns: None,
                 capped: None,
             })
         })
@@ -664,6 +665,7 @@ impl MonitoringBackend for Recorder {
                 indexes: vec![("_id_".to_owned(), 100)],
                 shards: 2,
                 index_uses: Vec::new(),
+                columns: None,
                 capped: None,
             };
             Ok(Some([("n1".to_owned(), part(10)), ("n2".to_owned(), part(20))].into()))
@@ -760,6 +762,7 @@ impl MonitoringBackend for Recorder {
             collection_scans: 3,
             sorts: 2,
             write_conflicts: 1,
+            columns: Default::default(),
         }
     }
 

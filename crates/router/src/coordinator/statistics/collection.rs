@@ -132,6 +132,9 @@ fn storage_stats(stats: &CollectionStats, scale: u64) -> Document {
         "indexSizes": sizes,
         "scaleFactor": number(scale),
     });
+    if let Some(columns) = stats.columns_document(scale) {
+        document.insert("psdbColumns", columns);
+    }
     if let Some(limits) = stats.capped {
         document.insert("max", number(limits.documents_max.unwrap_or(0)));
         document.insert("maxSize", number(limits.size_bytes / scale));

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use base::{Namespace, NodeId, Result, ShardId};
 use bson::{Bson, Document, doc};
+use columns::derived::{ColumnState, ColumnStats};
 
 use super::route::broadcast;
 use crate::OperationContext;
@@ -20,6 +21,7 @@ use crate::cluster::retry::{Attempts, unavailable};
 use crate::command::CollectionStats;
 use crate::peer::{Operation, OperationReply};
 use crate::shard_client::{Asked, ShardClient, unexpected};
+use crate::shard_service::statistics::number;
 
 /// Asks the shards of a collection about themselves.
 pub(crate) struct Statistics {
@@ -127,6 +129,23 @@ impl Statistics {
 }
 
 impl CollectionStats {
+    /// The field `psdbColumns`, with sizes in units of `scale` bytes.
+    pub fn columns_document(&self, scale: u64) -> Option<Document> {
+        let columns = self.columns.as_ref()?;
+        let state = match columns.state {
+            ColumnState::Ready => "ready",
+            ColumnState::Stale => "stale",
+            ColumnState::Building => "building",
+        };
+        Some(doc! {
+            "state": state,
+            "paths": Vec::from_iter(columns.paths.iter().cloned()),
+            "size": number(columns.bytes / scale),
+            "shards": number(columns.shards),
+            "scans": number(columns.scans),
+        })
+    }
+
     /// Adds the statistics of another shard of the collection.
     pub fn add(&mut self, part: CollectionStats) {
         self.documents += part.documents;
@@ -134,6 +153,7 @@ impl CollectionStats {
         self.storage_bytes += part.storage_bytes;
         self.log_bytes = self.log_bytes.into_iter().chain(part.log_bytes).reduce(u64::saturating_add);
         self.shards += part.shards;
+        self.columns = self.columns.take().into_iter().chain(part.columns).reduce(ColumnStats::with);
         self.capped = self.capped.or(part.capped);
         for (name, bytes) in part.indexes {
             match self.indexes.iter_mut().find(|(known, _)| *known == name) {

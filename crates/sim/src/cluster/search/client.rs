@@ -16,7 +16,7 @@ use router::command::{
 use router::read_time::ReadAt;
 use router::{CursorBackend, ExecutionBackend, OperationContext, ReadBackend, Router, WriteBackend};
 
-use super::model::{COMMON_WORD, Change, Model, Possible, Query, Version, exactly};
+use super::model::{COMMON_WORD, Change, Model, Possible, Query, Scan, Version, exactly};
 use crate::cluster::client::{Client, THINGS, Write, delete_statement, encode, namespace, update_statement};
 use crate::cluster::transactions::Ended;
 use crate::rpc::{CallFailure, call_router};
@@ -51,7 +51,7 @@ impl SearchClient<'_> {
                 0..=3 => self.write_and_search().await,
                 4..=7 => drop(self.transact().await),
                 8 => drop(self.search_snapshot().await),
-                9 => drop(self.search(&self.everything(), 1_000).await),
+                9 => drop(self.search(&self.long_query(), 1_000).await),
                 _ => drop(self.search(&self.query(&[]), 0).await),
             }
             world.history.lock().answered += 1;
@@ -98,7 +98,7 @@ impl SearchClient<'_> {
         let mode =
             self.client.world.pick(&[ReadMode::Primary, ReadMode::Nearest, ReadMode::SecondaryPreferred]);
         let cx = OperationContext { reads: ReadPreference { mode, ..ReadPreference::default() }, ..at(time) };
-        let query = if self.client.world.chance(50) { self.everything() } else { self.query(&[]) };
+        let query = if self.client.world.chance(50) { self.long_query() } else { self.query(&[]) };
         let (rows, _) = self.aggregate(cx, query.pipeline(), 100).await?;
         self.check(&query, &rows, exactly(&all));
         Some(())
@@ -286,6 +286,11 @@ impl SearchClient<'_> {
     /// A random search, mostly for the last version among these changes.
     fn query(&self, changes: &[Change]) -> Query {
         let (world, owner) = (&self.client.world, i32::from(self.client.number));
+        if self.scans() {
+            let scans =
+                [Scan::Listed, Scan::Grouped, Scan::Owned { owner }, Scan::Counted { owner }, Scan::Leftmost];
+            return Query::Scan(world.pick(&scans));
+        }
         let version = changes.iter().rev().find_map(|(_, version)| version.as_ref());
         let word = version.and_then(|version| version.text.split(' ').next()).map(str::to_owned);
         match (self.has_text.then(|| world.choose(8)), word) {
@@ -299,6 +304,16 @@ impl SearchClient<'_> {
                 limit: world.pick(&[1, 5, 40]),
             },
         }
+    }
+
+    /// Whether the next query is a scan.
+    fn scans(&self) -> bool {
+        self.client.world.options.has_columns() && self.client.world.chance(40)
+    }
+
+    /// A query with several batches.
+    fn long_query(&self) -> Query {
+        if self.scans() { Query::Scan(Scan::Listed) } else { self.everything() }
     }
 
     fn everything(&self) -> Query {

@@ -104,12 +104,55 @@ pub(super) enum Query {
     Count { owner: i32 },
     /// The documents nearest to a point.
     Near { at: [i32; 2], owner: Option<i32>, limit: u32 },
+    /// A query without a search index.
+    Scan(Scan),
+}
+
+/// One for each way to read columns.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scan {
+    /// All documents, by their fields.
+    Listed,
+    /// The same through a group.
+    Grouped,
+    /// The whole documents of a client.
+    Owned { owner: i32 },
+    /// Their number.
+    Counted { owner: i32 },
+    /// The two documents with the least first coordinates.
+    Leftmost,
+}
+
+impl Scan {
+    /// Its rows have the form of those of a search.
+    fn pipeline(self) -> Vec<Bson> {
+        let fields = doc! { "_id": "$_id", "owner": "$owner", "text": "$text", "at": "$at" };
+        let stages = match self {
+            Scan::Listed => vec![doc! { "$project": fields }],
+            Scan::Grouped => vec![
+                doc! { "$group": { "_id": fields, "rows": { "$sum": 1 } } },
+                // A row that was read twice must show.
+                doc! { "$set": { "rows": { "$range": [0, "$rows"] } } },
+                doc! { "$unwind": "$rows" },
+                doc! { "$replaceWith": "$_id" },
+            ],
+            Scan::Owned { owner } => vec![doc! { "$match": { "owner": owner } }],
+            Scan::Counted { owner } => vec![
+                doc! { "$match": { "owner": owner } },
+                doc! { "$count": "rows" },
+                doc! { "$set": { "count.total": { "$toLong": "$rows" } } },
+            ],
+            Scan::Leftmost => vec![doc! { "$sort": { "at.0": 1 } }, doc! { "$limit": 2 }],
+        };
+        stages.into_iter().chain([doc! { "$set": { "score": 0.0 } }]).map(Bson::from).collect()
+    }
 }
 
 impl Query {
     pub(super) fn pipeline(&self) -> Vec<Bson> {
         let search = |text: Document| doc! { "$search": { "index": TEXT_INDEX, "text": text } };
         let first = match self {
+            Query::Scan(scan) => return scan.pipeline(),
             Query::Words(words) => search(doc! { "path": "text", "query": words.join(" ") }),
             Query::Misspelled(word) => {
                 search(doc! { "path": "text", "query": format!("{word}x"), "fuzzy": { "maxEdits": 1 } })
@@ -134,7 +177,11 @@ impl Query {
         match self {
             Query::Words(words) => words.iter().any(has).then_some(0),
             Query::Misspelled(word) => has(word).then_some(0),
-            Query::Count { owner } => (version.owner == *owner).then_some(0),
+            Query::Scan(Scan::Listed | Scan::Grouped) => Some(0),
+            Query::Scan(Scan::Leftmost) => Some(version.at[0]),
+            Query::Count { owner } | Query::Scan(Scan::Owned { owner } | Scan::Counted { owner }) => {
+                (version.owner == *owner).then_some(0)
+            }
             Query::Near { at, owner, .. } => {
                 let distance = at.iter().zip(version.at).map(|(a, b)| (a - b).pow(2)).sum();
                 owner.is_none_or(|owner| version.owner == owner).then_some(distance)
@@ -151,7 +198,8 @@ impl Query {
         let unchanged = possible.iter().filter(|(_, versions)| versions.len() == 1);
         let mut certain = unchanged.filter_map(|(id, versions)| Some((id, nearest(versions)?)));
         let limit = match self {
-            Query::Count { .. } => {
+            Query::Scan(Scan::Counted { .. }) if rows.is_empty() => usize::MAX,
+            Query::Count { .. } | Query::Scan(Scan::Counted { .. }) => {
                 let counted =
                     rows.first().and_then(|row| row.get_document("count").ok()?.get_i64("total").ok());
                 let expected = certain.count()..=candidates.len();
@@ -161,7 +209,8 @@ impl Query {
                 return if is_right { Ok(()) } else { Err(format!("it counts {rows:?}, not {expected:?}")) };
             }
             Query::Near { limit, .. } => *limit as usize,
-            Query::Words(_) | Query::Misspelled(_) => usize::MAX,
+            Query::Scan(Scan::Leftmost) => 2,
+            Query::Words(_) | Query::Misspelled(_) | Query::Scan(_) => usize::MAX,
         };
         let found = self.check_hits(rows, possible)?;
         if found.len() > limit {

@@ -93,6 +93,9 @@ fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64
     reply.count("totalIndexSize", index_bytes / scale);
     reply.count("totalSize", stats.storage_bytes / scale);
     reply.count("psdbChangeLogSize", stats.log_bytes.unwrap_or(0) / scale);
+    if let Some(columns) = stats.columns_document(scale) {
+        reply.value("psdbColumns", &Bson::Document(columns));
+    }
     reply.count("nchunks", stats.shards as u64);
     reply.count("scaleFactor", scale);
 }

@@ -120,6 +120,13 @@ fn work(state: &WireState) -> Document {
             "scanAndOrder": long(queries.sorts),
             "writeConflicts": long(queries.write_conflicts + state.transaction_metrics().conflicts),
         },
+        "psdbColumns": {
+            "scans": long(queries.columns.scans),
+            "fallbacks": long(queries.columns.fallbacks),
+            "builds": long(queries.columns.builds),
+            "drops": long(queries.columns.drops),
+            "bytes": long(queries.columns.bytes),
+        },
         "queryExecutor": {
             "scanned": long(queries.keys_examined),
             "scannedObjects": long(queries.docs_examined),
