@@ -40,6 +40,8 @@ def fill(client, name):
     # Otherwise a round of expiry adds it, at any time, and perhaps to only one of two clusters that are compared.
     db.series.create_index("t")
     db.series.insert_many({"_id": n % 2, "t": NOW, "m": n} for n in range(8))
+    db.create_collection("loads", timeseries={"timeField": "t", "metaField": "m"}, psdbSortedSources=False)
+    client.admin.command("shardCollection", f"{name}.loads", key={"m.host": "hashed"}, numInitialChunks=2)
     client.admin.command("shardCollection", f"{name}.orders", key={"customer": "hashed"}, numInitialChunks=3)
     db.orders.insert_many({"_id": n, "customer": n % 7, "number": n, "items": [n]} for n in range(300))
     db.orders.create_index("number", unique=True)
@@ -56,6 +58,8 @@ def change(client, name):
     db.command("collMod", "capped", cappedMax=10)
     db.series.delete_many({"m": 2})
     db.series.update_many({"m": 5}, {"$set": {"m": 50}})
+    # An ordered insert into several shards is a transaction, which names its events by the keys of the measurements.
+    db.loads.insert_many({"t": NOW, "m": {"rack": 1, "host": n}} for n in range(40))
     db.orders.update_many({"customer": 3}, {"$set": {"items.2": "late"}})
     with client.start_session() as session, session.start_transaction():
         db.orders.update_one({"_id": 8, "customer": 1}, {"$set": {"customer": 4}}, session=session)

@@ -90,6 +90,17 @@ def write_search_indexes(db):
     return [{"aggregate": "books", "pipeline": [stage], "cursor": {}} for stage in stages]
 
 
+def write_series(db):
+    db.create_collection("loads", timeseries={"timeField": "at", "metaField": "of"}).create_index("of.host")
+    at = [datetime.datetime(2026, 1, 1, minute=n) for n in range(60)]
+    db.loads.insert_many([{"_id": n % 50, "at": at[n], "of": {"rack": 1, "host": n % 2}, "load": n / 4, "tags": ["a", n]} for n in range(60)])
+    # From cluster version 14 on, they go into buckets, and the delete leaves tombstones.
+    while db.command("collStats", "loads").get("timeseries", {}).get("psdbLooseMeasurements"):
+        time.sleep(0.1)
+    db.loads.delete_many({"_id": 3})
+    return [{"find": "loads", "sort": {"at": 1}}, {"find": "loads", "filter": {"of.host": 1}, "hint": "of.host_1"}, {"listIndexes": "loads"}]
+
+
 def files(data):
     for path in sorted(path for path in data.rglob("*") if path.is_file()):
         content = path.read_bytes()
@@ -106,6 +117,7 @@ def main():
         directory = pathlib.Path(name)
         with node(options.program, directory, signal.SIGTERM) as db:
             commands = write_first_version(db) + ([] if options.first_version else write_search_indexes(db) + write_second_version(db))
+            commands += [] if options.first_version else write_series(db)
         with node(options.program, directory, signal.SIGKILL) as db:
             db.orders.insert_many(orders(range(20, 30)))
             db.orders.delete_one({"_id": 0})

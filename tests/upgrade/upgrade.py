@@ -21,6 +21,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(HERE), "faults"))
 from campaign import NAMESPACE, Round, collect, start_clients
 from cluster import Cluster, await_complete, connect, status
 from follower import Follower
+from series import SeriesClient
 from shards import chunks, shard_collection, violations
 
 NODES = 3
@@ -30,7 +31,7 @@ PAUSE_S = 3
 RESTART_TIMEOUT_S = 60
 VERSION_TIMEOUT_S = 30
 FIRST_PORT = 27801
-# Clusters of earlier versions refuse transactions.
+# Clusters of earlier versions refuse transactions and time series.
 TRANSACTIONS_VERSION = 2
 STREAMS_VERSION = 6
 STREAMS_S = 4
@@ -129,13 +130,14 @@ def run(cluster, options, directory):
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
     transactions = status(client)["version"] >= TRANSACTIONS_VERSION
+    series = SeriesClient(client) if transactions else None
     clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None, transactions=transactions)
     upgrade(cluster, os.path.abspath(options.new), client)
     is_covered = all(process.poll() is None for process, _ in clients)
     collect(clients, result)
     await_complete(client, cluster.replicas_wanted())
     version, result.violations = await_version(client)
-    result.violations += violations(client, NAMESPACE)
+    result.violations += violations(client, NAMESPACE) + (series.violations() if series else [])
     if not is_covered:
         result.violations.append("the clients ended before the upgrade: use more --seconds")
     result.description = f"the cluster is at version {version}"

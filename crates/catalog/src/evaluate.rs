@@ -19,6 +19,7 @@ mod trust;
 mod version;
 mod views;
 
+use base::namespace::RESTORE_PREFIX;
 use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Namespace, NodeId, ReplicaId, Result, ShardId};
 use document::HashRange;
@@ -279,7 +280,11 @@ impl Catalog {
         };
         record.log = self.first_log(&record);
         self.add_implicit_indexes(&mut record, IndexState::Ready);
-        record.births.extend(first_birth(&record));
+        // A restore states the option, unless its series never had it.
+        if self.uses_buckets(options) && !namespace.collection.starts_with(RESTORE_PREFIX) {
+            record.options.sorts_sources.get_or_insert(true);
+        }
+        record.births.extend(first_birth(&record, self.uses_buckets(options)));
         counters.collection = record.id.next();
         batch.put(COUNTERS_KEY, encode(&counters));
         put_collection(batch, &record);
@@ -342,16 +347,22 @@ impl Catalog {
         let record = record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
         Ok(record.as_ref().clone())
     }
+
+    /// Whether new shards of a collection with these options have buckets.
+    pub fn uses_buckets(&self, options: &CollectionOptions) -> bool {
+        options.time_series.is_some() && self.has(Feature::SeriesBuckets)
+    }
 }
 
 /// The initial state of the first shard of a collection. `None` if it needs no options.
-fn first_birth(record: &CollectionRecord) -> Option<Birth> {
+fn first_birth(record: &CollectionRecord, has_buckets: bool) -> Option<Birth> {
     let CollectionRecord { options, shard_key, indexes, log, .. } = record;
     (!options.is_empty() || *shard_key != ["_id"] || log.switch.is_on()).then(|| Birth {
         since: first_epoch(),
         sources: Vec::new(),
         shard_key: shard_key.clone(),
         log_switch: log.switch,
+        has_buckets,
         indexes: indexes.iter().map(|(spec, _)| spec).filter(|spec| spec.id != IndexId(0)).cloned().collect(),
         options: options.clone(),
     })

@@ -33,6 +33,9 @@ pub struct CollectionOptions {
     /// Of a time series collection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_series: Option<TimeSeries>,
+    /// Whether a time series sorts the fields of its sources (`psdbSortedSources`). The catalog fills it in for a new one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sorts_sources: Option<bool>,
     /// How strings compare, unless an operation or an index has a collation of its own.
     #[serde(skip_serializing_if = "Collation::is_simple")]
     pub collation: Collation,
@@ -104,8 +107,8 @@ pub struct TimeSeries {
     pub spacing: TimeSpacing,
 }
 
-/// The interval between the measurements of one source. MongoDB divides measurements into buckets by it. Here it is only
-/// shown, because every measurement is stored as a document of its own.
+/// The interval between the measurements of one source. MongoDB divides measurements into buckets by it. Here it only
+/// limits how long an expired measurement waits for the others of its bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimeSpacing {
     /// `granularity: "seconds"`.

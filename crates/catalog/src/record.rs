@@ -348,6 +348,11 @@ impl CollectionRecord {
         self.births.iter().find(|birth| birth.since == placement.since)
     }
 
+    /// Whether the targets of its reshard have buckets. `None` without a reshard.
+    pub fn reshards_to_buckets(&self) -> Option<bool> {
+        Some(self.birth(self.reshard.as_ref()?.targets.first()?).is_some_and(|birth| birth.has_buckets))
+    }
+
     /// After the drop: whether other shards may still have to learn from this one that a transaction was committed.
     pub fn must_close(&self, shard: ShardId) -> bool {
         let has_replicas =
@@ -443,6 +448,9 @@ pub struct Birth {
     /// Whether their writes have events.
     #[serde(default, skip_serializing_if = "LogSwitch::is_unused")]
     pub log_switch: LogSwitch,
+    /// Whether they store a time series in buckets. Their sources must do the same before they are copied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_buckets: bool,
 }
 
 /// A shard with its hash range and replicas.

@@ -43,13 +43,25 @@ async fn check_reads(node: &NodeProcess, recorded: &Document, name: &str) -> Cli
     client
 }
 
+/// Waits until the time series are converted, if there are any.
+async fn await_buckets(client: &Client) {
+    for name in ["weather", "loads"] {
+        while let Ok(statistics) = client.run_command("shop", doc! { "collStats": name }).await
+            && let Ok(series) = statistics.get_document("timeseries")
+            && series.get_i64("psdbUnconvertedShards").expect("a number") > 0
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
 async fn check(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/directories/{name}.bson.gz"));
     let compressed = File::open(path).expect("every version has a recorded directory");
     let recorded = Document::from_reader(GzDecoder::new(compressed)).expect("a document");
     let files = unpack(&recorded);
     let node = NodeProcess::start_in(&files, &[]);
-    check_reads(&node, &recorded, name).await;
+    await_buckets(&check_reads(&node, &recorded, name).await).await;
     // The cluster's version rises at once, so the store is migrated.
     while files.data().join("store/fjall").exists() {
         tokio::time::sleep(Duration::from_millis(20)).await;

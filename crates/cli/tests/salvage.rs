@@ -140,3 +140,38 @@ async fn documents_outlive_the_catalog_the_manifest_and_the_identity() {
     let (plan, wrong) = salvage(&files, "shop.orders");
     assert!(wrong.is_empty() && plan.contains("The Raft log is damaged"), "{wrong:?} {plan}");
 }
+
+#[tokio::test]
+async fn a_damaged_bucket_costs_only_the_measurements_in_its_block() {
+    let node = NodeProcess::start(&["--no-change-log"]);
+    let create = doc! { "create": "loads", "timeseries": { "timeField": "at", "metaField": "of" } };
+    ask(&node, create).await.expect("created");
+    let at = bson::DateTime::from_millis(0);
+    let loads = Vec::from_iter(
+        (0..ORDERS).map(|id| doc! { "_id": id, "at": at, "of": id / 30, "padding": padding(id) }),
+    );
+    ask(&node, doc! { "insert": "loads", "documents": loads }).await.expect("inserted");
+    let statistics = "use shop\ndb.runCommand({collStats: 'loads'})\n";
+    until("ten buckets", || {
+        node.shell(&["--json"], statistics).stdout.replace(' ', "").contains("\"bucketCount\":10")
+    });
+    let (all, files) = (node.ok(&["export", "shop.loads"]), node.stop());
+    assert_eq!(recover(&files, &["--yes"]).code, 0);
+    flip(&files, "store/lsm", &padding(150)[100..]);
+    let read = |options: &[&str]| {
+        let node = NodeProcess::start_in(&files, options);
+        let exported = node.ok(&["export", "shop.loads"]);
+        assert_eq!(node.ok(&["count", "shop.loads"]), format!("{}\n", exported.lines().count()));
+        node.stop();
+        exported
+    };
+    let readable = read(&["--read-only"]);
+    assert!(
+        readable.lines().eq(all.lines().take(150).chain(all.lines().skip(180))),
+        "{}",
+        readable.lines().count()
+    );
+    let plan = recover(&files, &["--yes"]);
+    assert!(plan.code == 0 && plan.stdout.contains("may be missing"), "{}{}", plan.stdout, plan.stderr);
+    assert!(read(&[]) == readable, "reading and recovering differ");
+}

@@ -7,12 +7,15 @@ use base::{Error, Result};
 use bytes::Bytes;
 use minicbor::Decoder;
 
-use crate::encoding::{TAG_DOCUMENT, TAG_INDEX, TAG_META, TAG_RETRY, check_value, parse_retry_key};
+use crate::encoding::{
+    TAG_DOCUMENT, TAG_INDEX, TAG_LOOSE, TAG_META, TAG_RETRY, check_value, parse_retry_key,
+};
+use crate::series::place;
 
 /// Checks that this is the key of a document.
 fn check_document_key(key: &Bytes) -> Result<()> {
     match key.first() {
-        Some(&TAG_DOCUMENT) if key.len() <= KEY_BYTES_MAX => Ok(()),
+        Some(&TAG_DOCUMENT) if place::document_key(key).len() <= KEY_BYTES_MAX => Ok(()),
         _ => Err(Error::failed_to_parse(format!("{} bytes are not the key of a document", key.len()))),
     }
 }
@@ -66,7 +69,8 @@ pub(crate) fn decode_scanned_key<C>(
     context: &mut C,
 ) -> Result<Bytes, minicbor::decode::Error> {
     let key: Bytes = base::cbor::bytes::decode(decoder, context)?;
-    if !key.is_empty() {
+    let is_place = key.first() == Some(&TAG_LOOSE) && key.len() <= storage::KEY_BYTES_MAX;
+    if !key.is_empty() && !is_place {
         check_copied_key(&key).map_err(invalid)?;
     }
     Ok(key)

@@ -12,6 +12,7 @@ use storage::{Direction, KeyRange, View};
 
 use crate::Failure;
 use crate::encoding;
+use crate::series::{self, Lookup, Span};
 use crate::state::{Origin, Reached, ShardState};
 
 /// Keys with their current values. `None` for keys that do not exist any more.
@@ -27,6 +28,8 @@ pub struct Copy {
     targets: Vec<HashRange>,
     /// Whether an update may move a document to another target.
     may_change_owner: bool,
+    /// Whether the source and the targets have buckets. Measurements are then sent one by one, under their addresses.
+    has_buckets: bool,
 }
 
 /// The maximum size of a piece.
@@ -52,8 +55,9 @@ pub struct Piece {
 impl Copy {
     /// Copies `source`, which has this state, to shards that own `targets` by `shard_key`.
     pub fn new(source: ShardId, state: &ShardState, shard_key: ShardKey, targets: Vec<HashRange>) -> Copy {
-        let may_change_owner = !(shard_key.is_id() && state.shard_key.is_id());
-        Copy { source, shard_key, targets, may_change_owner }
+        // An update gives a measurement another address.
+        let may_change_owner = !(state.has_buckets() || shard_key.is_id() && state.shard_key.is_id());
+        Copy { source, shard_key, targets, may_change_owner, has_buckets: state.has_buckets() }
     }
 
     /// The shards whose retry records the target at `position` receives: the source, and those whose records the source
@@ -75,13 +79,21 @@ impl Copy {
     pub fn scan(&self, view: &dyn View, reached: &Reached, size: PieceSize) -> Result<Piece, Failure> {
         let mut piece = self.piece(reached);
         let mut bytes = 0;
-        for tag in [encoding::TAG_DOCUMENT, encoding::TAG_RETRY] {
+        let documents = if self.has_buckets { encoding::TAG_LOOSE } else { encoding::TAG_DOCUMENT };
+        for tag in [documents, encoding::TAG_RETRY] {
             let Some(range) = rest_of(tag, &reached.scanned) else { continue };
-            for pair in view.scan(range, Direction::Forward) {
+            let pairs: Box<dyn Iterator<Item = _>> = match tag {
+                encoding::TAG_LOOSE => {
+                    let rest = series::measurements(view, Span { start: range.start, ..Span::ALL });
+                    Box::new(rest.map(|row| row.map(|row| row.to_pair())))
+                }
+                _ => view.scan(range, Direction::Forward),
+            };
+            for pair in pairs {
                 let (key, value) = pair?;
                 bytes += value.len();
                 piece.examined += 1;
-                piece.reached.scanned = key.clone();
+                piece.reached.scanned = series::place::of_address(&key).unwrap_or_else(|| key.clone());
                 self.put(&mut piece.pairs, key, value, false)?;
                 if piece.examined >= size.keys_max || bytes >= size.bytes_wanted {
                     return Ok(piece);
@@ -96,13 +108,13 @@ impl Copy {
     pub fn follow(&self, view: &dyn View, reached: &Reached, size: PieceSize) -> Result<Piece, Failure> {
         let mut piece = self.piece(reached);
         let mut bytes = 0;
-        let mut sent = std::collections::BTreeSet::new();
+        let (mut sent, mut lookup) = (std::collections::BTreeSet::new(), Lookup::default());
         for pair in view.scan(encoding::notes_after(reached.followed), Direction::Forward) {
             let (key, value) = pair?;
             let (commit, changed) = encoding::decode_note(&key, &value)?;
             // The value is read from this view, so each key is sent only once.
             for key in changed.into_iter().filter(|key| sent.insert(key.clone())).collect::<Vec<_>>() {
-                match view.get(&key)? {
+                match lookup.get(&view, &key)? {
                     Some(value) => {
                         bytes += value.len();
                         self.put(&mut piece.pairs, key, value, self.may_change_owner)?;

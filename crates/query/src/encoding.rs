@@ -36,12 +36,23 @@ pub const TAG_PREPARED: u8 = b'x';
 /// Tag of what large transactions have staged.
 pub const TAG_STAGED: u8 = b's';
 
+/// In a time series: tag of the measurements and tombstones that are not packed yet.
+pub const TAG_LOOSE: u8 = b'l';
+/// Tag of the heads of its buckets.
+pub const TAG_BUCKET: u8 = b'b';
+/// Tag of their bodies.
+pub const TAG_COLUMNS: u8 = b'v';
+/// Tag of the index entries of its sources.
+pub const TAG_SOURCE: u8 = b'n';
+
 /// Key of the shard's state.
 pub const STATE_KEY: &[u8] = b"mstate";
 /// Key of the shard's open transactions, if its state does not contain them.
 pub const TRANSACTIONS_KEY: &[u8] = b"mtransactions";
 /// Key of the count of documents and of their bytes.
 pub const COUNT_KEY: &[u8] = b"mcount";
+/// Key of the number of commands that have changed the buckets of a time series.
+pub(crate) const GENERATION_KEY: &[u8] = b"mgeneration";
 /// Prefix of the notes of a reshard's target about documents with the same `_id` in several sources.
 pub(crate) const DISPLACED_PREFIX: &[u8] = b"mdisplaced";
 

@@ -19,6 +19,7 @@ mod ballot;
 pub mod transaction;
 pub mod staged;
 pub mod state;
+pub mod series;
 pub mod union;
 
 // Requests.

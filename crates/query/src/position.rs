@@ -11,6 +11,8 @@ use base::{Error, IndexId, Result};
 use bytes::{BufMut, Bytes};
 use storage::{Direction, KEY_BYTES_MAX};
 
+use crate::series::place::document_key;
+
 /// The version of the encoding.
 const VERSION: u8 = 1;
 const AT_START: u8 = 0;
@@ -83,6 +85,14 @@ pub(crate) struct Mark {
 pub(crate) struct Rank {
     pub(crate) sort_key: Bytes,
     pub(crate) document_key: Bytes,
+}
+
+impl Rank {
+    /// Whether it comes after that of a position, which may be from before a time series had addresses.
+    pub(crate) fn follows(&self, other: &Rank) -> bool {
+        (&self.sort_key, document_key(&self.document_key))
+            > (&other.sort_key, document_key(&other.document_key))
+    }
 }
 
 impl Position {

@@ -31,3 +31,17 @@ impl Reader for Arc<dyn View> {
         View::scan(self.as_ref(), range, direction)
     }
 }
+
+impl Reader for &dyn View {
+    fn get(&self, key: &[u8]) -> storage::Result<Option<Bytes>> {
+        View::get(*self, key)
+    }
+
+    fn scan<'a>(
+        &'a self,
+        range: KeyRange,
+        direction: Direction,
+    ) -> Box<dyn Iterator<Item = storage::Result<(Bytes, Bytes)>> + 'a> {
+        View::scan(*self, range, direction)
+    }
+}

@@ -68,9 +68,30 @@ pub struct ShardState {
     /// The options of the collection since `epoch`.
     #[serde(default, skip_serializing_if = "CollectionOptions::is_empty")]
     pub options: CollectionOptions,
+    /// How it stores its documents.
+    #[serde(default, skip_serializing_if = "Layout::is_plain")]
+    pub layout: Layout,
     /// Its indexes except the one on `_id`, in the order of their ids.
     #[serde(with = "serde_list")]
     pub indexes: Arc<Vec<ShardIndex>>,
+}
+
+/// How a shard stores its documents. Only a time series leaves the first layout, and never returns to an earlier one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Layout {
+    /// Each under its key.
+    #[default]
+    Documents,
+    /// The same, and those before this key at their places too. Reads use only the former, and writes change both.
+    Converting(#[serde(with = "serde_key")] Bytes),
+    /// At their places, in buckets or loose (`series`).
+    Buckets,
+}
+
+impl Layout {
+    fn is_plain(&self) -> bool {
+        *self == Layout::Documents
+    }
 }
 
 /// A source shard of a reshard, as a target knows it.
@@ -237,8 +258,15 @@ impl ShardState {
             has_rich_entries: false,
             log_switch: LogSwitch::default(),
             options: CollectionOptions::default(),
+            layout: Layout::Documents,
             indexes: Arc::default(),
         }
+    }
+
+    /// Whether it is of a time series, and has its measurements only at their places.
+    #[inline]
+    pub fn has_buckets(&self) -> bool {
+        matches!(self.layout, Layout::Buckets)
     }
 
     /// Whether the shard serves clients.
@@ -295,6 +323,7 @@ impl ShardState {
             receiving: self.receiving.clone(),
             origins: Arc::clone(&self.origins),
             options: self.options.clone(),
+            layout: self.layout.clone(),
             indexes: Arc::clone(&self.indexes),
             ..*self
         }

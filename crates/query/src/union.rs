@@ -32,11 +32,11 @@ type ShardView = (Arc<dyn View>, Arc<ShardState>);
 
 impl Union {
     /// The union of these shards. They must be in the order of their hashes. `None` if there is none, or if one has another shard key
-    /// than `_id`.
+    /// than `_id`, or buckets.
     pub fn of(shards: &[ShardView]) -> Option<Union> {
         let mut all = Arc::clone(&shards.first()?.1);
         for (_, state) in shards {
-            if !state.shard_key.is_id() {
+            if !state.shard_key.is_id() || state.has_buckets() {
                 return None;
             }
             let is_same = |(ours, theirs): (&ShardIndex, &ShardIndex)| ours.is_read_like(theirs);

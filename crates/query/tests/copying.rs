@@ -22,7 +22,7 @@ const FIRST: Run = Run { term: Term(1), run: 1 };
 const SMALL: PieceSize = PieceSize { keys_max: 3, bytes_wanted: 200 };
 
 /// Copies a shard to its targets, like the router on the node of the shard's leader.
-struct Driver {
+pub(crate) struct Driver {
     source: ShardId,
     copy: Copy,
     reached: Reached,
@@ -31,7 +31,7 @@ struct Driver {
 
 impl Driver {
     /// Starts the change notes of the source, and the copy at each target.
-    fn begin(source: ShardId, from: &mut Shard, key: &ShardKey, targets: &mut [Shard]) -> Driver {
+    pub(crate) fn begin(source: ShardId, from: &mut Shard, key: &ShardKey, targets: &mut [Shard]) -> Driver {
         from.run(&ShardCommand::Configure(ConfigChange::Note(RESHARD))).reply.expect("notes");
         let ranges = targets.iter().map(|target| target.state().hash_range).collect();
         let copy = Copy::new(source, from.state(), key.clone(), ranges);
@@ -65,7 +65,7 @@ impl Driver {
     }
 
     /// Copies the next piece. Returns whether nothing was left.
-    fn step(&mut self, from: &Shard, targets: &mut [Shard]) -> bool {
+    pub(crate) fn step(&mut self, from: &Shard, targets: &mut [Shard]) -> bool {
         let piece = if self.reached.all_scanned {
             self.copy.follow(from.view().as_ref(), &self.reached, SMALL)
         } else {
@@ -80,7 +80,7 @@ impl Driver {
     }
 
     /// Seals the source, and copies the rest.
-    fn finish(mut self, from: &mut Shard, targets: &mut [Shard]) {
+    pub(crate) fn finish(mut self, from: &mut Shard, targets: &mut [Shard]) {
         from.run(&ShardCommand::Configure(ConfigChange::Seal(RESHARD))).reply.expect("sealed");
         while !self.step(from, targets) {}
         let mut last = self.copy.follow(from.view().as_ref(), &self.reached, SMALL).expect("nothing left");
@@ -90,7 +90,7 @@ impl Driver {
 }
 
 /// A target that replaces `sources`.
-fn target(range: HashRange, key: &ShardKey, sources: &[ShardId]) -> Shard {
+pub(crate) fn target(range: HashRange, key: &ShardKey, sources: &[ShardId]) -> Shard {
     let mut state = ShardState::new(CollectionId(1), Epoch(1));
     state.hash_range = range;
     state.shard_key = key.clone();

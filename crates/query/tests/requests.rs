@@ -357,6 +357,7 @@ fn context_apart() -> query::evaluate::WriteContext {
         bug: None,
         interrupt: Some(base::Interrupt::new()),
         moves_documents: true,
+        apart_on: None,
         allows_rich_entries: true,
         cluster_version: base::versions::SUPPORTED.max,
     }

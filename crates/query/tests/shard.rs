@@ -105,6 +105,7 @@ impl Shard {
             bug: None,
             interrupt: None,
             moves_documents: false,
+            apart_on: None,
             allows_rich_entries: true,
             cluster_version: base::versions::SUPPORTED.max,
         };

@@ -14,6 +14,7 @@ mod positions;
 mod properties;
 mod requests;
 mod scripts;
+mod series;
 mod shard;
 mod transactions;
 mod wildcards;

@@ -8,25 +8,40 @@ use std::sync::Arc;
 use base::LogIndex;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use query::encoding::{COUNT_KEY, Count, TAG_DOCUMENT};
+use query::encoding::{COUNT_KEY, Count, TAG_COLUMNS, TAG_DOCUMENT, TAG_LOOSE};
 use query::layered::{Changes, EmptyView, LayeredView};
 use replica::offline;
 use storage::{Direction, Fault, KeyRange, KeyspaceName, KvBatch, RaftLog, Result, Scan, Store, View};
 
 use crate::shard_copy::{salvage, salvaged_view};
 use crate::write::NewOrder;
-use crate::{Plan, Survivor};
+use crate::{Plan, Survivor, series};
 
 impl Plan {
     /// The survivor's part of the plan as a store. `log` must be empty.
     pub fn in_memory(&self, survivor: &Survivor, log: &dyn RaftLog) -> Result<Arc<dyn Store>> {
         let store = LayeredStore { keyspaces: Mutex::default(), _below: survivor.store.clone() };
-        self.write_with(survivor, &store, log, |shard, name, mut view| {
+        self.write_with(survivor, &store, log, |shard, state, name, mut view| {
             let mut derived = KvBatch::default();
             if let Some(damaged) = shard.copy.as_ref().filter(|copy| copy.damage.is_some()) {
-                let after_documents = KeyRange { start: vec![TAG_DOCUMENT + 1].into(), end: None };
-                view = offline::without(salvaged_view(damaged, view), vec![after_documents]);
-                derived = derive(view.as_ref(), shard.state.options.capped.is_some());
+                view = salvaged_view(damaged, view);
+                let from = |tag: u8| KeyRange { start: vec![tag].into(), end: None };
+                let others = match series::keep_buckets(view.as_ref(), state) {
+                    Some(count) => {
+                        derived.put(COUNT_KEY, count.encode());
+                        let between = |first: u8, end: u8| KeyRange::new(vec![first], vec![end]);
+                        vec![
+                            between(TAG_DOCUMENT, TAG_LOOSE),
+                            between(TAG_LOOSE + 1, TAG_COLUMNS),
+                            from(TAG_COLUMNS + 1),
+                        ]
+                    }
+                    None => {
+                        derived = derive(view.as_ref(), state.options.capped.is_some());
+                        vec![from(TAG_DOCUMENT + 1)]
+                    }
+                };
+                view = offline::without(view, others);
             }
             store.with(name, |keyspace| keyspace.below = view)?;
             Ok(derived)
@@ -38,7 +53,8 @@ impl Plan {
 /// The counters and the order that agree with the documents of a damaged copy.
 fn derive(view: &dyn View, is_capped: bool) -> KvBatch {
     let (mut batch, mut count, mut order) = (KvBatch::default(), Count::default(), NewOrder::default());
-    for (key, _, stored) in salvage(view) {
+    series::as_documents(view).for_each(|(key, value, _)| batch.put(key, value));
+    for (key, _, stored) in salvage(view).chain(series::as_documents(view)) {
         count.documents += 1;
         count.bytes += stored.document.bytes().len() as u64;
         if is_capped {

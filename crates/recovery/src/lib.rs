@@ -24,6 +24,7 @@ mod plan;
 // Reading a survivor, and writing its part of the plan.
 mod replayed;
 mod catalog_copy;
+mod series;
 mod shard_copy;
 mod survivor;
 mod write;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base::NodeId;
 use bytes::Bytes;
 use query::encoding::{self, COUNT_KEY, Count, StoredDocument, TAG_EVENT, TAG_INDEX, TAG_STAGED};
+use query::series::{Bucket, Loose};
 use query::staged::with_readable;
 use query::state::ShardState;
 use replica::offline;
@@ -14,7 +15,7 @@ use storage::{Direction, Fault, KeyRange, KeyspaceName, LostRange, View};
 
 use crate::replayed::{Replayed, everything};
 use crate::report::IdRange;
-use crate::{Purpose, ShardCopy};
+use crate::{Purpose, ShardCopy, series};
 
 /// Most ranges that a copy names. The last one then covers the rest.
 const RANGES_MAX: usize = 1_000;
@@ -78,7 +79,13 @@ pub(crate) fn read(
     }
     let view = salvaged_view(&copy, view);
     (copy.documents, copy.ranges) = (0, id_ranges(view.as_ref(), &replayed.lost_ranges));
-    for (_, _, stored) in salvage(view.as_ref()) {
+    if copy.state.as_ref().map_or_else(|| series::has_any(view.as_ref()), ShardState::has_buckets) {
+        // Buckets have no order of `_id`s, and a lost tombstone uncovers a deleted measurement.
+        let is_hit = series::ranges().iter().any(|range| replayed.lost_in(range).is_some());
+        copy.ranges =
+            Vec::from_iter(is_hit.then_some(IdRange { above: None, below: None, may_be_outdated: true }));
+    }
+    for (_, _, stored) in salvage(view.as_ref()).chain(series::as_documents(view.as_ref())) {
         (copy.documents, copy.time) = (copy.documents + 1, copy.time.max(stored.commit));
     }
     copy
@@ -92,6 +99,8 @@ fn check(copy: &mut ShardCopy, view: &dyn View) -> storage::Result<()> {
             Some(&encoding::TAG_DOCUMENT) => {
                 copy.time = copy.time.max(encoding::decode_document(&key, &value)?.commit)
             }
+            Some(&encoding::TAG_BUCKET) => copy.time = copy.time.max(Bucket::decode(&key, value)?.commit),
+            Some(&encoding::TAG_LOOSE) => copy.time = copy.time.max(Loose::decode(key, value)?.commit),
             _ if offline::is_of_group(&key) => {}
             _ => encoding::check_value(&key, &value)?,
         }
@@ -136,6 +145,7 @@ fn id_ranges(view: &dyn View, lost_ranges: &[LostRange]) -> Vec<IdRange> {
 
 /// A damaged copy with the large transactions that it has committed and not copied yet.
 pub(crate) fn salvaged_view(copy: &ShardCopy, view: Arc<dyn View>) -> Arc<dyn View> {
+    let view = series::usable(view, copy.state.as_ref());
     with_readable(view, copy.state.as_ref().map_or(&[], |state| &state.staged))
 }
 

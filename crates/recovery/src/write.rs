@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base::{NodeId, ReplicaId, Timestamp};
 use bytes::Bytes;
 use query::encoding::{self, COUNT_KEY, Count, StoredDocument};
+use query::series::source_index;
 use query::staged::with_committed;
 use query::state::ShardState;
 use replica::offline::{self, NewGroup};
@@ -15,7 +16,7 @@ use storage::{Direction, Fault, KeyspaceName, KvBatch, RaftLog, Store, View};
 
 use crate::replayed::everything;
 use crate::shard_copy::{salvage, salvaged_view};
-use crate::{Plan, ShardPlan, Survivor};
+use crate::{Plan, ShardPlan, Survivor, series};
 
 /// Bytes of keys and values that are written at a time.
 const BATCH_BYTES: usize = 1 << 20;
@@ -33,7 +34,7 @@ impl Plan {
     /// Writes the survivor's part.
     pub fn write(&self, survivor: &Survivor, store: &dyn Store, log: &dyn RaftLog) -> storage::Result<()> {
         let mut unflushed_bytes = 0;
-        self.write_with(survivor, store, log, |shard, name, view| {
+        self.write_with(survivor, store, log, |shard, state, name, view| {
             let mut filler = Filler {
                 store,
                 name,
@@ -43,34 +44,40 @@ impl Plan {
                 unflushed_bytes: &mut unflushed_bytes,
             };
             match shard.copy.as_ref().filter(|copy| copy.damage.is_some()) {
-                Some(damaged) => filler.salvage(salvaged_view(damaged, view).as_ref(), &shard.state)?,
+                Some(damaged) => filler.salvage(salvaged_view(damaged, view).as_ref(), state)?,
                 // The counters must include a large transaction that was committed and is not copied yet.
-                None => filler.copy(with_committed(view, &shard.state.staged).as_ref(), &shard.state)?,
+                None => filler.copy(with_committed(view, &state.staged).as_ref(), state)?,
             }
             filler.batch.put(COUNT_KEY, filler.count.encode());
             Ok(filler.batch)
         })
     }
 
-    /// The same, where `fill` puts the contents of a copy into its new keyspace, and returns the last of them.
+    /// The same, where `fill` puts the contents of a copy into its new keyspace, and returns the last of them. It tells
+    /// the state their layout.
     pub(crate) fn write_with(
         &self,
         survivor: &Survivor,
         store: &dyn Store,
         log: &dyn RaftLog,
-        mut fill: impl FnMut(&ShardPlan, KeyspaceName, Arc<dyn View>) -> storage::Result<KvBatch>,
+        mut fill: impl FnMut(&ShardPlan, &mut ShardState, KeyspaceName, Arc<dyn View>) -> storage::Result<KvBatch>,
     ) -> storage::Result<()> {
         let names = survivor.keyspaces()?;
         let mut replicas: Vec<(ReplicaId, &NewGroup)> = Vec::new();
         for shard in self.shards_on(survivor.node) {
             let name = shard.group.keyspace(shard.placed.replica);
             store.create_keyspace(name)?;
-            let mut last = KvBatch::default();
+            let (mut last, mut state) = (KvBatch::default(), shard.state.clone());
             if let Some(copy) = &shard.copy {
                 let gone = || Fault::corruption(format!("the copy of {} is no longer there", copy.shard));
-                last = fill(shard, name, survivor.replay(names.get(&copy.replica).ok_or_else(gone)?)?.view)?;
+                last = fill(
+                    shard,
+                    &mut state,
+                    name,
+                    survivor.replay(names.get(&copy.replica).ok_or_else(gone)?)?.view,
+                )?;
             }
-            last.ops.extend(shard.state.initial_batch().ops);
+            last.ops.extend(state.initial_batch().ops);
             shard.group.complete(store, name.replica, last)?;
             replicas.push((name.replica, &shard.group));
         }
@@ -127,19 +134,33 @@ impl Filler<'_> {
                     self.put_document(key.clone(), value.clone(), &encoding::decode_document(&key, &value)?)?;
                 }
                 Some(&encoding::TAG_INDEX) if !indexes.iter().any(|prefix| key.starts_with(prefix)) => {}
+                Some(&encoding::TAG_SOURCE)
+                    if !state
+                        .indexes
+                        .iter()
+                        .any(|index| source_index::range(index.spec.id).contains(&key)) => {}
                 // The state and the counters are written anew, and the rest belongs to reshards.
                 Some(&(encoding::TAG_META | encoding::TAG_CHANGE)) => {}
                 _ if offline::is_of_group(&key) => {}
                 _ => self.put(key, value)?,
             }
         }
+        if state.has_buckets() {
+            self.count = Count::decode(view.get(COUNT_KEY)?.as_deref())?;
+        }
         Ok(())
     }
 
     /// Copies the documents that can be read.
-    fn salvage(&mut self, view: &dyn View, state: &ShardState) -> storage::Result<()> {
+    fn salvage(&mut self, view: &dyn View, state: &mut ShardState) -> storage::Result<()> {
+        if let Some(count) = series::keep_buckets(view, state) {
+            self.count = count;
+            let mut pairs =
+                series::ranges().into_iter().flat_map(|range| view.scan(range, Direction::Forward));
+            return pairs.try_for_each(|pair| pair.and_then(|(key, value)| self.put(key, value)));
+        }
         let mut order = NewOrder::default();
-        for (key, value, stored) in salvage(view) {
+        for (key, value, stored) in salvage(view).chain(series::as_documents(view)) {
             if state.options.capped.is_some() {
                 order
                     .place(&key, stored.commit)

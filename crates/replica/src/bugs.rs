@@ -189,6 +189,8 @@ pub enum Bug {
     PreparedRunIgnored,
     /// A run is committed although another attempt at its command has a higher ballot.
     RunNotFenced,
+    /// Packing removes measurements and tombstones of a time series that were written after its view.
+    PackedPairsNotCompared,
     /// A run does not check the documents that its statements have left as they were.
     RunReadsNotChecked,
     /// A transaction that began before the log has no events.
@@ -305,6 +307,7 @@ impl Bug {
         ("leaving-upsert-logged", Bug::LeavingUpsertLogged),
         ("prepared-run-ignored", Bug::PreparedRunIgnored),
         ("run-not-fenced", Bug::RunNotFenced),
+        ("packed-pairs-not-compared", Bug::PackedPairsNotCompared),
         ("run-reads-not-checked", Bug::RunReadsNotChecked),
         ("earlier-transaction-skipped", Bug::EarlierTransactionSkipped),
         ("write-after-drop-shown", Bug::WriteAfterDropShown),

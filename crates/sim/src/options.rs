@@ -95,6 +95,9 @@ pub(crate) const AREA_BUGS: [Bug; 5] = [
     Bug::RunReadsNotChecked,
 ];
 
+/// The bugs that only the scenario with a time series finds.
+pub(crate) const SERIES_BUGS: [Bug; 1] = [Bug::PackedPairsNotCompared];
+
 /// The bugs that random operations by a unique key find.
 const KEY_BUGS: [Bug; 1] = [Bug::RetryRecordsNotCopied];
 
@@ -126,6 +129,7 @@ impl Options {
                 _ if bug.is_of_scenarios() || STREAM_BUGS.contains(&bug) || AREA_BUGS.contains(&bug) => {
                     Kind::Scenario
                 }
+                _ if SERIES_BUGS.contains(&bug) => Kind::Scenario,
                 _ if KEY_BUGS.contains(&bug) => Kind::Keys,
                 _ if SEARCH_BUGS.contains(&bug) => Kind::Search,
                 _ if bug.is_of_clusters() => Kind::Cluster,

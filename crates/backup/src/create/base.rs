@@ -27,6 +27,8 @@ const RANGES_AT_A_TIME: usize = 2;
 const SMALL_RANGE_BYTES: usize = 1 << 20;
 /// After this long a snapshot is given up, because the nodes keep old versions for it.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(10);
+/// It is kept at least for this multiple of the wait for its first documents. A time series must be sorted for each one.
+const OPENINGS_PER_SNAPSHOT: u32 = 10;
 /// How often it looks for bases that have become due.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -53,7 +55,8 @@ struct Scanner<'w> {
 struct Snapshot {
     cursor: Box<dyn Cursor>,
     moment: EventPosition,
-    opened: Instant,
+    /// When it is given up.
+    until: Instant,
     documents: VecDeque<DocBuf>,
 }
 
@@ -198,6 +201,7 @@ impl Scanner<'_> {
 
     async fn open(&mut self) -> Result<Snapshot> {
         let read = Read::Scan { collection: self.base.collection, after: self.after.clone() };
+        let asked = Instant::now();
         let mut cursor = self.job.writer.source.open(read).await?;
         let batch = cursor.next().await?.unwrap_or_default();
         let moment = batch.time.map(EventPosition::first_after).filter(|moment| *moment > self.base.from);
@@ -208,7 +212,7 @@ impl Scanner<'_> {
         Ok(Snapshot {
             cursor,
             moment: moment.ok_or_else(old)?,
-            opened: Instant::now(),
+            until: Instant::now() + SNAPSHOT_TIME_MAX.max(asked.elapsed() * OPENINGS_PER_SNAPSHOT),
             documents: batch.documents.into(),
         })
     }
@@ -256,8 +260,7 @@ impl Scanner<'_> {
         }
         self.is_done = piece.is_last;
         next.into_iter().for_each(|next| snapshot.documents.push_front(next));
-        self.snapshot =
-            Some(snapshot).filter(|snapshot| !is_boundary || snapshot.opened.elapsed() < SNAPSHOT_TIME_MAX);
+        self.snapshot = Some(snapshot).filter(|snapshot| !is_boundary || Instant::now() < snapshot.until);
         Ok(piece)
     }
 }

@@ -54,7 +54,8 @@ impl Catalog {
         let mut counters = self.counters;
         let targets = self.new_shards(&mut counters, record.shard_map.epoch.next(), &plan.targets)?;
         super::implicit::drop_needless(self, &mut record);
-        note_birth(&mut record, plan);
+        let has_buckets = self.uses_buckets(&record.options);
+        note_birth(&mut record, plan, has_buckets);
         record.reshards += 1;
         let id = ReshardId(record.reshards);
         record.reshard = Some(Box::new(Reshard {
@@ -149,7 +150,7 @@ impl Catalog {
 }
 
 /// Records the initial state of the targets, and removes that of shards that are no longer used.
-fn note_birth(record: &mut CollectionRecord, plan: &ReshardPlan) {
+fn note_birth(record: &mut CollectionRecord, plan: &ReshardPlan, has_buckets: bool) {
     let since = record.shard_map.epoch.next();
     let used: Vec<Epoch> = record.shard_map.shards.iter().map(|shard| shard.since).collect();
     record.births.retain(|birth| used.contains(&birth.since));
@@ -159,7 +160,15 @@ fn note_birth(record: &mut CollectionRecord, plan: &ReshardPlan) {
     let indexes = record.indexes.iter().filter_map(ready).collect();
     let (sources, shard_key) = (plan.sources.clone(), plan.shard_key.clone());
     let options = plan.options.as_ref().unwrap_or(&record.options).clone();
-    record.births.push(Birth { since, sources, shard_key, indexes, options, log_switch: record.log.switch });
+    record.births.push(Birth {
+        since,
+        sources,
+        shard_key,
+        indexes,
+        options,
+        log_switch: record.log.switch,
+        has_buckets,
+    });
 }
 
 fn reshard_of(record: &mut CollectionRecord) -> &mut Reshard {

@@ -17,8 +17,9 @@ use super::maintain::Maintainer;
 use super::scratch::Scratch;
 use super::{ConfigChange, Derived, Evaluation, Reader, ShardReply, Stop, WriteContext, split};
 use crate::encoding::{self, Count};
+use crate::series::source_index;
 use crate::staged::Area;
-use crate::state::{ShardIndex, ShardState};
+use crate::state::{Layout, ShardIndex, ShardState};
 
 pub(super) fn change(state: &ShardState, count: Count, change: &ConfigChange) -> Evaluation {
     let mut new = state.clone();
@@ -40,6 +41,10 @@ fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::R
                 indexes.push(ShardIndex::new(spec.clone(), IndexState::Building));
                 indexes.sort_by_key(|index| index.spec.id);
                 state.adopt_sort_keys();
+                // A conversion begins again, because it makes the entries of sources.
+                if let Layout::Converting(next) = &mut state.layout {
+                    next.clear();
+                }
             }
         }
         ConfigChange::BeginIndex(spec) => {
@@ -178,7 +183,10 @@ pub(super) fn purge(
             return Ok(Evaluation::refused(Error::new(Code::ILLEGAL_OPERATION, message)));
         }
     }
-    let (batch, done) = delete_range(cx, reader, encoding::index_range(index), limit)?;
+    let (mut batch, done) = delete_range(cx, reader, encoding::index_range(index), limit)?;
+    if state.layout != Layout::Documents {
+        batch.delete_range(source_index::range(index));
+    }
     let mut new = state.clone();
     if done {
         Arc::make_mut(&mut new.indexes).retain(|kept| kept.spec.id != index);

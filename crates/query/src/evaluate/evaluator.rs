@@ -16,6 +16,7 @@ use super::build::Watches;
 use super::events::Origin;
 use super::locks::{Locks, Undecided};
 use super::log_writer::LogWriter;
+use super::measurement::Suffixes;
 use super::notes::Changed;
 use super::probe::Fences;
 use super::retry::Remembered;
@@ -52,13 +53,14 @@ pub struct Evaluator {
 }
 
 /// The state of sessions: decoded retry records of those that wrote recently, ballots, and reserved keys. Also the
-/// filters of index builds.
+/// filters of index builds, and the suffixes for measurements.
 #[derive(Default)]
 pub(super) struct Records {
     sessions: HashMap<SessionId, Kept>,
     pub(super) fences: Fences,
     pub(super) reservations: Reservations,
     pub(super) watches: Watches,
+    pub(super) suffixes: Suffixes,
 }
 
 /// The latest retry records of a session: the shard's own, and those that were copied from other shards.

@@ -23,6 +23,7 @@ use super::scratch::{Scratch, Staged};
 use super::unique::NewKeys;
 use crate::encoding;
 use crate::index::{self, IndexKeys};
+use crate::series::place;
 use crate::state::{ShardIndex, ShardState};
 
 static ID_PATH: LazyLock<Path> = LazyLock::new(|| Path::parse("_id"));
@@ -47,8 +48,15 @@ impl Maintainer<'_> {
         document_key: &[u8],
         document: &DocBuf,
     ) -> Result<(), Stop> {
-        check_key_length(document_key.len(), KEY_BYTES_MAX)?;
+        check_key_length(place::document_key(document_key).len(), KEY_BYTES_MAX)?;
         self.locks.check_document(scratch.reader(), document_key)?;
+        if self.state.has_buckets() {
+            // A router that knew no buckets has made this key. After the refusal, it lets the shard make one.
+            if self.unique.is_some() && !encoding::has_suffix(document_key) {
+                return Err(self.duplicate_id(document_key, document));
+            }
+            return self.write_measurement(scratch, document_key, None, Some(document));
+        }
         if self.unique.is_some() && scratch.get(document_key)?.is_some() {
             return Err(self.duplicate_id(document_key, document));
         }
@@ -66,6 +74,7 @@ impl Maintainer<'_> {
         if self.state.options.capped.is_some() {
             self.append(scratch, &mut staged, document_key)?;
         }
+        self.mirror(scratch, &mut staged, document_key, None, Some(document))?;
         scratch.keep(staged);
         Ok(())
     }
@@ -89,6 +98,9 @@ impl Maintainer<'_> {
         new: &DocBuf,
         touched: &[&ShardIndex],
     ) -> Result<(), Stop> {
+        if self.state.has_buckets() {
+            return self.write_measurement(scratch, document_key, Some(old), Some(new));
+        }
         let mut staged = Staged::default();
         staged.put(document_key.to_vec(), encoding::encode_document(new.bytes(), self.commit));
         staged.count(Some(old.bytes().len()), Some(new.bytes().len()));
@@ -129,13 +141,14 @@ impl Maintainer<'_> {
                 self.new_keys(&mut allowance, index, new)?;
             }
         }
+        self.mirror(scratch, &mut staged, document_key, Some(old), Some(new))?;
         scratch.keep(staged);
         Ok(())
     }
 
     /// The keys of a document that is written. One that was checked before, as by the shard from which it is copied, has no limit
     /// in the indexes that had its entries there.
-    fn new_keys(
+    pub(super) fn new_keys(
         &self,
         allowance: &mut Allowance,
         index: &ShardIndex,
@@ -154,6 +167,9 @@ impl Maintainer<'_> {
         document_key: &[u8],
         old: &DocBuf,
     ) -> Result<(), Stop> {
+        if self.state.has_buckets() {
+            return self.write_measurement(scratch, document_key, Some(old), None);
+        }
         let mut staged = Staged::default();
         staged.delete(document_key.to_vec());
         staged.count(Some(old.bytes().len()), None);
@@ -167,6 +183,7 @@ impl Maintainer<'_> {
         if self.state.options.capped.is_some() {
             self.withdraw(scratch, &mut staged, document_key)?;
         }
+        self.mirror(scratch, &mut staged, document_key, Some(old), None)?;
         scratch.keep(staged);
         Ok(())
     }
@@ -179,6 +196,9 @@ impl Maintainer<'_> {
         document_key: &[u8],
         document: &DocBuf,
     ) -> Result<u64, Stop> {
+        if self.state.has_buckets() {
+            return self.fill_measurement(scratch, index, document_key, document).map(|()| 0);
+        }
         let mut keys = Allowance::new(document_key).keys(&index.spec, document)?;
         let mut missing = SmallVec::new();
         for fields in keys.keys.drain(..) {
@@ -195,7 +215,7 @@ impl Maintainer<'_> {
         Ok(keys.keys.len() as u64)
     }
 
-    fn maintained(&self) -> impl Iterator<Item = &ShardIndex> {
+    pub(super) fn maintained(&self) -> impl Iterator<Item = &ShardIndex> {
         self.state.indexes.iter().filter(|index| index.is_maintained())
     }
 

@@ -25,6 +25,7 @@ mod receive;
 mod retry;
 mod retry_record;
 mod scratch;
+mod series;
 mod staging;
 mod transaction;
 mod unique;
@@ -35,7 +36,7 @@ mod write;
 use std::sync::Arc;
 
 use base::versions::ClusterVersion;
-use base::{Epoch, IndexId, Interrupt, Namespace, ReshardId, SessionId, ShardId, Timestamp};
+use base::{Epoch, IndexId, Interrupt, Namespace, NodeId, ReshardId, SessionId, ShardId, Timestamp};
 use bson::Bson;
 use bytes::Bytes;
 use catalog::{CollectionOptions, IndexOptions, IndexSpec, LogSwitch};
@@ -52,6 +53,7 @@ use self::unique::NewKeys;
 use crate::change_log::{ArchiveBatch, LogTrim, PendingEvent};
 use crate::encoding::{Count, CountChange};
 use crate::index::{ChangedDocuments, RunPiece};
+use crate::series::place;
 use crate::staged::Staging;
 use crate::state::{ShardState, Source};
 use crate::transaction::Decision;
@@ -64,6 +66,7 @@ pub use probe::{Ballot, Fence, Probe, ProbeReply};
 pub use receive::{BATCH_TOO_LARGE, Batch};
 pub(crate) use retry::retried_number;
 pub use retry::sum as sum_outcomes;
+pub use series::SeriesCommand;
 pub use staging::{AreaCommand, Item, Piece, Target};
 pub use transaction::{TransactionChanges, TransactionCommand, conflict, evaluate_apart, resolve_apart};
 pub use unique::{KeyCheck, KeyReservation, ReservationAge, ReservedCommand};
@@ -111,6 +114,8 @@ pub enum ShardCommand {
         /// The maximum number of entries to remove, in a cluster that cannot delete ranges.
         limit: usize,
     },
+    /// Packs, expires or converts a time series.
+    Series(Box<SeriesCommand>),
     /// Receives documents and retry records of a shard that this one replaces.
     Receive(Batch),
     /// Asks whether a statement was executed here, and prevents earlier attempts from being executed later.
@@ -171,7 +176,7 @@ pub struct Candidates {
     /// Whether no other document can match, as with a filter on `_id`. If such a candidate was deleted, nothing
     /// matches, and no new candidates are needed.
     pub exact: bool,
-    /// Whether a later request has more candidates of the same statement. The keys ascend across these requests.
+    /// Whether a later request has more candidates of the same statement. All are in the order of [`WriteOp::sort`].
     pub more: bool,
 }
 
@@ -213,6 +218,15 @@ pub enum WriteOp {
 }
 
 impl WriteOp {
+    /// Brings the candidates of a statement for many documents into the order in which its progress is recorded.
+    pub fn sort(&self, keys: &mut [Bytes]) {
+        match self {
+            // Then each bucket of a time series is read once.
+            WriteOp::Delete { .. } => keys.sort_unstable_by(|a, b| place::order(a).cmp(&place::order(b))),
+            _ => keys.sort_unstable(),
+        }
+    }
+
     /// How strings compare in the filter and in the update. Each statement of a command has its own collation.
     pub fn collation(&self) -> Collation {
         match self {
@@ -283,6 +297,8 @@ pub enum EvaluationBug {
     PreparedRunIgnored,
     /// A run is committed although another attempt has a higher ballot.
     RunNotFenced,
+    /// Packing removes loose pairs that were written after its view.
+    PackedPairsNotCompared,
 }
 
 /// Inputs of an evaluation that its caller determines, because evaluation reads no clock.
@@ -305,6 +321,8 @@ pub struct WriteContext {
     /// Whether it is a statement of a transaction. An update may then move a document to another shard, where the caller inserts
     /// it, and the caller keeps the events until the commit.
     pub moves_documents: bool,
+    /// The node, if it evaluates outside of the shard's owner loop.
+    pub apart_on: Option<NodeId>,
     /// Whether the shard may begin to write rich index entries, because all nodes can read them.
     pub allows_rich_entries: bool,
     /// The version of the cluster, which limits what a document and its key may be.
@@ -361,6 +379,8 @@ pub enum ShardReply {
         /// Whether all entries and the index are removed.
         done: bool,
     },
+    /// To the expiry of buckets: the number of measurements in those that were deleted.
+    Dropped(u64),
     /// To `Receive`: the progress of copying the source.
     Received(Source),
     /// To `Probe`.
@@ -494,6 +514,7 @@ fn evaluate(
         }
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),
+        ShardCommand::Series(command) => series::evaluate(state, cx, reader, command),
         ShardCommand::Receive(batch) => receive::evaluate(state, derived.count, reader, batch),
         ShardCommand::Probe(probe)
             if derived.locks.holds_statement(

@@ -13,6 +13,7 @@ use storage::{Fault, KvBatch};
 use super::configure::delete_range;
 use super::{Evaluation, Reader, ShardReply, WriteContext};
 use crate::encoding;
+use crate::series::place;
 use crate::state::ShardState;
 
 /// The keys that the commands of one entry have changed so far.
@@ -29,6 +30,9 @@ impl Changed {
         let is_copied = |key: &[u8]| key.first().is_some_and(|tag| tags.contains(tag));
         self.commit = commit;
         self.keys.extend(batch.ops.iter().map(|op| op.key()).filter(|key| is_copied(key)).cloned());
+        // Packing only deletes loose pairs, and changes no measurement.
+        let loose = batch.ops.iter().filter(|op| op.key().first() == Some(&encoding::TAG_LOOSE));
+        self.keys.extend(loose.filter(|op| op.value().is_some()).map(|op| place::address(op.key())));
     }
 
     /// Adds the note to the entry if there are changes, and resets the list.

@@ -13,6 +13,7 @@ use storage::View;
 
 use super::WriteOp;
 use super::validation::ScopedCheck;
+use crate::series::Lookup;
 use crate::{Failure, encoding};
 
 /// Limit of the steps for all statements of one request in the owner loop: about ten milliseconds.
@@ -74,7 +75,7 @@ impl PreparedChange {
         check: &ScopedCheck<'_>,
         cx: &EvalContext,
     ) -> Result<Option<PreparedChange>, Failure> {
-        let Some(value) = view.get(key)? else { return Ok(None) };
+        let Some(value) = Lookup::default().get(&view, key)? else { return Ok(None) };
         let stored = encoding::decode_document(key, &value)?;
         let old = stored.document.as_doc();
         let effect = match op {

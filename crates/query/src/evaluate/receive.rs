@@ -23,6 +23,7 @@ use super::maintain::Maintainer;
 use super::scratch::{Scratch, Staged};
 use super::{Evaluation, Reader, ShardReply, Stop, split};
 use crate::encoding::{self, Count, StoredDocument};
+use crate::series::place;
 use crate::state::{Driver, Origin, Reached, ShardState, Source};
 
 /// The refusal of a batch whose index entries do not fit into one Raft entry. Its sender divides it.
@@ -125,7 +126,7 @@ fn take(state: &ShardState, count: Count, reader: &dyn Reader, batch: &Batch) ->
     let shares_ids = source.filter(|source| !source.shard_key.is_id());
     let mut put_all = || {
         for (key, value) in &batch.pairs {
-            if scratch.changed_bytes() > CHANGES_BYTES_MAX {
+            if scratch.changed_bytes() > CHANGES_BYTES_MAX || scratch.has_decoded_enough() {
                 let message = "The index entries of the copied documents are too large for one batch";
                 return Err(Error::new(BATCH_TOO_LARGE, message).into());
             }
@@ -171,6 +172,10 @@ fn put(
         value.map(|new| encoding::decode_record(key, new).map_err(damaged)).transpose()?;
         scratch.set(key, value.cloned());
         return Ok(());
+    }
+    if place::is_address(key) != state.has_buckets() {
+        let message = "The source and the target of the reshard store their time series differently";
+        return Err(Error::new(Code::INTERNAL_ERROR, message).into());
     }
     let old = scratch.get(key)?;
     let old = old.map(|old| encoding::decode_document(key, &old)).transpose()?;

@@ -3,6 +3,7 @@
 //! Always holds: the changes of a step are not visible before the step is kept. A step that fails half-way therefore
 //! changes nothing.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -14,6 +15,7 @@ use storage::{Direction, KEY_BYTES_MAX, KeyRange, KvBatch, KvOp, Result};
 use super::events::Events;
 use super::{Evaluation, Reader, ShardReply};
 use crate::encoding::{self, CountChange};
+use crate::series::{Lookup, place};
 use crate::state::{ShardIndex, ShardState};
 
 /// Size of a request's changes after which it leaves the rest of its work to the next request. All other writes of the
@@ -99,6 +101,7 @@ pub(super) struct Scratch<'r> {
     last_place: Option<(Timestamp, u32)>,
     /// The key of the last place whose document was removed because it was the oldest, and the number of these documents.
     removed_oldest: (Option<Bytes>, usize),
+    measurements: RefCell<Lookup>,
     pub(super) events: Events,
 }
 
@@ -117,6 +120,7 @@ impl<'r> Scratch<'r> {
             novelties: Vec::new(),
             last_place: None,
             removed_oldest: (None, 0),
+            measurements: RefCell::default(),
             events: Events::default(),
         }
     }
@@ -187,7 +191,12 @@ impl<'r> Scratch<'r> {
         Ok(oldest)
     }
 
+    /// The value of a key, or that of the measurement at an address.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        if let Some(place) = place::of_address(key) {
+            let loose = self.get(&place)?;
+            return self.measurements.borrow_mut().at(self.reader, loose, place);
+        }
         match self.written.get(key) {
             Some(value) => Ok(value.clone()),
             None => self.reader.get(key),
@@ -244,7 +253,12 @@ impl<'r> Scratch<'r> {
 
     /// Whether the request has changed so much that the rest of it must wait for the next one.
     pub(super) fn is_full(&self) -> bool {
-        self.size + self.events.bytes >= CHANGES_BYTES_MAX
+        self.size + self.events.bytes >= CHANGES_BYTES_MAX || self.has_decoded_enough()
+    }
+
+    /// Whether it has read so many buckets that the rest of it must wait too.
+    pub(super) fn has_decoded_enough(&self) -> bool {
+        self.measurements.borrow().is_spent()
     }
 
     /// The changes so far, in order.

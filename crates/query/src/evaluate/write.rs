@@ -19,6 +19,7 @@ use storage::{Fault, KvBatch};
 
 use super::evaluator::Records;
 use super::maintain::Maintainer;
+use super::measurement::Suffixes;
 use super::prepare::{self, Effect, OWNER_STEPS_MAX, PreparedChanges};
 use super::retry::{Past, Remembered, sum};
 use super::retry_record::RetryRecord;
@@ -29,6 +30,7 @@ use super::{
     Stop, WriteContext, WriteOp, WriteRequest, split,
 };
 use crate::encoding::{self, Count, StoredDocument};
+use crate::series::{place, with_sorted_source};
 use crate::state::{Origin, ShardState};
 
 pub(super) fn evaluate(
@@ -41,7 +43,7 @@ pub(super) fn evaluate(
 ) -> Result<Evaluation, Fault> {
     let routed = check_route(state, &request.namespace, request.epoch);
     let routed = if cx.bug == Some(super::EvaluationBug::EpochNotChecked) { Ok(()) } else { routed };
-    if let Err(error) = routed {
+    if let Err(error) = routed.and_then(|()| check_addresses(state, request)) {
         return Ok(Evaluation::refused(error));
     }
     let mut remembered = match &request.session {
@@ -79,8 +81,8 @@ pub(super) fn evaluate(
         prepared: request.prepared.as_ref(),
         check: derived.check.for_request(&request.namespace, request.bypasses_validator),
         count: derived.count,
-        cluster_version: cx.cluster_version,
-        bug: cx.bug,
+        cx,
+        suffixes: &records.suffixes,
         moves_documents: cx.moves_documents,
         moved: RefCell::default(),
     };
@@ -128,6 +130,20 @@ pub(super) fn check_route(state: &ShardState, namespace: &Namespace, epoch: Epoc
         return Err(Error::new(Code::STALE_CONFIG, message));
     }
     Ok(())
+}
+
+/// Fails as stale if candidates were found before the shard had buckets. Their keys no longer lead to their measurements.
+fn check_addresses(state: &ShardState, request: &WriteRequest) -> base::Result<()> {
+    let is_stale = |statement: &Statement| match &statement.op {
+        WriteOp::Update { candidates, .. } | WriteOp::Delete { candidates, .. } => {
+            candidates.keys.first().is_some_and(|key| !place::is_address(key))
+        }
+        WriteOp::Insert { .. } => false,
+    };
+    match state.has_buckets() && request.statements.iter().any(is_stale) {
+        true => Err(Error::new(Code::STALE_CONFIG, "The time series was converted during the search")),
+        false => Ok(()),
+    }
 }
 
 /// Whether the attempt still has the highest ballot of the probes for its command. Requests without a fence, such as
@@ -230,7 +246,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn skips(&self, key: &Bytes) -> bool {
-        self.after.as_ref().is_some_and(|after| key <= after)
+        self.after.as_ref().is_some_and(|after| place::is_reached(key, after))
     }
 
     /// Leaves the candidates from `position` on to the next request if this one has changed enough.
@@ -243,7 +259,7 @@ impl Walk<'_> {
 
     /// Whether the document was processed by the shard that it was copied from.
     fn has_passed(&self, key: &Bytes, document: &DocBuf) -> bool {
-        let upto = |upto: &Option<Bytes>| upto.as_ref().is_none_or(|upto| key <= upto);
+        let upto = |upto: &Option<Bytes>| upto.as_ref().is_none_or(|upto| place::is_reached(key, upto));
         self.elsewhere.iter().any(|(origin, reached)| upto(reached) && origin.had(document.as_doc()))
     }
 
@@ -262,8 +278,8 @@ struct Writer<'a> {
     check: ScopedCheck<'a>,
     /// The shard's counters before the request.
     count: Count,
-    cluster_version: ClusterVersion,
-    bug: Option<super::EvaluationBug>,
+    cx: &'a WriteContext,
+    suffixes: &'a Suffixes,
     /// Whether documents may move to other shards, and those that the current statement has moved.
     moves_documents: bool,
     moved: RefCell<Vec<DocBuf>>,
@@ -314,9 +330,9 @@ impl Writer<'_> {
         let id = document.as_doc().get("_id");
         let id = id.ok_or_else(|| Error::new(Code::INVALID_ID_FIELD, "The document has no '_id' value"))?;
         check_id(&id)?;
-        let key = self.maintainer.new_key(scratch, &id, self.cluster_version, self.eval.cluster_time)?;
+        let key = self.maintainer.new_key(scratch, &id, self.cx, self.suffixes)?;
         self.maintainer.insert(scratch, &key, document)?;
-        if !leaves || self.bug == Some(super::EvaluationBug::LeavingUpsertLogged) {
+        if !leaves || self.cx.bug == Some(super::EvaluationBug::LeavingUpsertLogged) {
             scratch.events.insert(self.maintainer.state, document);
         }
         if leaves {
@@ -363,16 +379,22 @@ impl Writer<'_> {
                 Effect::Matched => None,
                 Effect::Changed(new) => Some(new),
             };
+            let sorted = new.as_ref().and_then(|new| with_sorted_source(&self.maintainer.state.options, new));
+            let is_reordered = sorted.is_some();
+            let new = if is_reordered { sorted.filter(|sorted| sorted.bytes() != old.bytes()) } else { new };
             matched += 1;
             if let Some(new) = &new {
-                check_updated(key, new, self.cluster_version)?;
+                check_updated(key, new, self.cx.cluster_version)?;
                 if may_change_owner && self.leaves(new, walk.is_some())? {
                     self.maintainer.remove(scratch, key, &old)?;
                     scratch.events.delete(self.maintainer.state, &old);
                     self.moved.borrow_mut().push(new.clone());
                 } else {
                     self.maintainer.replace(scratch, key, &old, new, &touched)?;
-                    scratch.events.update(self.maintainer.state, &old, new, update);
+                    match is_reordered {
+                        true => scratch.events.replace(self.maintainer.state, &old, new),
+                        false => scratch.events.update(self.maintainer.state, &old, new, update),
+                    }
                 }
                 modified += 1;
             }
@@ -383,7 +405,7 @@ impl Writer<'_> {
             };
             let Some(walk) = &mut walk else { break };
             let outcome = Outcome::Updated { matched, modified, upserted: None, document: None };
-            walk.reached = Some((key.clone(), outcome));
+            walk.reached = Some((key.slice_ref(place::document_key(key)), outcome));
         }
         Ok(Outcome::Updated { matched, modified, upserted: None, document: returned })
     }
@@ -454,7 +476,7 @@ impl Writer<'_> {
                 document
             }
         };
-        check_size_for_update(&document, self.cluster_version)?;
+        check_size_for_update(&document, self.cx.cluster_version)?;
         let leaves = !self.maintainer.state.owns_everything() && self.leaves(&document, is_multi)?;
         match self.insert(scratch, &document, leaves) {
             Ok(()) => {}

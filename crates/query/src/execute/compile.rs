@@ -127,6 +127,9 @@ fn documents(
     yields: Yield,
     partition: Option<KeyRange>,
 ) -> Tree<ShardContext> {
+    if let Some(series) = &plan.series {
+        return super::series_sort::measurements(plan, series, request, yields);
+    }
     if let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed) {
         return sorted(plan, request, sort);
     }
@@ -167,7 +170,8 @@ fn sorted(plan: &Plan, request: &ReadRequest, sort: &Arc<SortSpec>) -> Tree<Shar
         .any(|scan| scan.provides_sort || scan.orders_ranges || scan.search.is_some());
     let saves_fetches = !is_of_ranks && orders.iter().any(Option::is_some);
     let keep = request.limit.map(|limit| limit.saturating_add(request.skip));
-    let options = SortOptions { keep, is_of_ranks, prunes_input: ends_early || saves_fetches };
+    let options =
+        SortOptions { keep, is_of_ranks, prunes_input: ends_early || saves_fetches, keeps_view: is_of_ranks };
 
     let scan = Scan::new(plan, request, if is_of_ranks { Yield::Ranks } else { Yield::Documents }, 0, orders);
     let best = Limit::tree(
@@ -200,6 +204,9 @@ fn reads_all(plan: &Plan, request: &ReadRequest) -> bool {
 
 /// Whether index entries have all that a read with this plan needs. It still fetches a document whose entry does not give a value back.
 pub(crate) fn is_covered(plan: &Plan, request: &ReadRequest) -> bool {
+    if plan.series.is_some() {
+        return false;
+    }
     if matches!(&plan.access, Access::Index(scan) if scan.is_exact && scan.distinct_field.is_none() && !scan.is_on_id())
     {
         if matches!(entry_orders(plan, request)[..], [Some(_)]) {

@@ -120,7 +120,7 @@ impl ShardRead {
         let is_whole =
             matches!(plan.access, Access::Collection { direction: Direction::Forward, by_insertion: false })
                 && (&after.0, sort, *skip, *limit) == (&Place::Start, &None, 0, None);
-        if parts < 2 || !is_whole || output.yields(request) != Yield::Fields {
+        if parts < 2 || !is_whole || plan.series.is_some() || output.yields(request) != Yield::Fields {
             return Ok(VecDeque::new());
         }
         let (documents, all) = (collection_count(view.as_ref())?.documents, encoding::document_range());

@@ -8,6 +8,7 @@
 //! | `Scan` | the documents of an access path that match the filter (predicate pushdown) |
 //! | `WideningScan`, `BestFirst` | instead of it, the documents of a search that may be among the best |
 //! | `ColumnScan` | the same as a scan of the collection, from derived columns while it has them |
+//! | `SeriesScan`, `Visited`, `Windows` | instead of it, the measurements of a time series, as a hint or a long sort wants them |
 //! | `StoredCount` | instead of it, as many empty rows as the shard has documents |
 //! | `Sort`, `Fetch` | the documents in order. A top-k ranks index entries where it can, and fetches only the winners |
 //! | `Limit` | what the skip and the limit leave |
@@ -27,6 +28,9 @@ mod scan;
 mod search;
 mod sort;
 mod limit;
+mod series_scan;
+mod series_hint;
+mod series_sort;
 mod count;
 mod project;
 mod trial;

@@ -14,6 +14,7 @@ use super::context::{KeyedRows, ShardContext};
 use super::keys::RowKeys;
 use crate::plan::Access;
 use crate::read::ReadRequest;
+use crate::series::place;
 
 /// Gives rows the metadata of a search, and sort keys if an index has provided their order.
 pub(super) struct Annotate {
@@ -130,7 +131,7 @@ impl Project {
         }
         let mut shown = shown.to_document();
         // MongoDB's record ids are positive.
-        shown.insert("$recordId", (document::key::hash(key) >> 1).cast_signed());
+        shown.insert("$recordId", (document::key::hash(place::document_key(key)) >> 1).cast_signed());
         DocBuf::encode(&shown)
     }
 }

@@ -47,6 +47,8 @@ pub(super) struct SortOptions {
     pub(super) is_of_ranks: bool,
     /// Whether the input saves work with each new bound, so that it should not read ahead.
     pub(super) prunes_input: bool,
+    /// Whether the read needs its view after the sort has all of its input.
+    pub(super) keeps_view: bool,
 }
 
 /// The only document of each value at a path that the read demands, so far.
@@ -106,7 +108,7 @@ impl Sort {
 
     /// Fails with code 292 if the documents to keep exceed the memory limit and must not be written to temporary files.
     fn push(&mut self, mut batch: Batch, cx: &mut ShardContext) -> Result<()> {
-        let SortOptions { keep, is_of_ranks, prunes_input } = self.options;
+        let SortOptions { keep, is_of_ranks, prunes_input, .. } = self.options;
         let is_by_fields =
             keep.is_some() && !is_of_ranks && !prunes_input && self.spec.metadata().next().is_none();
         if let Some(last_key) = cx.top.last_key.as_ref().filter(|_| is_by_fields) {
@@ -139,7 +141,7 @@ impl Sort {
     }
 
     fn add(&mut self, sorted: Sorted, request: &ReadRequest) -> Result<()> {
-        if matches!(&request.after.0, Place::Sort(returned) if sorted.rank <= *returned) {
+        if matches!(&request.after.0, Place::Sort(returned) if !sorted.rank.follows(returned)) {
             return Ok(());
         }
         self.added += 1;
@@ -150,7 +152,7 @@ impl Sort {
         for sorted in self.per_value.take().into_iter().flat_map(|per_value| per_value.best.into_values()) {
             self.add(sorted, &cx.request)?;
         }
-        if !self.options.is_of_ranks {
+        if !self.options.keeps_view {
             cx.finish_reading();
         }
         self.documents.finish()

@@ -6,7 +6,7 @@
 
 use base::{IndexId, StepCounter};
 use bytes::Bytes;
-use catalog::IndexState;
+use catalog::{IndexState, TimeSeries};
 use document::validator::Validator;
 use document::{DocRef, EvalContext};
 use storage::{Direction, Fault, View};
@@ -14,6 +14,7 @@ use storage::{Direction, Fault, View};
 use crate::Failure;
 use crate::encoding::{self, Count};
 use crate::index;
+use crate::series::{self, place, source_index};
 use crate::state::{ShardIndex, ShardState};
 
 /// The maximum number of errors in a report.
@@ -55,6 +56,15 @@ pub fn validate(
     steps: &StepCounter,
 ) -> Result<ValidationReport, Failure> {
     let mut report = ValidationReport::default();
+    let bucketed = state.options.time_series.as_ref().filter(|_| state.has_buckets());
+    if bucketed.is_some() {
+        for key in series::unusable_keys(view, steps)? {
+            report.error(encoding::damaged(&key, "is a damaged or stray part of a time series").message);
+        }
+        if !report.is_valid() {
+            return Ok(report);
+        }
+    }
     let ready: Vec<&ShardIndex> = state
         .indexes
         .iter()
@@ -62,21 +72,28 @@ pub fn validate(
         .collect();
     let mut expected = vec![0_u64; ready.len()];
     let (mut found, is_series) = (Count::default(), state.options.time_series.is_some());
-    for pair in view.scan(encoding::document_range(), Direction::Forward) {
+    for pair in series::documents(state, view) {
         let (key, value) = pair?;
         steps.take(CHECK_STEPS)?;
         let Some(bytes) = check_document(&mut report, is_series, &key, &value) else { continue };
         found.documents += 1;
         found.bytes += bytes.len() as u64;
         let document = DocRef::Raw(document::RawDoc::new(&bytes));
+        if let Some(fields) = bucketed {
+            check_measurement(&mut report, view, (fields, &ready), &key, &bytes)?;
+        }
         for (index, expected) in ready.iter().zip(&mut expected) {
-            *expected += check_entries(&mut report, view, index, &key, document)?;
+            let entries = bucketed.is_none().then_some(view);
+            *expected += check_entries(&mut report, entries, index, &key, document)?;
         }
     }
     report.documents = found.documents;
     report.keys_per_index.push(("_id_".to_owned(), found.documents));
     for (index, expected) in ready.iter().zip(expected) {
-        let entries = check_index(&mut report, view, (index, is_series), expected, steps)?;
+        let entries = match bucketed {
+            Some(_) => expected,
+            None => check_index(&mut report, view, (index, is_series), expected, steps)?,
+        };
         if index.spec.is_shown() {
             report.keys_per_index.push((index.spec.name.clone(), entries));
         }
@@ -94,7 +111,7 @@ pub fn count_non_compliant(state: &ShardState, view: &dyn View, cx: &EvalContext
     let Some(source) = state.options.validation.active_validator() else { return Ok(0) };
     let validator = Validator::parse(source.clone(), &cx.variables)?;
     let mut count = 0;
-    for pair in view.scan(encoding::document_range(), Direction::Forward) {
+    for pair in series::documents(state, view) {
         let (key, value) = pair?;
         cx.steps.take(CHECK_STEPS)?;
         let Some(bytes) = check_document(
@@ -171,10 +188,36 @@ fn check_document(
     Some(stored.into_bytes())
 }
 
-/// Returns the number of entries that a document must have, and reports missing ones.
-fn check_entries(
+/// Checks that a measurement is at its place, and that the indexes have its source.
+fn check_measurement(
     report: &mut ValidationReport,
     view: &dyn View,
+    (fields, indexes): (&TimeSeries, &[&ShardIndex]),
+    address: &[u8],
+    bytes: &[u8],
+) -> Result<(), Fault> {
+    let document = document::RawDoc::new(bytes);
+    let own = place::of(fields, address, document);
+    if place::address(&own) != address {
+        report.error(encoding::damaged(address, "is a measurement of another source or time").message);
+    }
+    for ShardIndex { spec, .. } in indexes.iter().filter_map(|index| source_index::of(fields, index)) {
+        let keys = index::keys(&spec, DocRef::Raw(document)).unwrap_or_default();
+        for entry in source_index::entries(spec.id, &keys, &own) {
+            if view.get(&entry)?.is_none() {
+                report.error(
+                    encoding::damaged(address, &format!("has no entry in index {}", spec.name)).message,
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of a document's keys in an index, and reports those that have no entry in the view, if they need one.
+fn check_entries(
+    report: &mut ValidationReport,
+    view: Option<&dyn View>,
     index: &ShardIndex,
     document_key: &[u8],
     document: DocRef<'_>,
@@ -193,6 +236,7 @@ fn check_entries(
         }
     }
     for fields in &keys.keys {
+        let Some(view) = view else { break };
         let entry_key = encoding::index_entry_key(index.spec.id, fields, document_key);
         let Some(value) = view.get(&entry_key)? else {
             report.error(encoding::damaged(document_key, &format!("has no entry in index {name}")).message);

@@ -186,22 +186,29 @@ impl IndexAccess {
 
     /// Whether the scan visits the document, at an entry no farther than `until` if that is given.
     pub(crate) fn visits(&self, document_key: &[u8], document: DocRef<'_>, until: Option<&[u8]>) -> bool {
-        let is_visited = |key: &[u8]| {
-            let is_before = until.is_none_or(|until| match self.direction {
-                Direction::Forward => key <= until,
-                Direction::Reverse => key >= until,
-            });
-            is_before && self.is_in_ranges(key)
-        };
+        self.first_visit(document_key, document).is_some_and(|key| {
+            until.is_none_or(|until| match self.direction {
+                Direction::Forward => *key <= *until,
+                Direction::Reverse => *key >= *until,
+            })
+        })
+    }
+
+    /// The key of the first entry of a document that the scan visits.
+    pub(crate) fn first_visit(&self, document_key: &[u8], document: DocRef<'_>) -> Option<Vec<u8>> {
         if self.is_on_id() {
-            return is_visited(document_key);
+            return self.is_in_ranges(document_key).then(|| document_key.to_vec());
         }
         // A document that cannot be indexed has no entries.
         let keys = index::keys(&self.index.spec, document).unwrap_or_default();
-        keys.keys.iter().any(|fields| {
+        let mut visited = keys.keys.iter().filter_map(|fields| {
             let entry_key = encoding::index_entry_key(self.index.spec.id, fields, document_key);
-            is_visited(&entry_key) && self.accepts(fields)
-        })
+            (self.is_in_ranges(&entry_key) && self.accepts(fields)).then_some(entry_key)
+        });
+        match self.direction {
+            Direction::Forward => visited.next(),
+            Direction::Reverse => visited.next_back(),
+        }
     }
 
     /// The fields of the entry at which the scan finds a document, for `returnKey`.

@@ -220,6 +220,7 @@ impl Goal<'_> {
             access: without_empty(chosen),
             sort_needed,
             rejected: paths,
+            series: None,
             skipped: None,
             is_tentative: has_rival && ends_early,
         }

@@ -18,6 +18,7 @@ mod key_ranges;
 mod range;
 mod scalar;
 mod search;
+mod series;
 mod shortcut;
 mod suggestion;
 mod unusable;
@@ -44,6 +45,7 @@ pub(crate) use entries::{EntryOrder, Jumps};
 pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
 pub use indexing::bounds::{Bounds, Interval};
 pub(crate) use search::{Ranking, Widening};
+pub use series::{Axis, SeriesPlan};
 pub use suggestion::IndexableFields;
 pub(crate) use unusable::unusable;
 
@@ -78,6 +80,8 @@ pub struct Plan {
     pub rejected: Vec<Access>,
     /// Whether the executor changes to one of those if this one does not find its documents soon.
     pub is_tentative: bool,
+    /// How the read walks the buckets of a time series.
+    pub series: Option<Arc<SeriesPlan>>,
     pub(crate) skipped: Option<Box<Skipped>>,
 }
 
@@ -128,7 +132,7 @@ pub enum Access {
 impl Plan {
     /// A plan that had no rivals.
     pub fn of(access: Access, sort_needed: bool) -> Plan {
-        Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false, skipped: None }
+        Plan { access, sort_needed, rejected: Vec::new(), is_tentative: false, series: None, skipped: None }
     }
 
     /// For `explain`: the rejected access paths, and those that are equivalent to one that was considered.
@@ -177,7 +181,13 @@ pub fn plan(state: &ShardState, view: &Arc<dyn View>, request: &ReadRequest) -> 
     let sort = request.sort.as_deref().filter(|sort| !sort.is_empty());
     let limit = request.limit.map(|limit| limit.saturating_add(request.skip));
     let goal = Goal { state, view, request, sort, limit };
+    if let Some(fields) = state.options.time_series.as_ref().filter(|_| state.has_buckets()) {
+        return series::plan(goal, fields);
+    }
     match &request.after.0 {
+        Place::Scan(place) if place.mark.key.first() == Some(&encoding::TAG_LOOSE) => {
+            Err(Error::new(Code::STALE_CONFIG, "This replica has not converted its time series yet").into())
+        }
         Place::Start => Ok(search::improve(choose(goal)?, state, request)),
         // The hint and the range determine the scan.
         Place::Scan(_) if request.index_range != IndexRange::default() => {

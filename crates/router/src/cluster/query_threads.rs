@@ -15,6 +15,16 @@ impl Cluster {
         self.spawner.spawn_query(task);
     }
 
+    /// Runs background work there, and waits for its result. Fails if the node stops.
+    pub(crate) async fn on_query_threads<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T> {
+        let (done, told) = tokio::sync::oneshot::channel();
+        self.spawn_query(Box::pin(async move { drop(done.send(work.await)) }));
+        told.await.map_err(|_| base::Error::new(base::Code::INTERRUPTED_AT_SHUTDOWN, "the node is stopping"))
+    }
+
     /// Moves an operation to the query threads, if it is not there yet.
     pub(crate) async fn offload(&self, cx: &OperationContext) {
         if cx.offload.is_serving() {

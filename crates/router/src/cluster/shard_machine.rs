@@ -4,12 +4,12 @@
 //! leader keeps the evaluator, whose state includes proposed writes. Readers use the state that the replica
 //! publishes.
 
-use base::Timestamp;
 use base::versions::Feature;
+use base::{CollectionId, Epoch, Timestamp};
 use bytes::Bytes;
 use query::encoding::{
-    STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_STAGED,
-    check_value,
+    STATE_KEY, TAG_CHANGE, TAG_DOCUMENT, TAG_EVENT, TAG_INDEX, TAG_PREPARED, TAG_RETRY, TAG_SOURCE,
+    TAG_STAGED, check_value, document_range,
 };
 use query::evaluate::{EvaluationBug, Evaluator, Reader, ShardCommand, ShardReply, WriteContext};
 use query::staged::Area;
@@ -54,6 +54,7 @@ impl StateMachine for ShardMachine {
             bug: evaluation_bug(|bug| cx.bug.is(bug)),
             interrupt: None,
             moves_documents: false,
+            apart_on: None,
             allows_rich_entries: cx.cluster_version.has(Feature::RichEntries),
             cluster_version: cx.cluster_version,
         };
@@ -95,11 +96,19 @@ impl StateMachine for ShardMachine {
     }
 
     fn check(batch: &KvBatch) -> storage::Result<()> {
-        let is_disposable =
-            |range| [TAG_INDEX, TAG_CHANGE].into_iter().any(|tag| KeyRange::prefix(vec![tag]).covers(range));
+        let ends_conversion = || {
+            let state = ShardState::new(CollectionId(0), Epoch(0)).after(|key| batch.last_write(key));
+            state.is_ok_and(|state| state.is_some_and(|state| state.has_buckets()))
+        };
+        let is_disposable = |range: &KeyRange| {
+            [TAG_INDEX, TAG_SOURCE, TAG_CHANGE]
+                .into_iter()
+                .any(|tag| KeyRange::prefix(vec![tag]).covers(range))
+                || *range == document_range() && ends_conversion()
+        };
         if !batch.deleted_ranges.iter().all(is_disposable) {
             return Err(storage::Fault::corruption(
-                "only index entries and change notes are deleted as ranges",
+                "only index entries, change notes and converted measurements are deleted as ranges",
             ));
         }
         batch.ops.iter().try_for_each(|op| {
@@ -138,6 +147,7 @@ pub(crate) fn evaluation_bug(is_injected: impl Fn(Bug) -> bool) -> Option<Evalua
         (Bug::LeavingUpsertLogged, EvaluationBug::LeavingUpsertLogged),
         (Bug::PreparedRunIgnored, EvaluationBug::PreparedRunIgnored),
         (Bug::RunNotFenced, EvaluationBug::RunNotFenced),
+        (Bug::PackedPairsNotCompared, EvaluationBug::PackedPairsNotCompared),
         (Bug::EarlierTransactionSkipped, EvaluationBug::EarlierTransactionSkipped),
     ];
     bugs.into_iter().find(|(bug, _)| is_injected(*bug)).map(|(_, made)| made)

@@ -1,6 +1,6 @@
 //! `system.buckets.NAME`: the collection in which MongoDB stores the time series `NAME`, and which its dump tools read and write.
 //!
-//! PSDB stores measurements as plain documents (`docs/decisions/031-time-series-are-plain-documents.md`). The coordinator reads
+//! PSDB's own buckets have another format (`docs/decisions/031-time-series-in-buckets.md`). The coordinator reads
 //! this name like a view, which shows each measurement as an uncompressed bucket. `wire` unpacks the buckets of an insert.
 //!
 //! Always holds: no collection has such a name, and no command treats it as an empty collection.
@@ -34,7 +34,7 @@ pub(crate) fn is_buckets(namespace: &Namespace) -> bool {
 pub(crate) fn check_not_buckets(namespace: &Namespace) -> Result<()> {
     let Some(series) = series_of(namespace) else { return Ok(()) };
     let message = format!(
-        "PSDB does not store a time series in buckets, so {namespace} only supports the reads and inserts of dump tools: run \
+        "PSDB does not store a time series in buckets of MongoDB's format, so {namespace} only supports the reads and inserts of dump tools: run \
          this command on {series}"
     );
     Err(Error::new(Code::NOT_IMPLEMENTED, message))

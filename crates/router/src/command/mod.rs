@@ -641,6 +641,9 @@ pub struct CollectionStats {
     /// The limits of a capped collection.
     #[n(6)]
     pub capped: Option<CappedLimits>,
+    /// How far a time series is packed.
+    #[n(12)]
+    pub series: Option<query::series::Statistics>,
     /// Bytes on disk of the change log, if it has any. They are not in `storage_bytes`.
     #[n(7)]
     pub log_bytes: Option<u64>,

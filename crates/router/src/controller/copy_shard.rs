@@ -51,6 +51,8 @@ const TAIL_NOTES_MAX: usize = 64;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
 /// How long it lets the targets build their search indexes. Under heavy writes, they may need the reshard to catch up.
 const BUILD_WAIT: Duration = Duration::from_secs(10 * 60);
+/// The pause before the next attempt if a source has not converted its time series yet.
+const CONVERSION_WAIT: Duration = Duration::from_millis(500);
 /// Number of notes that one entry removes after a reshard was aborted.
 const PURGE_NOTES: usize = 2_000;
 
@@ -204,6 +206,10 @@ impl<'a> Copier<'a> {
         let driver = Driver { term: source.term(), run: copies.cluster.next_request().sequence };
         // The source may still record its changes for a reshard that was aborted just before this one began.
         copies.reopen_shard(&catalog, &source).await?;
+        if record.reshards_to_buckets() == Some(true) && !source.state().has_buckets() {
+            tokio::time::sleep(CONVERSION_WAIT).await;
+            return Ok(None);
+        }
         source.write(ShardCommand::Configure(ConfigChange::Note(reshard.id))).await?;
         let (_, state) = source.read_internal().await?;
         let targets: Vec<Place> =

@@ -120,6 +120,10 @@ impl Definitions {
             if options.concern_change_log() {
                 catalog.check_change_logs()?;
             }
+            if options.sorts_sources.is_some() && !catalog.uses_buckets(&options) {
+                let message = "psdbSortedSources needs a time series, and all nodes to run this release";
+                return Err(Error::new(Code::INVALID_OPTIONS, message));
+            }
             let (namespace, options, drops_seen) = (namespace.clone(), options.clone(), catalog.drops());
             let sharding = sharding.clone().map(Box::new);
             Ok(Command::CreateCollection { namespace, uuid, options, sharding, drops_seen })
@@ -329,7 +333,8 @@ fn check_system_name(namespace: &Namespace) -> Result<()> {
 
 /// Fails with `NamespaceExists` if the existing collection has other options.
 fn check_same_options(existing: &CollectionRecord, command: &CreateCommand) -> Result<()> {
-    if existing.options == command.options {
+    let sorts_sources = command.options.sorts_sources.or(existing.options.sorts_sources);
+    if existing.options == (CollectionOptions { sorts_sources, ..command.options.clone() }) {
         return Ok(());
     }
     let message = format!(

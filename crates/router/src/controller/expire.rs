@@ -13,6 +13,7 @@ use std::time::Duration;
 use base::{IndexId, MonoTime};
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
 use catalog::{Catalog, IndexSpec, IndexState, KeyKind, TimeSeries};
+use query::series::Span;
 use replica::pace::Pace;
 
 use super::definition::Definitions;
@@ -47,6 +48,8 @@ struct Target {
     place: Place,
     index: IndexId,
     expire_after_ms: i64,
+    /// In a time series: the places that the round has not searched.
+    rest: Span,
 }
 
 /// Whether an index has all measurements in the order of their times.
@@ -128,12 +131,16 @@ impl Expiry {
                 break;
             }
             let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
-            match self.shards.expire_here(&target.place, target.index, until_ms).await {
+            match self
+                .shards
+                .expire_here(&target.place, target.index, (until_ms, target.expire_after_ms), target.rest)
+                .await
+            {
                 Ok(batch) => {
                     self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
-                    if batch.more {
-                        targets.push_back(target);
-                        self.rest_after(batch.deleted, started).await;
+                    if let Some(rest) = batch.rest {
+                        targets.push_back(Target { rest, ..target });
+                        self.rest_after(batch.cost, started).await;
                     }
                 }
                 // Another node leads the shard now, or the collection was dropped. The next round sees that.
@@ -161,7 +168,7 @@ impl Expiry {
             for (index, seconds) in by_index.chain(of_collection) {
                 let led = all_places(record).into_iter().filter(|place| self.cluster.leads(place));
                 let expire_after_ms = seconds.saturating_mul(1_000);
-                targets.extend(led.map(|place| Target { place, index, expire_after_ms }));
+                targets.extend(led.map(|place| Target { place, index, expire_after_ms, rest: Span::ALL }));
             }
         }
         targets

@@ -17,9 +17,10 @@ use bytes::Bytes;
 use catalog::{CollectionRecord, Command, IndexFailure, IndexSpec, IndexState};
 use query::evaluate::{ConfigChange, ShardCommand, ShardReply};
 use query::index::{ChangedDocuments, Run, RunBuilder};
+use query::series::{Span, source_index};
 use query::state::ShardState;
 use storage::Purpose;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::background::{PENDING_INTERVAL, Running};
 use crate::cluster::Cluster;
@@ -226,9 +227,37 @@ impl Builder {
     async fn run(&self) -> Result<()> {
         let shard = &self.shard;
         self.write_unlocked(ShardCommand::Configure(ConfigChange::BeginIndex(self.spec.clone()))).await?;
-        if is_ready(&shard.read_internal().await?.1, self.spec.id) {
+        let (_, state) = shard.read_internal().await?;
+        if is_ready(&state, self.spec.id) {
             return Ok(());
         }
+        match state.has_buckets() {
+            true => self.add_measurements().await?,
+            false => self.add_documents().await?,
+        }
+        shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
+        Ok(())
+    }
+
+    /// Only few measurements of a time series need a backfill (`query::series::source_index`).
+    async fn add_measurements(&self) -> Result<()> {
+        let mut rest = Some(Span::ALL);
+        while let Some(span) = rest {
+            let ((view, state), id) = (self.shard.read_internal().await?, self.spec.id);
+            let search = move || match state.options.time_series.as_ref().zip(state.index(id)) {
+                Some((series, index)) => source_index::to_backfill(series, index, view.as_ref(), span),
+                None => Ok((Vec::new(), None)),
+            };
+            let found = self.cluster.on_query_threads(async move { search() }).await?;
+            let (addresses, later) = found.map_err(|fault| self.shard.report(fault))?;
+            self.backfill(&addresses).await?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    async fn add_documents(&self) -> Result<()> {
+        let shard = &self.shard;
         let mut rest = Some(query::encoding::document_range());
         while let Some(documents) = rest {
             let _permit = self.runs.acquire().await;
@@ -252,25 +281,18 @@ impl Builder {
             }
             rest = run.rest;
         }
-        shard.write(ShardCommand::Configure(ConfigChange::MarkReady(self.spec.id))).await?;
         Ok(())
     }
 
     /// Makes a run on the query threads.
     async fn sorted(&self, mut run: RunBuilder) -> Result<Run> {
-        let (done, told) = oneshot::channel();
-        self.cluster.spawn_query(Box::pin(async move {
-            let sorted = async {
-                while run.add(RUN_SLICE)? {
-                    tokio::task::yield_now().await;
-                }
-                Ok(run.finish())
-            };
-            // The node may be stopping.
-            let _ = done.send(sorted.await);
-        }));
-        let stopped = |_| base::Error::new(Code::INTERRUPTED_AT_SHUTDOWN, "the index build was interrupted");
-        told.await.map_err(stopped)?.map_err(|fault| self.shard.report(fault))
+        let sorted = self.cluster.on_query_threads(async move {
+            while run.add(RUN_SLICE)? {
+                tokio::task::yield_now().await;
+            }
+            Ok(run.finish())
+        });
+        sorted.await?.map_err(|fault| self.shard.report(fault))
     }
 
     async fn backfill(&self, mut keys: &[Bytes]) -> Result<()> {

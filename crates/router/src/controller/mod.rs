@@ -43,6 +43,7 @@ pub(crate) mod compact;
 
 // Changes that the cluster makes by itself.
 mod expire;
+mod packing;
 mod balancing;
 pub(crate) mod segment_upkeep;
 pub(crate) mod column_upkeep;
@@ -163,12 +164,13 @@ impl Controller {
         })
     }
 
-    /// Deletes expired documents and old events in rounds, until the task is dropped.
+    /// Deletes expired documents and old events and packs time series in rounds, until the task is dropped.
     pub(crate) fn keep_expired(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             futures::join!(
                 self.expiry.keep_documents_expired(),
                 self.change_logs.keep_logs_trimmed(),
+                packing::keep_packed(&self.cluster),
                 keep_clock_watched(&self.cluster)
             );
         })

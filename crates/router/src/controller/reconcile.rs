@@ -24,7 +24,7 @@ use catalog::{
     ShardPlacement, balance, placement,
 };
 use document::ShardKey;
-use query::state::{Driver, Reached, ShardIndex, ShardState, Source};
+use query::state::{Driver, Layout, Reached, ShardIndex, ShardState, Source};
 use replica::Membership;
 use tokio::time::Instant;
 
@@ -378,6 +378,7 @@ fn first_state(record: &CollectionRecord, placement: &ShardPlacement) -> ShardSt
         state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
         state.options = birth.options.clone();
         state.log_switch = birth.log_switch;
+        state.layout = if birth.has_buckets { Layout::Buckets } else { Layout::Documents };
     }
     state
 }

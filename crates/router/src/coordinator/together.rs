@@ -62,7 +62,9 @@ pub(super) fn take_leased(
 
 /// Whether shards that one node leads can be read as one.
 pub(super) fn is_possible(client: &ShardClient, cx: &OperationContext, places: &[Place]) -> bool {
-    places.get(1).is_some_and(|place| place.record.shard_key == ["_id"])
+    places
+        .get(1)
+        .is_some_and(|place| place.record.shard_key == ["_id"] && place.record.options.time_series.is_none())
         && cx.reads.mode == ReadMode::Primary
         && (matches!(cx.at, ReadAt::Now)
             || cx.at.writes().is_some_and(|writes| writes.owner().is_some())

@@ -83,6 +83,7 @@ pub(crate) struct ShardService {
     cursors: Registry<ScanCursor>,
     index_uses: index_uses::IndexUses,
     unions: members::Unions,
+    series_turns: time_series::Turns,
     prepared_documents: undecided::PreparedDocuments,
     open: Arc<open_transactions::OpenTransactions>,
     /// The work of the operations on this node's replicas.
@@ -105,6 +106,7 @@ impl ShardService {
             cursors,
             index_uses,
             unions: Default::default(),
+            series_turns: time_series::Turns::default(),
             prepared_documents: Default::default(),
             counters,
             contention: Default::default(),

@@ -258,7 +258,14 @@ impl ShardService {
             let cx = &OperationContext { source: scan.source, ..cx.clone() };
             let request = Box::new(scan.read.request().clone());
             let view = self.view_of(cx, &mut scan.members, Footprint::Read(&request)).await?;
-            let (view, _) = view.ok_or_else(|| dropped(&scan.members.first))?;
+            let (view, state) = view.ok_or_else(|| dropped(&scan.members.first))?;
+            if state.has_buckets() != scan.read.plan().series.is_some() {
+                // The router continues after the position, with a new plan.
+                return Err(Error::new(
+                    base::Code::STALE_CONFIG,
+                    "the time series was converted during the scan",
+                ));
+            }
             scan.read.resume(view);
             scan.view_since = now;
             self.check_position(scan)?;

@@ -64,6 +64,11 @@ impl ShardService {
         let mut members = Members::new(place, Some(&command.others));
         let first = self.view(cx, place, footprint).boxed().await?.ok_or_else(|| gone(place))?;
         let views = self.views_with_others(cx, &mut members, first, footprint).boxed().await?;
+        // Segments know nothing of buckets.
+        if matches!(command.work, SearchWork::Page(..)) && views.iter().any(|(_, state)| state.has_buckets())
+        {
+            return Ok(SearchReply::NeedsScan);
+        }
         let (mut shards, mut repairs) = (Vec::new(), 0);
         for (place, (view, _)) in members.places()?.iter().zip(views) {
             let index = self.cluster.search.segments.index(self.cluster.shard_of(place)?.keyspace(), hash);

@@ -241,8 +241,9 @@ impl ShardService {
             .await?
             .ok_or_else(|| gone(place))?;
         self.cluster.offload(context.cx).await;
+        let mut lookup = query::series::Lookup::default();
         for key in &keys {
-            let read = || view.get(key)?.map(|value| decode_document(key, &value)).transpose();
+            let mut read = || lookup.get(&view, key)?.map(|value| decode_document(key, &value)).transpose();
             let stored = self.cluster.step(place.shard, read().map_err(Failure::from))?;
             if stored.is_some_and(|stored| paths.iter().any(|path| has_array(stored.document.as_doc(), path)))
             {

@@ -6,6 +6,7 @@ use catalog::{CollectionRecord, IndexSpec};
 use document::Variables;
 use query::change_log::stored_bytes;
 use query::execute::{ValidationReport, collection_count, count_non_compliant};
+use query::series::{Statistics, source_index};
 use storage::{Direction, View};
 
 use super::ShardService;
@@ -29,16 +30,23 @@ impl ShardService {
         let now =
             OperationContext { source: cx.source, reads: cx.reads.clone(), ..OperationContext::default() };
         let Some(place) = place else { return Ok(CollectionStats::default()) };
-        let Some((view, _)) = self.view(&now, place, Footprint::Everything).await? else {
+        let Some((view, state)) = self.view(&now, place, Footprint::Everything).await? else {
             return Ok(CollectionStats::default());
         };
         let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
+        let mut series = None;
+        if state.options.time_series.is_some() {
+            self.cluster.offload(cx).await;
+            series = Some(
+                self.cluster.step(place.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
+            );
+        }
         let indexes = live_indexes(&place.record).map(|spec| {
-            let bytes = self.cluster.step(
-                place.shard,
-                sampled_index_bytes(view.as_ref(), spec, count.documents).map_err(Into::into),
-            )?;
-            Ok((spec.name.clone(), bytes))
+            let bytes = match state.has_buckets() {
+                true => view.size_bytes(&source_index::range(spec.id)),
+                false => sampled_index_bytes(view.as_ref(), spec, count.documents),
+            };
+            Ok((spec.name.clone(), self.cluster.step(place.shard, bytes.map_err(Into::into))?))
         });
         let log_bytes = self.cluster.step(place.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
         Ok(CollectionStats {
@@ -49,6 +57,7 @@ impl ShardService {
             indexes: indexes.collect::<Result<_>>()?,
             shards: 1,
             columns: self.cluster.columns.stats(self.cluster.shard_of(place)?.keyspace()),
+            series,
             index_uses: self.index_uses.of(place.shard, live_indexes(&place.record)),
             capped: place.record.options.capped,
         })

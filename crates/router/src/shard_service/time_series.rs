@@ -1,10 +1,59 @@
 //! The restrictions of updates in time series collections: they can only change the field that identifies a source, and only in all
-//! measurements that match.
+//! measurements that match. They also take [`Turns`].
 
-use base::{Code, Error, Result};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::{Code, Error, Result, ShardId};
 use catalog::TimeSeries;
 use document::update::Update;
+use parking_lot::Mutex;
+use query::evaluate::WriteOp;
 use query::write::{UpdateSpec, UpdateStatement};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::OperationContext;
+use crate::cluster::Cluster;
+
+/// The deletes that can share a turn.
+const DELETES_MAX: u32 = 1 << 16;
+/// How often a statement that waits for its turn checks its deadline.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// An update gives measurements other addresses, so a statement that has found them before would miss them. Therefore no other
+/// statement for many measurements runs beside it in its shard.
+#[derive(Default)]
+pub(super) struct Turns(Mutex<BTreeMap<ShardId, Weak<Semaphore>>>);
+
+impl Turns {
+    /// Waits for the turn of a statement, which lasts until the result is dropped.
+    pub(super) async fn take(
+        &self,
+        cluster: &Cluster,
+        cx: &OperationContext,
+        shard: ShardId,
+        op: &WriteOp,
+    ) -> Result<OwnedSemaphorePermit> {
+        let permits = if matches!(op, WriteOp::Update { .. }) { DELETES_MAX } else { 1 };
+        let mut turn = std::pin::pin!(self.of(shard).acquire_many_owned(permits));
+        loop {
+            match tokio::time::timeout(CHECK_INTERVAL, &mut turn).await {
+                Ok(turn) => return Ok(turn.expect("the semaphore is never closed")),
+                Err(_) => cx.check(cluster.clock.monotonic())?,
+            }
+        }
+    }
+
+    fn of(&self, shard: ShardId) -> Arc<Semaphore> {
+        let mut shards = self.0.lock();
+        shards.retain(|_, turns| turns.strong_count() > 0);
+        let turns = shards.get(&shard).and_then(Weak::upgrade);
+        let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(DELETES_MAX as usize)));
+        shards.insert(shard, Arc::downgrade(&turns));
+        turns
+    }
+}
 
 /// Fails with `InvalidOptions` (72) if a time series does not allow an update.
 pub(super) fn check_update(

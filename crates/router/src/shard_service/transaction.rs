@@ -9,7 +9,7 @@ use document::HashRange;
 use futures::FutureExt;
 use query::Failure;
 use query::change_log::PendingEvent;
-use query::encoding::{TAG_DOCUMENT, document_key};
+use query::encoding::TAG_DOCUMENT;
 use query::evaluate::{
     ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, Undecided,
     WriteOp, WriteRequest, conflict, evaluate_apart, sum_outcomes,
@@ -122,18 +122,17 @@ impl ShardService {
             self.cluster
                 .step(place.shard, count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from))?;
         }
+        // Such a transaction writes one document for each insert. The key of a measurement has more than its `_id`.
+        let logs_inserts = writes.only_inserts() && place.record.log.switch.is_on();
+        let written = batch.ops.iter().take_while(|_| logs_inserts).map(storage::KvOp::key);
+        let inserted = written.filter(|key| key.first() == Some(&TAG_DOCUMENT));
+        for (result, key) in results.iter_mut().filter(|result| result.outcome.is_ok()).zip(inserted) {
+            result.events.push(PendingEvent::Insert(key.clone()));
+        }
         writes.add_batch(address_of(place), batch)?;
         let mut events = Vec::new();
         for result in &mut results {
-            let Some(Statement { stmt_id, op }) = request.statements.get(result.statement) else { continue };
-            if let WriteOp::Insert { document } = op
-                && writes.only_inserts()
-                && place.record.log.switch.is_on()
-                && result.outcome.is_ok()
-            {
-                let key = document.as_doc().get("_id").map(|id| document_key(&id));
-                result.events.extend(key.map(|key| PendingEvent::Insert(key.into())));
-            }
+            let Some(Statement { stmt_id, .. }) = request.statements.get(result.statement) else { continue };
             events.extend(result.events.drain(..).map(|event| (u64::from(stmt_id.unsigned_abs()), event)));
         }
         if !self.cluster.has_bug(Bug::EventsOfNetChanges) {
@@ -193,6 +192,7 @@ impl ShardService {
             bug: crate::cluster::shard_machine::evaluation_bug(|bug| self.cluster.has_bug(bug)),
             interrupt,
             moves_documents: true,
+            apart_on: Some(self.cluster.node),
             allows_rich_entries: false,
             cluster_version: self.cluster.version(),
         }

@@ -395,7 +395,7 @@ impl ShardService {
             while progress != Progress::Done {
                 let mut keys = Vec::new();
                 let outcome = read.pull(&Slice::DEFAULT, &mut |found| {
-                    keys.push(Bytes::copy_from_slice(found.document_key));
+                    keys.push(Bytes::copy_from_slice(query::series::place::document_key(found.document_key)));
                     Ok(())
                 });
                 let Ok(next) = self.cluster.step(place.shard, outcome) else { return Ok(true) };

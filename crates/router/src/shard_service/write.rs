@@ -435,6 +435,12 @@ impl ShardService {
         op: WriteOp,
     ) -> Result<StatementResult> {
         let is_upsert = matches!(op, WriteOp::Update { upsert: Some(_), .. });
+        let _turn = match context.place.filter(|place| place.record.options.time_series.is_some()) {
+            Some(place) => {
+                Some(self.series_turns.take(&self.cluster, context.cx, place.shard, &op).boxed().await?)
+            }
+            None => None,
+        };
         let mut attempts = 0;
         loop {
             let keys = self.search(context, search).await?;
@@ -460,7 +466,7 @@ impl ShardService {
         mut op: WriteOp,
     ) -> Result<StatementResult> {
         // A retry continues after the last document of the batches that were executed.
-        keys.sort_unstable();
+        op.sort(&mut keys);
         // Only a statement that matches nothing may insert.
         if !keys.is_empty()
             && let WriteOp::Update { upsert, .. } = &mut op

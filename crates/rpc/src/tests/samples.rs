@@ -624,6 +624,7 @@ fn operation_replies() -> Vec<OperationReply> {
         retried: true,
     };
     let stats = CollectionStats {
+        series: Some(query::series::Statistics { buckets: 3, loose: 2, unconverted: 1 }),
         documents: 1,
         data_bytes: 2,
         storage_bytes: 3,

@@ -4,7 +4,7 @@ use super::{Accepts, Field, Unless, field, ignored, refused};
 
 const SERVERS: &str = "only for communication between MongoDB servers";
 const NO_RESUMED_SCANS: &str = "scans cannot be resumed with a token";
-const NO_BUCKETS: &str = "a time series is not stored in buckets";
+const NO_BUCKETS: &str = "a time series has no collection of buckets";
 
 /// The fields that every command accepts.
 pub(crate) const GENERIC: &[Field] = &[

@@ -643,6 +643,7 @@ impl MonitoringBackend for Recorder {
                 index_uses: Vec::new(),
                 columns: None,
                 capped: None,
+                series: None,
             })
         })
     }
@@ -667,6 +668,7 @@ impl MonitoringBackend for Recorder {
                 index_uses: Vec::new(),
                 columns: None,
                 capped: None,
+                series: None,
             };
             Ok(Some([("n1".to_owned(), part(10)), ("n2".to_owned(), part(20))].into()))
         })

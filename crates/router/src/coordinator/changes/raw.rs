@@ -63,12 +63,15 @@ pub(super) fn of_change(
 }
 
 pub(in crate::coordinator) fn of_collection(definition: &Definition) -> Document {
+    let mut options = definition.options.to_document();
+    options
+        .extend(definition.options.sorts_sources.map(|sorts| ("psdbSortedSources".to_owned(), sorts.into())));
     let indexes = definition.indexes.iter().skip(1).map(|index| encoded(&index.definition()));
     let mut record = doc! {
         "kind": "collection",
         "id": definition.id.get().cast_signed(),
         "name": definition.namespace.full_name(),
-        "options": encoded(&definition.options.to_document()),
+        "options": encoded(&options),
         "indexes": Vec::from_iter(indexes),
         "shardKey": definition.key_pattern.clone(),
         "logged": definition.is_logged,

@@ -158,6 +158,7 @@ pub(super) async fn vector_rows(
     let catalog = cx.reads.cluster.catalog_copy();
     let is_exact = search.candidates().is_none() || !catalog.is_approximate(index);
     if !catalog.has(Feature::SearchSegments)
+        || catalog.uses_buckets(&record.options)
         || query.read.hint.is_some()
         || is_exact && search.limit() > EXACT_LIMIT_MAX
     {

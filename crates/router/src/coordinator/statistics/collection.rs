@@ -118,6 +118,7 @@ fn storage_stats(stats: &CollectionStats, scale: u64) -> Document {
         stats.indexes.iter().map(|(name, bytes)| (name.clone(), number(bytes / scale))).collect();
     let index_bytes: u64 = stats.indexes.iter().map(|(_, bytes)| bytes).sum();
     let mut document = doc! { "size": number(stats.data_bytes / scale), "count": number(stats.documents) };
+    document.extend(stats.series.map(|series| ("timeseries".to_owned(), series.to_document().into())));
     if let Some(average) = stats.data_bytes.checked_div(stats.documents) {
         document.insert("avgObjSize", number(average));
     }

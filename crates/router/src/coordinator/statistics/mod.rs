@@ -155,6 +155,7 @@ impl CollectionStats {
         self.shards += part.shards;
         self.columns = self.columns.take().into_iter().chain(part.columns).reduce(ColumnStats::with);
         self.capped = self.capped.or(part.capped);
+        self.series = self.series.into_iter().chain(part.series).reduce(query::series::Statistics::plus);
         for (name, bytes) in part.indexes {
             match self.indexes.iter_mut().find(|(known, _)| *known == name) {
                 Some((_, sum)) => *sum += bytes,

@@ -25,6 +25,7 @@ use base::{Code, CollectionId, Error, Namespace, Result};
 use catalog::CollectionRecord;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use query::series::with_sorted_source;
 use replica::bugs::Bug;
 
 use self::moves::moves_document;
@@ -81,6 +82,7 @@ impl Writes {
         let mut tried = None;
         if let Some(place) = self.cluster.led(&command.namespace) {
             command.use_default_collation(&place.record);
+            sort_sources(&mut command, &place.record);
             let outcome = self.shards.write_here(cx, Some(&place), &command).await;
             if !has_moved(&outcome) {
                 return outcome;
@@ -264,6 +266,9 @@ impl Writes {
                 }
                 let mut write = write.clone();
                 write.use_default_collation(&record);
+                if let Operation::Write(command) = &mut write {
+                    sort_sources(command, &record);
+                }
                 let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
                 self.count_work(&record, &write);
                 let name = || self.line_name(&record, &write).filter(|_| !in_transaction);
@@ -357,4 +362,15 @@ fn dropped_meanwhile(namespace: &Namespace) -> Error {
         "collection {namespace} was dropped or renamed during this write, which may have been executed in whole or in part"
     );
     Error::new(Code::QUERY_PLAN_KILLED, message)
+}
+
+/// Gives new measurements the form in which their time series stores them. Their shard may depend on it.
+fn sort_sources(command: &mut WriteCommand, record: &CollectionRecord) {
+    for statement in command.statements.iter_mut().take_while(|_| record.options.time_series.is_some()) {
+        if let WriteStatement::Insert(document) = statement
+            && let Some(sorted) = with_sorted_source(&record.options, document)
+        {
+            *document = sorted;
+        }
+    }
 }

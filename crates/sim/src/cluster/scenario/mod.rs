@@ -14,6 +14,7 @@ mod read_leases;
 mod recoveries;
 mod reshards;
 mod runs;
+mod series;
 mod snapshots;
 mod statements;
 mod streams;
@@ -24,7 +25,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 
 use super::check;
-use crate::options::{AREA_BUGS, STREAM_BUGS};
+use crate::options::{AREA_BUGS, SERIES_BUGS, STREAM_BUGS};
 use crate::world::World;
 use fixture::Fixture;
 
@@ -134,16 +135,27 @@ const AREA_SCENARIOS: &[(&str, Scenario)] = scenarios![
     runs::the_node_of_a_line_crashes,
 ];
 
+const SERIES_SCENARIOS: &[(&str, Scenario)] =
+    scenarios![series::it_is_converted_and_packed_during_crashes_and_splits];
+
 /// The number of scenarios. So many consecutive seeds run each of them once.
-pub const COUNT: usize =
-    SCENARIOS.len() + STREAM_SCENARIOS.len() + OTHER_SCENARIOS.len() + AREA_SCENARIOS.len();
+pub const COUNT: usize = SCENARIOS.len()
+    + STREAM_SCENARIOS.len()
+    + OTHER_SCENARIOS.len()
+    + AREA_SCENARIOS.len()
+    + SERIES_SCENARIOS.len();
 
 /// Runs the scenario of the seed.
 pub(crate) async fn run(world: &Arc<World>) {
     let all: Vec<_> = match world.options.bug.0 {
-        None => {
-            SCENARIOS.iter().chain(STREAM_SCENARIOS).chain(OTHER_SCENARIOS).chain(AREA_SCENARIOS).collect()
-        }
+        None => SCENARIOS
+            .iter()
+            .chain(STREAM_SCENARIOS)
+            .chain(OTHER_SCENARIOS)
+            .chain(AREA_SCENARIOS)
+            .chain(SERIES_SCENARIOS)
+            .collect(),
+        Some(bug) if SERIES_BUGS.contains(&bug) => SERIES_SCENARIOS.iter().collect(),
         Some(bug) if AREA_BUGS.contains(&bug) => AREA_SCENARIOS.iter().collect(),
         Some(bug) if STREAM_BUGS.contains(&bug) => STREAM_SCENARIOS.iter().collect(),
         Some(_) => SCENARIOS.iter().collect(),

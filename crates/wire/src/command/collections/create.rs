@@ -39,6 +39,7 @@ const FIELDS: &[Field] = &[
     field("max", Accepts::Integer),
     field("pipeline", Accepts::Array),
     field("psdbChangeLog", Accepts::Bool),
+    field("psdbSortedSources", Accepts::Bool),
     field("size", Accepts::Integer),
     ignored("storageEngine", Accepts::Object, ONE_ENGINE),
     refused("temp", Accepts::BoolOrNumber, Unless::False, "there are no temporary collections"),
@@ -113,6 +114,7 @@ fn options(call: &Call<'_>) -> Result<CollectionOptions> {
         clustered_index,
         expire_after_s,
         time_series,
+        sorts_sources: call.fields.bool("psdbSortedSources"),
         collation: collation(call)?,
         ..CollectionOptions::default()
     })

@@ -76,6 +76,9 @@ fn sizes(reply: &mut Reply, namespace: &str, stats: &CollectionStats, scale: u64
         reply.count("max", limits.documents_max.unwrap_or(0));
         reply.count("maxSize", limits.size_bytes / scale);
     }
+    if let Some(series) = stats.series {
+        reply.value("timeseries", &series.to_document().into());
+    }
     reply.count("size", stats.data_bytes / scale);
     reply.count("count", stats.documents);
     reply.count("numOrphanDocs", 0);

@@ -56,7 +56,7 @@ fn read_resource(resource: DocRef<'_>) -> Result<Resource> {
     let flag = |name| resource.get(name).map(|value| is_truthy(&value));
     if resource.get("system_buckets").is_some() {
         let message =
-            "a privilege on system_buckets is not supported: a time series is not stored in buckets";
+            "a privilege on system_buckets is not supported: a time series has no collection of buckets";
         return Err(Error::new(Code::NOT_IMPLEMENTED, message));
     }
     match (text("db"), text("collection"), flag("cluster"), flag("anyResource")) {
