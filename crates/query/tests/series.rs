@@ -150,6 +150,8 @@ struct Model {
     packed: Shard,
     /// Made on an earlier view.
     delayed: Option<Repack>,
+    /// The keys of a search on an earlier view.
+    found: Vec<Bytes>,
     has_arrays: bool,
     counter: i32,
 }
@@ -288,6 +290,11 @@ impl Model {
                 let entries = self.packed.keys(KeyRange::prefix(vec![TAG_SOURCE]));
                 self.packed.rearrange(SeriesCommand::ForgetSources(entries)).expect("keeps those in use");
             }
+            10 => {
+                let found = self.packed.rows(&self.condition(), &Options::default());
+                let earlier = std::mem::replace(&mut self.found, found.into_iter().map(|row| row.document_key).collect());
+                self.packed.rearrange(SeriesCommand::Unpack(earlier)).expect("revives nothing");
+            }
             _ => {}
         }
     }
@@ -388,7 +395,7 @@ proptest! {
     #[test]
     fn buckets_answer_like_documents(seed: u64) {
         let (plain, packed) = (series(Layout::Documents), series(if seed.is_multiple_of(3) { Layout::Buckets } else { Layout::Documents }));
-        let mut model = Model { random: Random::new(seed), plain, packed, delayed: None, has_arrays: seed % 5 < 2, counter: 0 };
+        let mut model = Model { random: Random::new(seed), plain, packed, delayed: None, found: Vec::new(), has_arrays: seed % 5 < 2, counter: 0 };
         for _ in 0..60 {
             match model.below(10) {
                 0..4 => model.write(),

@@ -379,6 +379,8 @@ pub enum ShardReply {
         /// Whether all entries and the index are removed.
         done: bool,
     },
+    /// To `Unpack`: the number of addresses that were processed, from the first on.
+    Unpacked(usize),
     /// To the expiry of buckets: the number of measurements in those that were deleted.
     Dropped(u64),
     /// To `Receive`: the progress of copying the source.

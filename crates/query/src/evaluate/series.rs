@@ -12,6 +12,7 @@ use super::configure::with_state;
 use super::locks::{NO_LOCKS, busy};
 use super::maintain::Maintainer;
 use super::scratch::{Scratch, Staged};
+use super::write::check_serves;
 use super::{Evaluation, EvaluationBug, Reader, ShardReply, WriteContext};
 use crate::encoding::{self, GENERATION_KEY, TAG_INDEX, TAG_LOOSE};
 use crate::series::{ExpiredBucket, Loose, Repack, generation, place, source_index};
@@ -22,6 +23,8 @@ use crate::state::{Layout, ShardState};
 pub enum SeriesCommand {
     /// Fails with `WriteConflict` (112) if a bucket has changed since its view.
     Repack(Repack),
+    /// Gives the measurements at these addresses loose copies, as far as one entry allows. An update then finds them quickly in any order.
+    Unpack(Vec<Bytes>),
     /// Deletes those of the buckets that nothing has touched since their view.
     Expire(Vec<ExpiredBucket>),
     /// Removes those of the index entries whose sources are still gone.
@@ -39,6 +42,7 @@ pub(super) fn evaluate(
 ) -> Result<Evaluation> {
     match command {
         SeriesCommand::Repack(repack) => self::repack(cx, reader, repack),
+        SeriesCommand::Unpack(addresses) => unpack(state, reader, addresses),
         SeriesCommand::Expire(buckets) => expire(state, reader, buckets),
         SeriesCommand::ForgetSources(entries) => {
             let mut batch = KvBatch::default();
@@ -88,6 +92,22 @@ fn delete_unchanged(reader: &dyn Reader, run: &[Loose], batch: &mut KvBatch) -> 
         }
     }
     Ok(())
+}
+
+fn unpack(state: &ShardState, reader: &dyn Reader, addresses: &[Bytes]) -> Result<Evaluation> {
+    if let Err(error) = check_serves(state) {
+        return Ok(Evaluation::refused(error));
+    }
+    let (mut scratch, mut documents) = (Scratch::new(reader, true), 0);
+    while let Some(address) = addresses.get(documents).filter(|_| !scratch.is_full()) {
+        if let Some((place, value)) = place::of_address(address).zip(scratch.get(address)?) {
+            let mut staged = Staged::default();
+            staged.put(place, value);
+            scratch.keep(staged);
+        }
+        documents += 1;
+    }
+    Ok(scratch.finish(state, ShardReply::Unpacked(documents)))
 }
 
 fn expire(state: &ShardState, reader: &dyn Reader, buckets: &[ExpiredBucket]) -> Result<Evaluation> {

@@ -1,6 +1,6 @@
 //! Finds single measurements by their addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use storage::{Direction, Result};
@@ -13,6 +13,16 @@ use crate::reader::Reader;
 
 /// The buckets that a lookup keeps open, by the size of their BSON. Their columns take about ten milliseconds to decode.
 const OPEN_BYTES_MAX: u64 = 48 << 20;
+/// Lookups may alternate between so many sources, and still read each bucket only once.
+const SOURCES_MAX: usize = 32;
+
+/// These addresses in the order of their places, if lookups in the given order would read their buckets again and again.
+pub fn to_unpack(addresses: &[Bytes]) -> Option<Vec<Bytes>> {
+    let sources = addresses.iter().filter_map(|address| place::order(address).0.get(..place::SOURCE_BYTES));
+    let mut sorted = (BTreeSet::from_iter(sources).len() > SOURCES_MAX).then(|| addresses.to_vec())?;
+    sorted.sort_unstable_by(|a, b| place::order(a).cmp(&place::order(b)));
+    Some(sorted)
+}
 
 /// Lookups in one state of a shard. They share the buckets that they have opened.
 #[derive(Default)]

@@ -23,7 +23,7 @@ mod statistics;
 pub use bucket::{Bucket, OpenBucket};
 pub use check::unusable_keys;
 pub use expire::{Expired, ExpiredBucket, Expiry};
-pub use lookup::Lookup;
+pub use lookup::{Lookup, to_unpack};
 pub use loose::Loose;
 pub(crate) use pack::generation;
 pub use pack::{BucketSize, Packer, Repack};

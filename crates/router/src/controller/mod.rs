@@ -85,6 +85,7 @@ pub(crate) use status::Status;
 /// See the module's comment.
 pub(crate) struct Controller {
     cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
     reconciler: Arc<Reconciler>,
     repair: Repair,
     pub(crate) primaries: Arc<Primaries>,
@@ -136,6 +137,7 @@ impl Controller {
         let status = Arc::new(Status::new(cluster, describe, &scrub_state));
         Controller {
             cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
             repair: Repair::new(cluster, &copies),
             scrubber: Arc::new(Scrubber::new(cluster, client, &copies, &scrub_state)),
             balancer: Arc::new(Balancer::new(cluster, &disk_space, &primaries)),
@@ -170,7 +172,7 @@ impl Controller {
             futures::join!(
                 self.expiry.keep_documents_expired(),
                 self.change_logs.keep_logs_trimmed(),
-                packing::keep_packed(&self.cluster),
+                packing::keep_packed(&self.cluster, &self.shards),
                 keep_clock_watched(&self.cluster)
             );
         })

@@ -18,6 +18,7 @@ use storage::Purpose;
 
 use crate::ShardHandle;
 use crate::cluster::Cluster;
+use crate::shard_service::ShardService;
 
 /// The pause between two rounds. A shard without an entry in it is quiet.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -47,14 +48,15 @@ struct Seen {
 
 struct Packing {
     cluster: Arc<Cluster>,
+    service: Arc<ShardService>,
     pace: Pace,
     shards: BTreeMap<ShardId, Seen>,
 }
 
 /// Runs until it is dropped, or the node stops.
-pub(super) async fn keep_packed(cluster: &Arc<Cluster>) {
+pub(super) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardService>) {
     let mut packing =
-        Packing { cluster: Arc::clone(cluster), pace: Pace::new(CONVERTED_PER_S), shards: BTreeMap::new() };
+        Packing { cluster: Arc::clone(cluster), service: Arc::clone(service), pace: Pace::new(CONVERTED_PER_S), shards: BTreeMap::new() };
     let (mut known, mut series, mut is_converting) = (None::<Arc<Catalog>>, Vec::new(), false);
     loop {
         if !std::mem::take(&mut is_converting) {
@@ -103,7 +105,7 @@ impl Packing {
             self.convert(record, shard).await?;
         }
         let (applied, now) = (Some(shard.applied_index()), self.cluster.clock.monotonic());
-        if seen.settled == applied {
+        if seen.settled == applied || self.service.is_unpacking(shard.shard()) {
             return Ok(converts);
         }
         let count = collection_count(shard.read_behind().await?.0.as_ref());

@@ -84,6 +84,7 @@ pub(crate) struct ShardService {
     index_uses: index_uses::IndexUses,
     unions: members::Unions,
     series_turns: time_series::Turns,
+    unpacking: time_series::Unpacking,
     prepared_documents: undecided::PreparedDocuments,
     open: Arc<open_transactions::OpenTransactions>,
     /// The work of the operations on this node's replicas.
@@ -107,6 +108,7 @@ impl ShardService {
             index_uses,
             unions: Default::default(),
             series_turns: time_series::Turns::default(),
+            unpacking: time_series::Unpacking::default(),
             prepared_documents: Default::default(),
             counters,
             contention: Default::default(),

@@ -1,21 +1,28 @@
 //! The restrictions of updates in time series collections: they can only change the field that identifies a source, and only in all
-//! measurements that match. They also take [`Turns`].
+//! measurements that match. They also take [`Turns`], and a large one unpacks its measurements first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::limits::MULTI_WRITE_BATCH;
 use base::{Code, Error, Result, ShardId};
+use bytes::Bytes;
 use catalog::TimeSeries;
 use document::update::Update;
 use parking_lot::Mutex;
-use query::evaluate::WriteOp;
+use query::evaluate::{SeriesCommand, ShardCommand, ShardReply, WriteOp};
+use storage::Purpose;
 use query::write::{UpdateSpec, UpdateStatement};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::OperationContext;
 use crate::cluster::Cluster;
+use crate::cluster::resolve::Place;
+use super::ShardService;
 
+/// The candidates of an update that are unpacked together.
+pub(super) const UNPACKED_MAX: usize = 100 * MULTI_WRITE_BATCH;
 /// The deletes that can share a turn.
 const DELETES_MAX: u32 = 1 << 16;
 /// How often a statement that waits for its turn checks its deadline.
@@ -52,6 +59,43 @@ impl Turns {
         let turns = turns.unwrap_or_else(|| Arc::new(Semaphore::new(DELETES_MAX as usize)));
         shards.insert(shard, Arc::downgrade(&turns));
         turns
+    }
+}
+
+/// The shards in which an update has yet to use what it has unpacked.
+#[derive(Default)]
+pub(super) struct Unpacking(Mutex<Vec<Weak<ShardId>>>);
+
+impl ShardService {
+    /// Unpacks the next candidates of an update if they are of many sources. The shard is not packed until the result is dropped.
+    pub(super) async fn unpack(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        candidates: &[Bytes],
+    ) -> Result<Option<Arc<ShardId>>> {
+        self.cluster.offload(cx).await;
+        let Some(addresses) = query::series::to_unpack(candidates) else { return Ok(None) };
+        let (shard, hold) = (self.cluster.shard_of(place)?, Arc::new(place.shard));
+        self.unpacking.0.lock().push(Arc::downgrade(&hold));
+        let mut rest = &addresses[..];
+        while let Some(next) = rest.chunks(MULTI_WRITE_BATCH).next() {
+            cx.check(self.cluster.clock.monotonic())?;
+            shard.check_space(|| Purpose::Write)?;
+            match shard.write(ShardCommand::Series(Box::new(SeriesCommand::Unpack(next.to_vec())))).await {
+                Ok(ShardReply::Unpacked(done)) => rest = &rest[done..],
+                // It only saves work. The update meets the same obstacle, and knows what it means.
+                _ => break,
+            }
+        }
+        Ok(Some(hold))
+    }
+
+    /// Whether packing would undo the work of an update.
+    pub(crate) fn is_unpacking(&self, shard: ShardId) -> bool {
+        let mut holds = self.unpacking.0.lock();
+        holds.retain(|hold| hold.strong_count() > 0);
+        holds.iter().filter_map(Weak::upgrade).any(|held| *held == shard)
     }
 }
 

@@ -473,10 +473,16 @@ impl ShardService {
         {
             *upsert = None;
         }
-        let mut total = None;
+        let is_large_update = keys.len() > MULTI_WRITE_BATCH && matches!(op, WriteOp::Update { .. });
+        let series = context.place.filter(|place| is_large_update && place.record.options.time_series.is_some());
+        let (mut total, mut holds) = (None, Vec::new());
         // Without keys, there is one empty batch, so that the shard evaluates the statement.
         for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
             context.cx.check(self.cluster.clock.monotonic())?;
+            if let Some(place) = series.filter(|_| start.is_multiple_of(time_series::UNPACKED_MAX)) {
+                let next = &keys[start..keys.len().min(start + time_series::UNPACKED_MAX)];
+                holds.extend(self.unpack(context.cx, place, next).boxed().await?);
+            }
             let end = keys.len().min(start + MULTI_WRITE_BATCH);
             *candidates_mut(&mut op) =
                 Candidates { keys: keys[start..end].to_vec(), exact: true, more: end < keys.len() };
