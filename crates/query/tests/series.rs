@@ -292,7 +292,10 @@ impl Model {
             }
             10 => {
                 let found = self.packed.rows(&self.condition(), &Options::default());
-                let earlier = std::mem::replace(&mut self.found, found.into_iter().map(|row| row.document_key).collect());
+                let earlier = std::mem::replace(
+                    &mut self.found,
+                    found.into_iter().map(|row| row.document_key).collect(),
+                );
                 self.packed.rearrange(SeriesCommand::Unpack(earlier)).expect("revives nothing");
             }
             _ => {}

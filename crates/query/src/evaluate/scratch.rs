@@ -102,6 +102,8 @@ pub(super) struct Scratch<'r> {
     /// The key of the last place whose document was removed because it was the oldest, and the number of these documents.
     removed_oldest: (Option<Bytes>, usize),
     measurements: RefCell<Lookup>,
+    /// Whether no step reads a measurement that an earlier one has written.
+    pub(super) forgets_places: bool,
     pub(super) events: Events,
 }
 
@@ -121,6 +123,7 @@ impl<'r> Scratch<'r> {
             last_place: None,
             removed_oldest: (None, 0),
             measurements: RefCell::default(),
+            forgets_places: false,
             events: Events::default(),
         }
     }
@@ -236,7 +239,8 @@ impl<'r> Scratch<'r> {
         self.changed_bytes += bytes;
         if self.remember {
             self.size += bytes + staged.ops.len() * KEY_COST_BYTES;
-            let pairs = staged.ops.iter().map(|op| (op.key().clone(), op.value().cloned()));
+            let is_read = |op: &&KvOp| !self.forgets_places || op.key().first() != Some(&encoding::TAG_LOOSE);
+            let pairs = staged.ops.iter().filter(is_read).map(|op| (op.key().clone(), op.value().cloned()));
             self.written.extend(pairs);
         }
         if self.batch.ops.is_empty() {

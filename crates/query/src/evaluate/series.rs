@@ -66,8 +66,10 @@ fn repack(cx: &WriteContext, reader: &dyn Reader, repack: &Repack) -> Result<Eva
         let message = "The buckets of the shard have changed meanwhile";
         return Ok(Evaluation::refused(Error::new(Code::WRITE_CONFLICT, message)));
     }
-    let mut batch = repack.buckets.clone();
-    batch.put(GENERATION_KEY, next_generation(repack.generation));
+    // The overlay takes ascending keys as a whole.
+    let (heads, bodies) =
+        repack.buckets.split_at(repack.buckets.partition_point(|op| op.key()[..] < [TAG_LOOSE][..]));
+    let mut batch = KvBatch::from(heads.to_vec());
     for run in &repack.runs {
         match cx.bug {
             Some(EvaluationBug::PackedPairsNotCompared) => {
@@ -76,6 +78,8 @@ fn repack(cx: &WriteContext, reader: &dyn Reader, repack: &Repack) -> Result<Eva
             _ => delete_unchanged(reader, run, &mut batch)?,
         }
     }
+    batch.put(GENERATION_KEY, next_generation(repack.generation));
+    batch.ops.extend_from_slice(bodies);
     Ok(Evaluation::new(batch, Ok(ShardReply::Done)))
 }
 
@@ -145,6 +149,7 @@ fn convert(state: &ShardState, reader: &dyn Reader, limit: usize) -> Result<Eval
     }
     let namespace = Namespace::new("a", "b").expect("the names are valid");
     let mut scratch = Scratch::new(reader, true);
+    scratch.forgets_places = true;
     for (copied, pair) in reader.scan(rest, Direction::Forward).enumerate() {
         let (key, value) = pair?;
         if copied >= limit || scratch.is_full() {

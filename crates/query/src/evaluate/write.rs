@@ -57,6 +57,8 @@ pub(super) fn evaluate(
     let remember =
         is_capped || request.statements.len() > 1 || request.statements.iter().any(Statement::is_multi);
     let mut scratch = Scratch::new(reader, remember);
+    scratch.forgets_places = state.has_buckets()
+        && request.statements.iter().all(|statement| matches!(statement.op, WriteOp::Insert { .. }));
     scratch.events.begin(state);
     // The timestamp differs between the commands of a shard, and the hash range between the shards of a collection.
     let eval = EvalContext::new(cx.now, cx.command_timestamp)

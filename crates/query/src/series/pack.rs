@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use base::Timestamp;
 use bytes::Bytes;
 use catalog::{CollectionOptions, TimeSeries};
-use storage::{Direction, KvBatch, Result, View};
+use storage::{Direction, KvOp, Result, View};
 
 use super::bucket::Bucket;
 use super::loose::{self, Loose};
@@ -45,7 +45,8 @@ impl BucketSize {
 pub struct Repack {
     /// That of the view.
     pub(crate) generation: u64,
-    pub(crate) buckets: KvBatch,
+    /// The changes of heads and bodies, with ascending keys.
+    pub(crate) buckets: Vec<KvOp>,
     /// Runs of the loose pairs that the new buckets include.
     pub(crate) runs: Vec<Vec<Loose>>,
 }
@@ -99,7 +100,7 @@ impl Packer {
     pub fn step(&mut self, view: &dyn View) -> Result<Option<Repack>> {
         let Some(start) = self.next.take() else { return Ok(None) };
         let generation = generation(view.get(GENERATION_KEY)?)?;
-        let repack = Repack { generation, buckets: KvBatch::default(), runs: Vec::new() };
+        let repack = Repack { generation, buckets: Vec::new(), runs: Vec::new() };
         let mut step = Step { view, repack, rewritten: Bytes::new(), work: 0 };
         let mut scan = view.scan(Span { start, ..Span::ALL }.keys(TAG_LOOSE), Direction::Forward);
         let (mut ahead, mut group) = (Loose::next(&mut scan)?, Vec::<Loose>::new());
@@ -125,6 +126,7 @@ impl Packer {
                 false => self.leave(&mut step, &std::mem::take(&mut group)),
             }
         }
+        step.repack.buckets.sort_by(|a, b| a.key().cmp(b.key()));
         Ok(Some(step.repack).filter(|repack| !repack.runs.is_empty()))
     }
 
@@ -216,8 +218,9 @@ impl Packer {
         let places = old.iter().map(|bucket| &bucket.last).chain(run.last().map(|pair| &pair.place));
         step.rewritten = places.max().cloned().unwrap_or_default();
         step.work += bytes_of(&run) / BYTES_PER_WORK;
-        old.iter().flat_map(Bucket::keys).for_each(|key| step.repack.buckets.delete(key));
-        new.into_iter().for_each(|(key, value)| step.repack.buckets.put(key, value));
+        let gone = old.iter().flat_map(Bucket::keys).filter(|key| new.iter().all(|(own, _)| own != key));
+        step.repack.buckets.extend(gone.map(|key| KvOp::Delete { key }));
+        step.repack.buckets.extend(new.into_iter().map(|(key, value)| KvOp::Put { key, value }));
         step.repack.runs.push(run);
     }
 

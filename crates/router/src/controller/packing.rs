@@ -55,8 +55,12 @@ struct Packing {
 
 /// Runs until it is dropped, or the node stops.
 pub(super) async fn keep_packed(cluster: &Arc<Cluster>, service: &Arc<ShardService>) {
-    let mut packing =
-        Packing { cluster: Arc::clone(cluster), service: Arc::clone(service), pace: Pace::new(CONVERTED_PER_S), shards: BTreeMap::new() };
+    let mut packing = Packing {
+        cluster: Arc::clone(cluster),
+        service: Arc::clone(service),
+        pace: Pace::new(CONVERTED_PER_S),
+        shards: BTreeMap::new(),
+    };
     let (mut known, mut series, mut is_converting) = (None::<Arc<Catalog>>, Vec::new(), false);
     loop {
         if !std::mem::take(&mut is_converting) {

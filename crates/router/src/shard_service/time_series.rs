@@ -12,14 +12,14 @@ use catalog::TimeSeries;
 use document::update::Update;
 use parking_lot::Mutex;
 use query::evaluate::{SeriesCommand, ShardCommand, ShardReply, WriteOp};
-use storage::Purpose;
 use query::write::{UpdateSpec, UpdateStatement};
+use storage::Purpose;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::ShardService;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::Place;
-use super::ShardService;
 
 /// The candidates of an update that are unpacked together.
 pub(super) const UNPACKED_MAX: usize = 100 * MULTI_WRITE_BATCH;

@@ -474,7 +474,8 @@ impl ShardService {
             *upsert = None;
         }
         let is_large_update = keys.len() > MULTI_WRITE_BATCH && matches!(op, WriteOp::Update { .. });
-        let series = context.place.filter(|place| is_large_update && place.record.options.time_series.is_some());
+        let series =
+            context.place.filter(|place| is_large_update && place.record.options.time_series.is_some());
         let (mut total, mut holds) = (None, Vec::new());
         // Without keys, there is one empty batch, so that the shard evaluates the statement.
         for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
