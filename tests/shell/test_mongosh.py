@@ -31,14 +31,14 @@ def both(cluster, tmp_path):
     settings = tmp_path / ".mongodb/mongosh/config"
     settings.parent.mkdir(parents=True)
     settings.write_text(json.dumps(OFFLINE))
-    variables = {"HOME": str(tmp_path), "TZ": "Europe/Berlin", "ADDRESS": cluster.address}
+    variables = {"HOME": str(tmp_path), "TZ": "Europe/Berlin", "ADDRESS": cluster[0].address}
     environment = {**ENVIRONMENT, **variables, "MONGOSH_FORCE_DISABLE_TELEMETRY_FOR_TESTING": "1"}
 
     def run(shell, arguments, text):
         with cluster[0].connect() as client:
             if len(cluster) > 1:
                 client.admin.command("shardCollection", "test.b", key={"_id": "hashed"}, numInitialChunks=12)
-            words = [*shell, "--quiet", f"{cluster.address}/test", *arguments]
+            words = [*shell, "--quiet", f"{cluster[0].address}/test", *arguments]
             end = subprocess.run(words, input=text, env=environment, cwd=HERE, text=True, stdout=subprocess.PIPE, timeout=300, check=False)
             return end.returncode, re.sub(r"DeprecationWarning: .*\n", "", end.stdout), take_data(client)
 

@@ -11,7 +11,7 @@ use rquickjs::{Array, Ctx, Exception, FromJs, Function, IntoJs, Object, Result, 
 
 use super::Dialect;
 use super::host::Host;
-use super::value::EXACT_MAX;
+use super::value::{EXACT_MAX, is_reordered};
 use crate::literal::DEPTH_MAX;
 
 /// Calls a function of the global `$shell`.
@@ -38,6 +38,7 @@ pub(super) fn to_script<'js>(ctx: &Ctx<'js>, dialect: Dialect, value: Bson) -> R
         Bson::Array(values) => {
             let array = Array::new(ctx.clone())?;
             for (index, value) in values.into_iter().enumerate() {
+                note_undefined(&array, dialect, &index, &value)?;
                 array.set(index, to_script(ctx, dialect, value)?)?;
             }
             Ok(array.into_value())
@@ -52,7 +53,10 @@ pub(super) fn to_script<'js>(ctx: &Ctx<'js>, dialect: Dialect, value: Bson) -> R
         Bson::Decimal128(number) => raise("Decimal128", vec![number.to_string().into()]),
         Bson::ObjectId(id) => raise("ObjectId", vec![id.to_hex().into()]),
         Bson::DateTime(date) => raise("Date", vec![date.timestamp_millis().to_string().into()]),
-        Bson::Timestamp(time) => shell(ctx, "raise", ("Timestamp", vec![time.time, time.increment])),
+        // `rquickjs` would make a `u32` from 2^31 on negative.
+        Bson::Timestamp(time) => {
+            shell(ctx, "raise", ("Timestamp", vec![f64::from(time.time), f64::from(time.increment)]))
+        }
         Bson::RegularExpression(regex) => {
             raise("RegExp", vec![regex.pattern.as_str().into(), regex.options.as_str().into()])
         }
@@ -61,8 +65,8 @@ pub(super) fn to_script<'js>(ctx: &Ctx<'js>, dialect: Dialect, value: Bson) -> R
         Bson::Symbol(name) => raise("Symbol", vec![name.into()]),
         Bson::MinKey => raise("MinKey", Vec::new()),
         Bson::MaxKey => raise("MaxKey", Vec::new()),
-        Bson::Undefined if dialect == Dialect::Mongosh => Ok(Value::new_undefined(ctx.clone())),
-        Bson::Undefined | Bson::DbPointer(_) => {
+        Bson::Undefined => Ok(Value::new_undefined(ctx.clone())),
+        Bson::DbPointer(_) => {
             let bytes = bson::doc! { "value": value }
                 .to_vec()
                 .map_err(|error| Exception::throw_type(ctx, &error.to_string()))?;
@@ -72,13 +76,13 @@ pub(super) fn to_script<'js>(ctx: &Ctx<'js>, dialect: Dialect, value: Bson) -> R
 }
 
 fn object<'js>(ctx: &Ctx<'js>, dialect: Dialect, fields: Document) -> Result<Value<'js>> {
-    let is_reordered =
-        dialect == Dialect::Psdb && !fields.keys().map(|name| name.parse().unwrap_or(u32::MAX)).is_sorted();
+    let is_reordered = dialect == Dialect::Psdb && is_reordered(fields.keys().map(String::as_str));
     let order = is_reordered.then(|| Vec::from_iter(fields.keys().cloned()));
     let is_reference =
         dialect == Dialect::Mongosh && fields.get_str("$ref").is_ok() && fields.contains_key("$id");
     let object = Object::new(ctx.clone())?;
     for (name, value) in fields {
+        note_undefined(&object, dialect, &name, &value)?;
         // An assignment would take the field `__proto__` for the prototype.
         object.prop(
             name,
@@ -89,6 +93,16 @@ fn object<'js>(ctx: &Ctx<'js>, dialect: Dialect, fields: Document) -> Result<Val
         Some(names) => shell(ctx, "ordered", (object, names)),
         None if is_reference => shell(ctx, "raise", ("DBRef", vec![object])),
         None => Ok(object.into_value()),
+    }
+}
+
+/// In `psdb shell`, an `undefined` that was stored or typed keeps its BSON type. One that is a missing value becomes null.
+fn note_undefined(owner: &Value<'_>, dialect: Dialect, name: &dyn ToString, value: &Bson) -> Result<()> {
+    match (dialect, value) {
+        (Dialect::Psdb, Bson::Undefined) => {
+            shell(owner.ctx(), "withUndefined", (owner.clone(), vec![name.to_string()]))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -143,6 +157,13 @@ impl<'js> Encoder<'js> {
         }
     }
 
+    /// A field or an element of the last ancestor.
+    fn part(&mut self, name: &dyn ToString, value: Value<'js>) -> Result<Bson> {
+        let is_noted = value.is_undefined()
+            && shell(&self.ctx, "isUndefined", (self.ancestors.last().cloned(), name.to_string()))?;
+        self.value(value).map(|value| if is_noted { Bson::Undefined } else { value })
+    }
+
     fn float(&self, number: f64) -> Bson {
         let is_int = f64::from(number as i32) == number;
         let is_long = !is_int && number.fract() == 0.0 && number.abs() <= EXACT_MAX as f64;
@@ -156,7 +177,7 @@ impl<'js> Encoder<'js> {
     }
 
     fn text(&mut self, text: &rquickjs::String<'js>) -> Result<String> {
-        let text = text.to_string_lossy()?;
+        let text = text.to_string().or_else(|_| shell(&self.ctx, "wellFormed", (text.clone(),)))?;
         self.spend(text.len())?;
         Ok(text)
     }
@@ -169,7 +190,7 @@ impl<'js> Encoder<'js> {
                 self.spend(usize::MAX)?;
             }
             for index in 0..length {
-                values.push(self.value(array.get(index)?)?);
+                values.push(self.part(&index, array.get(index)?)?);
             }
             return Ok(Bson::Array(values));
         }
@@ -191,7 +212,9 @@ impl<'js> Encoder<'js> {
         let mut document = Document::new();
         for field in fields {
             let (name, value) = field?;
-            document.insert(self.text(&name)?, self.value(value)?);
+            let name = self.text(&name)?;
+            let value = self.part(&name, value)?;
+            document.insert(name, value);
         }
         match self.dialect {
             Dialect::Psdb => from_extended_json(document).map_err(|message| self.error(&message)),

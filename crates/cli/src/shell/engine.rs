@@ -24,8 +24,9 @@ pub(super) const SCRIPT_STACK_BYTES: usize = 16 << 20;
 const REPORT_BYTES: usize = 16 << 20;
 
 /// Each module imports only those before it.
-const MODULES: [(&str, &str); 14] = [
+const MODULES: [(&str, &str); 15] = [
     ("host", include_str!("js/host.js")),
+    ("dates", include_str!("js/dates.js")),
     ("buffer", include_str!("js/buffer.js")),
     ("bson", include_str!("js/bson.js")),
     ("convert", include_str!("js/convert.js")),
@@ -147,6 +148,7 @@ fn install<'js>(ctx: &Ctx<'js>, host: &Rc<Host>, on_failure: impl Fn(&Document) 
     let main = match host.dialect {
         Dialect::Psdb => {
             declare("arithmetic", include_str!("js/arithmetic.js"))?;
+            declare("data", include_str!("js/data.js"))?;
             declare("literals", include_str!("js/literals.js"))?;
             declare("psdb", include_str!("js/psdb.js"))
         }

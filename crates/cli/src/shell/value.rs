@@ -119,6 +119,12 @@ pub(super) fn as_number(value: &Bson) -> Option<f64> {
     }
 }
 
+/// Whether JavaScript lists these fields in another order: names like those of an array's elements come first.
+pub(super) fn is_reordered<'n>(names: impl Iterator<Item = &'n str>) -> bool {
+    let position = |name: &str| name.parse().ok().filter(|_| name == "0" || !name.starts_with(['0', '+']));
+    !names.map(|name| position(name).unwrap_or(u32::MAX)).is_sorted()
+}
+
 pub(super) fn is_truthy(value: &Bson) -> bool {
     !matches!(value, Bson::Null | Bson::Undefined | Bson::Boolean(false)) && as_number(value) != Some(0.0)
 }

@@ -1,6 +1,7 @@
 // The operators of `psdb shell`, which rewrite/expression.rs calls in place of JavaScript's. They differ only in these ways:
 //
 // A whole result is an int or a long, and longs stay exact. Dates, decimals and ids refuse operators that would be wrong in silence.
+// In a direct statement, so does all that is no number: a missing field must not become a stored NaN.
 
 import { BSONValue, Decimal128, Double, Int32, Long, Timestamp } from "./bson.js";
 import { TARGET } from "./database.js";
@@ -15,7 +16,7 @@ const SAFE_MAX = Number.MAX_SAFE_INTEGER;
 export const isLong = (value) => value instanceof Long && !(value instanceof Timestamp);
 
 /** @type {(value: any) => any} Makes the engine hold a whole number as an integer (see convert.rs). */
-const whole = (value) => (typeof value === "number" && (value | 0) === value ? value | 0 : value);
+export const whole = (value) => (typeof value === "number" && (value | 0) === value ? value | 0 : value);
 
 /** @type {(value: any) => any} What an operand is compared by. */
 function primitive(value) {
@@ -26,7 +27,33 @@ function primitive(value) {
 }
 
 /** @type {(value: any) => string} A value as a part of a text. A document is not `[object Object]`. */
-const text = (value) => (value?.toString === Object.prototype.toString ? host("line", value) : `${value}`);
+export function text(value) {
+  if (typeof value === "number") return Math.abs(value) >= 1e21 ? host("format", value) : `${value}`;
+  if (Array.isArray(value)) return value.map(text).join();
+  if (typeof value === "function" && value.toBSON) return text(value.toBSON());
+  const hasOwnText = typeof value?.toString === "function" && ![Object, Error].some((type) => value.toString === type.prototype.toString);
+  if (!isObject(value) || hasOwnText || value[Symbol.toPrimitive]) return String(value);
+  try {
+    return host("line", value);
+  } catch {
+    // A cycle or a function has no literal.
+    return String(value);
+  }
+}
+
+/** @type {(value: any) => string} A value in a message. */
+function describe(value) {
+  if (isObject(value) && !isScalar(value)) return Array.isArray(value) ? "an array" : "a document";
+  return value === undefined || typeof value === "function" ? typeof value : host("line", value);
+}
+
+/** @type {<T>(value: T) => T} Refuses what JavaScript would take for NaN, and a blank string. */
+export function numeric(value) {
+  const own = primitive(value);
+  if (typeof own === "number" || typeof own === "bigint") return value;
+  if (Array.isArray(own) || own?.trim?.() === "" || isNaN(own)) throw new TypeError(`${describe(value)} is not a number`);
+  return value;
+}
 
 /** @type {(operator: Operator, isExact?: Operator) => Operator} `isExact` says whether two integers give one. */
 const arithmetic = (operator, isExact) => (a, b) => {
@@ -35,7 +62,7 @@ const arithmetic = (operator, isExact) => (a, b) => {
     if ((result | 0) === result) return result | 0;
     if (result <= SAFE_MAX && result >= -SAFE_MAX) return result;
   }
-  if ([a, b].every((value) => Number.isSafeInteger(value) || isLong(value))) {
+  if ([a, b].every((value) => Number.isInteger(value) || isLong(value)) && host("areIntegers", a, b)) {
     const [x, y] = [BigInt(primitive(a)), BigInt(primitive(b))];
     const result = (isExact?.(x, y) ?? true) ? operator(x, y) : null;
     if (result !== null && BigInt.asIntN(64, result) === result) {
@@ -69,8 +96,7 @@ function equal(a, b, isStrict) {
     if (isStrict && (typeof a === "string" || typeof b === "string") && (isScalar(a) || isScalar(b))) return false;
     [a, b] = [a, b].map((value) => (value[TARGET] ? String(value) : primitive(value)));
     if (isObject(a) && isObject(b) && (!isStrict || (isScalar(a) && isScalar(b)))) {
-      const what = isScalar(a) ? host("line", a) : Array.isArray(a) ? "an array" : "a document";
-      throw new TypeError(`${what} cannot be compared with ==; use .equals(other)`);
+      throw new TypeError(`${describe(a)} cannot be compared with ==; use .equals(other)`);
     }
   }
   return isStrict ? a === b : isLooselyEqual(a, b);
@@ -84,6 +110,7 @@ Object.assign(shell, {
   remainder: arithmetic((a, b) => a % b, (_, b) => b !== 0n),
   power: arithmetic((a, b) => a ** b, (_, b) => b >= 0n && b < 64n),
   negate: (a) => (typeof a === "bigint" ? -a : shell.multiply(a, -1)),
+  plus: (a) => shell.multiply(a, 1),
   less: (a, b) => primitive(a) < primitive(b),
   atMost: (a, b) => primitive(a) <= primitive(b),
   greater: (a, b) => primitive(a) > primitive(b),
@@ -92,7 +119,7 @@ Object.assign(shell, {
   unequal: (a, b) => !equal(a, b, false),
   identical: (a, b) => equal(a, b, true),
   different: (a, b) => !equal(a, b, true),
-  test: (value) => (typeof value === "object" && isLong(value) && value.isZero() ? 0 : value),
+  test: (value) => (typeof value === "object" && (isLong(value) ? value.isZero() : value instanceof BSONValue && value.value === 0) ? 0 : value),
 
   /** @param {any[]} parts Operands with an operator between each two. */
   chain(parts) {
@@ -107,3 +134,16 @@ Object.assign(shell, {
     return (operand) => (owner[key] = operator(old, operand));
   },
 });
+
+/** @type {(names: string[], isExempt?: Operator) => Record<string, Operator>} */
+function checked(names, isExempt) {
+  const check = (operator) => (...operands) => operator(...(isExempt?.(...operands) ? operands : operands.map(numeric)));
+  return Object.fromEntries(names.map((name) => [name, check(shell[name])]));
+}
+
+shell.direct = {
+  __proto__: shell,
+  ...checked(["subtract", "multiply", "divide", "remainder", "power", "negate", "plus"]),
+  ...checked(["add"], (a, b) => typeof a === "string" || typeof b === "string"),
+  ...checked(["less", "atMost", "greater", "atLeast"], (...both) => both.includes(undefined) || both.every((a) => typeof a === "string")),
+};

@@ -1,6 +1,7 @@
 // The classes of the BSON types that JavaScript lacks, with the constructors and methods that they have in mongosh.
 
 import { Buffer } from "./buffer.js";
+import "./dates.js";
 import { INSPECT, bsonError, callable, extend, host, invalid, isObject, isPsdb } from "./host.js";
 
 /** The method that gives the name of a constructor of `protocol::literal`, and its arguments (see convert.rs). */
@@ -173,6 +174,10 @@ export class Timestamp extends Long {
   get i() {
     return this.low >>> 0;
   }
+  /** @param {number} [radix] */
+  toString(radix) {
+    return isPsdb ? host("line", this) : super.toString(radix);
+  }
   toJSON() {
     return { $timestamp: BigInt.asUintN(64, big(this)).toString() };
   }
@@ -227,7 +232,7 @@ export class Decimal128 extends BSONValue {
   /** @param {string | number} text @param {symbol} [mark] */
   constructor(text = "0", mark) {
     super();
-    this.#text = mark === CHECKED ? text : host("construct", "NumberDecimal", String(text)).#text;
+    this.#text = mark === CHECKED ? text : host("construct", "NumberDecimal", isPsdb && typeof text === "number" ? text : String(text)).#text;
   }
   /** @type {(text: string) => Decimal128} */
   static fromString = (text) => new Decimal128(text);

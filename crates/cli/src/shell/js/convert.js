@@ -3,7 +3,7 @@
 // In `psdb shell`, a value that is read and written again stays exactly what it was. `mongosh` has the losses of its driver.
 
 import * as bson from "./bson.js";
-import { NO_DATA, bsonError, isPsdb, shell } from "./host.js";
+import { NO_DATA, bsonError, host, isPsdb, shell } from "./host.js";
 
 /** @type {WeakMap<Date | RegExp, string[]>} What JavaScript cannot hold of these values. */
 const originals = new WeakMap();
@@ -18,6 +18,16 @@ function ordered(document, names) {
   return Object.setPrototypeOf(document, ORDERED);
 }
 
+/** @type {WeakMap<object, Set<string>>} The fields and elements whose `undefined` is that of BSON. */
+const undefinedParts = new WeakMap();
+
+/** @type {<T extends object>(owner: T, names: string[]) => T} */
+function withUndefined(owner, names) {
+  if (!undefinedParts.has(owner)) undefinedParts.set(owner, new Set());
+  for (const name of names) undefinedParts.get(owner).add(name);
+  return owner;
+}
+
 /** @type {(value: unknown) => boolean} */
 export const isOrdered = (value) => orders.has(value);
 
@@ -26,6 +36,7 @@ const [ownKeys, NativeDate, NativeRegExp] = [Object.keys, Date, RegExp];
 
 /** @type {(document: object) => string[]} */
 export function fieldNames(document) {
+  if (isPsdb && document instanceof Error) return [...new Set(["name", "message", ...ownKeys(document)])];
   const order = orders.get(document)?.filter((name) => Object.hasOwn(document, name));
   return order ? [...new Set([...order, ...ownKeys(document)])] : ownKeys(document);
 }
@@ -90,7 +101,6 @@ function lower(value) {
   if (value instanceof Uint8Array) return ["BinData", 0, value.toBase64()];
   if (value instanceof Promise) throw bsonError("a promise is not a value; await it");
   if (Array.isArray(value) || (isPsdb && value instanceof Set)) return ["Value", [...value]];
-  if (isPsdb && value instanceof Error) return ["Value", { name: value.name, message: value.message, ...value }];
   if (value instanceof Map) return ["Document", Array.from(value, ([name, field]) => [String(name), field])];
   return ["Document", fieldNames(value).map((name) => [name, value[name]])];
 }
@@ -99,6 +109,10 @@ Object.assign(shell, {
   raise: (type, parts) => (RAISERS[type] ? RAISERS[type](...parts) : new bson[type](...parts)),
   binary: (bytes, subtype) => (subtype === 4 && bytes.length === 16 ? new bson.UUID(bytes) : new bson.Binary(bytes, subtype)),
   regex: (pattern, flags) => regex(pattern, flags, pattern.replaceAll("\\/", "/")),
+  extended: (document) => host("copy", document),
+  isUndefined: (owner, name) => undefinedParts.get(owner)?.has(name) ?? false,
+  wellFormed: (text) => text.toWellFormed(),
+  withUndefined,
   lower,
   ordered,
   double,

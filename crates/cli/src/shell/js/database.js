@@ -7,7 +7,7 @@ import { INSPECT, NO_DATA, extend, host, invalid, isObject, isPsdb, native, shel
 /**
  * What an object stands for. The link of a session changes with its transactions.
  * @typedef {{link: number, mongo: {_link: number}}} Route
- * @typedef {{owner: string, route: Route, database: string, name?: string, verbosity?: string}} Target
+ * @typedef {{owner: string, route: Route, database: string, name?: string, verbosity?: string, method?: string}} Target
  */
 export const TARGET = Symbol("target");
 
@@ -18,7 +18,7 @@ const PROBED = new Set(["then", "toJSON", "toBSON"]);
 function invoke(target, method, args, isDeferred) {
   const { route, ...names } = target;
   while (args.length && args.at(-1) === undefined) args.pop();
-  if (isPsdb) args = args.map((argument) => (argument instanceof Cursor ? argument.toArray() : argument));
+  args = shell.argumentsOf(method, args);
   let result;
   try {
     result = native.method(method, ...args, { ...names, link: route.link });
@@ -28,7 +28,7 @@ function invoke(target, method, args, isDeferred) {
     result = { value: error.reply };
   }
   if (result.handle) return isDeferred ? new Cursor(result) : Cursor.settle(new Cursor(result), method === "watch");
-  if ("value" in result) return shell.result(method, result, target);
+  if ("value" in result) return shell.result(method, result, target, args);
   return "name" in result ? handle({ ...result, owner: "Collection", route }) : database(route, result.database);
 }
 
@@ -95,15 +95,15 @@ export const METHODS = {
   }),
 };
 
-/** @type {(target: Target, name: string) => unknown} A name that is no method. */
-function member(target, name) {
+/** @type {(target: Target, name: string, method?: Function) => unknown} In `psdb shell`, `db.stats` is a method and a collection. */
+function member(target, name, method) {
   if (name === "_name") return target.name ?? target.database;
   if (PROBED.has(name) || (name.startsWith("_") && !isPsdb)) return undefined;
-  // Calling it gives an error that suggests a method. In mongosh, the `typeof` of a collection must be "object".
-  const misspelled = () => invoke(target, name, []);
-  if (target.owner !== "Database" && target.owner !== "Collection") return misspelled;
+  // Calling a collection gives an error that suggests a method. In mongosh, its `typeof` must be "object".
+  const call = method ?? (() => invoke(target, name, []));
+  if (target.owner !== "Database" && target.owner !== "Collection") return call;
   const path = target.name === undefined ? name : `${target.name}.${name}`;
-  return handle({ ...target, owner: "Collection", name: path }, isPsdb ? misspelled : {});
+  return handle({ ...target, owner: "Collection", name: path, method: method && name }, isPsdb ? call : {});
 }
 
 /** @type {(target: Target, base?: object) => any} */
@@ -113,7 +113,9 @@ export function handle(target, base = {}) {
     get(own, name, receiver) {
       if (name === TARGET) return target;
       if (Object.prototype.propertyIsEnumerable.call(own, name)) return own[name];
-      return name in methods || typeof name === "symbol" ? Reflect.get(methods, name, receiver) : member(target, name);
+      if (target.method && ["apply", "bind", "call"].includes(name)) return own[name];
+      const method = Reflect.get(methods, name, receiver);
+      return typeof name === "symbol" || (method && !isPsdb) ? method : member(target, name, method);
     },
   });
 }

@@ -1,6 +1,6 @@
 // `EJSON` of mongosh. The host reads and writes the forms of single values, and this module has the rules for numbers and containers.
 
-import { BSONRegExp, BSONValue, DBRef, Double, Int32, Long } from "./bson.js";
+import { BSONRegExp, BSONValue, Binary, DBRef, Double, Int32, Long } from "./bson.js";
 import { NO_DATA, bsonError, host, isObject } from "./host.js";
 
 /** @typedef {{relaxed?: boolean}} Options */
@@ -23,6 +23,8 @@ function write(value, relaxed, ancestors) {
   if (!isObject(value)) return value ?? null;
   if (value[NO_DATA]) throw bsonError(value[NO_DATA]);
   if (value instanceof RegExp) value = new BSONRegExp(value.source, value.flags);
+  // The relaxed form of the host has `$uuid`.
+  if (value instanceof Binary) relaxed = false;
   if (value instanceof BSONValue || value instanceof Date) return JSON.parse(host(relaxed ? "json" : "canonicalJson", value));
   if (ancestors.includes(value)) throw bsonError("Cannot convert circular structure to EJSON");
   const path = [...ancestors, value];

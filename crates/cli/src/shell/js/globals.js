@@ -88,6 +88,14 @@ extend(globalThis, {
   isInteractive: () => view.isInteractive,
   disableTelemetry: () => "This shell has no telemetry.",
   // Init scripts for the shell before mongosh have these.
+  DBQuery: {
+    get shellBatchSize() {
+      return settings.displayBatchSize;
+    },
+    set shellBatchSize(count) {
+      settings.displayBatchSize = count;
+    },
+  },
   _getEnv: (name) => modules.process.env[name] ?? "",
   cat: (file) => host("file", "readText", file),
 });

@@ -10,7 +10,7 @@ export const native = globalThis.$native;
 delete globalThis.$native;
 export const { call: host, isPsdb } = native;
 
-/** The modules add their entries. The main module of each dialect adds `run`, `showLast`, `describe`, `text`, `result` and `commands`. */
+/** The modules add their entries. Each dialect adds `run`, `showLast`, `describe`, `text`, `argumentsOf`, `result` and `commands`. */
 export const shell = {};
 Object.defineProperty(globalThis, "$shell", { value: shell });
 
@@ -41,8 +41,11 @@ export function extend(target, members) {
   return target;
 }
 
+/** The errors that `psdb shell` does not tell apart from others. */
+const PSDB_NAMES = { BSONError: "TypeError", MongoshInvalidInputError: "TypeError", MongoBulkWriteError: "MongoServerError" };
+
 /** @type {(name: string, message: string) => Error} */
-export const namedError = (name, message) => extend(new Error(message), { name });
+export const namedError = (name, message) => extend(new Error(message), { name: (isPsdb && PSDB_NAMES[name]) || name });
 /** @type {(message: string) => Error} */
 export const invalid = (message) => namedError("MongoshInvalidInputError", message);
 /** @type {(message: string) => Error} */
@@ -57,13 +60,17 @@ export function callable(type) {
 /** @type {(fields: object) => Error} The error of a host function, with the fields that the drivers give it. */
 function error({ name, message, report, reply, errorLabels, ...fields }) {
   const made = namedError(name, message);
+  // `psdb shell` prints and stores only the name, the message and the code.
+  const addDetails = isPsdb ? extend : Object.assign;
   if (report) reports.set(made, report);
   if (reply) {
     const errorResponse = reply.writeErrors?.[0] ?? reply.writeConcernError ?? reply;
     const hasErrorLabel = (label) => errorLabels.includes(label);
-    extend(Object.assign(made, errorResponse), { ...fields.result, errmsg: message, errorResponse, errorLabels, hasErrorLabel, reply });
+    extend(addDetails(made, errorResponse), { ...fields.result, errmsg: message, errorResponse, errorLabels, hasErrorLabel, reply });
   }
-  return Object.assign(made, fields);
+  addDetails(made, fields);
+  for (const key of ["code", "codeName"]) if (key in made) Object.defineProperty(made, key, { enumerable: true });
+  return made;
 }
 
 /** @type {(thrown: unknown) => string | undefined} The message for an exhausted budget. The engine may throw null for it. */

@@ -1,11 +1,12 @@
 // Changes JavaScript's own objects, so that values mean in `psdb shell` what they mean in the other commands.
 
-import { isLong, isScalar } from "./arithmetic.js";
+import { isLong, isScalar, whole } from "./arithmetic.js";
 import { Binary, Double, Long, factory } from "./bson.js";
 import { fieldNames, isOrdered, regex } from "./convert.js";
 import { Cursor } from "./cursor.js";
+import { position } from "./data.js";
+import { hasZone } from "./dates.js";
 import { EJSON } from "./ejson.js";
-import "./globals.js";
 import { extend, host, isObject, shell } from "./host.js";
 import { inspect } from "./inspect.js";
 
@@ -20,12 +21,12 @@ function date(...parts) {
   const [first] = parts;
   if (parts.length === 1 && typeof first === "string") {
     if (/^\s*\d{4}-\d\d-\d\d/.test(first)) return construct("Date", first);
-    if (!/GMT|UTC|Z$|:\d\d ?([+-]\d|[A-Z]{2}T)|^[\d-]+$/.test(first)) parts = [`${first} UTC`];
+    if (!hasZone(first)) parts = [`${first} UTC`];
   }
   const made = new NativeDate(...parts);
   if (!isNaN(made)) return made;
   if (parts.length === 1 && (isLong(first) || Number.isSafeInteger(first))) return construct("Date", first);
-  throw new RangeError(`${parts.length === 1 ? inspect(first) : parts.join(", ")} is not a date`);
+  throw new TypeError(`${parts.length === 1 ? inspect(first) : parts.join(", ")} is not a date`);
 }
 
 /** @type {(name: string, convert?: Function) => Function} With `new`, the result must be an object. */
@@ -51,44 +52,32 @@ extend(globalThis, {
 
 // Values are compared by their contents, and keep their types and the order of their fields in JSON.
 
-/** @type {(a: unknown, b: unknown) => boolean} */
-function isSame(a, b) {
-  const isNumber = (value) => typeof value === "number" || isLong(value) || value instanceof Double;
-  if (isNumber(a) && isNumber(b)) return shell.identical(a, b);
-  return isObject(a) && isObject(b) ? host("line", a) === host("line", b) : a === b;
-}
-
 const { indexOf, includes } = Array.prototype;
 const { parse, stringify } = JSON;
 
-extend(Object.prototype, {
-  equals(other) {
-    return isSame(this, other);
-  },
-  pretty() {
-    return this;
-  },
-});
 extend(Object, {
   keys: fieldNames,
   values: (document) => fieldNames(document).map((name) => document[name]),
   entries: (document) => fieldNames(document).map((name) => [name, document[name]]),
 });
 extend(Array.prototype, {
-  toArray: Object.prototype.pretty,
-  indexOf(wanted, from = 0) {
-    if (!isScalar(wanted) && typeof wanted !== "number") return indexOf.call(this, wanted, from);
-    for (let index = from < 0 ? Math.max(this.length + from, 0) : from; index < this.length; index++) {
-      const value = this[index];
-      if (value === wanted || ((typeof value === "object" || typeof wanted === "object") && isSame(value, wanted))) return index;
-    }
-    return -1;
+  toArray() {
+    return shell.result("toArray", { value: this });
+  },
+  indexOf(wanted, from) {
+    return isScalar(wanted) || typeof wanted === "number" ? position(this, wanted, from) : indexOf.call(this, wanted, from);
   },
   includes(wanted, from) {
     return includes.call(this, wanted, from) || Array.prototype.indexOf.call(this, wanted, from) >= 0;
   },
 });
 extend(NativeDate.prototype, { constructor: Date, toString: NativeDate.prototype.toISOString });
+for (const [owner, name] of [[NativeDate.prototype, "getTime"], [NativeDate.prototype, "valueOf"], [NativeDate, "UTC"]]) {
+  const milliseconds = owner[name];
+  owner[name] = function (...args) {
+    return whole(milliseconds.apply(this, args));
+  };
+}
 for (const { prototype } of [Number, Double]) extend(prototype, { toNumber: prototype.valueOf });
 for (const { prototype } of [Long, Double]) {
   for (const name of ["toFixed", "toLocaleString"]) {
@@ -114,20 +103,16 @@ function indented(line, indent) {
 
 /** @type {(this: object, name: string, value: any) => unknown} */
 function exactly(name, value) {
-  const own = this[name];
+  const own = typeof value === "function" && value.toBSON ? (value = value.toBSON()) : this[name];
+  if (own instanceof Error && own === value) return Object.fromEntries(Object.entries(own));
+  if (typeof own === "number" && Math.abs(own) > 2 ** 53 && isFinite(own)) return JSON.rawJSON(host("json", own));
   if (isLong(own)) return JSON.rawJSON(String(own));
   if (own instanceof RegExp || (isScalar(own) && isObject(value))) return parse(host("json", own));
-  return isOrdered(value) ? new Proxy(value, { ownKeys: fieldNames }) : value;
+  return isOrdered(value) ? new Proxy(value, { ownKeys: fieldNames }) : (value ?? null);
 }
 
 extend(JSON, {
-  parse(written, reviver) {
-    try {
-      return reviver ? parse(written, reviver) : host("parse", String(written));
-    } catch (error) {
-      throw reviver ? error : new SyntaxError(error.message);
-    }
-  },
+  parse: (written, reviver) => (reviver ? parse(written, reviver) : host("parse", String(written))),
   stringify: (value, replacer, indent) => stringify(value, replacer ?? exactly, indent),
 });
 Object.assign(EJSON, {

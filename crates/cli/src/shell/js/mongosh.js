@@ -1,15 +1,40 @@
-// The main module under the name `mongosh`: the results of its methods, and its output.
+// The main module under the name `mongosh`: the arguments and results of its methods, and its output.
 
+import { ObjectId } from "./bson.js";
 import { Cursor } from "./cursor.js";
 import { EJSON } from "./ejson.js";
 import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
 import { exhaustion, host, isObject, say, shell, view } from "./host.js";
 import { inspect, unabridged } from "./inspect.js";
 
-/** @type {Record<string, (value: any, target: {database: string}) => unknown>} The results that differ from those of `psdb shell`. */
+/** @type {(given: any) => unknown} The driver of mongosh takes an `_id` that is null or undefined for a missing one. */
+function withIds(given) {
+  if (Array.isArray(given)) return given.map(withIds);
+  return isObject(given) && "_id" in given && given._id == null ? { ...given, _id: new ObjectId() } : given;
+}
+
+/** @type {(operation: any) => unknown} */
+const operationWithId = (operation) =>
+  operation?.insertOne?.document ? { insertOne: { document: withIds(operation.insertOne.document) } } : operation;
+
+/** @type {(method: string, args: any[]) => unknown[]} Brings the arguments to the form that the tables of methods know. */
+function argumentsOf(method, args) {
+  const [first, second, third] = args;
+  if (method.startsWith("insert") && args.length) return args.with(0, withIds(first));
+  if (method === "bulkWrite" && Array.isArray(first)) return args.with(0, first.map(operationWithId));
+  if (first instanceof ObjectId && (method === "find" || method === "findOne")) return args.with(0, { _id: first });
+  if (isObject(second) && /^(create|ensure)Index/.test(method)) {
+    return args.with(1, Object.fromEntries(Object.entries(second).filter(([, value]) => value !== undefined)));
+  }
+  if (third?.returnOriginal === undefined) return args;
+  const { returnOriginal, ...options } = third;
+  return args.with(2, { returnDocument: returnOriginal ? "before" : "after", ...options });
+}
+
+/** @type {Record<string, (value: any, target: {database: string}, args: any[]) => unknown>} What differs from `psdb shell`. */
 const RESULTS = {
   __proto__: null,
-  insertOne: ({ acknowledged, insertedId }) => ({ acknowledged, insertedId }),
+  insertOne: ({ acknowledged, insertedId }, _, [{ _id }]) => ({ acknowledged, insertedId: _id ?? insertedId }),
   bulkWrite: ({ acknowledged, insertedCount, insertedIds, ...rest }) => ({ acknowledged, insertedCount, insertedIds, ...rest }),
   ensureIndex: (name) => [name],
   dropDatabase: ({ ok }, { database }) => ({ ok, dropped: database }),
@@ -64,10 +89,11 @@ Object.assign(shell, {
     if (view.json) sayJson(last);
     else if (last !== undefined) say(text(last));
   },
-  result(method, { value }, target) {
+  result(method, { value }, target, args) {
     if (isObject(value)) unabridged.add(value);
-    return RESULTS[method] && !target.verbosity ? RESULTS[method](value, target) : value;
+    return RESULTS[method] && !target.verbosity ? RESULTS[method](value, target, args) : value;
   },
+  argumentsOf,
   describe,
   text,
 });

@@ -2,7 +2,7 @@
 
 import { isScalar } from "./arithmetic.js";
 import { Cursor } from "./cursor.js";
-import { METHODS, TARGET } from "./database.js";
+import { TARGET } from "./database.js";
 import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
 import { INSPECT, exhaustion, host, invalid, isObject, reports, say, shell, view } from "./host.js";
 import { inspect } from "./inspect.js";
@@ -18,6 +18,8 @@ const LISTS = ["toArray", "getCollectionInfos", "getSearchIndexes"];
 const forms = new WeakMap();
 /** @type {?Result} A primitive has no identity, so only the statement that ends with its method prints its sentence. */
 let lastResult = null;
+/** @type {Map<string, Result>} The same for the variables that direct statements have assigned to. */
+const variables = new Map();
 /** @type {?Result} What `--quiet` has held back. */
 let held = null;
 /** @type {?{value: unknown, stack: string}} The last `throw` of the script. */
@@ -25,8 +27,8 @@ let lastThrow = null;
 
 /** @type {(method: string, result: Result) => unknown} */
 function result(method, { value, table, sentence = method === "help" ? value : undefined }) {
-  if (!isObject(value)) lastResult = { method, value, sentence };
-  else if (sentence || table) forms.set(value, { sentence, table, elements: table && [...value] });
+  lastResult = { method, value, sentence };
+  if (isObject(value) && (sentence || table)) forms.set(value, { sentence, table, elements: table && [...value] });
   return value;
 }
 
@@ -50,7 +52,7 @@ const text = (value) => (typeof value === "string" ? host("harmless", value) : f
 function displayCursor(cursor) {
   const form = Cursor.form(cursor);
   if (form === "plan") return display({ value: cursor.finish() });
-  if (form === "table") return display({ table: cursor.toArray() });
+  if (form === "table") return display({ table: Array.from({ length: cursor.length }, (_, index) => cursor[index]) });
   let left = view.isInteractive && form !== "stream" ? settings.displayBatchSize : Infinity;
   while (left-- > 0 && cursor.hasNext()) say(format(cursor.next()));
   if (cursor.isExhausted()) return;
@@ -68,16 +70,22 @@ function display({ value, sentence, table }) {
   else if (value !== undefined && !table) say(view.bareStrings && !view.json ? text(value) : format(value));
 }
 
-/** @param {any} value The result of a statement. @param {string} method The method with which the statement ends, if any. */
-function show(value, method) {
-  if (typeof value === "function" && !value[TARGET]) {
-    const { name } = value;
-    if ([...Object.values(METHODS), Cursor.prototype].some((methods) => methods[name] === value)) {
-      throw invalid(`${name} is a method; write ${name}(..), or getCollection(..) for a collection of this name`);
-    }
-  }
+/** @type {(value: unknown, methods: string[]) => ?Result} The last result, if it is this value and from one of these methods. */
+const resultFrom = (value, methods) => (methods.includes(lastResult?.method) && lastResult.value === value ? lastResult : null);
+
+/** @type {<T>(value: T, methods: string[], variable: string) => T} */
+function keep(value, methods, variable) {
+  variables.set(variable, isObject(value) ? null : resultFrom(value, methods));
+  return value;
+}
+
+/** @type {(value: any, methods: string[], variable: string) => void} Prints the result of a statement. See rewrite/statement.rs. */
+function show(value, methods, variable) {
+  const name = typeof value === "function" && (value[TARGET]?.method ?? (Object.hasOwn(Cursor.prototype, value.name) && value.name));
+  if (name && !variable) throw invalid(`${name} is a method; write ${name}(..), or getCollection(..) for a collection of this name`);
   value = awaited(value);
-  const form = forms.get(value) ?? (lastResult?.method === method && lastResult.value === value ? lastResult : {});
+  const { method, sentence } = resultFrom(value, methods) ?? (variables.get(variable)?.value === value && variables.get(variable)) ?? {};
+  const form = forms.get(value) ?? { sentence };
   const isChanged = form.elements && (value.length !== form.elements.length || value.some((part, at) => part !== form.elements[at]));
   const shown = isChanged ? { value } : { ...form, value };
   if (view.isSilent) held = shown;
@@ -97,6 +105,7 @@ function describe(error) {
 
 Object.assign(shell, {
   run: (script) => void run(script),
+  argumentsOf: (_method, args) => args.map((argument) => (argument instanceof Cursor ? argument.toArray() : argument)),
   showLast: () => void (held && display(held)),
   failed: (error) => host("failed", describe(error)),
   thrown(value) {
@@ -104,6 +113,7 @@ Object.assign(shell, {
     return value;
   },
   describe,
+  keep,
   result,
   show,
   text,

@@ -89,3 +89,6 @@ export function complete(script) {
 
 /** @type {(promise: Promise<unknown>, reason: unknown, isHandled: boolean) => void} */
 shell.rejected = (promise, reason, isHandled) => void (isHandled ? unhandled.delete(promise) : unhandled.set(promise, reason));
+
+/** @type {<T>(value: T) => T} No call of the host returns to a script that must end. */
+shell.unlessEnding = (value) => (host("copy", null), value);

@@ -1,16 +1,20 @@
-//! The expressions of JavaScript. Parameters and patterns are read as expressions too. Only `psdb shell` changes anything in them.
-
-use bson::Bson;
+//! The expressions of JavaScript. Parameters and patterns are read as expressions too. Nearly all changes are for `psdb shell`.
 
 use super::lexer::Kind;
 use super::{Parsed, Rewriter, quote};
-use crate::literal;
 use crate::shell::method::{self, Owner};
-use crate::shell::value::EXACT_MAX;
 
 const PREFIXES: [&str; 10] = ["!", "~", "+", "-", "++", "--", "typeof", "void", "delete", "await"];
 const WRITES: [&str; 8] =
     ["deleteMany", "deleteOne", "insertMany", "insertOne", "remove", "replaceOne", "updateMany", "updateOne"];
+/// The functions that `js/data.js` adapts, besides those of `Math`.
+const DATA_FUNCTIONS: [&str; 9] =
+    ["Number", "String", "exit", "parseInt", "print", "printjson", "quit", "sleep", "use"];
+/// The methods that `js/data.js` adds to data. In a prototype, they would look like fields of every document.
+const ADDED_METHODS: [&str; 2] = ["equals", "pretty"];
+/// The methods that it adds or changes in direct statements.
+const DIRECT_METHODS: [&str; 8] =
+    ["hasNext", "includes", "indexOf", "itcount", "join", "next", "table", "toString"];
 
 /// The precedence of a binary operator, and the function of `js/arithmetic.js` that replaces it.
 fn operator(symbol: &str) -> Option<(u8, Option<&'static str>)> {
@@ -59,14 +63,21 @@ impl<'t> Rewriter<'t> {
                 return if is_bare { Ok(false) } else { this.assignment() };
             }
             this.binary(0)?;
+            if matches!(this.word(), "=>" | "=" | "of")
+                && matches!(this.word_at(first), "(" | "[" | "{" | "async")
+            {
+                this.pattern(first);
+            }
             if this.eat("=>") {
                 this.function_body()?;
             } else if this.word() == "?" {
                 this.test(first);
                 this.next += 1;
                 this.assignment()?;
+                let methods = this.ending_methods();
                 this.expect(":")?;
                 this.assignment()?;
+                this.last_calls = ([methods, this.ending_methods()].concat(), this.next);
             } else if this.kind() == Kind::Symbol && this.word().ends_with('=') {
                 return this.assigned_value(first).map(|()| true);
             }
@@ -81,20 +92,38 @@ impl<'t> Rewriter<'t> {
             self.word().strip_suffix('=').and_then(|symbol| operator(symbol)?.1).filter(|_| self.is_psdb());
         self.next += 1;
         self.assignment()?;
-        let Some(function) = function else { return Ok(()) };
+        let Some(function) = function.map(|name| self.helper(name)) else {
+            self.keep_form(first, sign);
+            return Ok(());
+        };
         let last = self.word_at(sign - 1);
         if sign == first + 1 {
-            self.replace(sign, format!("= $shell.{function}({last},"));
+            self.replace(sign, format!("= {function}({last},"));
             self.append(")");
         } else if let Some(access) = self.last_access(first, sign).filter(|_| self.word_at(first) != "super")
         {
             // The object and the key are evaluated only once.
             self.replace(access, ",");
             self.replace(sign - 1, if last == "]" { String::new() } else { quote(last) });
-            self.replace(sign, format!(", $shell.{function})("));
+            self.replace(sign, format!(", {function})("));
             self.wrap(first, "$shell.update(", ")");
         }
         Ok(())
+    }
+
+    /// After `name = value` from `first`, lets the variable print the sentence of its method. A function must keep its name.
+    pub(super) fn keep_form(&mut self, first: usize, sign: usize) {
+        let has_function =
+            || (sign..self.next).any(|index| matches!(self.word_at(index), "=>" | "function" | "class"));
+        if self.is_direct() && sign == first + 1 && !has_function() {
+            let after = format!(", {:?}, {})", self.ending_methods(), quote(self.word_at(first)));
+            self.wrap(sign + 1, "$shell.keep(", &after);
+        }
+    }
+
+    /// The code for a function of `$shell` that has a variant for direct statements.
+    fn helper(&self, name: &str) -> String {
+        format!("$shell.{}{name}", if self.is_direct() { "direct." } else { "" })
     }
 
     /// The `.` or `[` of the public property with which the tokens `first..end` end.
@@ -130,23 +159,29 @@ impl<'t> Rewriter<'t> {
                 if matches!(self.word(), "&&" | "||") {
                     self.test(operand);
                 }
-                calls.push(function.map(|function| (self.next, function)));
+                // JavaScript wants parentheses between `??` and `&&` or `||`.
+                let is_grouped = level == 1 && self.is_direct();
+                if is_grouped && (operand == first || self.word_at(operand - 1) != self.word()) {
+                    self.wrap(first, "$shell.identity(", ")");
+                }
+                calls.push(function.map(|function| (self.next, self.helper(function))));
                 let lowest = level + u8::from(self.word() != "**");
                 self.next += 1;
                 operand = self.next;
                 self.nested(|this| this.binary(lowest))?;
+                if is_grouped {
+                    self.wrap(operand, "(", ")");
+                }
             }
             match calls.into_iter().collect::<Option<Vec<_>>>().filter(|_| self.is_psdb()).as_deref() {
                 None => {}
                 Some([(index, function)]) => {
                     self.replace(*index, ",");
-                    self.wrap(first, &format!("$shell.{function}("), ")");
+                    self.wrap(first, &format!("{function}("), ")");
                 }
                 // Nested calls would exhaust the stack in a long sum.
                 Some(calls) => {
-                    calls
-                        .iter()
-                        .for_each(|(index, function)| self.replace(*index, format!(", $shell.{function},")));
+                    calls.iter().for_each(|(index, function)| self.replace(*index, format!(", {function},")));
                     self.wrap(first, "$shell.chain([", "])");
                 }
             }
@@ -172,9 +207,10 @@ impl<'t> Rewriter<'t> {
             "-" | "+" if self.next == first + 2 && self.token(first + 1).kind == Kind::Number => {
                 self.number(first)
             }
-            "-" if self.is_psdb() => {
+            "-" | "+" if self.is_psdb() => {
+                let function = self.helper(if sign == "-" { "negate" } else { "plus" });
                 self.replace(first, "");
-                self.wrap(first, "$shell.negate(", ")");
+                self.wrap(first, &format!("{function}("), ")");
             }
             _ => {}
         }
@@ -186,9 +222,16 @@ impl<'t> Rewriter<'t> {
         let first = self.next;
         while self.word_at(self.next + 1) != "." && self.eat("new") {}
         self.primary()?;
+        self.data_function(first)?;
+        // The engine turns Ctrl-C and `quit` in the executor of a promise into a rejection, and goes on.
+        if [first, first + 1, first + 2].map(|index| self.word_at(index)) == ["new", "Promise", "("] {
+            self.list("(", ")")?;
+            self.wrap(first, "$shell.unlessEnding(", ")");
+        }
         let mut is_deferred = false;
         loop {
             match self.word() {
+                "(" if self.is_at_new_statement() => return Ok(()),
                 "(" => self.list("(", ")")?,
                 "[" => self.list("[", "]")?,
                 "?." if matches!(self.word_at(self.next + 1), "(" | "[") => self.next += 1,
@@ -203,9 +246,52 @@ impl<'t> Rewriter<'t> {
         }
     }
 
+    /// A direct statement calls only names. So after any other value, a `(` at the start of a line begins the next statement.
+    fn is_at_new_statement(&self) -> bool {
+        let follows_name = self.token(self.next - 1).kind == Kind::Name
+            && !matches!(self.word_at(self.next - 1), "true" | "false" | "null");
+        self.is_direct()
+            && self.token(self.next).starts_line
+            && !follows_name
+            && self.word_at(self.next + 1) != ")"
+    }
+
+    /// The call of one of the [`DATA_FUNCTIONS`], if the name at `first` begins one.
+    fn data_function(&mut self, first: usize) -> Parsed {
+        let name = self.word_at(first);
+        let is_math = (name, self.word()) == ("Math", ".");
+        let open = first + if is_math { 3 } else { 1 };
+        if !self.is_psdb() || self.word_at(open) != "(" || !(is_math || DATA_FUNCTIONS.contains(&name)) {
+            return Ok(());
+        }
+        self.next = open;
+        self.list("(", ")")?;
+        let expects_nan = self.word() == "||"
+            || matches!(self.word_at(first.saturating_sub(2)), "isNaN" | "isFinite" | "isInteger");
+        let is_strict = self.is_direct() && !expects_nan;
+        self.replace(first, format!("$shell.callee({name:?}, {is_strict}, {name}"));
+        self.replace(open, ")(");
+        Ok(())
+    }
+
+    /// Passes the value from `first` through a function, before its method at `index` is called.
+    fn pass_receiver(&mut self, first: usize, index: usize, function: &str) {
+        if self.word_at(first) == "super" {
+            return;
+        }
+        let end = std::mem::replace(&mut self.next, index - 1);
+        self.wrap(first, &format!("$shell.{function}("), &format!(", {:?})", self.word_at(index)));
+        self.next = end;
+        // The parenthesis has ended an optional chain.
+        if (first..index).any(|earlier| self.word_at(earlier) == "?.") {
+            self.replace(index - 1, "?.");
+        }
+    }
+
     /// `.name`, with its arguments if it is called. A pipeline that writes is deferred until the methods of its cursor end, so that
     /// `aggregate([{$out: ..}]).explain()` writes nothing. Returns whether it still is.
     fn property(&mut self, first: usize, is_deferred: bool) -> Parsed<bool> {
+        let earlier = self.ending_methods();
         self.next += 1;
         let (index, name) = (self.next, self.word());
         if self.kind() != Kind::Name {
@@ -221,13 +307,12 @@ impl<'t> Rewriter<'t> {
             // `db.help` and `sh.status` need no parentheses.
             if is_command && self.ends_at(self.next) && !self.is_in_function {
                 self.append("()");
-                self.last_call = (name, self.next);
+                self.last_calls = (vec![name], self.next);
             }
             return Ok(false);
         }
         self.list("(", ")")?;
-        let keeps_form = name == "pretty" && self.last_call.1 == index - 1;
-        self.last_call = (if keeps_form { self.last_call.0 } else { name }, self.next);
+        self.last_calls = (if name == "pretty" { earlier } else { vec![name] }, self.next);
         let following = self.word_at(self.next + 1);
         let continues_as_cursor = self.is_psdb()
             && (self.word(), self.word_at(self.next + 2)) == (".", "(")
@@ -238,15 +323,20 @@ impl<'t> Rewriter<'t> {
             self.next += 1;
             return Err(self.error(format!("{following}: this result has no such method, and is no cursor")));
         }
-        if continues_as_cursor
-            && name == "aggregate"
-            && self.word_at(index - 1) == "."
-            && self.word_at(first) != "super"
-        {
-            let end = std::mem::replace(&mut self.next, index - 1);
-            self.wrap(first, "$shell.defer(", ")");
-            self.next = end;
+        if continues_as_cursor && name == "aggregate" {
+            self.pass_receiver(first, index, "defer");
             return Ok(true);
+        }
+        if (self.is_psdb() && ADDED_METHODS.contains(&name))
+            || (self.is_direct() && DIRECT_METHODS.contains(&name))
+        {
+            self.pass_receiver(first, index, "receiver");
+        }
+        // In `toArray().size()`, the method is still that of the cursor.
+        let is_for_array = matches!(following, "pretty" | "map" | "forEach")
+            || (following == "sort" && self.word_at(self.next + 3) != "{");
+        if continues_as_cursor && name == "toArray" && !is_for_array {
+            (index - 1..self.next).for_each(|token| self.replace(token, ""));
         }
         if is_deferred && !continues_as_cursor {
             self.wrap(first, "$shell.settle(", ")");
@@ -257,15 +347,18 @@ impl<'t> Rewriter<'t> {
     pub(super) fn primary(&mut self) -> Parsed {
         let (first, word) = (self.next, self.word());
         match (self.kind(), word) {
-            (_, "(") => self.list("(", ")")?,
-            (_, "[") => self.list("[", "]")?,
+            (_, "(") => {
+                self.list("(", ")")?;
+                self.last_calls.1 += usize::from(self.last_calls.1 == self.next - 1);
+            }
+            (_, "[") => self.array()?,
             (_, "{") => self.object()?,
             (_, "class") => self.nested(Self::class)?,
             _ if self.is_at_function() => {
                 while self.kind() == Kind::Name || self.word() == "*" {
                     self.next += 1;
                 }
-                self.list("(", ")")?;
+                self.parameters()?;
                 self.function_body()?;
             }
             (_, "async") if self.word_at(first + 2) == "=>" => self.next += 2,
@@ -287,24 +380,6 @@ impl<'t> Rewriter<'t> {
         Ok(())
     }
 
-    /// Gives the number from `first`, with or without a sign, the type that it has in the other commands.
-    fn number(&mut self, first: usize) {
-        if !self.is_psdb() {
-            return;
-        }
-        let written: String = (first..self.next).map(|index| self.word_at(index)).collect();
-        let code = match literal::parse(&written.replace('_', "")) {
-            Ok(Bson::Double(number)) if number.fract() == 0.0 => format!(" $shell.double({number:?})"),
-            Ok(Bson::Int64(number)) if number.unsigned_abs() > EXACT_MAX => {
-                format!(" $shell.long({number}n)")
-            }
-            // A leading zero does not make it octal.
-            Ok(Bson::Int32(number)) if number.to_string() != written => format!(" {number} "),
-            _ => return,
-        };
-        self.replace_from(first, code);
-    }
-
     fn template(&mut self) -> Parsed {
         while self.kind() == Kind::Template {
             self.next += 1;
@@ -316,9 +391,23 @@ impl<'t> Rewriter<'t> {
         Err(self.expected("'}'"))
     }
 
+    pub(super) fn parameters(&mut self) -> Parsed {
+        let first = self.next;
+        self.list("(", ")")?;
+        self.pattern(first);
+        Ok(())
+    }
+
     pub(super) fn list(&mut self, open: &str, close: &str) -> Parsed {
+        self.elements(open, close).map(drop)
+    }
+
+    /// Expressions in brackets. Returns the first token of each.
+    pub(super) fn elements(&mut self, open: &str, close: &str) -> Parsed<Vec<usize>> {
         self.expect(open)?;
+        let mut starts = Vec::new();
         while !self.eat(close) {
+            starts.push(self.next);
             if !self.eat(",") {
                 self.eat("...");
                 self.assignment()?;
@@ -327,10 +416,10 @@ impl<'t> Rewriter<'t> {
                 }
             }
         }
-        Ok(())
+        Ok(starts)
     }
 
-    fn function_body(&mut self) -> Parsed {
+    pub(super) fn function_body(&mut self) -> Parsed {
         let was_in_function = std::mem::replace(&mut self.is_in_function, true);
         self.silently(|this| if this.word() == "{" { this.block() } else { this.assignment().map(drop) })?;
         self.is_in_function = was_in_function;
@@ -344,43 +433,5 @@ impl<'t> Rewriter<'t> {
             self.path()?;
         }
         self.members().map(drop)
-    }
-
-    /// JavaScript moves fields with names like `2024` to the front, which would change a sort or an index.
-    fn object(&mut self) -> Parsed {
-        let first = self.next;
-        let names = self.members()?;
-        let position = |name: &&str| name.trim_matches(['"', '\'']).parse().unwrap_or(u32::MAX);
-        if self.is_psdb() && !names.iter().map(position).is_sorted() && !matches!(self.word(), "=" | "of") {
-            let names = names
-                .iter()
-                .map(|name| if name.starts_with(['"', '\'']) { (*name).to_owned() } else { quote(name) });
-            self.wrap(first, "$shell.ordered(", &format!(", [{}])", Vec::from_iter(names).join(",")));
-        }
-        Ok(())
-    }
-
-    /// The body of an object or a class. Returns the names in it as they are written.
-    fn members(&mut self) -> Parsed<Vec<&'t str>> {
-        self.expect("{")?;
-        let mut names = Vec::new();
-        while !self.eat("}") {
-            match (self.kind(), self.word()) {
-                (_, "," | ";" | "*") => self.next += 1,
-                (_, ":" | "=" | "...") => {
-                    self.next += 1;
-                    self.assignment()?;
-                }
-                (_, "[") => self.list("[", "]")?,
-                (_, "(") => self.list("(", ")")?,
-                (_, "{") => self.function_body()?,
-                (Kind::Name | Kind::String | Kind::Number, name) => {
-                    names.push(name);
-                    self.next += 1;
-                }
-                _ => return Err(self.expected("a field name")),
-            }
-        }
-        Ok(names)
     }
 }

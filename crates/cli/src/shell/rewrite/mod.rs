@@ -1,13 +1,15 @@
 //! Rewrites a text of the shell to plain JavaScript.
 //!
 //! In both dialects, `use shop` and the like become calls, and names at the top level may be declared again. For `psdb shell`, results
-//! are printed, plain words become calls of methods, and literals and operators become calls of `js/arithmetic.js`.
+//! are printed, plain words become calls of methods, and literals and operators become calls of `js/`. Its *direct*
+//! statements, those outside of functions, loops and `load()`, treat values as data (see `js/data.js`).
 //!
 //! The rewriter builds no tree. It finds where statements and operands end, and leaves all other checks to the engine. Always holds:
 //! every token stays on its line.
 
 mod expression;
 mod lexer;
+mod literal;
 mod statement;
 mod words;
 
@@ -25,7 +27,7 @@ const NESTING_MAX: usize = 500;
 pub struct Rules {
     /// The dialect.
     pub dialect: Dialect,
-    /// Whether each result outside of functions and loops is printed.
+    /// Whether the statements outside of functions and loops are direct, so that their results are printed.
     pub shows_results: bool,
     /// Whether an error ends only its statement at the top level.
     pub keeps_going: bool,
@@ -97,8 +99,10 @@ struct Rewriter<'t> {
     edits: BTreeMap<usize, Edit>,
     nesting: usize,
     is_in_function: bool,
-    /// The method that was called last, and the index of the token after its arguments.
-    last_call: (&'t str, usize),
+    /// The method that was called last, or those of both branches of `?:`, and the index of the token after the call.
+    last_calls: (Vec<&'t str>, usize),
+    /// The brackets of the literals that have become calls.
+    passed_literals: Vec<[usize; 2]>,
     lacks_end: bool,
     program: Program,
 }
@@ -117,7 +121,8 @@ impl<'t> Rewriter<'t> {
             edits: BTreeMap::new(),
             nesting: 0,
             is_in_function: false,
-            last_call: ("", 0),
+            last_calls: (Vec::new(), 0),
+            passed_literals: Vec::new(),
             lacks_end: false,
             program: Program::default(),
         }
@@ -142,6 +147,15 @@ impl<'t> Rewriter<'t> {
 
     fn is_psdb(&self) -> bool {
         self.rules.dialect == Dialect::Psdb
+    }
+
+    fn is_direct(&self) -> bool {
+        self.rules.shows_results
+    }
+
+    /// The methods whose result may be that of the expression before the next token.
+    fn ending_methods(&self) -> Vec<&'t str> {
+        if self.last_calls.1 == self.next { self.last_calls.0.clone() } else { Vec::new() }
     }
 
     fn token(&self, index: usize) -> Token {

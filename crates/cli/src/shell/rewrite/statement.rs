@@ -26,7 +26,7 @@ impl Rewriter<'_> {
     /// As in `mongosh`, all names of the top level are variables, so a statement can be corrected and run again.
     fn top_statement(&mut self) -> Parsed {
         let first = self.next;
-        if self.is_at_declaration() {
+        if self.is_at_declaration() && self.word_at(first + 1) != "let" {
             self.replace(first, "var");
         }
         if self.word() == "{"
@@ -35,7 +35,7 @@ impl Rewriter<'_> {
         {
             self.expression()?;
             self.wrap(first, "$shell.identity(", ")");
-            self.show(first, "");
+            self.show(first, &[]);
             return self.end();
         }
         self.statement()?;
@@ -86,6 +86,9 @@ impl Rewriter<'_> {
     fn simple(&mut self) -> Parsed {
         let first = self.next;
         if self.is_at_declaration() {
+            if self.is_direct() && self.word() == "const" && self.nesting > 1 {
+                self.replace(first, "let");
+            }
             return self.declarations();
         }
         if self.eat("throw") {
@@ -98,8 +101,8 @@ impl Rewriter<'_> {
                 self.expression()?;
             }
         } else if let Some(method) = self.words()? {
-            self.show(first, method);
-            if self.word() != ";" {
+            self.show(first, &[method]);
+            if !matches!(self.word(), ";" | "(") {
                 self.append(";");
             }
         } else if self.kind() == Kind::Name && self.has_subject() && !self.is_at_prefix() {
@@ -109,29 +112,37 @@ impl Rewriter<'_> {
                 || matches!(self.word_at(first), "++" | "--" | "delete")
                 || matches!(self.word_at(self.next - 1), "++" | "--");
             if !assigns {
-                self.show(first, if self.last_call.1 == self.next { self.last_call.0 } else { "" });
+                self.show(first, &self.ending_methods());
             }
         }
         Ok(())
     }
 
-    /// Prints a result. Its form may depend on the `method` that has returned it.
-    fn show(&mut self, first: usize, method: &str) {
-        if self.rules.shows_results {
-            self.wrap(first, "$shell.show((", &format!("), {})", quote(method)));
+    /// Prints a result. Its form may depend on which of the `methods` has returned it, or on the variable that has kept it.
+    fn show(&mut self, first: usize, methods: &[&str]) {
+        if self.is_direct() {
+            let variable = if self.next == first + 1 { self.word_at(first) } else { "" };
+            self.wrap(first, "$shell.show((", &format!("), {methods:?}, {})", quote(variable)));
         }
     }
 
     fn end(&mut self) -> Parsed {
+        if self.word() == "(" {
+            self.append(";");
+        }
         if self.eat(";") || self.ends_at(self.next) { Ok(()) } else { Err(self.expected("the end")) }
     }
 
     fn declarations(&mut self) -> Parsed {
         self.next += 1;
         loop {
+            let first = self.next;
             self.primary()?;
+            self.pattern(first);
+            let sign = self.next;
             if self.eat("=") {
                 self.assignment()?;
+                self.keep_form(first, sign);
             }
             if !self.eat(",") {
                 return Ok(());
@@ -181,7 +192,7 @@ impl Rewriter<'_> {
         if self.word() != "finally" {
             self.expect("catch")?;
             if self.word() == "(" {
-                self.list("(", ")")?;
+                self.parameters()?;
             }
             self.block()?;
         }

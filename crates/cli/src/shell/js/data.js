@@ -1,0 +1,78 @@
+// The functions and methods through which `psdb shell` treats values as data: they are compared by their contents, have a readable
+// text, and keep their number types. rewrite/expression.rs chooses the calls, so JavaScript's own functions stay as they are.
+
+import { isLong, isScalar, numeric, text, whole } from "./arithmetic.js";
+import { Double } from "./bson.js";
+import { isOrdered } from "./convert.js";
+import { Cursor } from "./cursor.js";
+import { TARGET } from "./database.js";
+import "./globals.js";
+import { host, isObject, shell } from "./host.js";
+
+/** @type {(value: unknown) => boolean} */
+const isNumber = (value) => typeof value === "number" || isLong(value) || value instanceof Double;
+
+/** @type {(value: any) => boolean} */
+const isDocument = (value) => isObject(value) && !value[TARGET] && (Object.getPrototypeOf(value) === Object.prototype || isOrdered(value));
+
+/** @type {(a: unknown, b: unknown) => boolean} */
+function isSame(a, b) {
+  if (isNumber(a) && isNumber(b)) return shell.identical(a, b);
+  const isData = (value) => isDocument(value) || Array.isArray(value) || isScalar(value) || value instanceof RegExp;
+  return a === b || (isData(a) && isData(b) && host("areEqual", a, b));
+}
+
+/** @type {(values: unknown[], wanted: unknown, from?: number) => number} */
+export function position(values, wanted, from = 0) {
+  for (let index = from < 0 ? Math.max(values.length + from, 0) : from; index < values.length; index++) {
+    const value = values[index];
+    if (value === wanted || ((typeof value === "object" || typeof wanted === "object") && isSame(value, wanted))) return index;
+  }
+  return -1;
+}
+
+/** @type {Record<string, (values: any[], ...args: any[]) => unknown>} The result of `getIndexes()` can be read like a cursor. */
+const ARRAY_METHODS = {
+  hasNext: (values) => values.length > 0,
+  includes: (values, ...args) => values.includes(...args) || position(values, ...args) >= 0,
+  indexOf: position,
+  itcount: (values) => values.length,
+  join: (values, separator) => values.map(text).join(separator),
+  next: (values) => values.shift() ?? null,
+  table: (values) => shell.result("table", { value: [...values], table: values }),
+  toString: text,
+};
+
+/** @type {(value: any, name: string) => Function | undefined} */
+function methodOf(value, name) {
+  if (Array.isArray(value) && ARRAY_METHODS[name]) return ARRAY_METHODS[name];
+  if (name === "toString") return isDocument(value) || value instanceof Error ? text : undefined;
+  const isOwn = typeof value?.[name] === "function" && !isLong(value);
+  return isOwn || (value == null && name !== "pretty") ? undefined : { equals: isSame, pretty: shell.identity }[name];
+}
+
+/** @type {(value: unknown, name: string) => unknown} What a method of this name is called on. */
+shell.receiver = (value, name) => {
+  const method = methodOf(value, name);
+  return method ? { [name]: (...args) => method(value, ...args) } : value;
+};
+
+/** @type {(written: unknown, radix?: number) => unknown} */
+function exactInteger(written, radix = 0) {
+  const [digits] = (radix === 0 || radix === 10 ? /^\s*[+-]?\d{16,19}(?!\d)/.exec(written) : null) ?? [];
+  return digits && BigInt.asIntN(64, BigInt(digits)) === BigInt(digits) ? shell.long(BigInt(digits)) : whole(parseInt(written, radix));
+}
+
+const { print, printjson, sleep } = globalThis;
+const { exit } = process;
+
+/** @type {(name: string, isStrict: boolean, own: any) => Function} `own` is the value of the name, which a variable may have taken. */
+shell.callee = (name, isStrict, own) => {
+  if (typeof own !== "function") own = { print, printjson, sleep, ...shell.commands }[name];
+  const check = isStrict ? numeric : shell.identity;
+  if (own === parseInt) return exactInteger;
+  if (own === String) return (...args) => text(args.slice(0, 1).map((value) => (value instanceof Cursor ? value.toArray() : value)));
+  if (own === Number) return (...args) => (isStrict && isLong(args[0]) ? shell.plus(args[0]) : whole(own(...args.map(check))));
+  if (own === exit || own === sleep) return (...args) => own(...args.map(check).map((value) => Number(value ?? 0)));
+  return own && name === "Math" ? (...args) => whole(own(...args.map(check))) : own;
+};
