@@ -64,6 +64,27 @@ impl Collection {
         Ok(())
     }
 
+    /// Like [`Collection::insert`], for statements that each update one document. Returns the reply.
+    pub async fn update_each(
+        &self,
+        statements: &[RawDocumentBuf],
+        ordered: bool,
+    ) -> Result<Document, ClientError> {
+        let command = rawdoc! { "update": self.name.as_str(), "ordered": ordered };
+        Ok(self.client.run_raw(&self.database, &command, statements).await?.to_document())
+    }
+
+    /// Its indexes, as `listIndexes` describes them.
+    pub async fn indexes(&self) -> Result<Vec<Document>, ClientError> {
+        let mut cursor =
+            self.client.open_cursor(&self.database, bson::doc! { "listIndexes": &self.name }).await?;
+        let mut indexes = Vec::new();
+        while let Some(index) = cursor.next().await? {
+            indexes.push(index);
+        }
+        Ok(indexes)
+    }
+
     /// Whether a document matches. The server sends the document, but it is not decoded.
     pub async fn has(&self, filter: RawDocumentBuf) -> Result<bool, ClientError> {
         let name = self.name.as_str();

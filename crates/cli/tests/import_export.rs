@@ -57,6 +57,64 @@ fn import_drops_a_collection_only_for_input_that_can_be_read_to_its_end() {
 }
 
 #[test]
+fn records_with_one_key_take_effect_in_their_order() {
+    let node = NodeProcess::start(&[]);
+    node.shell(&[], "db.c.createIndex({k: 1}, {unique: true, collation: {locale: 'en', strength: 2}})\n");
+    node.ok(&["reshard", "test.c", "--shards", "4"]);
+    let with = |version: u32| node.ok(&["count", "test.c", &format!("{{v: {version}}}")]).trim().to_owned();
+    let thrice =
+        |record: &dyn Fn(u32, u32) -> String| (0..90).map(|at| record(at / 3, at % 3)).collect::<String>();
+    let ids = thrice(&|key, v| {
+        format!("{{_id: {key}{}, k: '{key} {v}', v: {v}}}\n", if v == 1 { ".0" } else { "" })
+    });
+    let keys = thrice(&|key, v| {
+        format!("{{k: {}, v: {v}}}\n", ["'a#'", "'A#'", "['a#']"][v as usize].replace('#', &key.to_string()))
+    });
+    for (input, batch, total) in [(&ids, "1", "30"), (&keys, "20", "60")] {
+        let import = node.run(&["import", "test.c", "--batch", batch], input);
+        assert!(import.code == 1 && import.stderr.contains("60 rejected"), "{}", import.stderr);
+        assert_eq!(with(0), total, "the first record wins");
+    }
+    assert_eq!(node.run(&["import", "test.c", "--batch", "2", "--mode", "upsert"], &ids).code, 0);
+    assert_eq!(with(2), "30", "the last record replaces the others");
+}
+
+#[test]
+fn upserts_and_merges_find_documents_by_chosen_fields() {
+    let node = NodeProcess::start(&[]);
+    let import = |options: &str, input: &str, code, words: &str| {
+        let ended =
+            node.run(&["import", "t.c"].into_iter().chain(options.split(' ')).collect::<Vec<_>>(), input);
+        assert!(ended.code == code && ended.stderr.contains(words), "{options}: {}", ended.stderr);
+    };
+    let documents = || node.ok(&["export", "t.c"]).replace('"', "").replace('\n', " ");
+    import(
+        "--upsert-fields k,s.n",
+        "_id,k,s.n,old\n1,a,1,x\n2,a,2,x\n3,a,,x\n",
+        0,
+        "no index begins with k or s.n",
+    );
+    import("--upsert-fields k,s.n", "k,s.n,v\na,1,5\na,1,5\n", 0, "0 new, 1 changed, 1 unchanged");
+    import("--mode merge --upsert-fields k,s.n", "k,s.n,PM2.5,v\na,2,$k,\na,,,7\n", 0, "2 changed");
+    let three = "{_id:1,k:a,s:{n:1},v:5} {_id:2,k:a,s:{n:2},old:x,PM2.5:$k} {_id:3,k:a,old:x,v:7} ";
+    assert_eq!(documents(), three);
+
+    import("--mode merge", "k,v\na,1\n", 2, "no column \"_id\"");
+    import("--mode insert --upsert-fields k", "", 2, "needs --mode");
+    import("--upsert-fields s,s.n", "", 2, "overlaps");
+    import("--upsert-fields k --stop-on-error", "{_id: 9, k: 'a'}\n{_id: 8}\n", 1, "record 1:");
+    assert_eq!(documents(), three);
+
+    import(
+        "--upsert-fields k",
+        "{_id: 4, k: {$gt: ''}}\n{_id: 5, k: /a/}\n{_id: 6}\n",
+        0,
+        "without k are inserted: 1",
+    );
+    assert!(documents().starts_with(three) && count(&node, "t.c") == "6");
+}
+
+#[test]
 fn export_replaces_a_file_only_when_it_succeeds() {
     let node = NodeProcess::start(&[]);
     assert_eq!(node.run(&["import", "t.c"], &lines(1_500)).code, 0);

@@ -72,8 +72,8 @@ impl Client {
         .boxed()
     }
 
-    /// Like [`Client::run_command`], but with encoded documents. `documents` are those of an `insert`, and empty
-    /// otherwise.
+    /// Like [`Client::run_command`], but with encoded documents. `documents` are those of an `insert`, or the
+    /// statements of an `update` that each change one document.
     pub fn run_raw<'c>(
         &'c self,
         database: &'c str,

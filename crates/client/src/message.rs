@@ -24,7 +24,7 @@ const SEQUENCE: u8 = 1;
 pub(crate) struct Command<'c> {
     pub(crate) database: &'c str,
     pub(crate) body: RawDoc<'c>,
-    /// The documents of an insert.
+    /// The documents of an insert, or the statements of an update.
     documents: &'c [RawDocumentBuf],
 }
 
@@ -125,11 +125,11 @@ impl<'c> Command<'c> {
     }
 
     fn add_documents(&self, message: &mut Vec<u8>, documents_bytes: usize) {
-        const NAME: &[u8] = b"documents\0";
-        let size = i32::try_from(4 + NAME.len() + documents_bytes).expect("the size was checked");
+        let name: &[u8] = if self.body.get("update").is_some() { b"updates\0" } else { b"documents\0" };
+        let size = i32::try_from(4 + name.len() + documents_bytes).expect("the size was checked");
         message.push(SEQUENCE);
         message.extend_from_slice(&size.to_le_bytes());
-        message.extend_from_slice(NAME);
+        message.extend_from_slice(name);
         self.documents.iter().for_each(|document| message.extend_from_slice(document.as_bytes()));
     }
 }

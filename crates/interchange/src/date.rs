@@ -1,11 +1,15 @@
 //! Dates as people write them: `2024-03-05T10:00:00Z`, `2024/3/5`, `5.3.2024 10:00`, `3/5/2024 1:30 PM` or `5 Mar 2024`.
 //!
-//! A year has four digits. A time without a zone is in UTC, whatever the zone of this machine is.
+//! A time without a zone is in UTC, whatever the zone of this machine is.
 
 use jiff::civil::Date;
 
 use crate::options::DateOrder;
 
+/// As in POSIX's `strptime`.
+pub(crate) const USUAL_FIRST_YEAR: u16 = 1969;
+
+const WEEKDAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 const MONTHS: [&str; 12] = [
     "january",
     "february",
@@ -25,6 +29,8 @@ const MONTHS: [&str; 12] = [
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WrittenDate {
     year: u32,
+    /// Whether no part has four digits. Then `year` is only the last part.
+    pub(crate) has_short_year: bool,
     /// The day and the month, in the order of the text.
     pair: (u32, u32),
     /// Their order, if the form fixes it.
@@ -33,7 +39,7 @@ pub(crate) struct WrittenDate {
     has_points: bool,
     /// The time from midnight UTC of that day, in milliseconds.
     time: i64,
-    has_zone: bool,
+    pub(crate) has_zone: bool,
     /// Whether it has digits beyond milliseconds, which BSON cannot store.
     pub(crate) is_too_precise: bool,
 }
@@ -41,24 +47,48 @@ pub(crate) struct WrittenDate {
 impl WrittenDate {
     pub(crate) fn read(text: &str) -> Option<WrittenDate> {
         let mut rest = Scanner(text);
-        let first = rest.part()?;
-        let has_points = rest.0.starts_with('.');
-        let second = rest.separator()?.part()?;
-        let third = rest.separator()?.part()?;
-        let (year, pair, order) = match (first, second, third) {
-            (Part::Year(year), Part::Small(month) | Part::Month(month), Part::Small(day))
-            | (Part::Small(day), Part::Month(month), Part::Year(year))
-            | (Part::Month(month), Part::Small(day), Part::Year(year)) => {
+        if rest.name(&WEEKDAYS).is_some() {
+            rest.separator();
+        }
+        let is_compact = matches!(rest.digits(), 8 | 14);
+        let has_points = rest.0.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('.');
+        let parts = if is_compact {
+            // `05032024` has no month in its third pair, so it is refused.
+            let year = rest.number(4, 4)?;
+            [Part::Year(year), Part::Small(rest.number(2, 2)?), Part::Small(rest.number(2, 2)?)]
+        } else {
+            [rest.part()?, rest.separator().part()?, rest.separator().part()?]
+        };
+        let has_short_year = !parts.iter().any(|part| matches!(part, Part::Year(_)));
+        // In `5 Mar 10:30:15`, the last part is an hour.
+        if has_short_year && rest.0.starts_with(':') {
+            return None;
+        }
+        rest.eat("日");
+        let (year, pair, order) = match parts {
+            [Part::Year(year), Part::Small(month) | Part::Month(month), Part::Small(day)]
+            | [Part::Small(day), Part::Month(month), Part::Year(year) | Part::Small(year)]
+            | [Part::Month(month), Part::Small(day), Part::Year(year) | Part::Small(year)] => {
                 (year, (day, month), Some(DateOrder::DayFirst))
             }
-            (Part::Small(first), Part::Small(second), Part::Year(year)) => (year, (first, second), None),
+            [Part::Small(first), Part::Small(second), Part::Year(year) | Part::Small(year)] => {
+                (year, (first, second), None)
+            }
             _ => return None,
         };
-        let mut date =
-            WrittenDate { year, pair, order, has_points, time: 0, has_zone: false, is_too_precise: false };
+        let mut date = WrittenDate {
+            year,
+            has_short_year,
+            pair,
+            order,
+            has_points,
+            time: 0,
+            has_zone: false,
+            is_too_precise: false,
+        };
         if !rest.0.is_empty() {
-            let _ = rest.eat("T") || rest.eat(", ") || rest.eat(" ");
-            date.read_time(&mut rest)?;
+            let _ = rest.eat("T") || rest.eat(", ") || rest.eat(" ") || rest.eat(":");
+            date.read_time(&mut rest, is_compact)?;
         }
         rest.0.is_empty().then_some(date)
     }
@@ -68,14 +98,15 @@ impl WrittenDate {
         if text.len() < 20 || !matches!(text.as_bytes().get(10), Some(b'T' | b' ')) {
             return None;
         }
-        let date = WrittenDate::read(text).filter(|date| date.has_zone && date.order.is_some())?;
-        Some((date.milliseconds(None)?, date))
+        let date = WrittenDate::read(text)
+            .filter(|date| date.has_zone && date.order.is_some() && !date.has_short_year)?;
+        Some((date.milliseconds(None, USUAL_FIRST_YEAR)?, date))
     }
 
-    fn read_time(&mut self, rest: &mut Scanner<'_>) -> Option<()> {
+    fn read_time(&mut self, rest: &mut Scanner<'_>, is_compact: bool) -> Option<()> {
         let mut hour = rest.number(1, 2)?;
-        let minute = rest.eat(":").then(|| rest.number(2, 2))??;
-        let second = if rest.eat(":") { rest.number(2, 2)? } else { 0 };
+        let minute = (rest.eat(":") || is_compact).then(|| rest.number(2, 2))??;
+        let second = if rest.eat(":") || rest.digits() == 2 && is_compact { rest.number(2, 2)? } else { 0 };
         let mut fraction = 0;
         if rest.eat(".") || rest.eat(",") {
             let digits = Some(rest.take_while(u8::is_ascii_digit)).filter(|digits| !digits.is_empty())?;
@@ -106,26 +137,32 @@ impl WrittenDate {
     /// The only order in which this date is valid, if its form leaves the order open.
     pub(crate) fn required_order(&self) -> Option<DateOrder> {
         match (self.order, self.pair) {
-            (None, (13.., ..=12)) => Some(DateOrder::DayFirst),
+            // `24/03/05` may begin with its year.
+            (None, (13.., ..=12)) if !self.has_short_year || self.year > 31 => Some(DateOrder::DayFirst),
             (None, (..=12, 13..)) => Some(DateOrder::MonthFirst),
             _ => None,
         }
     }
 
-    /// Whether the two orders give two valid dates.
+    /// Whether two orders may give two valid dates.
     pub(crate) fn is_ambiguous(&self) -> bool {
         let (first, second) = self.pair;
-        self.order.is_none() && !self.has_points && first != second && first.max(second) <= 12
+        let is_open = self.has_short_year || (first != second && first.max(second) <= 12);
+        self.order.is_none() && !self.has_points && is_open && self.required_order().is_none()
     }
 
     /// The milliseconds since 1970. `None` if there is no such day.
-    pub(crate) fn milliseconds(&self, order: Option<DateOrder>) -> Option<i64> {
-        let (day, month) = match self.order.or(order) {
-            Some(DateOrder::MonthFirst) => (self.pair.1, self.pair.0),
-            _ => self.pair,
+    pub(crate) fn milliseconds(&self, order: Option<DateOrder>, first_year: u16) -> Option<i64> {
+        let ((first, second), first_year) = (self.pair, u32::from(first_year));
+        let (year, month, day) = match self.order.or(order) {
+            _ if self.has_short_year && order == Some(DateOrder::YearFirst) => (first, second, self.year),
+            Some(DateOrder::YearFirst) => return None,
+            Some(DateOrder::MonthFirst) => (self.year, first, second),
+            _ => (self.year, second, first),
         };
-        let date =
-            Date::new(self.year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
+        let year =
+            if self.has_short_year { first_year + (year + 100 - first_year % 100) % 100 } else { year };
+        let date = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
         Some(date.duration_since(Date::constant(1970, 1, 1)).as_secs() * 1000 + self.time)
     }
 }
@@ -166,19 +203,34 @@ impl<'t> Scanner<'t> {
     fn part(&mut self) -> Option<Part> {
         let digits = self.take_while(u8::is_ascii_digit);
         match digits.len() {
-            1 | 2 => digits.parse().ok().map(Part::Small),
-            4 => digits.parse().ok().map(Part::Year),
-            0 => {
-                let word = Some(self.take_while(u8::is_ascii_alphabetic)).filter(|word| word.len() >= 3)?;
-                let begins =
-                    |name: &str| name.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word));
-                (1..).zip(MONTHS).find(|(_, name)| begins(name)).map(|(month, _)| Part::Month(month))
+            1 | 2 => {
+                let _ = ["st", "nd", "rd", "th"].iter().any(|ending| self.eat(ending));
+                digits.parse().ok().map(Part::Small)
             }
+            4 => digits.parse().ok().map(Part::Year),
+            0 => self.name(&MONTHS).map(Part::Month),
             _ => None,
         }
     }
 
-    fn separator(&mut self) -> Option<&mut Self> {
-        ["-", "/", ". ", ".", ", ", " "].iter().any(|separator| self.eat(separator)).then_some(self)
+    /// The number of digits that follow.
+    fn digits(&self) -> usize {
+        self.0.bytes().take_while(u8::is_ascii_digit).count()
+    }
+
+    /// Takes three or more first letters of one of `names`, and returns its position, starting at 1.
+    fn name(&mut self, names: &[&str]) -> Option<u32> {
+        let mut rest = Scanner(self.0);
+        let word = Some(rest.take_while(u8::is_ascii_alphabetic)).filter(|word| word.len() >= 3)?;
+        let begins = |name: &str| name.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word));
+        let (position, _) = (1..).zip(names).find(|(_, name)| begins(name))?;
+        *self = rest;
+        Some(position)
+    }
+
+    /// `05MAR2024` has none.
+    fn separator(&mut self) -> &mut Self {
+        let _ = ["-", "/", ". ", ".", ", ", " ", "年", "月"].iter().any(|separator| self.eat(separator));
+        self
     }
 }

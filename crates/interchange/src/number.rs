@@ -136,6 +136,11 @@ pub(crate) fn undecorated(text: &str) -> String {
     }
 }
 
+/// `plain` without the `.0` or `.00` that data frames and spreadsheets give to integers. Three zeros may be thousands.
+pub(crate) fn whole(plain: &str) -> &str {
+    plain.strip_suffix(".0").or(plain.strip_suffix(".00")).unwrap_or(plain)
+}
+
 /// The infinity that `text` names.
 pub(crate) fn infinity(text: &str) -> Option<f64> {
     let word = text.strip_prefix(['-', '+']).unwrap_or(text);

@@ -111,18 +111,21 @@ impl DecimalMark {
     pub const NAMES: &[(&str, DecimalMark)] = &[("point", DecimalMark::Point), ("comma", DecimalMark::Comma)];
 }
 
-/// The meaning of `01/02/2024`.
+/// The meaning of `01/02/03`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DateOrder {
     /// The first of February.
     DayFirst,
     /// The second of January.
     MonthFirst,
+    /// The third of February 2001.
+    YearFirst,
 }
 
 impl DateOrder {
-    /// Both orders by their names.
-    pub const NAMES: &[(&str, DateOrder)] = &[("dmy", DateOrder::DayFirst), ("mdy", DateOrder::MonthFirst)];
+    /// All orders by their names.
+    pub const NAMES: &[(&str, DateOrder)] =
+        &[("dmy", DateOrder::DayFirst), ("mdy", DateOrder::MonthFirst), ("ymd", DateOrder::YearFirst)];
 }
 
 /// An encoding of text.
@@ -167,11 +170,15 @@ pub struct ReadOptions {
     pub decimal_mark: Option<DecimalMark>,
     /// The order of day and month in all columns.
     pub date_order: Option<DateOrder>,
+    /// The first of the hundred years that two digits can mean.
+    pub first_year: Option<u16>,
     /// The texts that stand for a missing value in every column. The default is `NA` and the like, in columns that were found to
     /// have no text, and `\N` without quotes in all columns.
     pub missing: Option<Vec<String>>,
     /// Whether names such as `address.city` are plain names, instead of paths.
     pub flat: bool,
+    /// Whether the elements of arrays have names such as `tags.0`, instead of `tags[0]`.
+    pub array_indexes: bool,
     /// Whether cells keep the spaces around them, and an apostrophe before a formula.
     pub verbatim: bool,
 }

@@ -32,10 +32,14 @@ pub enum Setting {
     DecimalMark,
     /// `date_order`
     DateOrder,
+    /// `first_year`
+    FirstYear,
     /// `missing`
     Missing,
     /// `flat`
     Flat,
+    /// `array_indexes`
+    ArrayIndexes,
 }
 
 /// Something that is wrong with the input, or doubtful.
@@ -113,6 +117,11 @@ impl Tally {
 
     pub(crate) fn any(&self) -> bool {
         self.count > 0
+    }
+
+    /// Says `what` the cases are, if there are any.
+    pub(crate) fn warning(&self, what: &str) -> Option<Problem> {
+        self.any().then(|| Problem::new(format!("{what}: {self}")))
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::buffer::Buffer;
 use crate::detect::{self, HEAD_BYTES, Opening};
 use crate::encoding::TextEncoding;
-use crate::excel::{Sheet, Workbook};
+use crate::excel::{Package, Sheet, Workbook};
 use crate::json::{self, Layout};
 use crate::name::FileName;
 use crate::options::{Format, Quotes, ReadOptions};
@@ -42,7 +42,7 @@ enum Content {
     Dump,
     Json(Layout),
     Delimited { dialect: Dialect, table: Table },
-    Sheet { workbook: Workbook, skip_lines: u64, verbatim: bool, table: Table },
+    Sheet { workbook: Box<Workbook>, skip_lines: u64, verbatim: bool, table: Table },
 }
 
 impl Content {
@@ -57,10 +57,12 @@ impl Content {
                 || options.header.is_some()
                 || options.date_order.is_some()
                 || options.only_strings
+                || options.decimal_mark.is_some()
+                || options.first_year.is_some()
+                || options.array_indexes
                 || options.flat
                 || options.verbatim;
-        let for_delimited =
-            options.delimiter.is_some() || options.quotes.is_some() || options.decimal_mark.is_some();
+        let for_delimited = options.delimiter.is_some() || options.quotes.is_some();
         let unused = [
             (for_tables && !is_sheet && !is_delimited, "a table"),
             (for_delimited && !is_delimited, "delimited text"),
@@ -172,8 +174,8 @@ impl Reader {
         input.packing = Packing::of(&head);
         if head.starts_with(zip::SIGNATURE) {
             let entries = zip::entries(&mut input.source)?;
-            if Workbook::is_in(&entries) {
-                return self.sheet(&entries, options);
+            if let Some(package) = Package::find(&mut input.source, &entries)? {
+                return self.sheet(&package, options);
             }
             let entry = detect::only_file(entries)?;
             name = FileName::of(entry.name.as_ref());
@@ -239,7 +241,14 @@ impl Reader {
                 Some(Format::Bson) => "the input does not begin with a valid BSON document",
                 _ => "the input is neither JSON documents nor a table with a delimiter",
             };
-            return Err(Problem::new(text).see(Setting::Format).into());
+            let problem = match trial.sample.last().filter(|row| {
+                row.fault.as_ref().is_some_and(|fault| fault.settings.contains(&Setting::Quotes))
+            }) {
+                Some(row) => Problem::new(format!("{text}, or a quote in line {} has no partner", row.line))
+                    .see(Setting::Quotes),
+                None => Problem::new(text),
+            };
+            return Err(problem.see(Setting::Format).into());
         }
         self.delimited(trial, options)
     }
@@ -275,14 +284,14 @@ impl Reader {
         Ok(Content::Delimited { dialect, table })
     }
 
-    fn sheet(&mut self, entries: &[zip::Entry], options: &ReadOptions) -> Result<Content, Error> {
+    fn sheet(&mut self, package: &Package<'_>, options: &ReadOptions) -> Result<Content, Error> {
         if options.format.is_some_and(|format| format != Format::Xlsx) {
             return Err(Problem::new("the input is an Excel workbook, and not of the given format")
                 .see(Setting::Format)
                 .into());
         }
         let (source, verbatim) = (&mut self.input.source, options.verbatim);
-        let workbook = Workbook::open(source, entries, options.sheet.as_deref(), &mut self.warnings)?;
+        let mut workbook = Workbook::open(source, package, options.sheet.as_deref(), &mut self.warnings)?;
         let skip_lines = options.skip_lines.unwrap_or_default();
         let sample = table::sample(&mut Sheet::open(source, &workbook, skip_lines, verbatim)?)?;
         let mut heading = Heading::find(&sample, options, &mut self.warnings)?;
@@ -290,16 +299,13 @@ impl Reader {
             heading.widen(&sample);
         }
         let skip_lines = skip_lines.max(heading.line - 1);
-        let mut rows = Sheet::open(source, &workbook, skip_lines, verbatim)?;
-        let survey = Survey::run(&mut rows, &heading, options)?;
-        self.warnings.extend(rows.warning());
-        drop(rows);
+        let survey = Sheet::survey(source, &mut workbook, skip_lines, &heading, options, &mut self.warnings)?;
         let table = survey.conclude(&heading, options, None, &mut self.warnings)?;
         self.findings.extend([
             format!("the sheet {:?} of an Excel workbook", workbook.sheet_name),
             describe(&heading),
         ]);
-        Ok(Content::Sheet { workbook, skip_lines, verbatim, table })
+        Ok(Content::Sheet { workbook: Box::new(workbook), skip_lines, verbatim, table })
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Entry {
     is_encrypted: bool,
     method: u64,
     checksum: u64,
+    /// The length of its content, as the archive states it.
+    pub(crate) bytes: u64,
     packed_bytes: u64,
     offset: u64,
 }
@@ -53,12 +55,13 @@ pub(crate) fn entries(source: &mut Source) -> io::Result<Vec<Entry>> {
         let extra_end = name_end + field(rest, 30, 2)? as usize;
         let mut sizes = [field(rest, 24, 4)?, field(rest, 20, 4)?, field(rest, 42, 4)?];
         widen(&mut sizes, rest.get(name_end..extra_end).ok_or_else(damaged)?)?;
-        let [_, packed_bytes, offset] = sizes;
+        let [bytes, packed_bytes, offset] = sizes;
         entries.push(Entry {
             name: String::from_utf8_lossy(rest.get(46..name_end).ok_or_else(damaged)?).replace('\\', "/"),
             is_encrypted: field(rest, 8, 2)? & 1 == 1,
             method: field(rest, 10, 2)?,
             checksum: field(rest, 16, 4)?,
+            bytes,
             packed_bytes,
             offset,
         });

@@ -181,3 +181,32 @@ fn short_rows_under_a_wide_header_have_only_their_own_fields() {
         .expect("readable");
     assert_eq!(outcome.documents, vec![bson::doc! { "id": 1, "a": { "c0": 2 } }; 100]);
 }
+
+#[test]
+fn two_unrelated_quotes_get_a_warning() {
+    for rows in
+        ["B,\",2\nC,\",3", "\",x,2\n\",y,3", "B,x,\"\r\nD,y\r\nC,y,\"", "B,\"Heroes,2\nD,Low,4\nC,12\",3"]
+    {
+        for delimiter in [",", ";", "|"] {
+            csv(&format!("a,b,c\nA,z,1\n{rows}\n").replace(',', delimiter))
+                .warns("ditto", Some(Setting::Quotes));
+        }
+    }
+    is_refused("-", "a,b,c\nB,\",2\nC,y,3\n", options!(), "a quote in line 2");
+    csv("a,b,c\nA,\"Main Street\nLondon, UK\",1\nB,\"\nx\n\",2\n").is_clean();
+}
+
+#[test]
+fn positions_in_names_give_arrays() {
+    csv("t[1],t[0],i[0].s,i[1].s,m[0][0],t\ny,x,k,,1,\ny,,,k,,\n,,,,,[]\nx,,,,,[]\n")
+        .has("{t: ['x', 'y'], i: [{s: 'k'}], m: [[1]]}, {t: [null, 'y'], i: [null, {s: 'k'}]}, {t: []}")
+        .rejects(&[(4, "both an array")]);
+    csv("Area[1],Area[2],w[kg],x[0],x[999999999],x[00]\n1,2,3,4,5,6\n")
+        .has("{'Area[1]': 1, 'Area[2]': 2, 'w[kg]': 3, x: [4], 'x[999999999]': 5, 'x[00]': 6}")
+        .is_clean();
+    read_with("a.csv", "t[0]\nx\n", options!(flat: true)).has("{'t[0]': 'x'}");
+    csv("t.0,t.1\nx,y\n").has("{t: {0: 'x', 1: 'y'}}").warns("no array", Some(Setting::ArrayIndexes));
+    read_with("a.csv", "t.0,t.1.0,y.2024\nx,y,z\n", options!(array_indexes: true))
+        .has("{t: ['x', ['y']], y: {2024: 'z'}}")
+        .is_clean();
+}

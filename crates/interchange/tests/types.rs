@@ -125,6 +125,7 @@ fn given_types_are_kept_and_other_values_are_refused() {
     .is_clean();
     read_with("-", "{\"v\": \"1\"}", typed(ColumnType::Int)).has("{v: '1'}").warns("no effect", None);
     column(&["1", "true"], options!(only_strings: true), &["'1'", "'true'"]).is_clean();
+    read_with("a.csv", "V\n007\n", typed(ColumnType::Int)).has("{V: 7}").is_clean();
     is_refused("a.csv", "a,b\n1,2\n", typed(ColumnType::Int), "Options");
 }
 
@@ -205,4 +206,54 @@ fn given_types_keep_microseconds_and_read_a_point_without_a_fraction() {
     let precise = "2024-03-05T10:00:00.123456Z";
     column(&[precise], typed(ColumnType::Auto), &[&format!("'{precise}'")]).is_clean();
     column(&["1.", "-2.e1", "1.5."], typed(ColumnType::Double), &["1.0", "-20.0"]).rejects(&[(3, "double")]);
+}
+
+#[test]
+fn lists_and_codes_never_become_numbers_silently() {
+    for cells in [&["80,443", "22", "25,465,587"][..], &["80,8081"], &["1,2", "3"], &["1.200.300"]] {
+        read_with("a.tsv", table(cells), options!()).warns("may be a list", Some(Setting::DecimalMark));
+    }
+    csv("p,n\n\"80,443\",1.5\n").warns("may be a list", Some(Setting::DecimalMark));
+    column(&["3", "1.200"], options!(), &["3.0", "1.2"]).warns("ambiguous", Some(Setting::DecimalMark));
+    column(&["1,234,567", "3.0"], typed(ColumnType::Int), &["1234567", "3"]).is_clean();
+    column(&["1.000"], typed(ColumnType::Int), &[]).rejects(&[(1, "int")]);
+}
+
+#[test]
+fn a_year_of_two_digits_needs_an_order_and_a_century() {
+    let dates = |date_order, first_year| ReadOptions { date_order, first_year, ..typed(ColumnType::Date) };
+    for (cell, order) in [
+        ("3/30/12", None),
+        ("30-Mar-12", None),
+        ("30.03.12 0:00", None),
+        ("30/3/12", Some(DateOrder::DayFirst)),
+        ("12-03-30", Some(DateOrder::YearFirst)),
+    ] {
+        column(&[cell], dates(order, None), &["ISODate('2012-03-30')"])
+            .warns("1969 to 2068", Some(Setting::FirstYear));
+    }
+    column(
+        &["1.1.30", "1.1.29"],
+        dates(None, Some(1930)),
+        &["ISODate('1930-01-01')", "ISODate('2029-01-01')"],
+    )
+    .is_clean();
+    for cell in ["24-03-05", "3/3/12"] {
+        is_refused("a.tsv", table(&[cell]), dates(None, None), "DateOrder");
+    }
+}
+
+#[test]
+fn dates_may_have_weekdays_and_lack_separators() {
+    let days = [
+        "20240305",
+        "20240305T010000+0100",
+        "05MAR2024:00:00:00",
+        "Tuesday, March 5th, 2024",
+        "Tue, 05 Mar 2024 00:00:00 GMT",
+        "2024年3月5日",
+    ];
+    column(&days, typed(ColumnType::Date), &["ISODate('2024-03-05')"; 6]).is_clean();
+    column(&["05032024", "Mar 5 10:20:15"], typed(ColumnType::Date), &[])
+        .rejects(&[(1, "date"), (2, "date")]);
 }

@@ -49,9 +49,12 @@ pub(super) struct FileOptions {
     /// The character before the fraction of a number [default: by the content].
     #[arg(long, value_name = "MARK", value_parser = one_of(DecimalMark::NAMES), help_heading = "Tables")]
     decimal_mark: Option<DecimalMark>,
-    /// Whether 01/02/2024 has the day or the month first [default: by the other dates].
+    /// Whether 01/02/03 has the day, the month or the year first [default: by the other dates].
     #[arg(long, value_name = "ORDER", value_parser = one_of(DateOrder::NAMES), help_heading = "Tables")]
     date_order: Option<DateOrder>,
+    /// The first of the hundred years that two digits can mean [default: 1969].
+    #[arg(long, value_name = "YEAR", value_parser = clap::value_parser!(u16).range(..=9900), help_heading = "Tables")]
+    first_year: Option<u16>,
     /// The texts that stand for no value, or "" for none [default: NA, NULL and the like, in columns without other text].
     #[arg(
         long,
@@ -61,9 +64,12 @@ pub(super) struct FileOptions {
         help_heading = "Tables"
     )]
     missing: Option<Vec<String>>,
-    /// Do not make nested documents of names such as address.city.
+    /// Do not make nested documents and arrays of names such as address.city and tags[0].
     #[arg(long, help_heading = "Tables")]
     flat: bool,
+    /// Make arrays of names such as tags.0, instead of tags[0].
+    #[arg(long, conflicts_with = "flat", help_heading = "Tables")]
+    array_indexes: bool,
     /// Keep the spaces around cells, and the apostrophe before a formula.
     #[arg(long, help_heading = "Tables")]
     verbatim: bool,
@@ -84,8 +90,10 @@ impl From<FileOptions> for ReadOptions {
             only_strings: options.no_types,
             decimal_mark: options.decimal_mark,
             date_order: options.date_order,
+            first_year: options.first_year,
             missing: options.missing,
             flat: options.flat,
+            array_indexes: options.array_indexes,
             verbatim: options.verbatim,
         }
     }
@@ -166,8 +174,10 @@ fn option(setting: &Setting) -> String {
         Setting::Columns => "--columns",
         Setting::DecimalMark => "--decimal-mark",
         Setting::DateOrder => "--date-order",
+        Setting::FirstYear => "--first-year",
         Setting::Missing => "--missing",
         Setting::Flat => "--flat",
+        Setting::ArrayIndexes => "--array-indexes",
     };
     name.to_owned()
 }

@@ -12,6 +12,7 @@ use interchange::{FileName, ReadOptions, Reader, Record, Source};
 
 use super::file_options::{FileOptions, explain};
 use super::load::{self, LoadOptions};
+use super::load_mode::{LoadMode, RecordKey};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
 use crate::failure::Failure;
@@ -26,6 +27,7 @@ const PREVIEW_DOCUMENTS: u64 = 10;
     psdb import geo.cities --file data/cities.jsonl\n  \
     psdb import shop.orders --file orders.csv --dry-run\n  \
     psdb import shop.orders --file orders.csv --types day:date --drop\n  \
+    psdb import shop.items --file prices.csv --mode merge --upsert-fields sku\n  \
     curl -s https://example.com/items.json | psdb import shop.items\n\n\
     What was found, and any doubt about it, is reported on standard error. So are refused records, with the reason and their \
     number (for JSON lines: their line), and the exit code is then 1.")]
@@ -37,6 +39,12 @@ pub(super) struct Arguments {
     /// The file to read, which may be compressed with gzip, zstd or ZIP; "-" is standard input.
     #[arg(long, short, default_value = "-")]
     file: PathBuf,
+    /// What happens if a document has the key of a record [default: insert, or upsert with --upsert-fields].
+    #[arg(long, value_enum)]
+    mode: Option<LoadMode>,
+    /// The key by which a record finds its document, as in sku,store.id [default: _id].
+    #[arg(long, alias = "upsertFields", value_name = "FIELDS", value_parser = record_key)]
+    upsert_fields: Option<RecordKey>,
     /// Number of documents in an insert.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: u32,
@@ -55,7 +63,25 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let Arguments { target, namespace, file, batch, drop, stop_on_error, dry_run, file_options } = arguments;
+    let Arguments {
+        target,
+        namespace,
+        file,
+        mode,
+        upsert_fields,
+        batch,
+        drop,
+        stop_on_error,
+        dry_run,
+        file_options,
+    } = arguments;
+    let (mode, key) = match (mode, upsert_fields) {
+        (Some(LoadMode::Insert), Some(_)) => {
+            return Err(Failure::usage("--upsert-fields needs --mode upsert or --mode merge"));
+        }
+        (mode, Some(key)) => (mode.unwrap_or(LoadMode::Upsert), key),
+        (mode, None) => (mode.unwrap_or(LoadMode::Insert), RecordKey::id()),
+    };
     let (database, collection) = split_namespace(&namespace)?;
     let client = if dry_run { None } else { Some(target.connect()?) };
     let examined = examine(&file, &file_options.into(), drop.then_some(stop_on_error));
@@ -63,12 +89,44 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         true => Failure { message: format!("{}\n{namespace} was not changed.", failure.message), ..failure },
         false => failure,
     })?;
+    if mode != LoadMode::Insert {
+        check_key(&reader, &key)?;
+    }
     let Some(client) = client else { return preview(reader, stop_on_error) };
     let collection = Collection::new(&client, database, collection);
     if drop {
         collection.drop().await?;
     }
-    load::load(reader, collection, LoadOptions { batch: batch as usize, stop_on_error }).await
+    load::load(reader, collection, LoadOptions { batch: batch as usize, stop_on_error, mode, key }).await
+}
+
+fn record_key(text: &str) -> Result<RecordKey, String> {
+    let paths: Vec<String> = text.split(',').map(|path| path.trim().to_owned()).collect();
+    for (position, path) in paths.iter().enumerate() {
+        if path.split('.').any(|name| name.is_empty() || name.starts_with('$')) {
+            return Err(format!("{path:?} is not the path of a field"));
+        }
+        if paths.iter().take(position).any(|other| overlap(path, other)) {
+            return Err(format!("{path:?} is given twice, or overlaps with another field"));
+        }
+    }
+    Ok(RecordKey(paths))
+}
+
+/// Whether two paths are equal, or one leads into the other.
+fn overlap(one: &str, other: &str) -> bool {
+    one.split(['.', '[']).zip(other.split(['.', '['])).all(|(one, other)| one == other)
+}
+
+/// With a misspelt field, each row of a table would become a new document.
+fn check_key(reader: &Reader, key: &RecordKey) -> Result<(), Failure> {
+    let columns = reader.columns();
+    match key.0.iter().find(|path| !columns.iter().any(|column| overlap(&column.name, path))) {
+        Some(path) if !columns.is_empty() => {
+            Err(Failure::usage(format!("the table has no column {path:?}; see --upsert-fields")))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Opens the input, and reports what it is. With `verify`, also checks all records, strictly or not.

@@ -2,19 +2,23 @@
 //!
 //! One thread reads and parses the input, and several tasks send batches. Every record that the parser or the server
 //! refuses is reported on standard error with its number and the reason. The memory is bounded, because the reader
-//! waits for the senders.
+//! waits for the senders. Records with the same key take effect in the order of the input (`load_order`).
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bson::{Bson, Document, RawDocumentBuf};
+use bson::{Bson, Document};
 use client::ClientError;
 use indicatif::ProgressBar;
 use interchange::{Problem, Reader, Record, Source};
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
 use super::file_options::explain;
+use super::load_mode::{LoadMode, RecordKey};
+use super::load_order::{RecordBatch, RecordWrites, UniqueKeys, fields_of};
 use crate::collection::Collection;
 use crate::execute;
 use crate::failure::Failure;
@@ -27,17 +31,20 @@ const SENDERS: usize = 4;
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The settings of a load.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct LoadOptions {
     /// Number of documents in a batch.
     pub(crate) batch: usize,
     /// Whether to stop at the first refused record.
     pub(crate) stop_on_error: bool,
+    pub(crate) mode: LoadMode,
+    /// By which a record finds its document.
+    pub(crate) key: RecordKey,
 }
 
 impl Default for LoadOptions {
     fn default() -> LoadOptions {
-        LoadOptions { batch: 1000, stop_on_error: false }
+        LoadOptions { batch: 1000, stop_on_error: false, mode: LoadMode::Insert, key: RecordKey::id() }
     }
 }
 
@@ -46,6 +53,9 @@ impl Default for LoadOptions {
 pub(crate) struct Loaded {
     /// Number of documents that the server acknowledged.
     pub(crate) documents: u64,
+    /// Those of them that existed, and those of these that have changed.
+    matched: u64,
+    modified: u64,
     /// Number of refused records.
     pub(crate) rejected: u64,
     /// Time from the first byte to the last acknowledgement.
@@ -60,28 +70,42 @@ impl Loaded {
 }
 
 #[derive(Default)]
-struct Batch {
-    numbers: Vec<u64>,
-    documents: Vec<RawDocumentBuf>,
-    bytes: usize,
-}
-
-#[derive(Default)]
 struct Counters {
     documents: AtomicU64,
+    matched: AtomicU64,
+    modified: AtomicU64,
     rejected: AtomicU64,
+}
+
+/// What the reader and the senders share.
+struct Load {
+    collection: Collection,
+    options: LoadOptions,
+    counters: Counters,
+    bar: ProgressBar,
+    started: Instant,
 }
 
 /// Loads all records and prints the result. Fails if a record was refused.
 pub(crate) async fn load(input: Reader, collection: Collection, options: LoadOptions) -> Result<(), Failure> {
+    let mode = options.mode;
     let loaded = load_records(input, collection, options).await?;
-    let sentence = format!(
+    let mut sentence = format!(
         "{} in {:.1} s ({}/s), {} rejected",
         output::documents(loaded.documents),
         loaded.elapsed.as_secs_f64(),
         output::grouped(loaded.rate()),
         output::grouped(loaded.rejected),
     );
+    if mode != LoadMode::Insert {
+        let counts = [
+            loaded.documents - loaded.matched,
+            loaded.modified,
+            loaded.matched.saturating_sub(loaded.modified),
+        ];
+        let [new, changed, same] = counts.map(output::grouped);
+        sentence += &format!("; {new} new, {changed} changed, {same} unchanged");
+    }
     conclude(sentence, loaded.rejected)
 }
 
@@ -101,43 +125,50 @@ pub(crate) async fn load_records(
     options: LoadOptions,
 ) -> Result<Loaded, Failure> {
     let started = Instant::now();
+    let keys = unique_keys(&collection, &options).await?;
     let bar = progress(input.source());
-    let counters = Arc::new(Counters::default());
+    let load = Arc::new(Load { collection, options, counters: Counters::default(), bar, started });
     let (sender, receiver) = mpsc::channel(BATCHES_WAITING);
     let reader = {
-        let (counters, bar) = (counters.clone(), bar.clone());
-        tokio::task::spawn_blocking(move || read(input, options, &counters, &bar, &sender))
+        let load = load.clone();
+        tokio::task::spawn_blocking(move || load.read(input, &keys, &sender))
     };
-    let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
-    // To stop at the first error, no later batch may be in progress.
-    let senders = if options.stop_on_error { 1 } else { SENDERS };
-    let tasks: Vec<_> = (0..senders)
-        .map(|_| {
-            let (receiver, collection) = (receiver.clone(), collection.clone());
-            let (counters, bar, stop) = (counters.clone(), bar.clone(), options.stop_on_error);
-            tokio::spawn(async move { send_all(&receiver, &collection, &counters, &bar, stop).await })
-        })
-        .collect();
-    drop(receiver);
-    let mut outcome = Ok(());
-    for task in tasks {
-        let sent = task.await.map_err(Failure::refused)?;
-        outcome = outcome.and(sent);
-    }
+    let outcome = load.send_all(receiver).await;
     let read = reader.await.map_err(Failure::refused)?;
-    bar.finish_and_clear();
-    let documents = counters.documents.load(Ordering::Relaxed);
+    load.bar.finish_and_clear();
+    let Counters { documents, matched, modified, rejected } = &load.counters;
+    let [documents, matched, modified, rejected] =
+        [documents, matched, modified, rejected].map(|counter| counter.load(Ordering::Relaxed));
+    let verb = if load.options.mode == LoadMode::Insert { "Inserted" } else { "Wrote" };
     // A batch without a reply may have been inserted too.
     let doubt = if outcome.is_err() { " at least" } else { "" };
     outcome.and(read).map_err(|failure| Failure {
-        message: format!(
-            "{}\nInserted{doubt} {} before that.",
-            failure.message,
-            output::documents(documents)
-        ),
+        message: format!("{}\n{verb}{doubt} {} before that.", failure.message, output::documents(documents)),
         ..failure
     })?;
-    Ok(Loaded { documents, rejected: counters.rejected.load(Ordering::Relaxed), elapsed: started.elapsed() })
+    Ok(Loaded { documents, matched, modified, rejected, elapsed: started.elapsed() })
+}
+
+/// Also warns if no index finds the documents of records.
+async fn unique_keys(collection: &Collection, options: &LoadOptions) -> Result<UniqueKeys, Failure> {
+    if options.stop_on_error && options.mode == LoadMode::Insert {
+        return Ok(UniqueKeys::default());
+    }
+    let indexes = match collection.indexes().await {
+        Err(error) if error.code() == Some(base::Code::NAMESPACE_NOT_FOUND) => Vec::new(),
+        // A load needs only the privilege to write.
+        Err(ClientError::Refused(_)) => return Ok(UniqueKeys::new(&[], &options.key)),
+        listed => listed?,
+    };
+    let is_indexed =
+        |path: &String| path == "_id" || indexes.iter().any(|index| fields_of(index).next() == Some(path));
+    if !options.key.0.iter().any(is_indexed) {
+        let paths = options.key.0.join(" or ");
+        output::warn(format!(
+            "warning: no index begins with {paths}, so each record may read the whole collection"
+        ));
+    }
+    Ok(UniqueKeys::new(&indexes, &options.key))
 }
 
 /// A progress bar that follows the position in `source`.
@@ -157,93 +188,145 @@ pub(super) fn warn(warnings: &[Problem]) {
     warnings.iter().for_each(|warning| output::warn(format!("warning: {}", explain(warning))));
 }
 
-/// Reads and parses the input on its own thread, until its end or until the senders have stopped.
-fn read(
-    input: Reader,
-    options: LoadOptions,
-    counters: &Counters,
-    bar: &ProgressBar,
-    sender: &mpsc::Sender<Batch>,
-) -> Result<(), Failure> {
-    let mut batch = Batch::default();
-    let warnings = input.read(&mut |Record { number, document }| match document {
-        Ok(document) => {
-            batch.bytes += document.as_bytes().len();
-            batch.documents.push(document);
-            batch.numbers.push(number);
-            let is_full = batch.documents.len() >= options.batch || batch.bytes >= BATCH_BYTES_MAX;
-            !is_full || sender.blocking_send(std::mem::take(&mut batch)).is_ok()
+impl Load {
+    /// Reads and parses the input on its own thread, until its end or until the senders have stopped.
+    fn read(
+        &self,
+        input: Reader,
+        keys: &UniqueKeys,
+        sender: &mpsc::Sender<RecordBatch>,
+    ) -> Result<(), Failure> {
+        let options = &self.options;
+        let (mut batch, mut encoded, mut hashes, mut keyless) =
+            (RecordBatch::default(), Vec::new(), Vec::new(), 0);
+        let mut warnings = input.read(&mut |Record { number, document }| match document {
+            Ok(document) => {
+                hashes.clear();
+                keys.hash(&document, &mut encoded, &mut hashes);
+                let statement = options.mode.statement(&options.key, &document);
+                let is_update = statement.is_some();
+                keyless += u64::from(!is_update && options.mode != LoadMode::Insert);
+                batch.add(
+                    number,
+                    statement.unwrap_or(document),
+                    is_update,
+                    (!options.stop_on_error).then_some(&hashes),
+                );
+                let is_full = batch.records >= options.batch || batch.bytes >= BATCH_BYTES_MAX;
+                !is_full || sender.blocking_send(std::mem::take(&mut batch)).is_ok()
+            }
+            Err(problem) => {
+                self.reject(number, &explain(&problem));
+                !options.stop_on_error
+            }
+        })?;
+        if batch.records > 0 {
+            // The channel is closed if a sender failed, which reports the error.
+            let _ = sender.blocking_send(batch);
         }
-        Err(problem) => {
-            reject(counters, bar, number, &explain(&problem));
-            !options.stop_on_error
+        if keyless > 0 {
+            let (paths, count) = (options.key.0.join(" or "), output::grouped(keyless));
+            let text = format!("records without {paths} are inserted: {count}; see --upsert-fields");
+            warnings.push(Problem { text, settings: Vec::new() });
         }
-    })?;
-    if !batch.documents.is_empty() {
-        // The channel is closed if a sender failed, which reports the error.
-        let _ = sender.blocking_send(batch);
+        self.bar.suspend(|| warn(&warnings));
+        Ok(())
     }
-    bar.suspend(|| warn(&warnings));
-    Ok(())
-}
 
-async fn send_all(
-    receiver: &tokio::sync::Mutex<mpsc::Receiver<Batch>>,
-    collection: &Collection,
-    counters: &Counters,
-    bar: &ProgressBar,
-    stop_on_error: bool,
-) -> Result<(), Failure> {
-    let started = Instant::now();
-    loop {
-        let Some(batch) = receiver.lock().await.recv().await else {
-            return Ok(());
+    async fn send_all(self: &Arc<Load>, mut receiver: mpsc::Receiver<RecordBatch>) -> Result<(), Failure> {
+        // To stop at the first error, no later batch may be in progress.
+        let senders = if self.options.stop_on_error { 1 } else { SENDERS };
+        let mut running = Running { batches: VecDeque::new(), outcome: Ok(true) };
+        while running.finish(running.batches.len() / senders).await
+            && let Some(batch) = receiver.recv().await.map(Arc::new)
+        {
+            let rival = running.batches.iter().rposition(|(earlier, _)| batch.shares_a_key(earlier));
+            if running.finish(rival.map_or(0, |position| position + 1)).await {
+                let load = self.clone();
+                running
+                    .batches
+                    .push_back((batch.clone(), tokio::spawn(async move { load.send_batch(&batch).await })));
+            }
+        }
+        running.finish(running.batches.len()).await;
+        running.outcome.map(drop)
+    }
+
+    async fn send_batch(&self, batch: &RecordBatch) -> Continues {
+        for command in batch.commands.values() {
+            if !self.send(command).await? {
+                return Ok(false);
+            }
+        }
+        let documents = self.counters.documents.load(Ordering::Relaxed);
+        let rate = documents as f64 / self.started.elapsed().as_secs_f64().max(0.001);
+        self.bar.set_message(format!(
+            "{} documents, {}/s",
+            output::grouped(documents),
+            output::grouped(rate as u64)
+        ));
+        Ok(true)
+    }
+
+    async fn send(&self, command: &RecordWrites) -> Continues {
+        let (entries, ordered) = (&command.entries, self.options.stop_on_error);
+        let sent = match command.is_update {
+            true => self.collection.update_each(entries, ordered).await,
+            false => self
+                .collection
+                .insert(entries, ordered)
+                .await
+                .map(|()| bson::doc! { "n": entries.len() as i64 }),
         };
-        let rejected = send(&batch.documents, &batch.numbers, collection, counters, bar, stop_on_error).await;
-        if rejected.is_err() || (stop_on_error && rejected.as_ref().is_ok_and(|rejected| *rejected)) {
-            receiver.lock().await.close();
-            return rejected.map(|_| ());
+        let reply = match &sent {
+            Ok(reply) => reply,
+            Err(ClientError::Refused(error)) => &error.reply.to_document(),
+            Err(_) => &Document::new(),
+        };
+        let refused = reply.get_array("writeErrors").map_or(&[][..], Vec::as_slice);
+        if sent.is_err() && (refused.is_empty() || reply.contains_key("writeConcernError")) {
+            return Ok(sent.map(|_| false)?);
         }
-        let documents = counters.documents.load(Ordering::Relaxed);
-        let rate = documents as f64 / started.elapsed().as_secs_f64().max(0.001);
-        let message = format!("{} documents, {}/s", output::grouped(documents), output::grouped(rate as u64));
-        bar.set_message(message);
+        for refused in refused.iter().filter_map(Bson::as_document) {
+            let index = usize::try_from(execute::number(refused, "index")).ok();
+            let number = index.and_then(|index| command.numbers.get(index)).copied().unwrap_or_default();
+            let reason = refused.get_str("errmsg").unwrap_or_default();
+            self.reject(number, &format!("{reason} ({})", execute::number(refused, "code")));
+        }
+        let count = |name| u64::try_from(execute::number(reply, name)).unwrap_or_default();
+        self.counters.documents.fetch_add(count("n"), Ordering::Relaxed);
+        if command.is_update {
+            let upserted = reply.get_array("upserted").map_or(0, Vec::len) as u64;
+            self.counters.matched.fetch_add(count("n").saturating_sub(upserted), Ordering::Relaxed);
+            self.counters.modified.fetch_add(count("nModified"), Ordering::Relaxed);
+        }
+        Ok(refused.is_empty() || !ordered)
+    }
+
+    fn reject(&self, number: u64, reason: &str) {
+        self.counters.rejected.fetch_add(1, Ordering::Relaxed);
+        self.bar.suspend(|| output::warn(format!("record {number}: {reason}")));
     }
 }
 
-/// Sends one batch. Returns true if the server refused part of it.
-async fn send(
-    documents: &[RawDocumentBuf],
-    numbers: &[u64],
-    collection: &Collection,
-    counters: &Counters,
-    bar: &ProgressBar,
-    ordered: bool,
-) -> Result<bool, Failure> {
-    let Err(error) = collection.insert(documents, ordered).await else {
-        counters.documents.fetch_add(documents.len() as u64, Ordering::Relaxed);
-        return Ok(false);
-    };
-    let reply = match &error {
-        ClientError::Refused(error) => error.reply.to_document(),
-        _ => Document::new(),
-    };
-    let refused = reply.get_array("writeErrors").map_or(&[][..], Vec::as_slice);
-    if refused.is_empty() || reply.contains_key("writeConcernError") {
-        return Err(error.into());
-    }
-    for refused in refused.iter().filter_map(Bson::as_document) {
-        let index = usize::try_from(execute::number(refused, "index")).ok();
-        let number = index.and_then(|index| numbers.get(index)).copied().unwrap_or_default();
-        let reason = refused.get_str("errmsg").unwrap_or_default();
-        reject(counters, bar, number, &format!("{reason} ({})", execute::number(refused, "code")));
-    }
-    let inserted = u64::try_from(execute::number(&reply, "n")).unwrap_or_default();
-    counters.documents.fetch_add(inserted, Ordering::Relaxed);
-    Ok(true)
+/// Whether the load continues after a write.
+type Continues = Result<bool, Failure>;
+
+/// The batches that are being sent, the oldest first.
+struct Running {
+    batches: VecDeque<(Arc<RecordBatch>, JoinHandle<Continues>)>,
+    outcome: Continues,
 }
 
-fn reject(counters: &Counters, bar: &ProgressBar, number: u64, reason: &str) {
-    counters.rejected.fetch_add(1, Ordering::Relaxed);
-    bar.suspend(|| output::warn(format!("record {number}: {reason}")));
+impl Running {
+    /// Waits for the oldest batches, and returns whether the load continues.
+    async fn finish(&mut self, count: usize) -> bool {
+        for (_, task) in self.batches.drain(..count) {
+            let sent = task.await.unwrap_or_else(|error| Err(Failure::refused(error)));
+            if matches!(self.outcome, Ok(true)) {
+                self.outcome = sent;
+            }
+        }
+        matches!(self.outcome, Ok(true))
+    }
 }

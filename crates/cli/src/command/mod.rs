@@ -30,6 +30,8 @@ mod invite;
 mod keys;
 mod kv;
 mod load;
+mod load_mode;
+mod load_order;
 mod manual;
 mod migrate;
 mod mongod;

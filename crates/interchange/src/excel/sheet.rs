@@ -2,13 +2,20 @@
 //!
 //! A formula is never evaluated: its cell has the result that the workbook stores.
 
-use super::style::Style;
+use super::format::NumberFormat;
+use super::merged::{MergedRanges, Repeater, column};
 use super::workbook::Workbook;
-use super::xml::{Tag, Xml, attribute, damaged};
+use super::xml::{Tag, Xml, attribute, damaged, is_set};
 use crate::buffer::RECORD_BYTES_MAX;
+use crate::date::WrittenDate;
+use crate::options::ReadOptions;
 use crate::problem::{Error, Problem, Tally};
 use crate::source::Source;
-use crate::table::{CELLS_MAX, Marking, Row, Rows};
+use crate::table::{CELLS_MAX, Heading, Marking, Row, Rows, Survey};
+
+/// All rows together may have this many bytes, or this multiple of the file. A few bytes can repeat a long text, or skip thousands of cells.
+const ROWS_BYTES_FREE: u64 = 1 << 30;
+const ROWS_RATIO_MAX: u64 = 1000;
 
 /// The value of a cell's attribute `t`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,8 +41,22 @@ pub(crate) struct Sheet<'a> {
     /// The content of the current cell, as it is stored and as text.
     stored: String,
     text: String,
-    /// Formulas without a stored result.
+    bytes_left: u64,
+    repeater: Repeater<'a>,
+    /// Only the survey has it, and collects `merged`.
+    heading: Option<&'a Heading>,
+    merged: MergedRanges,
+    doubts: Doubts,
+}
+
+/// Where the rows may differ from what a spreadsheet shows.
+#[derive(Default)]
+struct Doubts {
+    /// Formulas without a stored result, and those with the result 0, which libraries store in its place.
     uncomputed: Tally,
+    zeros: Tally,
+    has_other_results: bool,
+    hidden: Tally,
 }
 
 impl<'a> Sheet<'a> {
@@ -45,21 +66,52 @@ impl<'a> Sheet<'a> {
         skip_lines: u64,
         verbatim: bool,
     ) -> Result<Sheet<'a>, Error> {
-        let xml = Xml::new(workbook.sheet.open(source)?);
-        let (stored, text) = (String::new(), String::new());
-        Ok(Sheet { xml, workbook, skip_lines, verbatim, line: 0, stored, text, uncomputed: Tally::default() })
+        Ok(Sheet {
+            bytes_left: ROWS_BYTES_FREE.max(source.complete()?.saturating_mul(ROWS_RATIO_MAX)),
+            xml: Xml::open(source, &workbook.sheet)?,
+            workbook,
+            skip_lines,
+            verbatim,
+            line: 0,
+            stored: String::new(),
+            text: String::new(),
+            repeater: Repeater::new(&workbook.spans),
+            heading: None,
+            merged: MergedRanges::default(),
+            doubts: Doubts::default(),
+        })
     }
 
-    pub(crate) fn warning(&self) -> Option<Problem> {
-        let text = format!("a formula has no stored result, so its cell is empty: {}", self.uncomputed);
-        self.uncomputed.any().then(|| Problem::new(text))
+    /// The first pass. It leaves the merged cells in `workbook`.
+    pub(crate) fn survey(
+        source: &mut Source,
+        workbook: &mut Workbook,
+        skip_lines: u64,
+        heading: &Heading,
+        options: &ReadOptions,
+        warnings: &mut Vec<Problem>,
+    ) -> Result<Survey, Error> {
+        let (survey, merged, doubts) = {
+            let mut rows = Sheet::open(source, workbook, skip_lines, options.verbatim)?;
+            rows.heading = Some(heading);
+            (Survey::run(&mut rows, heading, options)?, rows.merged, rows.doubts)
+        };
+        warnings.extend(doubts.uncomputed.warning("a formula has no stored result, so its cell is empty"));
+        if workbook.properties.needs_computing && !doubts.has_other_results {
+            warnings.extend(
+                doubts.zeros.warning("all formulas have the result 0, and may never have been computed"),
+            );
+        }
+        warnings.extend(doubts.hidden.warning("rows that are hidden or filtered out are imported too"));
+        workbook.spans = merged.conclude(warnings);
+        Ok(survey)
     }
 
     /// Reads the rest of a `row` element.
     fn row(&mut self, row: &mut Row) -> Result<(), Error> {
         let (mut bytes, mut next_position) = (row.begin(self.line), 0);
         while let Some(tag) = self.xml.next()? {
-            let (position, storage, style) = match tag {
+            let (position, storage, format) = match tag {
                 Tag::Close(tag) if tag.local_name().as_ref() == b"row" => break,
                 Tag::Open(tag) if tag.local_name().as_ref() == b"c" => {
                     let storage = match &*attribute(&tag, b"t") {
@@ -70,13 +122,13 @@ impl<'a> Sheet<'a> {
                         "e" => Storage::Error,
                         _ => Storage::Number,
                     };
-                    let style = self.workbook.styles.get(attribute(&tag, b"s").parse().unwrap_or(0_usize));
-                    (column(&attribute(&tag, b"r")), storage, style.copied().unwrap_or(Style::Number))
+                    let format = self.workbook.formats.get(attribute(&tag, b"s").parse().unwrap_or(0_usize));
+                    (column(&attribute(&tag, b"r")), storage, format.copied().unwrap_or_default())
                 }
                 _ => continue,
             };
-            let position = position.unwrap_or(next_position);
-            self.cell(storage, style)?;
+            let position = position.map_or(next_position, usize::from);
+            let marking = self.cell(storage, &format)?;
             if position < next_position || bytes.len() > RECORD_BYTES_MAX {
                 return Err(damaged(format!("the cells of row {} are out of order, or too long", self.line)));
             }
@@ -89,10 +141,13 @@ impl<'a> Sheet<'a> {
                 row.end_cell(&bytes, Marking::Bare);
             }
             bytes.extend_from_slice(self.text.as_bytes());
-            let is_text = matches!(storage, Storage::Shared | Storage::Text);
-            row.end_cell(&bytes, if is_text { Marking::Text } else { Marking::Bare });
+            row.end_cell(&bytes, marking);
         }
         row.finish(bytes);
+        self.repeater.fill(row)?;
+        self.bytes_left = self.bytes_left.checked_sub(row.memory_bytes() as u64).ok_or_else(|| {
+            Error::content(format!("the rows have more than {ROWS_RATIO_MAX} times the size of the workbook; save the sheet as CSV"))
+        })?;
         if !self.verbatim {
             row.tidy(false);
         }
@@ -100,7 +155,8 @@ impl<'a> Sheet<'a> {
     }
 
     /// Reads the rest of a `c` element into `text`.
-    fn cell(&mut self, storage: Storage, style: Style) -> Result<(), Error> {
+    fn cell(&mut self, storage: Storage, format: &NumberFormat) -> Result<Marking, Error> {
+        let (mut has_formula, mut has_value) = (false, false);
         self.stored.clear();
         self.text.clear();
         while let Some(tag) = self.xml.next()? {
@@ -112,33 +168,44 @@ impl<'a> Sheet<'a> {
                 },
                 _ => continue,
             };
+            has_formula |= is_formula;
+            has_value |= !is_formula;
             let out = if is_formula { &mut self.text } else { &mut self.stored };
             out.clear();
             self.xml.text(is_rich, out)?;
         }
-        if self.stored.is_empty() && !self.text.is_empty() && storage == Storage::Number {
-            self.uncomputed.add(&self.text, self.line);
+        match self.stored.as_str() {
+            _ if !has_formula => {}
+            "" if !has_value || storage != Storage::Text => self.doubts.uncomputed.add(&self.text, self.line),
+            "0" => self.doubts.zeros.add(&self.text, self.line),
+            _ => self.doubts.has_other_results = true,
         }
         self.text.clear();
         let stored = self.stored.as_str();
         match storage {
             _ if stored.is_empty() => {}
-            Storage::Number => style.write(stored.trim(), self.workbook.is_1904, &mut self.text),
-            Storage::Shared => {
-                let shared =
-                    stored.trim().parse().ok().and_then(|position| self.workbook.shared_string(position));
-                self.text.push_str(
-                    shared.ok_or_else(|| damaged(format!("a text of row {} is missing", self.line)))?,
+            Storage::Number if let Ok(number) = stored.trim().parse() => {
+                format.style(number).write(
+                    number,
+                    stored.trim(),
+                    self.workbook.properties.is_1904,
+                    &mut self.text,
                 );
+                return Ok(Marking::Number);
             }
-            Storage::Bool => {
-                self.text.push_str(if matches!(stored, "0" | "false") { "false" } else { "true" })
+            Storage::Shared => self.workbook.strings.get(stored.trim(), self.line, &mut self.text)?,
+            Storage::Bool => self.text.push_str(match stored.trim() {
+                "0" => "false",
+                "1" | "-1" => "true",
+                word => word,
+            }),
+            Storage::Date if WrittenDate::read(stored).is_some_and(|date| !date.has_zone) => {
+                let rest = ["T00:00:00Z", ":00Z"].get(stored.matches(':').count());
+                self.text.extend([stored, rest.copied().unwrap_or("Z")])
             }
-            Storage::Date if stored.len() == 10 => self.text.extend([stored, "T00:00:00Z"]),
-            Storage::Date if stored.contains('T') => self.text.extend([stored.trim_end_matches('Z'), "Z"]),
-            Storage::Text | Storage::Error | Storage::Date => self.text.push_str(stored),
+            Storage::Number | Storage::Text | Storage::Error | Storage::Date => self.text.push_str(stored),
         }
-        Ok(())
+        Ok(if matches!(storage, Storage::Shared | Storage::Text) { Marking::Text } else { Marking::Bare })
     }
 }
 
@@ -146,19 +213,22 @@ impl Rows for Sheet<'_> {
     fn next(&mut self, row: &mut Row) -> Result<bool, Error> {
         while let Some(tag) = self.xml.next()? {
             let Tag::Open(tag) = tag else { continue };
-            if tag.local_name().as_ref() == b"row" {
-                self.line = attribute(&tag, b"r").parse::<u32>().map_or(self.line + 1, u64::from);
-                if self.line > self.skip_lines {
-                    return self.row(row).map(|()| true);
+            match (tag.local_name().as_ref(), self.heading) {
+                (b"mergeCell", Some(heading)) => self.merged.add(&attribute(&tag, b"ref"), heading)?,
+                (b"row", heading) => {
+                    self.line = attribute(&tag, b"r").parse::<u32>().map_or(self.line + 1, u64::from);
+                    if self.line > self.skip_lines {
+                        let is_hidden = heading.is_some() && is_set(&tag, b"hidden");
+                        self.row(row)?;
+                        if is_hidden && !row.is_blank() {
+                            self.doubts.hidden.add(row.cell(0).text, row.line);
+                        }
+                        return Ok(true);
+                    }
                 }
+                _ => {}
             }
         }
         Ok(false)
     }
-}
-
-/// The position of the column in a reference such as `AB12`, which has up to three letters.
-fn column(reference: &str) -> Option<usize> {
-    let letters = reference.bytes().take(3).take_while(u8::is_ascii_uppercase);
-    letters.fold(0, |number, letter| number * 26 + usize::from(letter - b'A') + 1).checked_sub(1)
 }

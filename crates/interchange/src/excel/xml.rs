@@ -7,10 +7,15 @@ use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::buffer::RECORD_BYTES_MAX;
-use crate::problem::Error;
+use crate::problem::{Error, excerpt};
+use crate::source::Source;
+use crate::zip::Entry;
 
 /// Longest opening tag. The parser keeps the names of all open elements.
 const TAG_BYTES_MAX: usize = 64 << 10;
+/// A part may have this many bytes, or this multiple of the whole file. Deflate shrinks a real sheet to about a tenth.
+const PART_BYTES_FREE: u64 = 256 << 20;
+const PART_RATIO_MAX: u64 = 100;
 
 /// An opening or a closing tag.
 pub(super) enum Tag<'t> {
@@ -29,10 +34,18 @@ pub(super) struct Xml<'a> {
 }
 
 impl<'a> Xml<'a> {
-    pub(super) fn new(part: Box<dyn Read + 'a>) -> Xml<'a> {
+    pub(super) fn open(source: &'a mut Source, entry: &Entry) -> Result<Xml<'a>, Error> {
+        if entry.bytes > PART_BYTES_FREE.max(source.complete()?.saturating_mul(PART_RATIO_MAX)) {
+            let (name, bytes) = (excerpt(&entry.name), entry.bytes);
+            return Err(Error::content(format!(
+                "{name} unpacks to {bytes} bytes, more than {PART_RATIO_MAX} times the workbook; save the sheet as CSV"
+            )));
+        }
+        // The stated length may be false. Asking for one more byte compares the checksum.
+        let part: Box<dyn Read> = Box::new(entry.open(source)?.take(entry.bytes.saturating_add(1)));
         let mut reader = quick_xml::Reader::from_reader(BufReader::with_capacity(1 << 16, part).take(0));
         reader.config_mut().expand_empty_elements = true;
-        Xml { reader, buffer: Vec::new(), depth: 0 }
+        Ok(Xml { reader, buffer: Vec::new(), depth: 0 })
     }
 
     fn event(&mut self) -> Result<Event<'_>, Error> {
@@ -108,10 +121,12 @@ impl<'a> Xml<'a> {
 fn unescape(mut text: &str, out: &mut String) {
     while let Some((before, after)) = text.split_once("_x") {
         out.push_str(before);
-        let code =
-            after.split_at_checked(4).filter(|(hex, _)| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
-        let escape = code.and_then(|(hex, rest)| {
-            Some((char::from_u32(u32::from_str_radix(hex, 16).ok()?)?, rest.strip_prefix('_')?))
+        let escape = code_unit(after).and_then(|(unit, rest)| match char::from_u32(unit.into()) {
+            Some(character) => Some((character, rest)),
+            None => {
+                let (low, rest) = code_unit(rest.strip_prefix("_x")?)?;
+                Some((char::decode_utf16([unit, low]).next()?.ok()?, rest))
+            }
         });
         match escape {
             Some((character, _)) => out.push(character),
@@ -122,10 +137,21 @@ fn unescape(mut text: &str, out: &mut String) {
     out.push_str(text);
 }
 
+/// The UTF-16 unit of the `000D_` at the start of `text`, and the rest.
+fn code_unit(text: &str) -> Option<(u16, &str)> {
+    let (hex, rest) =
+        text.split_at_checked(4).filter(|(hex, _)| hex.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+    Some((u16::from_str_radix(hex, 16).ok()?, rest.strip_prefix('_')?))
+}
+
 /// The value of an attribute, or an empty text.
 pub(super) fn attribute<'t>(tag: &'t BytesStart<'_>, name: &[u8]) -> std::borrow::Cow<'t, str> {
     let found = tag.attributes().with_checks(false).flatten().find(|it| it.key.local_name().as_ref() == name);
     found.and_then(|found| found.normalized_value(XmlVersion::Implicit1_0).ok()).unwrap_or_default()
+}
+
+pub(super) fn is_set(tag: &BytesStart<'_>, name: &[u8]) -> bool {
+    matches!(&*attribute(tag, name), "1" | "true")
 }
 
 pub(super) fn damaged(reason: impl std::fmt::Display) -> Error {

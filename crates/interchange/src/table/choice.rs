@@ -5,6 +5,7 @@
 use super::column::Column;
 use super::header::Heading;
 use super::profile::{Numbers, Profile, TextHint};
+use crate::date::USUAL_FIRST_YEAR;
 use crate::options::{ColumnType, DateOrder, DecimalMark, ReadOptions};
 use crate::problem::{Problem, Setting, Tally, excerpt};
 
@@ -50,9 +51,7 @@ impl<'c> Chooser<'c> {
     }
 
     pub(super) fn column(&mut self, name: String, profile: &Profile) -> Result<Column, Problem> {
-        // A workbook stores numbers with a point in every country.
-        let given_mark =
-            if self.delimiter.is_some() { self.options.decimal_mark } else { Some(DecimalMark::Point) };
+        let given_mark = self.options.decimal_mark;
         let known_mark = given_mark.or(profile.evident_mark()).or(self.evident_mark);
         // Spreadsheets write semicolons where the comma is the decimal mark.
         let usual_mark = if self.delimiter == Some(b';') { DecimalMark::Comma } else { DecimalMark::Point };
@@ -62,6 +61,7 @@ impl<'c> Chooser<'c> {
             remark: None,
             mark: known_mark.unwrap_or(usual_mark),
             order: None,
+            first_year: self.options.first_year.unwrap_or(USUAL_FIRST_YEAR),
             omits_missing: false,
             omits_nulls: profile.nulls.any(),
             has_empty_strings: false,
@@ -75,11 +75,17 @@ impl<'c> Chooser<'c> {
             ColumnType::String => column.has_empty_strings = self.do_quotes_mean_text,
             ColumnType::Date => column.order = self.date_order(&column.name, profile)?,
             ColumnType::Bool | ColumnType::ObjectId => {}
-            _ => self.explain_numbers(&mut column, profile, given_mark.is_some(), known_mark.is_some()),
+            _ => self.explain_numbers(&mut column, profile, known_mark.is_some()),
         }
         if profile.given.is_none() && column.kind != ColumnType::String && profile.missing.any() {
             column.omits_missing = true;
             self.warn(&column, format!("has no value for {}", profile.missing), Setting::Missing);
+        }
+        if profile.dates.short_years.any() && self.options.first_year.is_none() {
+            let (last, dates) = (USUAL_FIRST_YEAR + 99, &profile.dates.short_years);
+            let text =
+                format!("has years of two digits, which are read as {USUAL_FIRST_YEAR} to {last}: {dates}");
+            self.warn(&column, text, Setting::FirstYear);
         }
         if column.omits_nulls {
             self.warn(&column, format!("has no value for {}", profile.nulls), Setting::Missing);
@@ -104,7 +110,7 @@ impl<'c> Chooser<'c> {
             return ColumnType::String;
         };
         let as_type = Setting::Type(column.name.clone(), kind);
-        let marked = profile.declared + if self.do_quotes_mean_text { profile.quoted } else { 0 };
+        let marked = profile.declared.count + if self.do_quotes_mean_text { profile.quoted } else { 0 };
         if kind == ColumnType::String {
             let remark = |what| Problem::new(format!("{} {what}", usual.first));
             let as_type = |kind| Setting::Type(column.name.clone(), kind);
@@ -118,7 +124,7 @@ impl<'c> Chooser<'c> {
         }
         // A value such as "1,5" needs its quotes, and so says nothing.
         if marked == values || (marked > 0 && !profile.has_bare) {
-            if !self.has_bare && profile.declared == 0 {
+            if !self.has_bare && !profile.declared.any() {
                 self.warn(
                     column,
                     format!("is text, because {} has quotes and the header has none", usual.first),
@@ -142,7 +148,17 @@ impl<'c> Chooser<'c> {
             }
             return ColumnType::String;
         }
-        match kind {
+        // The spreadsheet has not taken these texts for numbers, so their marks may be those of another country.
+        let foreign = &profile.with_comma.marked;
+        if self.delimiter.is_none() && self.options.decimal_mark.is_none() && foreign.any() {
+            self.warn(
+                column,
+                format!("is text, because it has text cells among its numbers: {foreign}"),
+                Setting::DecimalMark,
+            );
+            return ColumnType::String;
+        }
+        let kind = match kind {
             ColumnType::Double => self.infer_number(column, profile.with(column.mark)),
             ColumnType::Date if profile.too_precise.any() => {
                 let text =
@@ -151,7 +167,12 @@ impl<'c> Chooser<'c> {
                 ColumnType::String
             }
             kind => kind,
+        };
+        if self.delimiter.is_none() && kind != ColumnType::String && profile.declared.any() {
+            let text = format!("has text cells that are converted to {}: {}", kind.name(), profile.declared);
+            self.warn(column, text, Setting::Type(column.name.clone(), ColumnType::String));
         }
+        kind
     }
 
     fn infer_number(&mut self, column: &mut Column, numbers: &Numbers) -> ColumnType {
@@ -204,36 +225,36 @@ impl<'c> Chooser<'c> {
         }
     }
 
-    fn explain_numbers(
-        &mut self,
-        column: &mut Column,
-        profile: &Profile,
-        is_mark_given: bool,
-        is_mark_known: bool,
-    ) {
+    fn explain_numbers(&mut self, column: &mut Column, profile: &Profile, is_mark_known: bool) {
         let numbers = profile.with(column.mark);
         let is_comma = column.mark == DecimalMark::Comma;
-        if !numbers.marked.any() || !(is_comma || numbers.has_groups) {
+        // A program that writes `3` does not write `1.200` for 1.2. And in a workbook, such a text is not the program's.
+        let is_point_doubtful = profile.evident_mark().is_none()
+            && (self.delimiter.is_none() || (numbers.padded.any() && numbers.has_unmarked));
+        if !numbers.marked.any() || !(is_comma || numbers.has_groups || is_point_doubtful) {
             return;
         }
         let reading = match is_comma {
             true => "a decimal comma, and points between thousands",
             false => "a decimal point, and commas between thousands",
         };
-        let example = &numbers.marked.first;
-        let is_comma_doubtful = match self.delimiter {
-            Some(b';') => false,
-            // Between commas, "1,2" may be a list.
-            Some(b',') => true,
-            // So may the cells of the other column from which the mark is taken.
-            _ => profile.evident_mark().is_none(),
-        };
-        if !is_mark_known || (is_comma && !is_mark_given && is_comma_doubtful) {
-            self.warn(
-                column,
-                format!("is ambiguous: {example} is read with {reading}"),
-                Setting::DecimalMark,
-            );
+        let is_between_semicolons = self.delimiter == Some(b';');
+        // Only a column with both marks, as in `1,234.5`, cannot have lists such as `80,443` or codes such as `1.200.300`.
+        let may_be_text = profile.given.is_none()
+            && match (numbers.has_groups, numbers.has_fractions) {
+                (true, true) => false,
+                (true, false) => !is_comma || profile.evident_mark().is_some(),
+                (false, _) => is_comma && !is_between_semicolons,
+            };
+        // The column from which the mark is taken may have such lists.
+        let is_borrowed = is_comma && !is_between_semicolons && profile.evident_mark().is_none();
+        if self.options.decimal_mark.is_none() && (!is_mark_known || may_be_text || is_borrowed) {
+            let other = if may_be_text { ", but may be a list or a code" } else { "" };
+            let text = format!("is ambiguous: {} is read with {reading}{other}", numbers.marked.first);
+            self.warn(column, text, Setting::DecimalMark);
+            if may_be_text && let Some(warning) = self.warnings.last_mut() {
+                warning.settings.push(Setting::Type(column.name.clone(), ColumnType::String));
+            }
         } else {
             column.remark.get_or_insert_with(|| Problem::new(format!("with {reading}")));
         }
@@ -250,7 +271,8 @@ impl<'c> Chooser<'c> {
                 )
             }
             (None, None) if dates.ambiguous.any() => {
-                format!("{} may have the day or the month first", dates.ambiguous.first)
+                let year = if dates.short_years.any() { ", the year" } else { "" };
+                format!("{} may have the day{year} or the month first", dates.ambiguous.first)
             }
             (None, others) => return Ok(others.filter(|_| dates.ambiguous.any())),
             (order, _) => return Ok(order),

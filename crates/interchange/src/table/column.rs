@@ -25,6 +25,7 @@ pub struct Column {
     pub remark: Option<Problem>,
     pub(super) mark: DecimalMark,
     pub(super) order: Option<DateOrder>,
+    pub(super) first_year: u16,
     /// Whether it has words such as `NA`, which are omitted.
     pub(super) omits_missing: bool,
     /// Whether it has a bare `\N`, which is omitted even among text.
@@ -72,17 +73,17 @@ impl Column {
         let text = cell.text;
         Some(match kind {
             ColumnType::String => out.string(text),
-            ColumnType::Int => out.int(self.plain(text, scratch).parse().ok()?),
-            ColumnType::Long => out.long(self.plain(text, scratch).parse().ok()?),
-            ColumnType::Double => out.double(self.plain(text, scratch).parse().ok()?),
-            ColumnType::Decimal => out.decimal(self.plain(text, scratch).parse().ok()?),
+            ColumnType::Int => out.int(number::whole(self.plain(cell, scratch)).parse().ok()?),
+            ColumnType::Long => out.long(number::whole(self.plain(cell, scratch)).parse().ok()?),
+            ColumnType::Double => out.double(self.plain(cell, scratch).parse().ok()?),
+            ColumnType::Decimal => out.decimal(self.plain(cell, scratch).parse().ok()?),
             ColumnType::Bool => {
                 let is_in = |words: [&str; 5]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
                 out.boolean(
                     class::boolean(text).or_else(|| (is_in(TRUE) || is_in(FALSE)).then(|| is_in(TRUE)))?,
                 )
             }
-            ColumnType::Date => out.date(WrittenDate::read(text)?.milliseconds(self.order)?),
+            ColumnType::Date => out.date(WrittenDate::read(text)?.milliseconds(self.order, self.first_year)?),
             ColumnType::ObjectId => out.object_id(class::object_id(text)?),
             ColumnType::Auto
                 if text.starts_with(['{', '['])
@@ -99,8 +100,9 @@ impl Column {
     }
 
     /// The number in the form that `str::parse` accepts. A text without a fraction, such as `NaN` or `1.`, is left to that.
-    fn plain<'t>(&self, text: &'t str, scratch: &'t mut Scratch) -> &'t str {
-        let mut read = |text: &str| number::read(text, self.mark, &mut scratch.plain);
+    fn plain<'t>(&self, cell: Cell<'t>, scratch: &'t mut Scratch) -> &'t str {
+        let text = cell.text;
+        let mut read = |text: &str| number::read(text, cell.mark(self.mark), &mut scratch.plain);
         match read(text).or_else(|| read(&number::undecorated(text))) {
             Some(_) => &scratch.plain,
             None if text.as_bytes().windows(2).any(|pair| matches!(pair, [b'.', b'0'..=b'9'])) => "",
@@ -119,15 +121,17 @@ impl Column {
             Class::Instant => ColumnType::Date,
             Class::ObjectId => ColumnType::ObjectId,
             Class::Json | Class::Missing | Class::Text => ColumnType::String,
-            Class::Number => match (number::read(cell.text, self.mark, &mut scratch.plain), &scratch.plain) {
-                (Some(spelling), _) if spelling.is_code || spelling.is_doubtful => ColumnType::String,
-                (Some(_), plain) if plain.parse::<i32>().is_ok() => ColumnType::Int,
-                (Some(_), plain) if plain.parse::<i64>().is_ok() => ColumnType::Long,
-                (Some(spelling), plain) if !spelling.is_integer() && number::fits_double(plain) => {
-                    ColumnType::Double
+            Class::Number => {
+                match (number::read(cell.text, cell.mark(self.mark), &mut scratch.plain), &scratch.plain) {
+                    (Some(spelling), _) if spelling.is_code || spelling.is_doubtful => ColumnType::String,
+                    (Some(_), plain) if plain.parse::<i32>().is_ok() => ColumnType::Int,
+                    (Some(_), plain) if plain.parse::<i64>().is_ok() => ColumnType::Long,
+                    (Some(spelling), plain) if !spelling.is_integer() && number::fits_double(plain) => {
+                        ColumnType::Double
+                    }
+                    _ => ColumnType::String,
                 }
-                _ => ColumnType::String,
-            },
+            }
         }
     }
 }

@@ -34,6 +34,8 @@ pub(crate) struct QuoteUse {
     is_deliberate: bool,
     /// Quoted cells with both tabs and line ends, which may be several rows between two unrelated quotes.
     merged: Tally,
+    /// The same between other delimiters, which real cells have too: rows whose lines each look like a row.
+    joined: Tally,
 }
 
 impl QuoteUse {
@@ -56,10 +58,10 @@ impl QuoteUse {
         [
             ("a quote does not enclose its cell", &self.stray),
             ("a quoted cell has tabs and line ends", &self.merged),
+            ("two quotes, which may be ditto or inch marks, join lines that look like rows", &self.joined),
         ]
         .into_iter()
-        .filter(|(_, tally)| tally.any())
-        .map(|(what, tally)| Problem::new(format!("{what}: {tally}")).see(Setting::Quotes))
+        .filter_map(|(what, tally)| Some(tally.warning(what)?.see(Setting::Quotes)))
     }
 }
 
@@ -119,6 +121,11 @@ impl Rows for Delimited<'_> {
                 self.quote_use.note(oddity, cell, row.line);
             }
             row.finish(bytes);
+            if let Some(lines) = window.get(..length)
+                && joins_rows(row, lines, self.dialect.delimiter)
+            {
+                self.quote_use.note(Oddity::Joined, lines.get(..256).unwrap_or(lines), row.line);
+            }
             if !self.dialect.verbatim {
                 row.tidy(true);
             }
@@ -130,6 +137,26 @@ impl Rows for Delimited<'_> {
     }
 }
 
+/// Whether the `lines` of a row may be rows of their own: if a cell begins and ends with a quote that stands alone between delimiters, or
+/// if each line has as many cells as the row.
+fn joins_rows(row: &Row, lines: &[u8], delimiter: u8) -> bool {
+    if row.next_line == row.line + 1 || row.fault.is_some() || delimiter == b'\t' {
+        return false;
+    }
+    let (mark, ends) = (char::from(delimiter), ['\n', '\r']);
+    let Some(text) = row.cells().map(|cell| cell.text.trim_matches(' ')).find(|text| text.contains(ends))
+    else {
+        return false;
+    };
+    let stand_alone = text.starts_with([mark, '\n', '\r']) && text.ends_with([mark, '\n', '\r']);
+    if row.len() == 1 || (stand_alone && (text.starts_with(mark) || text.ends_with(mark))) {
+        return stand_alone;
+    }
+    let mut lines = lines.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
+    // A doubled quote shows that the writer knew the rules.
+    !text.contains('"') && lines.all(|line| memchr::memchr_iter(delimiter, line).count() + 1 == row.len())
+}
+
 /// Something about a quoted cell that [`QuoteUse`] counts, once its row is complete.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Oddity {
@@ -137,6 +164,7 @@ enum Oddity {
     Escaped,
     Deliberate,
     Merged,
+    Joined,
 }
 
 impl QuoteUse {
@@ -145,6 +173,7 @@ impl QuoteUse {
         match oddity {
             Oddity::Deliberate => self.is_deliberate |= !self.stray.any(),
             Oddity::Merged => self.merged.add(&text(), line),
+            Oddity::Joined => self.joined.add(&text(), line),
             Oddity::Stray | Oddity::Escaped => {
                 self.is_escaped |= oddity == Oddity::Escaped && !self.stray.any();
                 self.stray.add(&text(), line);

@@ -11,6 +11,7 @@ mod dialect;
 mod column;
 mod profile;
 mod choice;
+mod path;
 mod shape;
 
 use std::collections::HashSet;
@@ -25,10 +26,10 @@ pub use column::Column;
 pub(crate) use delimited::{Delimited, Dialect};
 pub(crate) use dialect::Trial;
 pub(crate) use header::Heading;
+pub(crate) use path::is_path;
 use profile::Profile;
 pub(crate) use row::{CELLS_MAX, Marking, Row, Rows, sample};
 use shape::Shape;
-pub(crate) use shape::is_path;
 
 /// What a row with sums begins with, in lower case.
 const TOTALS: [&str; 7] = ["total", "totals", "grand total", "sum", "summe", "gesamt", "subtotal"];
@@ -64,7 +65,8 @@ impl Survey {
         let new_profile = |name: &String| Profile { given, is_id: name == "_id", ..Profile::default() };
         let mut profiles: Vec<Profile> = names.iter().map(new_profile).collect();
         for (name, kind) in &options.types {
-            let Some((_, profile)) = names.iter().zip(&mut profiles).find(|(known, _)| *known == name) else {
+            let Some(profile) = position_of(name, &names).and_then(|position| profiles.get_mut(position))
+            else {
                 return Err(Error::Options(Problem::new(format!(
                     "a type is given, but there is no column {name:?}"
                 ))));
@@ -131,7 +133,7 @@ impl Survey {
         }
         Ok(Table {
             has_header: heading.has_header,
-            shape: Shape::new(columns, options.flat, options.missing.clone().unwrap_or_default()),
+            shape: Shape::new(columns, options, warnings),
             cut_line: self.cut_line.filter(|_| delimiter.is_some() && self.short.count == 1),
         })
     }
@@ -179,6 +181,12 @@ fn each_row(
         }
     }
     Ok(())
+}
+
+/// The column with this name, or else the only one that has it in another letter case.
+fn position_of(name: &str, names: &[String]) -> Option<usize> {
+    let mut alike = names.iter().enumerate().filter(|(_, known)| known.to_lowercase() == name.to_lowercase());
+    names.iter().position(|known| known == name).or_else(|| Some(alike.next().xor(alike.next())?.0))
 }
 
 /// Names the columns without a name after their positions.

@@ -17,6 +17,7 @@ pub(super) struct Numbers {
     pub(super) misfits: Tally,
     /// Numbers with a point or a comma, which mean something else with the other mark.
     pub(super) marked: Tally,
+    pub(super) has_unmarked: bool,
     pub(super) codes: Tally,
     pub(super) doubtful: Tally,
     pub(super) has_fractions: bool,
@@ -32,12 +33,15 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    fn add(&mut self, text: &str, line: u64, mark: DecimalMark, plain: &mut String) {
-        let Some(spelling) = number::read(text, mark, plain) else {
+    fn add(&mut self, cell: Cell<'_>, line: u64, mark: DecimalMark, plain: &mut String) {
+        let text = cell.text;
+        let Some(spelling) = number::read(text, cell.mark(mark), plain) else {
             let tally = if number::infinity(text).is_some() { &mut self.doubtful } else { &mut self.misfits };
             return tally.add(text, line);
         };
-        if spelling.scale > 0 || matches!(spelling.separator, Some('.' | ',')) {
+        if spelling.scale == 0 && !matches!(spelling.separator, Some('.' | ',')) {
+            self.has_unmarked = true;
+        } else if cell.marking != Marking::Number {
             self.marked.add(text, line);
         }
         if spelling.is_code {
@@ -82,6 +86,7 @@ pub(super) struct Dates {
     pub(super) day_first: Tally,
     pub(super) month_first: Tally,
     pub(super) ambiguous: Tally,
+    pub(super) short_years: Tally,
 }
 
 /// See the module's comment.
@@ -100,7 +105,7 @@ pub(super) struct Profile {
     pub(super) nulls: Tally,
     /// The numbers of values that have needless quotes, and that the file declares as text.
     pub(super) quoted: u64,
-    pub(super) declared: u64,
+    pub(super) declared: Tally,
     /// The cells of each class.
     pub(super) numbers: Tally,
     pub(super) bools: Tally,
@@ -126,7 +131,7 @@ impl Profile {
         match cell.marking {
             _ if self.has_bare => {}
             Marking::Bare if is_missing(text) => self.is_foreign = true,
-            Marking::Bare => self.has_bare = true,
+            Marking::Bare | Marking::Number => self.has_bare = true,
             Marking::QuotedNeedlessly if !self.is_foreign => {
                 self.is_foreign = !has_syntax(text) && !is_deceptive(text, self.is_id, scratch);
             }
@@ -141,12 +146,12 @@ impl Profile {
             _ => Class::of(text, self.is_id, scratch),
         };
         if class == Class::Text && self.given.is_some_and(|given| given != ColumnType::Auto) {
-            return self.add_number(&number::undecorated(text), line, scratch);
+            return self.add_number(Cell { text: &number::undecorated(text), ..cell }, line, scratch);
         }
         let tally = match class {
             Class::Missing if finds_missing => return self.missing.add(text, line),
             Class::Number => {
-                self.add_number(text, line, scratch);
+                self.add_number(cell, line, scratch);
                 &mut self.numbers
             }
             Class::Instant => {
@@ -165,12 +170,14 @@ impl Profile {
         };
         tally.add(text, line);
         self.quoted += u64::from(cell.marking == Marking::QuotedNeedlessly);
-        self.declared += u64::from(cell.marking == Marking::Text);
+        if cell.marking == Marking::Text {
+            self.declared.add(text, line);
+        }
     }
 
-    fn add_number(&mut self, text: &str, line: u64, scratch: &mut Scratch) {
-        self.with_point.add(text, line, DecimalMark::Point, &mut scratch.plain);
-        self.with_comma.add(text, line, DecimalMark::Comma, &mut scratch.plain);
+    fn add_number(&mut self, cell: Cell<'_>, line: u64, scratch: &mut Scratch) {
+        self.with_point.add(cell, line, DecimalMark::Point, &mut scratch.plain);
+        self.with_comma.add(cell, line, DecimalMark::Comma, &mut scratch.plain);
     }
 
     fn add_date(&mut self, text: &str, line: u64) {
@@ -179,7 +186,10 @@ impl Profile {
             Some(DateOrder::DayFirst) => self.dates.day_first.add(text, line),
             Some(DateOrder::MonthFirst) => self.dates.month_first.add(text, line),
             None if date.is_ambiguous() => self.dates.ambiguous.add(text, line),
-            None => {}
+            _ => {}
+        }
+        if date.has_short_year {
+            self.dates.short_years.add(text, line);
         }
         if date.is_too_precise {
             self.too_precise.add(text, line);
@@ -219,7 +229,8 @@ impl TextHint {
             Some((amount, unit)) if unit.len() <= 3 && unit.chars().all(char::is_alphabetic) => amount,
             _ => text.trim_end_matches('%').trim_end(),
         };
-        match WrittenDate::read(text) {
+        // `1.2.10` is rather a version.
+        match WrittenDate::read(text).filter(|date| !date.has_short_year || !text.contains('.')) {
             Some(_) => TextHint::Date,
             None if is_number(&number::undecorated(text)) => TextHint::Amount,
             None if is_number(before_unit) => TextHint::NumberWithUnit,

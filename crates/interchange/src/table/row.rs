@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use crate::encoding::invalid_text;
 use crate::formula;
+use crate::options::DecimalMark;
 use crate::problem::{Error, Problem};
 
 /// Most cells in a row.
@@ -20,6 +21,8 @@ pub(crate) enum Marking {
     QuotedNeedlessly,
     /// It is text: by its type in a workbook, or by the apostrophe before a formula.
     Text,
+    /// It is a number in a workbook, and so has a decimal point in every country.
+    Number,
 }
 
 impl Marking {
@@ -35,6 +38,11 @@ pub(crate) struct Cell<'r> {
 }
 
 impl Cell<'_> {
+    /// Its decimal mark, in a column whose texts have `written`.
+    pub(super) fn mark(self, written: DecimalMark) -> DecimalMark {
+        if self.marking == Marking::Number { DecimalMark::Point } else { written }
+    }
+
     /// Whether it is the null of PostgreSQL's and MySQL's text files.
     pub(super) fn is_null(self) -> bool {
         self.marking == Marking::Bare && self.text == "\\N"
@@ -88,6 +96,10 @@ impl Row {
     /// The number of cells that are not empty.
     pub(crate) fn filled(&self) -> usize {
         self.cells.iter().filter(|(range, _)| !range.is_empty()).count()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.text.len() + size_of_val(self.cells.as_slice())
     }
 
     pub(crate) fn is_blank(&self) -> bool {
@@ -146,7 +158,7 @@ pub(crate) fn sample(rows: &mut dyn Rows) -> Result<Vec<Row>, Error> {
     let (mut sample, mut row, mut bytes) = (Vec::new(), Row::default(), 0);
     while sample.len() < ROWS && bytes < BYTES && rows.next(&mut row)? {
         if !row.is_blank() {
-            bytes += row.text.len() + size_of_val(row.cells.as_slice());
+            bytes += row.memory_bytes();
             sample.push(row.clone());
         }
     }

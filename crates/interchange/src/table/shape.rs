@@ -1,4 +1,4 @@
-//! The shape of a table's documents: which columns are fields, and which are paths into nested documents.
+//! The shape of a table's documents: which columns are fields, and which are paths into nested documents and arrays.
 
 use std::collections::HashMap;
 
@@ -7,11 +7,13 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf};
 
 use super::class::Scratch;
 use super::column::Column;
+use super::path::{Step, paths};
 use super::row::Row;
+use crate::options::ReadOptions;
 use crate::problem::{Problem, Setting, excerpt};
 use crate::raw::RawWriter;
 
-/// A field that has a column's values, or the fields of a nested document, or one of them in each row.
+/// A field that has a column's values, the fields of a nested document, the elements of an array, or one of them in each row.
 #[derive(Default)]
 struct Field {
     name: String,
@@ -20,6 +22,8 @@ struct Field {
     first_column: usize,
     /// Positions in [`Shape::fields`], in the order of their first columns.
     children: Vec<usize>,
+    /// The same, each after its index in the array.
+    elements: Vec<(usize, usize)>,
 }
 
 /// See the module's comment.
@@ -31,38 +35,38 @@ pub(super) struct Shape {
     missing: Vec<String>,
 }
 
-/// Whether `name` is a path such as `address.city`, and not prose such as `No.`, `Weight (approx. kg)` or `PM2.5`.
-pub(crate) fn is_path(name: &str) -> bool {
-    let is_word = |part: &str| {
-        !part.is_empty()
-            && part.trim() == part
-            && part.chars().all(|c| c.is_alphanumeric() || " _-$@".contains(c))
-    };
-    let has_fraction =
-        name.as_bytes().windows(3).any(|three| matches!(three, [b'0'..=b'9', b'.', b'0'..=b'9']));
-    (2..=base::limits::NESTING_MAX).contains(&name.split('.').count())
-        && name.split('.').all(is_word)
-        && !has_fraction
-}
-
 impl Shape {
-    pub(super) fn new(columns: Vec<Column>, is_flat: bool, missing: Vec<String>) -> Shape {
+    pub(super) fn new(columns: Vec<Column>, options: &ReadOptions, warnings: &mut Vec<Problem>) -> Shape {
+        let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+        let paths = paths(&names, options);
+        let is_numbered = |path: &[Step<'_>]| path.iter().skip(1).any(|step| *step == Step::Field("0"));
+        if let Some((name, _)) = names.iter().zip(&paths).find(|(_, path)| is_numbered(path)) {
+            let text =
+                format!("the column {} gives a document with the field \"0\", and no array", excerpt(name));
+            warnings.push(Problem::new(text).see(Setting::ArrayIndexes));
+        }
         let mut fields = vec![Field::default()];
         let mut known = HashMap::new();
-        for (position, column) in columns.iter().enumerate() {
-            let parts = if !is_flat && is_path(&column.name) { usize::MAX } else { 1 };
+        for (position, path) in paths.into_iter().enumerate() {
             let mut current = 0;
-            for name in column.name.splitn(parts, '.') {
-                current = *known.entry((current, name)).or_insert_with(|| {
-                    let new = fields.len();
-                    fields[current].children.push(new);
-                    fields.push(Field { name: name.to_owned(), first_column: position, ..Field::default() });
+            for step in path {
+                current = *known.entry((current, step)).or_insert_with(|| {
+                    let (new, mut field) =
+                        (fields.len(), Field { first_column: position, ..Field::default() });
+                    match step {
+                        Step::Field(name) => {
+                            field.name = name.to_owned();
+                            fields[current].children.push(new);
+                        }
+                        Step::Element(index) => fields[current].elements.push((index, new)),
+                    }
+                    fields.push(field);
                     new
                 });
             }
             fields[current].column = Some(position);
         }
-        Shape { columns, fields, missing }
+        Shape { columns, fields, missing: options.missing.clone().unwrap_or_default() }
     }
 
     /// Converts a row. Empty cells are omitted, and so are nested documents without fields.
@@ -89,32 +93,80 @@ impl Shape {
         let children = parent.children.iter().map(|child| &self.fields[*child]);
         // A short row must not cost as much as the header.
         for field in children.take_while(|field| field.first_column < row.len()) {
-            let own = field.column.map(|position| (&self.columns[position], row.cell(position)));
-            let own = own.filter(|(column, cell)| !column.omits(*cell, &self.missing));
             let element = out.name(field.name.as_bytes());
-            let value = out.position();
-            let is_nested = !field.children.is_empty() && self.write_fields(field, row, out, scratch)?;
-            match own {
-                Some((column, cell)) if is_nested => {
-                    let kind = merge_cell(cell.text, value, out, scratch).ok_or_else(|| {
-                        let (name, line) = (excerpt(&column.name), row.line);
-                        Problem::new(format!("{name} is both a value and a document in line {line}"))
-                            .see(Setting::Flat)
-                    })?;
-                    out.set_type(element, kind);
-                }
-                Some((column, cell)) => {
-                    out.truncate(value);
-                    let kind = column.write(cell, row.line, out, scratch)?;
-                    out.set_type(element, kind);
-                }
-                None if is_nested => out.set_type(element, ElementType::EmbeddedDocument),
+            match self.write_value(field, row, out, scratch)? {
+                Some(kind) => out.set_type(element, kind),
                 None => out.truncate(element),
             }
         }
         let has_fields = out.position() > start + 4;
         out.close(start);
         Ok(has_fields)
+    }
+
+    /// Writes an array up to its last value, and returns whether it has one. An empty cell before that is null, so that the others keep their positions.
+    fn write_elements(
+        &self,
+        parent: &Field,
+        row: &Row,
+        out: &mut RawWriter,
+        scratch: &mut Scratch,
+    ) -> Result<bool, Problem> {
+        let elements = parent.elements.iter().map(|(index, field)| (*index, &self.fields[*field]));
+        let mut elements: Vec<_> = elements.take_while(|(_, field)| field.first_column < row.len()).collect();
+        elements.sort_unstable_by_key(|(index, _)| *index);
+        let start = out.open();
+        let (mut end, mut length, mut element) = (out.position(), 0, 0);
+        for (index, field) in elements {
+            while length <= index {
+                element = out.index(length);
+                out.set_type(element, ElementType::Null);
+                length += 1;
+            }
+            if let Some(kind) = self.write_value(field, row, out, scratch)? {
+                out.set_type(element, kind);
+                end = out.position();
+            }
+        }
+        out.truncate(end);
+        out.close(start);
+        Ok(end > start + 4)
+    }
+
+    /// Writes nothing and returns `None` if all cells of the field are empty.
+    fn write_value(
+        &self,
+        field: &Field,
+        row: &Row,
+        out: &mut RawWriter,
+        scratch: &mut Scratch,
+    ) -> Result<Option<ElementType>, Problem> {
+        let own = field.column.map(|position| (&self.columns[position], row.cell(position)));
+        let own = own.filter(|(column, cell)| !column.omits(*cell, &self.missing));
+        let conflict = |what: &str| {
+            let name = excerpt(&self.columns[field.column.unwrap_or(field.first_column)].name);
+            Problem::new(format!("{name} is both {what} in line {}", row.line)).see(Setting::Flat)
+        };
+        let start = out.position();
+        let is_document = !field.children.is_empty() && self.write_fields(field, row, out, scratch)?;
+        let end = if is_document { out.position() } else { start };
+        out.truncate(end);
+        if !field.elements.is_empty() && self.write_elements(field, row, out, scratch)? {
+            let is_alone = !is_document && own.is_none();
+            return if is_alone {
+                Ok(Some(ElementType::Array))
+            } else {
+                Err(conflict("an array and another value"))
+            };
+        }
+        out.truncate(end);
+        match own {
+            Some((_, cell)) if is_document => merge_cell(cell.text, start, out, scratch)
+                .map(Some)
+                .ok_or_else(|| conflict("a value and a document")),
+            Some((column, cell)) => column.write(cell, row.line, out, scratch).map(Some),
+            None => Ok(is_document.then_some(ElementType::EmbeddedDocument)),
+        }
     }
 }
 
