@@ -18,9 +18,10 @@ import { Log } from "./views/log.jsx";
 import { Operations } from "./views/operations.jsx";
 import { Overview } from "./views/overview.jsx";
 import { Queries } from "./views/queries/queries.jsx";
+import { loadReport, standing } from "./views/readiness.jsx";
 import { SignIn } from "./views/sign-in.jsx";
 
-/** Each view gets `health`, the reply of `psdbHealth`, and the `parameters` of the address. */
+/** Each view gets `health`, the reply of `psdbHealth`, the findings of the `doctor`, and the `parameters` of the address. */
 const VIEWS = [
   { name: "overview", title: "Overview", View: Overview, needs: "listShards" },
   { name: "cluster", title: "Cluster", View: Cluster, needs: "listShards", shards: true },
@@ -30,7 +31,7 @@ const VIEWS = [
   { name: "log", title: "Log", View: Log, needs: "getLog" },
 ];
 
-const LEVELS = { ok: "Healthy", warning: "Needs attention", critical: "Critical", unknown: "No answer" };
+const LEVELS = { warning: "Needs attention", critical: "Critical", unknown: "No answer" };
 
 /** The editor and the parser are most of the code. They are initialised when they are first needed. */
 function LazyData(props) {
@@ -96,8 +97,10 @@ function Console({ user, onSignOut }) {
     !may("listShards"),
   );
   const level = error ? "unknown" : health?.level;
+  const doctor = usePoll(loadReport, [level], !level);
+  const [tone, words] = level === "ok" ? standing(doctor) : [level, LEVELS[level]];
   useEffect(() => {
-    document.title = [level !== "ok" && LEVELS[level], view.title, health?.cluster, "PSDB"].filter(Boolean).join(" · ");
+    document.title = [LEVELS[level], view.title, health?.cluster, "PSDB"].filter(Boolean).join(" · ");
   });
   return (
     <Majority.Provider value={health?.hasMajority !== false}>
@@ -109,7 +112,7 @@ function Console({ user, onSignOut }) {
             </a>
           ))}
         </nav>
-        {level && <Badge level={level}>{LEVELS[level]}</Badge>}
+        {level && <Badge level={tone}>{words}</Badge>}
         {user && <span class="muted user">{user}</span>}
         {user && <button onClick={onSignOut}>Sign out</button>}
       </Top>
@@ -119,7 +122,7 @@ function Console({ user, onSignOut }) {
         <LateFailure />
         <Guarded key={view.name}>
           {allowed.includes(view) ? (
-            <view.View health={health && { ...health, level }} parameters={route.parameters} />
+            <view.View health={health && { ...health, level }} doctor={doctor} parameters={route.parameters} />
           ) : (
             <Empty>Your roles do not allow this view. The role clusterMonitor does.</Empty>
           )}

@@ -48,12 +48,15 @@ scenario("the program serves the current files, with a valid certificate and sec
   }
 });
 
-scenario("signing in over TLS shows that the data is safe", async () => {
+scenario("signing in over TLS shows the copies, and what production lacks", async () => {
   await signIn(page, { ...cluster, password: "wrong" });
   await page.getByRole("alert").waitFor();
   await checkAccessibility();
   await signIn(page, cluster);
   await sees(verdict, HEALTHY);
+  await sees(verdict, "Not ready for production");
+  await sees(page.getByRole("banner"), /Running, \d+ findings/);
+  await sees(panel(page, "Ready for production?").locator("code"), "psdb backup create");
   const [{ httpOnly, secure, sameSite }] = await page.context().cookies();
   assert.deepEqual([httpOnly, secure, sameSite], [true, true, "Strict"]);
   await page.reload();
@@ -84,12 +87,7 @@ scenario("a fast but frequent scan is the first row, and its advice removes it",
   await checkAccessibility();
   await search.getByRole("button").click();
   await confirm("Create index");
-  await browseUntil(
-    rows
-      .nth(1)
-      .and(search)
-      .filter({ has: page.locator('[data-title="Examined"]:text-is("1")') }),
-  );
+  await browseUntil(search.filter({ has: page.locator('[data-title="Examined"]:text-is("1")') }));
   assert.match(await search.innerText(), /IXSCAN/);
   assert.equal(await search.locator("button, img").count(), 0);
 });
@@ -404,6 +402,7 @@ scenario("a hidden tab does not poll", async () => {
   });
   await tab.reload();
   await panel(tab, "Latency").waitFor();
+  await sees(tab, "Not ready for production");
   const requests = await tab.evaluate(() => window.requests);
   await tab.clock.fastForward("10:00");
   assert.equal(await tab.evaluate(() => window.requests), requests);

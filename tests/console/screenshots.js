@@ -5,7 +5,7 @@ import { button, ENDLESS, launch, openPage, panel, pathOf, query, sees, startClu
 
 const [cluster, browser] = await Promise.all([startCluster(6, "open"), launch()]);
 const page = await openPage(browser, cluster.urls[0]);
-const take = (name) => page.screenshot({ path: pathOf(`docs/console/${name}.png`) });
+const take = (name, fullPage = false) => page.screenshot({ fullPage, path: pathOf(`docs/console/${name}.png`) });
 
 await cluster.psdb("import", "geo.cities", "--file", pathOf("data/cities.jsonl"));
 await cluster.psdb("reshard", "geo.cities", "--shards", "12");
@@ -50,7 +50,7 @@ await cluster.shell("store", "db.dropDatabase()");
 await visit(page, "overview");
 await sleep(60_000);
 await sees(page, "every shard has");
-await take("overview");
+await take("overview", true);
 await visit(page, "cluster?node=n2");
 await sees(page, "Data on disk");
 await take("node");

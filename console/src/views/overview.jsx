@@ -7,6 +7,7 @@ import { Copyable, Empty, NodeSelect, Panel, Table } from "../ui/parts.jsx";
 import { NodeState } from "./cluster/picture.jsx";
 import { Tasks } from "./cluster/tasks.jsx";
 import { Metrics } from "./metrics.jsx";
+import { Readiness } from "./readiness.jsx";
 
 /**
  * The progress of a node's scrub, or when the last one ended.
@@ -93,11 +94,12 @@ function Backups({ backups }) {
   ));
 }
 
-function Verdict({ health }) {
+function Verdict({ health, report }) {
+  const level = health.level === "ok" && report?.ready === false ? "warning" : health.level;
   return (
-    <section class={`verdict ${health.level}`} aria-label="Is my data safe?">
+    <section class={`verdict ${level}`} aria-label="Is my data safe?">
       <span class="sign" aria-hidden="true">
-        {{ ok: "✓", unknown: "?" }[health.level] ?? "!"}
+        {{ ok: "✓", unknown: "?" }[level] ?? "!"}
       </span>
       <div class="stack grow">
         <div>
@@ -105,6 +107,7 @@ function Verdict({ health }) {
             {health.level === "unknown" && "Last known: "}
             {health.summary}
           </h2>
+          {report && <strong>{report.summary}</strong>}
           <p class="muted">
             Cluster {health.cluster} with{" "}
             {Number.isFinite(health.dataBytes) && `${bytes(health.dataBytes)} of documents in `}
@@ -130,13 +133,14 @@ function Verdict({ health }) {
 }
 
 /** The view "Overview". */
-export function Overview({ health }) {
+export function Overview({ health, doctor }) {
   const [node, setNode] = useState();
   if (!health) return <Empty>Loading…</Empty>;
   return (
     <>
-      <Verdict health={health} />
+      <Verdict health={health} report={doctor.data} />
       <Warnings nodes={health.nodes} />
+      {health.level === "ok" && <Readiness doctor={doctor} />}
       <Recommendations recommendations={health.recommendations} />
       <Tasks tasks={health.tasks} />
       <Metrics
@@ -152,6 +156,7 @@ export function Overview({ health }) {
           size={10}
         />
       </Panel>
+      {["warning", "critical"].includes(health.level) && <Readiness doctor={doctor} />}
     </>
   );
 }
