@@ -163,6 +163,22 @@ scenario("explain suggests an index, which the query then uses", async () => {
   await sees(panel(page, "Indexes"), "population_1");
 });
 
+scenario("derived columns are listed and explained, as text", async () => {
+  const name = JSON.stringify(HOSTILE);
+  const report = `db.sales.aggregate([{$group: {_id: ${JSON.stringify(`$${HOSTILE}`)}}}])`;
+  const sales = Array.from({ length: 200 }, (_, at) => `{${name}: ${at % 3}, note: "${"x".repeat(200)}"}`);
+  const setLeast = (documents) => `db.adminCommand({setParameter: 1, columnsMinDocuments: ${documents}})`;
+  await cluster.shell("reports", setLeast(1), `insert sales [${sales}]`, ...Array(6).fill(report));
+  await visit(page, "data?db=reports&collection=sales");
+  await button(page, "Indexes").click();
+  await sees(panel(page, "Derived columns"), /^ready$/);
+  await sees(panel(page, "Derived columns"), HOSTILE);
+  await button(page, "Query").click();
+  await query(page, report, "Explain");
+  await sees(page, `Scans the derived columns ${HOSTILE}`);
+  await cluster.shell("reports", setLeast(10_000), "db.dropDatabase()");
+});
+
 /** Opens the first document of the result, and changes its note up to the diff. */
 async function editNote(note) {
   await button(result, "Edit").click();

@@ -19,6 +19,7 @@ import {
 } from "./changes.jsx";
 import { ExportDialog } from "./export.jsx";
 import { ImportDialog } from "./import.jsx";
+import { DerivedColumns } from "./columns.jsx";
 import { Indexes } from "./indexes.jsx";
 import { Live } from "./live.jsx";
 import { FROM_ANY_COPY, OutageNotice } from "./outage.jsx";
@@ -201,6 +202,7 @@ function Workspace({ db, collection, collections, outage, version, onChange, onR
           onDrop={mayChange("dropIndex") && ((index) => open(DropDialog, { index }))}
         />
       )}
+      {tab === "Indexes" && isPlain && stats && <DerivedColumns {...{ db, collection }} />}
       {tab === "Indexes" && hasSearch && (
         <SearchIndexes
           {...{ db, collection, version }}

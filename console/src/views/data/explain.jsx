@@ -7,10 +7,12 @@ import { IndexAdvice } from "../../ui/index-advice.jsx";
 import { Panel } from "../../ui/parts.jsx";
 
 const matching = ({ filter }) => (filter?.size ? `, and keeps those that match ${preview(filter)}` : "");
+const scanned = ({ psdbColumns }) =>
+  psdbColumns ? `the derived columns ${psdbColumns.paths.join(", ")}` : "the documents";
 const projection = () => "Keeps only the requested fields.";
 
 const STAGES = {
-  COLLSCAN: (stage) => `Scans the documents without an index${matching(stage)}.`,
+  COLLSCAN: (stage) => `Scans ${scanned(stage)} without an index${matching(stage)}.`,
   COUNT: () => "Counts them.",
   DELETE: () => "Would delete them.",
   EOF: () => "Reads nothing, because no document can match.",
