@@ -54,6 +54,8 @@ def image(release: Release) -> oci.Image:
         "usr/local/bin/docker-entrypoint.sh": File(PACKAGING / "mongod-entrypoint", 0o755),
         "etc/passwd": File(f"root:x:0:0::/:\nmongodb:x:{USER}:{USER}::/data/db:\n".encode()),
         "etc/group": File(f"root:x:0:\nmongodb:x:{USER}:\n".encode()),
+        # Health checks ask localhost. An engine mounts its own file, and a plain runtime does not.
+        "etc/hosts": File(b"127.0.0.1 localhost\n::1 localhost\n"),
         "docker-entrypoint-initdb.d": File(None, 0o755),
     }
     # The last two are in the mongod.conf of MongoDB's packages.

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -24,9 +24,14 @@ pub(super) const SERVING: &str = "serving";
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_POLL: Duration = Duration::from_millis(10);
 
+/// The file of this program. Without `/proc`, as in a plain chroot, it is found by the name under which it was started.
+pub(super) fn own_program() -> io::Result<PathBuf> {
+    std::env::current_exe().or_else(|error| std::env::args_os().next().map(PathBuf::from).ok_or(error))
+}
+
 /// This program, with the name and the arguments of this process.
 pub(super) fn own_command() -> io::Result<Command> {
-    let (mut command, mut words) = (Command::new(std::env::current_exe()?), std::env::args_os());
+    let (mut command, mut words) = (Command::new(own_program()?), std::env::args_os());
     command.arg0(words.next().unwrap_or_default()).args(words);
     Ok(command)
 }

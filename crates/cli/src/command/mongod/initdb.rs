@@ -10,7 +10,7 @@ use std::process::Stdio;
 use server::{FirstUserOptions, Initialisation, Options};
 use tokio::process::Command;
 
-use super::log;
+use super::{daemon, log};
 use crate::connection::INIT_PORT_VARIABLE;
 use crate::failure::Failure;
 
@@ -88,7 +88,7 @@ impl InitScripts {
     async fn run(&self, path: &Path, node: SocketAddr, root: &FirstUserOptions) -> std::io::Result<()> {
         let mut command = match path.extension().and_then(|extension| extension.to_str()) {
             Some("js") => {
-                let mut shell = Command::new(std::env::current_exe()?);
+                let mut shell = Command::new(daemon::own_program()?);
                 let database = crate::address::encode(self.database.as_bytes());
                 shell
                     .arg0("mongosh")
