@@ -90,6 +90,14 @@ impl Block {
         self.load_fields(ROOT, self.head.rows(), kept)
     }
 
+    /// The milliseconds of a top-level field in each row. Empty unless it has a column, with only dates.
+    pub fn dates(&self, name: &str) -> Result<&[i64]> {
+        let Some(column) = self.head.field(ROOT, name) else { return Ok(&[]) };
+        self.load_values(column, &Kept::all())?;
+        let StoredColumn { tags, words, .. } = self.column(ColumnId(column as u32));
+        Ok(if *tags == Tags::Uniform(tag::DATE) && words.len() == self.head.rows() { words } else { &[] })
+    }
+
     /// The memory of the decoded columns, in bytes.
     pub fn memory_bytes(&self) -> usize {
         let decoded = self.columns.iter().filter_map(OnceLock::get);

@@ -79,14 +79,22 @@ pub fn execution_stats(
     counters: &Counters,
     execution_time_ms: u64,
 ) -> Document {
-    doc! {
+    let mut stats = doc! {
         "executionSuccess": true,
         "nReturned": number(counters.returned),
         "executionTimeMillis": number(execution_time_ms),
         "totalKeysExamined": number(counters.keys_examined),
         "totalDocsExamined": number(counters.docs_examined),
         "executionStages": stages(plan, &Explained::new(read, request), Some(counters)),
+    };
+    if plan.series.is_some() {
+        let buckets = counters.buckets;
+        stats.insert(
+            "psdbBuckets",
+            doc! { "examined": number(buckets.examined), "read": number(buckets.read) },
+        );
     }
+    stats
 }
 
 /// Adds the derived columns of a read to the scan in one of these sections.

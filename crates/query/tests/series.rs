@@ -33,13 +33,13 @@ fn fields() -> TimeSeries {
     TimeSeries { time_field: "t".to_owned(), meta_field: Some("m".to_owned()), spacing: TimeSpacing::Seconds }
 }
 
-fn series(layout: Layout) -> Shard {
+pub(crate) fn series(layout: Layout) -> Shard {
     let options =
         CollectionOptions { time_series: Some(fields()), sorts_sources: Some(true), ..Default::default() };
     Shard::with_state(ShardState { options, layout, ..ShardState::new(CollectionId(1), Epoch(1)) })
 }
 
-fn at(millis: i32) -> DateTime {
+pub(crate) fn at(millis: i32) -> DateTime {
     DateTime::from_millis(millis.into())
 }
 
@@ -61,7 +61,7 @@ impl Shard {
         self.run(&ShardCommand::Series(Box::new(command))).reply
     }
 
-    fn pack(&mut self, size: BucketSize) {
+    pub(crate) fn pack(&mut self, size: BucketSize) {
         let mut packer = Packer::new(&self.state().options, size, ALWAYS).expect("a series");
         while !packer.is_done() {
             if let Some(repack) = packer.step(self.view().as_ref()).expect("readable") {
@@ -86,7 +86,7 @@ impl Shard {
     }
 
     /// An update, or without one a delete, with the candidates that a search finds.
-    fn searched(&self, filter: &Document, update: Option<&Document>) -> WriteOp {
+    pub(crate) fn searched(&self, filter: &Document, update: Option<&Document>) -> WriteOp {
         let mut op = match update {
             Some(update) => self.update_op(filter, update, true, None, ReturnDocument::None),
             None => self.delete_op(filter, true, ReturnDocument::None),

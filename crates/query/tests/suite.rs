@@ -15,6 +15,7 @@ mod properties;
 mod requests;
 mod scripts;
 mod series;
+mod series_reads;
 mod shard;
 mod transactions;
 mod wildcards;

@@ -16,6 +16,7 @@ use super::meter::{Meter, Quota};
 use super::project::{Annotate, Project, Shown};
 use super::scan::{EntryOrders, Scan, Yield, is_exact};
 use super::search;
+use super::series::{Needs, measurements};
 use super::sort::{Fetch, Sort, SortOptions};
 use super::trial::Trial;
 use crate::demand::Demand;
@@ -70,6 +71,11 @@ impl Output {
         self.needs_metadata(request) || self.shown.projection.as_ref().is_some_and(Projection::computes)
     }
 
+    /// The name of the way in which a read of a time series leaves out measurements that match, if it does.
+    pub fn series_shortcut(&self, plan: &Plan, request: &ReadRequest) -> Option<&'static str> {
+        Needs::of(plan, request, self.yields(request), &self.part.stages).shortcut_name()
+    }
+
     pub(super) fn yields(&self, request: &ReadRequest) -> Yield {
         match self.part.is_blocking() {
             true if request.demand == Demand::Number => Yield::Nothing,
@@ -91,6 +97,9 @@ pub(super) fn compile(
     let mut tree = match request.limit {
         _ if yields == Yield::Nothing && output.part.is_blocking() && reads_all(plan, request) => {
             Limit::tree(Box::new(StoredCount::default()), request.skip, request.limit)
+        }
+        _ if let Some(series) = &plan.series => {
+            measurements(plan, series, request, yields, &output.part.stages)
         }
         Some(limit) if plan.is_tentative && !plan.sort_needed => {
             let compile = move |plan: &Plan, request: &ReadRequest| documents(plan, request, yields, None);
@@ -127,9 +136,6 @@ fn documents(
     yields: Yield,
     partition: Option<KeyRange>,
 ) -> Tree<ShardContext> {
-    if let Some(series) = &plan.series {
-        return super::series_sort::measurements(plan, series, request, yields);
-    }
     if let Some(sort) = request.sort.as_ref().filter(|_| plan.sort_needed) {
         return sorted(plan, request, sort);
     }

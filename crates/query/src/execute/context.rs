@@ -19,6 +19,15 @@ const FETCH_STEPS: usize = 8;
 /// The number of bytes of a document that count as one step when it is fetched.
 const FETCHED_BYTES_A_STEP: usize = 256;
 
+/// What a read has done with the buckets of a time series.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BucketCounters {
+    /// Those of its sources and times.
+    pub examined: u64,
+    /// Those of which the head was not enough.
+    pub read: u64,
+}
+
 /// The execution statistics of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
@@ -26,6 +35,8 @@ pub struct Counters {
     pub keys_examined: u64,
     /// Documents examined.
     pub docs_examined: u64,
+    /// The part of a time series.
+    pub buckets: BucketCounters,
     /// Documents that matched the filter.
     pub matched: u64,
     /// Rows returned.

@@ -9,6 +9,7 @@
 //! | `WideningScan`, `BestFirst` | instead of it, the documents of a search that may be among the best |
 //! | `ColumnScan` | the same as a scan of the collection, from derived columns while it has them |
 //! | `SeriesScan`, `Visited`, `Windows` | instead of it, the measurements of a time series, as a hint or a long sort wants them |
+//! | `BucketScan` | the same without keys: as columns, or as the few rows that stand for a bucket |
 //! | `StoredCount` | instead of it, as many empty rows as the shard has documents |
 //! | `Sort`, `Fetch` | the documents in order. A top-k ranks index entries where it can, and fetches only the winners |
 //! | `Limit` | what the skip and the limit leave |
@@ -28,9 +29,7 @@ mod scan;
 mod search;
 mod sort;
 mod limit;
-mod series_scan;
-mod series_hint;
-mod series_sort;
+mod series;
 mod count;
 mod project;
 mod trial;
@@ -49,7 +48,7 @@ mod validate;
 pub use crate::scope::HashScope;
 pub use compile::Output;
 pub(crate) use compile::is_covered;
-pub use context::{ColumnCounters, Counters};
+pub use context::{BucketCounters, ColumnCounters, Counters};
 pub use count::collection_count;
 pub use derived::ColumnPlan;
 pub use distinct::Distinct;

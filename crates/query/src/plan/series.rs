@@ -54,6 +54,14 @@ pub struct SeriesPlan {
     pub window_bytes: u64,
 }
 
+impl SeriesPlan {
+    /// Whether one of the conditions that must all hold is a part of [`SeriesPlan::source_filter`].
+    pub(crate) fn is_about_source(&self, condition: &Node) -> bool {
+        self.source_filter.is_some()
+            && self.fields.meta_field.as_deref().is_some_and(|meta| is_only_about(condition, meta))
+    }
+}
+
 /// A field whose least and greatest value are in the head of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Axis {

@@ -3,6 +3,7 @@
 //! It has two pairs, whose keys are the place of its last measurement with other tags. The small head tells whether a read needs the
 //! bucket, and the body has the columns. Always holds: a bucket is stored only after it has given its measurements back byte for byte.
 
+use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, OnceLock};
 
@@ -175,6 +176,10 @@ impl Bucket {
         RawDoc::new(&self.value[self.source.clone()])
     }
 
+    fn time_field(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.value[self.time_field.clone()])
+    }
+
     /// The head of its block, which has the summaries.
     pub fn head(&self) -> Result<Head> {
         Head::parse(self.value.slice(self.block.clone())).map_err(|damage| self.fault(&damage))
@@ -218,10 +223,19 @@ pub struct OpenBucket {
 impl OpenBucket {
     /// The measurements in these rows.
     pub fn measurements(&self, rows: impl Iterator<Item = usize> + Clone) -> Result<Vec<Measurement>> {
+        self.reduced(rows, &Kept::all())
+    }
+
+    /// The same with only these paths, among which must be `_id` and the time.
+    pub(crate) fn reduced(
+        &self,
+        rows: impl Iterator<Item = usize> + Clone,
+        kept: &Kept,
+    ) -> Result<Vec<Measurement>> {
         let bucket = &self.bucket;
-        let documents = self.block.documents(rows.clone(), &Kept::all());
+        let documents = self.block.documents(rows.clone(), kept);
         let documents: Vec<DocBuf> = documents.map_err(|damage| bucket.fault(&damage))?;
-        let time_field = String::from_utf8_lossy(&bucket.value[bucket.time_field.clone()]);
+        let time_field = bucket.time_field();
         let (suffixes, mut lengths) = (self.suffixes()?, Vec::with_capacity(documents.len()));
         let mut places = Vec::with_capacity(documents.len() * bucket.last.len().min(128));
         for (row, document) in rows.zip(&documents) {
@@ -249,6 +263,11 @@ impl OpenBucket {
         Ok(self.measurements(row..self.bucket.rows().min(row + 1))?.pop())
     }
 
+    /// The time of each row. Empty unless a column has them all.
+    pub(crate) fn times(&self) -> Result<&[i64]> {
+        self.block.dates(&self.bucket.time_field()).map_err(|damage| self.bucket.fault(&damage))
+    }
+
     /// The rows whose places are in a span.
     pub fn rows_in(&self, span: &Span) -> Result<Range<usize>> {
         Ok(self.rows_before(&span.start)?..self.rows_before(&span.end)?)
@@ -259,6 +278,14 @@ impl OpenBucket {
         let rows = self.bucket.rows();
         let mut low = if *place > *self.bucket.last { rows } else { 0 };
         let mut high = if *place <= *self.bucket.first { 0 } else { rows };
+        // Only among rows of the same time does the search need other columns.
+        if low < high
+            && let times @ [_, ..] = self.times()?
+        {
+            let (time, rest) = place::split_time(place);
+            low = times.partition_point(|other| *other < time);
+            high = if rest.is_empty() { low } else { times.partition_point(|other| *other <= time) };
+        }
         while low < high {
             let middle = low.midpoint(high);
             match self.row(middle)?.is_some_and(|found| *found.place < *place) {

@@ -165,6 +165,12 @@ pub fn time(place: &[u8]) -> i64 {
     bytes.map_or(0, |bytes| i64::from_be_bytes(*bytes)) ^ i64::MIN
 }
 
+/// The first time that a bound within a source does not exclude, and the bytes after it. A bound may end within its time.
+pub(super) fn split_time(bound: &[u8]) -> (i64, &[u8]) {
+    let bytes = std::array::from_fn(|nth| bound.get(1 + SOURCE_BYTES + nth).copied().unwrap_or(0));
+    (i64::from_be_bytes(bytes) ^ i64::MIN, bound.get(1 + LOCATION_BYTES..).unwrap_or_default())
+}
+
 /// The encoded `_id` of a place.
 pub(crate) fn id(place: &[u8]) -> &[u8] {
     place.get(1 + LOCATION_BYTES..place.len().saturating_sub(SUFFIX_BYTES)).unwrap_or_default()

@@ -113,6 +113,15 @@ impl Walk {
         }
     }
 
+    /// Goes back to where the span of its last piece begins.
+    pub(crate) fn return_to(&mut self, span: &Span) {
+        self.suspend();
+        match self.direction {
+            Direction::Forward => self.rest.start = span.start.clone(),
+            Direction::Reverse => self.rest.end = span.end.clone(),
+        }
+    }
+
     /// The next piece of the source that [`Walk::peek`] has just returned. If it has none, the walk passes over that source.
     pub fn take(&mut self, view: &dyn View) -> Result<Option<Piece>> {
         let Some(wanted) = self.ahead().map(|ahead| Span::of_times(ahead.source, &self.times)) else {
@@ -202,6 +211,10 @@ impl Walk {
             Direction::Forward => *last < rest.start,
             Direction::Reverse => *first >= rest.end,
         };
+        let is_key_passed = |key: &[u8]| match direction {
+            Direction::Forward => key.get(1..) < rest.start.get(1..),
+            Direction::Reverse => Some(place::source(key)) >= rest.end.get(1..),
+        };
         let seek_heads = || {
             // The key of a bucket that reaches into the span may lie above it.
             let from = |start: &Bytes| Span { start: start.clone(), ..Span::ALL }.keys(TAG_BUCKET);
@@ -213,24 +226,32 @@ impl Walk {
             }
             Ok(view.scan(keys, direction))
         };
-        advance(&mut self.heads, seek_heads, Bucket::next, |bucket| is_passed(&bucket.first, &bucket.last))?;
+        advance(&mut self.heads, seek_heads, Bucket::next, is_key_passed, |bucket| {
+            is_passed(&bucket.first, &bucket.last)
+        })?;
         let seek_loose = || Ok(view.scan(rest.keys(TAG_LOOSE), direction));
-        advance(&mut self.loose, seek_loose, Loose::next, |pair| is_passed(&pair.place, &pair.place))
+        advance(&mut self.loose, seek_loose, Loose::next, is_key_passed, |pair| {
+            is_passed(&pair.place, &pair.place)
+        })
     }
 }
 
-/// Moves the scan of a tier to its first item that is not passed.
+/// Moves the scan of a tier to its first item that is not passed. An item whose key shows that it is passed is not decoded.
 fn advance<T>(
     tier: &mut Option<(Scan, Option<T>)>,
     seek: impl Fn() -> Result<Scan>,
     next: impl Fn(&mut dyn Iterator<Item = Result<(Bytes, Bytes)>>) -> Result<Option<T>>,
+    is_key_passed: impl Fn(&[u8]) -> bool,
     is_passed: impl Fn(&T) -> bool,
 ) -> Result<()> {
     let mut steps = 0;
     loop {
         match tier {
             Some((_, item)) if !item.as_ref().is_some_and(&is_passed) => return Ok(()),
-            Some((scan, item)) if steps != STEPS_BEFORE_SEEK => *item = next(scan)?,
+            Some((scan, item)) if steps != STEPS_BEFORE_SEEK => match scan.next() {
+                Some(Ok((key, _))) if is_key_passed(&key) => {}
+                pair => *item = next(&mut pair.into_iter())?,
+            },
             _ => {
                 let mut scan = seek()?;
                 let item = next(&mut scan)?;

@@ -9,17 +9,23 @@ use std::sync::Arc;
 
 use base::Reservation;
 use document::batch::Batch;
+use document::pipeline::Stage;
 use document::pipeline::operator::{Flow, Input, NextBatch, Operator, Tree};
 use document::sort::SortSpec;
 use storage::Direction;
 
-use super::context::ShardContext;
-use super::limit::Limit;
-use super::scan::Yield;
-use super::series_hint::{Adds, Visited};
-use super::series_scan::{Leading, Next, Pieces, SeriesScan, Window};
-use super::sort::{Sort, SortOptions};
+use super::bucket_scan::BucketScan;
+use super::hint::{Adds, Visited};
+use super::leading::{Leading, Window};
+use super::needs::Needs;
+use super::pieces::{Next, Pieces};
+use super::scan::SeriesScan;
+use super::selector::Selector;
 use crate::Failure;
+use crate::execute::context::ShardContext;
+use crate::execute::limit::Limit;
+use crate::execute::scan::Yield;
+use crate::execute::sort::{Sort, SortOptions};
 use crate::plan::{Plan, SeriesPlan};
 use crate::position::Place;
 use crate::read::ReadRequest;
@@ -28,29 +34,32 @@ use crate::read::ReadRequest;
 const WINDOWS_MAX: u64 = 256;
 
 /// The measurements of a read after its filter, sort, skip and limit.
-pub(super) fn measurements(
+pub(in crate::execute) fn measurements(
     plan: &Plan,
     series: &Arc<SeriesPlan>,
     request: &ReadRequest,
     yields: Yield,
+    stages: &[Stage],
 ) -> Tree<ShardContext> {
+    let needs = Needs::of(plan, request, yields, stages);
     let keep = request.limit.map(|limit| limit.saturating_add(request.skip));
     let options = SortOptions { keep, ..SortOptions::default() };
     let tree = match (request.sort.as_ref().filter(|_| plan.sort_needed), Leading::of(series)) {
         (Some(sort), Some(leading)) if keep.is_none() && request.demand.path().is_none() => {
-            Box::new(Windows::new(series, sort, leading, request))
+            Box::new(Windows::new(series, sort, leading, request, needs))
         }
         (Some(sort), leading) => {
             let sorted = leading.map(|leading| (leading, Window::default()));
-            Sort::tree(leaf(series, request, sorted, Adds::Nothing), sort, request, options)
+            Sort::tree(leaf(series, request, needs, sorted, Adds::Nothing), sort, request, options)
         }
         (None, _) if series.follows_access && yields != Yield::Nothing => {
             let by_ranks = Arc::new(SortSpec { keys: Vec::new() });
             let options = SortOptions { prunes_input: true, ..options };
-            let sorted = Sort::tree(leaf(series, request, None, Adds::Rank), &by_ranks, request, options);
+            let sorted =
+                Sort::tree(leaf(series, request, needs, None, Adds::Rank), &by_ranks, request, options);
             Visited::tree(sorted, Adds::Entry)
         }
-        (None, _) => leaf(series, request, None, Adds::Nothing),
+        (None, _) => leaf(series, request, needs, None, Adds::Nothing),
     };
     Limit::tree(tree, request.skip, request.limit)
 }
@@ -58,10 +67,15 @@ pub(super) fn measurements(
 fn leaf(
     series: &Arc<SeriesPlan>,
     request: &ReadRequest,
+    needs: Needs,
     sorted: Option<(Leading, Window)>,
     adds: Adds,
 ) -> Tree<ShardContext> {
-    let scan = Box::new(SeriesScan::new(series, sorted, request.context.memory.clone()));
+    let (selector, memory) = (Selector::new(series, request, needs, sorted), request.context.memory.clone());
+    if !selector.needs.has_keys {
+        return Box::new(BucketScan::new(selector, memory));
+    }
+    let scan = Box::new(SeriesScan::new(selector, memory));
     if series.follows_access { Visited::tree(scan, adds) } else { scan }
 }
 
@@ -78,6 +92,7 @@ struct Windows {
     series: Arc<SeriesPlan>,
     sort: Arc<SortSpec>,
     leading: Leading,
+    needs: Needs,
     /// `None` once the windows are chosen.
     survey: Option<(Pieces, Vec<Extent>, Reservation)>,
     later: VecDeque<Window>,
@@ -90,10 +105,11 @@ impl Windows {
         sort: &Arc<SortSpec>,
         leading: Leading,
         request: &ReadRequest,
+        needs: Needs,
     ) -> Windows {
         let survey = (Pieces::new(series, Direction::Forward), Vec::new(), request.context.memory.clone());
         let (series, sort) = (Arc::clone(series), Arc::clone(sort));
-        Windows { series, sort, leading, survey: Some(survey), later: VecDeque::new(), current: None }
+        Windows { series, sort, leading, needs, survey: Some(survey), later: VecDeque::new(), current: None }
     }
 
     /// Looks at further heads, and chooses the windows after the last one.
@@ -152,7 +168,13 @@ impl Operator<ShardContext> for Windows {
             if self.current.as_ref().is_none_or(Input::is_done)
                 && let Some(window) = self.later.pop_front()
             {
-                let scan = leaf(&self.series, &cx.request, Some((self.leading, window)), Adds::Nothing);
+                let scan = leaf(
+                    &self.series,
+                    &cx.request,
+                    self.needs.clone(),
+                    Some((self.leading, window)),
+                    Adds::Nothing,
+                );
                 let options = SortOptions { keeps_view: !self.later.is_empty(), ..SortOptions::default() };
                 self.current = Some(Input::new(Sort::tree(scan, &self.sort, &cx.request, options)));
             }

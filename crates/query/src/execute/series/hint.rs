@@ -8,8 +8,8 @@ use document::batch::Batch;
 use document::pipeline::operator::{Flow, Input, NextBatch, Operator, Tree};
 use storage::Direction;
 
-use super::context::{KeyedRows, ShardContext};
-use super::keys::RowKeys;
+use crate::execute::context::{KeyedRows, ShardContext};
+use crate::execute::keys::RowKeys;
 use crate::plan::Access;
 use crate::position::Place;
 use crate::series::place;
