@@ -137,6 +137,9 @@ async fn errors_and_unused_indexes_are_those_of_all_nodes() {
         .into_iter()
         .map(|kind| (text(kind, "ns"), text(kind, "codeName"), number(kind, "count")));
     assert_eq!(Vec::from_iter(errors), [("test.c", "DuplicateKey", 3), ("test.d", "BadValue", 1)]);
+    ask(&mut connect(&elm, "").await, "test", command("{fnid: 1}")).await;
+    let listed = run(&ash, "admin", "{psdbErrors: 1}").await;
+    assert!(parts(&listed, "errors").iter().any(|kind| text(kind, "lastCommand") == "fnid"), "{listed}");
 
     let before = bson::DateTime::now();
     let indexes = "{key: {idle: 1}, name: 'idle'}, {key: {r: 1}, name: 'read'}, {key: {w: 1}, name: 'write'},

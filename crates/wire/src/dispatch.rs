@@ -76,7 +76,7 @@ pub(crate) async fn run(
     let (position, spec) = match command::locate_request(state, request.body.as_raw()) {
         Ok(located) => located,
         Err(error) => {
-            count_error(state, client, "", request, error.code);
+            count_error(state, client, None, request, error.code);
             return Outcome::Reply(Reply::from_error(&error, &[]));
         }
     };
@@ -106,7 +106,7 @@ pub(crate) async fn run(
             state.profiler.shapes.record(&execution);
         }
         if let Some(code) = reply.effects.failure.filter(|_| spec.latency != LatencyKind::None) {
-            count_error(state, client, spec.name, request, code);
+            count_error(state, client, Some(spec), request, code);
         }
     }
     // How long a command without a latency waits is the client's decision.
@@ -337,7 +337,7 @@ async fn with_write_concern_error(
         return reply.ok();
     }
     if let Err(error) = Box::pin(acknowledgement::satisfy(concern, call)).await {
-        count_error(call.state, call.client, call.spec.name, request, error.code);
+        count_error(call.state, call.client, Some(call.spec), request, error.code);
         reply.begin_document("writeConcernError");
         reply.i32("code", error.code.0);
         reply.str("codeName", &error.code.name());
@@ -365,9 +365,11 @@ fn count_command(state: &WireState, position: usize, spec: &Spec) {
 
 /// Counts the error of a whole command. A client that has yet to sign in adds no names to the statistics.
 #[cold]
-fn count_error(state: &WireState, client: &Client, command: &'static str, request: &Request, code: Code) {
+fn count_error(state: &WireState, client: &Client, spec: Option<&Spec>, request: &Request, code: Code) {
     let is_stranger = state.settings.authorization && client.identity.current().users.is_empty();
     let namespace = if is_stranger { String::new() } else { namespace(request.body.as_raw()) };
+    let sent = request.body.as_raw().iter().next().filter(|_| !is_stranger).map_or("", |(name, _)| name);
+    let command = spec.map_or(sent, |spec| spec.name);
     state.profiler.errors.record(state.clock.monotonic(), command, &namespace, code, 1);
 }
 

@@ -15,8 +15,8 @@ use crate::summary::long;
 const KINDS_MAX: usize = 512;
 /// How many kinds a full table loses at a time.
 const EVICTED: usize = KINDS_MAX / 4;
-/// A longer name is that of no collection, and is cut.
-const NAMESPACE_BYTES_MAX: usize = 256;
+/// A longer name is that of no collection or command, and is cut.
+const NAME_BYTES_MAX: usize = 256;
 
 /// See the module's comment.
 #[derive(Default)]
@@ -32,28 +32,22 @@ struct Table {
 struct Occurrences {
     counts: Timeline<u64>,
     last: MonoTime,
-    last_command: &'static str,
+    last_command: String,
 }
 
 impl ErrorStatistics {
     /// Counts errors of a command or of its statements.
     #[cold]
-    pub(crate) fn record(
-        &self,
-        now: MonoTime,
-        command: &'static str,
-        namespace: &str,
-        code: Code,
-        count: usize,
-    ) {
-        let kind = (namespace[..namespace.floor_char_boundary(NAMESPACE_BYTES_MAX)].to_owned(), code.0);
+    pub(crate) fn record(&self, now: MonoTime, command: &str, namespace: &str, code: Code, count: usize) {
+        let cut = |name: &str| name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+        let kind = (cut(namespace), code.0);
         let Table { kinds, others } = &mut *self.0.lock();
         if kinds.len() >= KINDS_MAX && !kinds.contains_key(&kind) {
             return others.add(now.0.as_secs(), count as u64);
         }
         let known = kinds.entry(kind).or_default();
         known.counts.add(now.0.as_secs(), count as u64);
-        (known.last, known.last_command) = (now, command);
+        (known.last, known.last_command) = (now, cut(command));
     }
 
     /// Makes room for new kinds. Call it every few seconds.
@@ -79,7 +73,7 @@ impl ErrorStatistics {
                     "code": code,
                     "codeName": Code(*code).name(),
                     "count": count(&known.counts),
-                    "lastCommand": known.last_command,
+                    "lastCommand": &known.last_command,
                     "ageMillis": now.since(known.last).as_millis() as i64,
                 }
             },
