@@ -10,13 +10,13 @@ use document::Random;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use query::layered::{EmptyView, LayeredView};
 use segments::{Failure, Snapshot};
 use storage::file_system::FileSystem;
 use storage::memory::Accident;
 use storage::{KeyRange, KvBatch, View};
 
 use crate::numbers::{Numbers, check_rows, numbered};
+use crate::overlay::Overlay;
 use crate::replica::{Replica, key_of};
 
 const IDS: u64 = 160;
@@ -131,7 +131,7 @@ impl Process {
             assert!(!matches!(failure, Failure::Store(_)), "{failure}");
             assert!(interrupt.reason().is_some() || history.has_faults.load(Ordering::Relaxed), "{failure}");
         };
-        let mut view = if history.below(30) == 0 { Arc::new(EmptyView) } else { self.replica.view() };
+        let mut view = if history.below(30) == 0 { Arc::new(Overlay::default()) } else { self.replica.view() };
         if history.below(3) == 0
             && let Some((old, snapshot)) = history.take(&mut self.readers.lock())
         {
@@ -141,7 +141,7 @@ impl Process {
         if history.below(4) == 0 {
             let own =
                 history.changes().ops.iter().map(|op| (op.key().clone(), op.value().cloned())).collect();
-            view = Arc::new(LayeredView::new(view, Arc::new(own)));
+            view = Arc::new(Overlay { base: Some(view), own });
         }
         match self.interleaved(&interrupt, || self.replica.read(&view, &interrupt)) {
             Ok(snapshot) => self.readers.lock().extend(snapshot.map(|snapshot| (view, snapshot))),

@@ -9,6 +9,9 @@ mod replica;
 #[path = "support/numbers.rs"]
 mod numbers;
 
+#[path = "support/overlay.rs"]
+mod overlay;
+
 mod histories;
 mod life_cycle;
 mod optional;
