@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::engine::{Abrupt, Engine, SCRIPT_STACK_BYTES};
 use super::host::{Host, LinkId};
-use super::rewrite::{Continuation, Program, Rules, rewrite};
+use super::rewrite::{Continuation, Program, Rules, WORDS, rewrite};
 use super::server::{NoServer, Server};
 use super::value::{Ending, harmless};
 use super::{Dialect, system};
@@ -290,6 +290,9 @@ impl Script {
     fn uncaught(&self, report: &Document, dialect: Dialect) -> Failure {
         let message =
             report.get_str("message").unwrap_or("the script has thrown a value that cannot be printed");
+        let word = WORDS.iter().find(|(word, _)| message.strip_suffix(" is not defined") == Some(*word));
+        let hint = word.map(|(_, example)| format!("{message}; as a statement, it is written so: {example}"));
+        let message = hint.as_deref().unwrap_or(message);
         let exit_code = report.get_i32("exitCode").ok().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
         let mut failure = Failure { message: message.to_owned(), exit_code };
         let Some(offset) = self.offset_in(report.get_str("stack").unwrap_or_default()) else {
@@ -306,7 +309,9 @@ impl Script {
         let (_, place) = stack.split_once(&format!("{}:", self.name))?;
         let mut numbers = place.split([':', ')', '\n']).map(|number| number.parse().ok());
         let offset = self.program.original_offset(numbers.next()??, numbers.next().flatten().unwrap_or(1));
-        Some(self.text.floor_char_boundary(offset))
+        let offset = self.text.floor_char_boundary(offset);
+        // The engine may place the call of a method at its dot.
+        Some(offset + usize::from(self.text[offset..].starts_with('.')))
     }
 
     fn locate(&self, failure: Failure, offset: usize, dialect: Dialect) -> Failure {

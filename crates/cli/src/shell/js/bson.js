@@ -232,7 +232,8 @@ export class Decimal128 extends BSONValue {
   /** @param {string | number} text @param {symbol} [mark] */
   constructor(text = "0", mark) {
     super();
-    this.#text = mark === CHECKED ? text : host("construct", "NumberDecimal", isPsdb && typeof text === "number" ? text : String(text)).#text;
+    if (!isPsdb || typeof text !== "number") text = String(text);
+    this.#text = mark === CHECKED ? text : host("construct", "NumberDecimal", text).#text;
   }
   /** @type {(text: string) => Decimal128} */
   static fromString = (text) => new Decimal128(text);

@@ -63,6 +63,9 @@ pub(super) const REPLICA_SET_METHODS: &[Method] = &[
         run_admin(doc! { "replSetInitiate": call.optional_document("configuration")? }, Document::new())
     }),
     method("isMaster", "()", "the older form of hello", super::database::is_master),
+    method("reconfig", "(rs.conf(), {force: true})", "set the address of a node of 'psdb mongod'", |call| {
+        run_admin(doc! { "replSetReconfig": call.document("configuration")? }, call.any_options()?)
+    }),
     method("status", "()", "the nodes as members of a replica set", |_| ask("replSetGetStatus")),
 ];
 

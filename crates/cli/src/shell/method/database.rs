@@ -127,6 +127,9 @@ pub(super) const METHODS: &[Method] = &[
         "record nothing (0), slow operations (1) or all (2)",
         |call| run(doc! { "profile": call.value("level")? }, call.number_or_options("slowms")?),
     ),
+    method("shutdownServer", "()", "stop a node of 'psdb mongod'", |call| {
+        run_admin(doc! { "shutdown": 1 }, call.any_options()?)
+    }),
     method("stats", "()", "sizes and counts of the database", |call| {
         run(doc! { "dbStats": 1 }, call.number_or_options("scale")?)
     }),

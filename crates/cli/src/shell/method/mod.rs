@@ -136,7 +136,7 @@ const REPLACEMENTS: &[(&[&str], &str)] = &[
     (&["save"], "insertOne, or replaceOne with {upsert: true}"),
     (&["mapReduce"], "aggregate"),
     (&["add", "addArb", "addShard"], "'psdb start --join' to add a node"),
-    (&["remove", "reconfig"], "'psdb node drain' and 'psdb node remove' to remove a node"),
+    (&["remove"], "'psdb node drain' and 'psdb node remove' to remove a node"),
     (&["stepDown", "freeze"], "'psdb shard move', since each shard has its own primary"),
     (&["printReplicationInfo", "printSecondaryReplicationInfo", "getReplicationInfo"], "'psdb status'"),
     (&["secondaryOk", "slaveOk"], "readPref, or readPreference in the connection string"),
