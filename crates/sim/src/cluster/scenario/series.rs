@@ -86,9 +86,7 @@ async fn keep_changing(fixture: &Fixture, is_over: &Cell<bool>) -> Outcome {
         sleep_ms(1_000 + fixture.world.choose(1_000)).await;
         // A write is then in the log but not in the packer's view for a while.
         fixture.world.network.set_conditions(NetworkConditions { delay_ms: 200, ..Default::default() });
-        let delete = ReadSpec::matching(encode(
-            &doc! { "_id": { "$in": [next, next - 5].map(|id| id.max(LASTING)).to_vec() } },
-        ));
+        let delete = ReadSpec::matching(encode(&doc! { "_id": { "$in": [next, LASTING.max(next - 5)] } }));
         write(fixture, vec![WriteStatement::Delete(Box::new(delete))]).await?;
         fixture.world.network.set_conditions(NetworkConditions { delay_ms: 2, ..Default::default() });
         rounds.retain(|number, _| ![next, next - 5].contains(number));
