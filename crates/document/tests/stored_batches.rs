@@ -140,6 +140,23 @@ fn columns_of_the_needed_paths_give_the_rows_and_the_errors_of_the_row_evaluator
 }
 
 #[test]
+fn dates_near_the_changes_of_clocks_and_years_have_the_results_of_rows() {
+    // The epoch, the start and the end of summer time in Paris, and a new year.
+    const CHANGES_S: [i64; 4] = [0, 1_774_746_000, 1_792_890_000, 1_798_761_600];
+    for generator in generators(1_500) {
+        let given = [bson!({ "$set": { "b": generator.of_date("$a".into()) } })];
+        let Some(stages) = parse(&given, &Variables::default()) else { continue };
+        let change = 1_000 * generator.pick(&CHANGES_S);
+        let step = generator.pick(&[1, 900_000, 30_000_000, 999_999_999]);
+        let documents =
+            Vec::from_iter((-6..6).map(|steps| doc! { "a": DateTime::from_millis(change + steps * step) }));
+        let batch = Batch::of_stored(block(&documents, &|| false), 0..12);
+        let expected = run(&stages, &stored(documents), true, &context());
+        assert_same(&run_batches(&stages, vec![batch], false, &context()), &expected, &given);
+    }
+}
+
+#[test]
 fn packed_groups_merge_like_partial_rows() {
     for generator in generators(400) {
         let (given, variables) = ([generator.group()], generator.variables());

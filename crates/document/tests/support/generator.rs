@@ -202,7 +202,7 @@ impl Generator {
         }
     }
 
-    fn of_date(&self, date: Bson) -> Bson {
+    pub(crate) fn of_date(&self, date: Bson) -> Bson {
         let (zone, unit) = (
             self.word("UTC +05:30 Europe/Paris"),
             self.word("year quarter month week day hour minute second millisecond"),

@@ -30,7 +30,10 @@ pub(super) fn kernel<'a>(call: &ColumnCall<'_, 'a>) -> Option<Column<'a>> {
             let differences = simd::zip(&units(call, ends)?, &units(call, dates)?, i64::wrapping_sub);
             only_dates(Column::uniform(tag::INT64, differences), ends)
         }
-        name => Column::uniform(tag::INT32, part(name)?(&local(&millis(dates)?, &zone(call, 1)?))),
+        name => {
+            let tag = if name == "$isoWeekYear" { tag::INT64 } else { tag::INT32 };
+            Column::uniform(tag, part(name)?(&local(&millis(dates)?, &zone(call, 1)?)))
+        }
     };
     Some(only_dates(result, dates))
 }
