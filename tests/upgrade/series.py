@@ -12,6 +12,7 @@ from pymongo import MongoClient
 
 Measurement = dict[str, Any]
 
+BUCKETS_VERSION = 14
 STORED = 6_000
 CONVERSION_TIMEOUT_S = 60
 
@@ -25,8 +26,9 @@ def measurement(number: int) -> Measurement:
 class SeriesClient:
     """Works in a thread from its creation until `violations` returns."""
 
-    def __init__(self, client: "MongoClient[Measurement]") -> None:
-        self.series = client.upgrade.create_collection("series", timeseries={"timeField": "at", "metaField": "source"})
+    def __init__(self, client: "MongoClient[Measurement]", version: int) -> None:
+        options: dict[str, Any] = {"psdbSortedSources": False} if version >= BUCKETS_VERSION else {}
+        self.series = client.upgrade.create_collection("series", timeseries={"timeField": "at", "metaField": "source"}, **options)
         client.admin.command("shardCollection", self.series.full_name, key={"source.rack": "hashed"}, numInitialChunks=3)
         self.series.create_index("load")
         self.series.insert_many(measurement(number) for number in range(STORED))

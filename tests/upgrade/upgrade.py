@@ -130,7 +130,7 @@ def run(cluster, options, directory):
     shard_collection(client, NAMESPACE)
     result = Round("upgrade", 0, upgrade, 0)
     transactions = status(client)["version"] >= TRANSACTIONS_VERSION
-    series = SeriesClient(client) if transactions else None
+    series = SeriesClient(client, status(client)["version"]) if transactions else None
     clients = start_clients(cluster, None, directory, "upgrade", options.seconds, None, transactions=transactions)
     upgrade(cluster, os.path.abspath(options.new), client)
     is_covered = all(process.poll() is None for process, _ in clients)
