@@ -131,7 +131,8 @@ impl Process {
             assert!(!matches!(failure, Failure::Store(_)), "{failure}");
             assert!(interrupt.reason().is_some() || history.has_faults.load(Ordering::Relaxed), "{failure}");
         };
-        let mut view = if history.below(30) == 0 { Arc::new(Overlay::default()) } else { self.replica.view() };
+        let mut view =
+            if history.below(30) == 0 { Arc::new(Overlay::default()) } else { self.replica.view() };
         if history.below(3) == 0
             && let Some((old, snapshot)) = history.take(&mut self.readers.lock())
         {

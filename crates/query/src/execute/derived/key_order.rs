@@ -101,7 +101,8 @@ impl KeyOrder {
                 let gallops = last_lane.replace(head.lane) == Some(head.lane) && !fetches;
                 let rest = &matches.rows[*taken..];
                 let mut run = &rest[..rest.len().min(if gallops { wanted - picked.len() } else { 1 })];
-                let others = self.heads.iter().map(|Reverse(other)| other).filter(|other| other.lane != head.lane);
+                let others =
+                    self.heads.iter().map(|Reverse(other)| other).filter(|other| other.lane != head.lane);
                 if gallops && let Some(bound) = others.min() {
                     run = leading(run, |row| Ok(lane.keys.key(matches.first + row)? < &bound.key[..]))?;
                 }
