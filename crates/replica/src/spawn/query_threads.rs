@@ -48,8 +48,6 @@ struct Shared {
     /// The `nice` value of the threads.
     priority: i32,
     queue: Mutex<Queue>,
-    /// Notifies an idle thread of a ready task.
-    task_ready: Condvar,
 }
 
 #[derive(Default)]
@@ -61,6 +59,8 @@ struct Queue {
     threads: usize,
     /// The number of threads that wait for a task.
     idle: usize,
+    /// Wakes those of them that no task has woken yet. The last goes first, because its stack and its heap are still in the CPU's cache.
+    sleepers: Vec<Arc<Condvar>>,
     /// The number of tasks taken so far. Shows whether the queue is stalled.
     taken: u64,
     /// Whether [`Shared::watch`] is running.
@@ -71,6 +71,14 @@ struct Queue {
 impl Queue {
     fn ready(&self) -> usize {
         self.short.len() + self.long.len()
+    }
+
+    fn push(&mut self, task: Arc<Task>) {
+        let is_short = task.state.lock().used <= SHORT_TIME;
+        match is_short {
+            true => self.short.push_back(task),
+            false => self.long.push_back(task),
+        }
     }
 
     /// The task whose turn it is.
@@ -106,8 +114,7 @@ impl QueryThreads {
         let threads_min = std::thread::available_parallelism().map_or(1, usize::from);
         // If the priority cannot be read, setting it fails too, and is logged there.
         let priority = getpriority_process(None).unwrap_or_default() + NICE;
-        let (queue, task_ready) = (Mutex::default(), Condvar::new());
-        QueryThreads { shared: Arc::new(Shared { runtime, threads_min, priority, queue, task_ready }) }
+        QueryThreads { shared: Arc::new(Shared { runtime, threads_min, priority, queue: Mutex::default() }) }
     }
 
     /// The number of cores that no task uses or waits for.
@@ -128,27 +135,26 @@ impl Drop for QueryThreads {
         let left = {
             let mut queue = self.shared.queue.lock();
             queue.is_closed = true;
+            for sleeper in &queue.sleepers {
+                sleeper.notify_one();
+            }
             (std::mem::take(&mut queue.short), std::mem::take(&mut queue.long))
         };
-        self.shared.task_ready.notify_all();
         drop(left);
     }
 }
 
 impl Shared {
     fn push(self: &Arc<Self>, task: Arc<Task>) {
-        let is_short = task.state.lock().used <= SHORT_TIME;
         let mut queue = self.queue.lock();
         if queue.is_closed {
             drop(queue);
             return drop(task);
         }
-        match is_short {
-            true => queue.short.push_back(task),
-            false => queue.long.push_back(task),
-        }
-        if queue.ready() <= queue.idle {
-            self.task_ready.notify_one();
+        queue.push(task);
+        if let Some(sleeper) = queue.sleepers.pop() {
+            drop(queue);
+            sleeper.notify_one();
         } else if queue.threads < self.threads_min {
             self.start_thread(&mut queue);
         } else if !queue.is_watched {
@@ -199,14 +205,18 @@ impl Shared {
         {
             tracing::warn!(target: LOG_TARGET, %error, "cannot lower the priority of a query thread: long queries may slow down others");
         }
-        while let Some(task) = self.next() {
-            task.run();
+        let (sleeper, mut yielded) = (Arc::default(), None);
+        while let Some(task) = self.next(&sleeper, yielded) {
+            yielded = task.run();
         }
     }
 
-    /// The next task, or `None` if this thread should end.
-    fn next(&self) -> Option<Arc<Task>> {
+    /// The next task, or `None` if this thread should end. A task that has yielded wakes no other thread, so it stays on its core if no other is ready.
+    fn next(&self, sleeper: &Arc<Condvar>, mut yielded: Option<Arc<Task>>) -> Option<Arc<Task>> {
         let mut queue = self.queue.lock();
+        if let Some(task) = yielded.take_if(|_| !queue.is_closed) {
+            queue.push(task);
+        }
         loop {
             if let Some(task) = queue.pop() {
                 return Some(task);
@@ -214,7 +224,9 @@ impl Shared {
             let is_extra = queue.threads > self.threads_min;
             if !queue.is_closed {
                 queue.idle += 1;
-                let waited = self.task_ready.wait_for(&mut queue, IDLE_MAX);
+                queue.sleepers.push(Arc::clone(sleeper));
+                let waited = sleeper.wait_for(&mut queue, IDLE_MAX);
+                queue.sleepers.retain(|other| !Arc::ptr_eq(other, sleeper));
                 queue.idle -= 1;
                 if !waited.timed_out() || !is_extra || queue.ready() > 0 {
                     continue;
@@ -227,20 +239,20 @@ impl Shared {
 }
 
 impl Task {
-    fn run(self: Arc<Self>) {
-        let future = {
+    /// Polls the task once. Returns it if it is ready again.
+    fn run(self: Arc<Self>) -> Option<Arc<Task>> {
+        let mut future = {
             let mut state = self.state.lock();
             (state.is_queued, state.is_woken) = (false, false);
-            state.future.take()
+            state.future.take()?
         };
-        let Some(mut future) = future else { return };
         let waker = Waker::from(self.clone());
         let mut context = Context::from_waker(&waker);
         let started = Instant::now();
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut context)));
         // If the task panicked, it is dropped. Its channel closes, and the caller notices.
         if polled.map_or(true, |polled| polled.is_ready()) {
-            return;
+            return None;
         }
         let is_woken = {
             let mut state = self.state.lock();
@@ -249,9 +261,7 @@ impl Task {
             state.is_queued = state.is_woken;
             state.is_woken
         };
-        if is_woken {
-            self.shared.push(self.clone());
-        }
+        is_woken.then_some(self)
     }
 }
 
@@ -294,6 +304,20 @@ mod tests {
         for _ in 0..100 {
             told.recv().await.expect("every task ends");
         }
+    }
+
+    #[tokio::test]
+    async fn a_single_task_stays_on_its_thread() {
+        let threads = QueryThreads::new(Handle::current());
+        let (tell, told) = tokio::sync::oneshot::channel();
+        threads.spawn(Box::pin(async move {
+            for _ in 0..100 {
+                tokio::task::yield_now().await;
+            }
+            tell.send(()).expect("the test waits");
+        }));
+        told.await.expect("it was run");
+        assert_eq!(threads.shared.queue.lock().threads, 1);
     }
 
     #[tokio::test]
