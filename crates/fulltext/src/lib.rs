@@ -39,6 +39,7 @@ mod score;
 mod query;
 mod query_string;
 mod operators;
+mod light;
 
 // Plans.
 mod words;
@@ -56,6 +57,7 @@ mod highlighter;
 mod search;
 
 pub use definition::Definition;
+pub use light::{is_light_index, is_light_search};
 pub use search::{Found, Page, Search};
 pub use statistics::Statistics;
 pub use synonyms::Synonyms;

@@ -14,7 +14,7 @@ const TEXT_BYTES_PER_PASS: usize = 64;
 const VALUE_BYTES: usize = 8;
 
 /// Stages and operators whose time and result are linear in their operands. A join counts what it finds as further input. Sorted.
-const LINEAR: [&str; 33] = [
+const LINEAR: [&str; 34] = [
     "$add",
     "$addFields",
     "$and",
@@ -38,6 +38,7 @@ const LINEAR: [&str; 33] = [
     "$lte",
     "$match",
     "$max",
+    "$meta",
     "$min",
     "$multiply",
     "$ne",

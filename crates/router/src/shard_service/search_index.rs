@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Code, Error, Result};
-use catalog::Catalog;
-use document::EvalContext;
+use catalog::{Catalog, SearchIndexKind, SearchIndexRecord};
 use document::pipeline::{Pipeline, Stage};
+use document::{DocRef, EvalContext};
 use futures::FutureExt;
 use query::execute::collection_count;
 use replica::bugs::Bug;
@@ -33,6 +33,11 @@ const BUILD_WAIT: Duration = Duration::from_secs(60);
 const AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 /// How many damaged segments of a shard one search replaces.
 const REPAIRS_MAX: usize = 16;
+/// Most steps of a search are postings, which take less time than the steps of other reads.
+const POSTINGS_PER_STEP: u64 = 4;
+/// The cost of fetching a document.
+const HIT_STEPS: usize = 256;
+const HIT_BYTES_PER_STEP: usize = 16;
 
 /// A search index on one view of its shard.
 struct Opened {
@@ -49,11 +54,7 @@ impl ShardService {
         place: &Place,
         command: &SearchCommand,
     ) -> Result<SearchReply> {
-        self.cluster.offload(cx).await;
-        let (hash, definition) = match self.definition_in(&self.cluster.catalog_copy(), place, command) {
-            Ok(found) => found,
-            Err(_) => self.definition_in(&*self.cluster.catalog_now().await?, place, command)?,
-        };
+        let (hash, definition) = self.definition_for(cx, place, command).await?;
         let footprint = match command.work {
             SearchWork::Progress => Footprint::OWN,
             SearchWork::Page(..) if self.cluster.has_bug(Bug::SearchWithoutPrepared) => Footprint::OWN,
@@ -75,6 +76,7 @@ impl ShardService {
             shards.push(Opened { kind: definition.kind(), index, view });
         }
         loop {
+            let was_serving = cx.offload.is_serving();
             return match self.work_on(cx, &definition, &shards, &command.work).await {
                 Ok(SearchReply::Page(page)) => {
                     Ok(SearchReply::Page(HitPage { others_applied: members.applied, ..page }))
@@ -89,31 +91,39 @@ impl ShardService {
                     continue;
                 }
                 Err(Failure::Damage(message)) => Err(Error::new(Code::OPERATION_FAILED, message)),
+                Err(Failure::Error(Error { code: Code::STEP_LIMIT_EXCEEDED, .. })) if was_serving => {
+                    self.cluster.offload(cx).await;
+                    continue;
+                }
                 Err(Failure::Error(error)) => Err(error),
             };
         }
     }
 
-    fn definition_in(
+    /// Also moves all but light searches to the query threads.
+    async fn definition_for(
         &self,
-        catalog: &Catalog,
+        cx: &OperationContext,
         place: &Place,
         command: &SearchCommand,
     ) -> Result<(DefinitionHash, Definition)> {
-        let mut indexes =
-            catalog.collection(place.record.id).into_iter().flat_map(|record| &record.search_indexes);
-        let index = indexes
-            .find(|index| index.id == command.index && index.version == command.version)
-            .ok_or_else(|| {
-                Error::new(
-                    Code::QUERY_PLAN_KILLED,
-                    format!(
-                        "a search index of {} was dropped or changed during the search",
-                        place.record.namespace
-                    ),
-                )
-            })?;
-        self.cluster.search.definition(catalog, place.record.id, index)
+        let mut catalog = self.cluster.catalog_copy();
+        if index_in(&catalog, place, command).is_err() {
+            catalog = self.cluster.catalog_now().await?;
+        }
+        let index = index_in(&catalog, place, command)?;
+        let is_light = match &command.work {
+            SearchWork::Statistics(query) | SearchWork::Page(query, _) => {
+                index.kind == SearchIndexKind::Text
+                    && fulltext::is_light_index(DocRef::Tree(&index.definition))
+                    && fulltext::is_light_search(query.stage.as_doc())
+            }
+            SearchWork::Progress => false,
+        };
+        if !is_light {
+            self.cluster.offload(cx).await;
+        }
+        self.cluster.search.definition(&catalog, place.record.id, index)
     }
 
     async fn work_on(
@@ -143,7 +153,9 @@ impl ShardService {
             }
         }
         let eval = self.cluster.read_context(cx, None, &query.read);
-        let outcome = self.union_of(cx, shards).await.and_then(|snapshot| match (definition, request) {
+        let snapshot = self.union_of(cx, shards).await;
+        eval.steps.set_limit(self.cluster.steps_allowed(cx).map(|steps| steps * POSTINGS_PER_STEP));
+        let outcome = snapshot.and_then(|snapshot| match (definition, request) {
             (Definition::Text(definition), _) => search_text(definition, &snapshot, query, request, &eval),
             (Definition::Vector(definition), Some(request)) => {
                 search_vectors(definition, &snapshot, query, request, &eval)
@@ -182,6 +194,7 @@ impl ShardService {
         if let Some(snapshot) = index.current(view)? {
             return Ok(snapshot);
         }
+        self.cluster.offload(cx).await;
         let clock = &self.cluster.clock;
         tokio::select! {
             biased;
@@ -210,6 +223,20 @@ impl ShardService {
             failure: status.failure.map(|failure| failure.to_string()),
         })
     }
+}
+
+fn index_in<'c>(
+    catalog: &'c Catalog,
+    place: &Place,
+    command: &SearchCommand,
+) -> Result<&'c SearchIndexRecord> {
+    let mut indexes =
+        catalog.collection(place.record.id).into_iter().flat_map(|record| &record.search_indexes);
+    indexes.find(|index| index.id == command.index && index.version == command.version).ok_or_else(|| {
+        let message =
+            format!("a search index of {} was dropped or changed during the search", place.record.namespace);
+        Error::new(Code::QUERY_PLAN_KILLED, message)
+    })
 }
 
 /// Without a request, it returns the statistics.
@@ -273,8 +300,8 @@ fn page_of(
 ) -> segments::Result<HitPage> {
     let (mut page, memory, found) = (HitPage::default(), eval.memory.clone(), hits.len());
     for hit in hits {
-        eval.steps.check()?;
         let hit = hit?;
+        eval.step(HIT_STEPS + hit.document.bytes().len() / HIT_BYTES_PER_STEP)?;
         memory.grow(hit.rank.len() + hit.document.bytes().len())?;
         if memory.used() as u64 > request.size.bytes_max && !page.hits.is_empty() {
             break;

@@ -264,6 +264,7 @@ impl Operator<RouterContext> for Hits {
             }
             let mut batch = Batch::default();
             while let Some(hit) = self.waiting.pop_front_if(|_| batch.len() < wanted && !batch.is_full()) {
+                cx.admit(hit.document.bytes().len()).await;
                 batch.push(self.row(hit, &cx.eval)?);
             }
             Ok((batch, Flow::done_if(self.waiting.is_empty() && !self.has_more)))

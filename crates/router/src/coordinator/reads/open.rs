@@ -77,8 +77,15 @@ impl Query {
             return Some(usize::MAX);
         }
         let mut stages = self.given().iter().filter_map(Bson::as_document).peekable();
-        // It becomes the filter of the read, which can pause.
-        stages.next_if(|first| first.contains_key("$match"));
+        // These run on the shards, which limit their steps.
+        stages.next_if(|first| {
+            first.contains_key("$match")
+                || first
+                    .get("$search")
+                    .and_then(Bson::as_document)
+                    .map(DocRef::Tree)
+                    .is_some_and(fulltext::is_light_search)
+        });
         light_input_bytes(stages.map(DocRef::Tree)).filter(|_| matches!(relation, Relation::Collection(_)))
     }
 

@@ -6,9 +6,9 @@ use base::versions::Feature;
 use base::{Code, Error, Result};
 use bson::Document;
 use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};
-use document::DocBuf;
 use document::pipeline::operator::{Apply, Tree, Values};
 use document::pipeline::{Fusion, Row, SearchStage, Stage, VectorSearch};
+use document::{DocBuf, DocRef};
 use fulltext::Synonyms;
 
 use super::Reads;
@@ -80,6 +80,9 @@ pub(super) async fn text_rows(
     wants_meta: bool,
 ) -> Result<(Tree<RouterContext>, Option<Document>)> {
     let cluster = &cx.reads.cluster;
+    if !fulltext::is_light_index(DocRef::Tree(&index.definition)) {
+        cluster.offload(&cx.operation).await;
+    }
     let (_, Definition::Text(definition)) =
         cluster.search.definition(&cluster.catalog_copy(), record.id, index)?
     else {
