@@ -108,7 +108,7 @@ impl ShardService {
         Ok(doc! { "explainVersion": "1", "stages": all })
     }
 
-    /// The plan of a read, whose stages only name its columns. If it is executed, calls `observe` for each document.
+    /// The plan of a read, whose stages choose its columns. If it is executed, calls `observe` for each document.
     pub(super) async fn explain_read(
         &self,
         cx: &OperationContext,
@@ -126,15 +126,20 @@ impl ShardService {
             None => None,
         };
         let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
-        let mut columns = None;
+        let (mut columns, mut shortcut, mut runs_stages) = (None, None::<&str>, false);
         let (running, unusable) = match shard {
             Some((members, view, state)) => {
                 let plan = self.step_of(&members, plan(&state, &view, &request))?;
                 let unusable = unusable_indexes(&state, &request, &plan);
                 let mut output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
-                let whole = (&plan, &*request, &Output { part, ..output.clone() });
+                let with_stages = Output { part, ..output.clone() };
+                let whole = (&plan, &*request, &with_stages);
                 columns = self.explained_columns(&members, &(view.clone(), state), whole)?;
                 output.columns.clone_from(&columns);
+                shortcut = with_stages.series_shortcut(&plan, &request);
+                // What a read takes of each bucket depends on them.
+                runs_stages = plan.series.is_some() && with_stages.part.is_blocking() && !output.is_counted;
+                let output = if runs_stages { with_stages } else { output };
                 (Some((members, ShardRead::new(plan, request.clone(), output, view))), unusable)
             }
             None => (None, Vec::new()),
@@ -144,6 +149,9 @@ impl ShardService {
             let mut planner = query_planner(plan, namespace, read, &request);
             if let Some(columns) = &columns {
                 show_columns(&mut planner, columns, None);
+            }
+            if let Some(shortcut) = shortcut {
+                planner.insert("psdbShortcut", shortcut);
             }
             planner.insert("indexFilterSet", is_filtered);
             planner.extend(hashes.clone());
@@ -177,7 +185,10 @@ impl ShardService {
             let bytes = self.run_to_end(cx, &members, &mut running, observe).await?;
             let elapsed = self.cluster.clock.monotonic().since(started);
             let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-            let counters = running.counters();
+            let mut counters = running.counters();
+            if runs_stages {
+                counters.returned = counters.matched;
+            }
             reply.insert("executionStats", execution(running.plan(), &counters, elapsed_ms));
             let rows = i64::try_from(counters.returned).unwrap_or(i64::MAX);
             reply.insert("psdb", doc! { "rows": rows, "bytes": bytes });
