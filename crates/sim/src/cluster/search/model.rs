@@ -53,11 +53,13 @@ pub(super) fn exactly(documents: &[Document]) -> Result<Possible, String> {
         .collect()
 }
 
+/// The versions of a document, and when they were acknowledged.
+type History = Vec<(Option<Version>, Option<u64>)>;
+
 /// The writes of all clients.
 #[derive(Default)]
 pub(super) struct Model {
-    /// For each document, its versions and when they were acknowledged.
-    versions: BTreeMap<String, Vec<(Option<Version>, Option<u64>)>>,
+    versions: BTreeMap<String, History>,
 }
 
 impl Model {
