@@ -41,8 +41,9 @@ await button(page, "End operation").click();
 await endless;
 
 await cluster.call("open_store", "items");
-await cluster.call("browse", 120);
 await visit(page, "queries");
+await button(page, "10 s").click();
+for (const until = Date.now() + 15_000; Date.now() < until;) await cluster.call("browse", 10);
 await sees(page, "would help");
 await take("queries");
 await cluster.shell("store", "db.dropDatabase()");
