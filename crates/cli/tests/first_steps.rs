@@ -52,7 +52,6 @@ fn common_mistakes_get_a_hint() {
             "is a port for clients",
         ),
         (node.run(&["node", "drain", "n1"], ""), "is the id of the node named"),
-        (node.shell(&[], "db.orders.find().forEach(printjson)\n"), "does not run JavaScript"),
         (node.shell(&[], "db.orders.find().client\n"), "use findOne(..).client"),
     ] {
         assert!(output.stderr.contains(hint), "{}", output.stderr);

@@ -150,6 +150,7 @@ fn unknown(owner: Owner, call: &Arguments) -> String {
     let hint = match (REPLACEMENTS.iter().find(|(names, _)| names.contains(&name)), similar) {
         (Some((_, replacement)), _) => format!("use {replacement}"),
         (None, Some(method)) => format!("did you mean {}{}?", method.name, method.usage),
+        (None, None) if owner == Owner::Cursor => format!("use findOne(..).{name} for a field, or help()"),
         (None, None) => "its help() lists those of this shell".to_owned(),
     };
     format!("{name}: there is no such method of {}; {hint}", owner.noun())
