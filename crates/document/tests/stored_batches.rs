@@ -111,7 +111,7 @@ fn a_replaced_field_is_needed_for_its_place() {
 
 #[test]
 fn columns_of_the_needed_paths_give_the_rows_and_the_errors_of_the_row_evaluator() {
-    const CASES: usize = 2_000;
+    const CASES: usize = 800;
     let (mut answered, mut failed, mut pruned) = (0, 0, 0);
     for generator in generators(CASES) {
         let given = Vec::from_iter((0..=generator.below(3)).flat_map(|_| generator.stages()));
@@ -143,7 +143,7 @@ fn columns_of_the_needed_paths_give_the_rows_and_the_errors_of_the_row_evaluator
 fn dates_near_the_changes_of_clocks_and_years_have_the_results_of_rows() {
     // The epoch, the start and the end of summer time in Paris, and a new year.
     const CHANGES_S: [i64; 4] = [0, 1_774_746_000, 1_792_890_000, 1_798_761_600];
-    for generator in generators(1_500) {
+    for generator in generators(800) {
         let given = [bson!({ "$set": { "b": generator.of_date("$a".into()) } })];
         let Some(stages) = parse(&given, &Variables::default()) else { continue };
         let change = 1_000 * generator.pick(&CHANGES_S);

@@ -14,6 +14,9 @@ use crate::order::type_rank;
 use crate::path::Path;
 use crate::value::Value;
 
+/// A longer `$in` with several types decides nothing, because each block would compare all of its values.
+const MIXED_VALUES_MAX: usize = 256;
+
 /// What the rows of a block have at a path. An array on the path or at its end stands for its elements.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary<'a> {
@@ -72,9 +75,18 @@ impl Summary<'_> {
         let all = |inner: &[Predicate]| connect(false, inner.iter().map(|one| self.decide(one, collation)));
         match predicate {
             Predicate::Ne(operand) => equals(operand).map(|is_equal| !is_equal),
-            Predicate::In(list) if list.regexes().is_empty() => {
-                connect(true, list.values().iter().map(equals))
-            }
+            Predicate::In(list) if list.regexes().is_empty() => match list.values() {
+                // Of sorted values of one type, the first that reaches the bounds decides. The very first may be NaN.
+                values @ [first, .., last] if type_rank(&first.into()) == type_rank(&last.into()) => {
+                    let is_below = |value: &Bson| {
+                        self.bounds.is_some_and(|(least, _)| collation.compare(&value.into(), &least).is_lt())
+                    };
+                    let nearest = values.get(values.partition_point(is_below)).unwrap_or(last);
+                    connect(true, [first, nearest].into_iter().map(equals))
+                }
+                values if values.len() <= MIXED_VALUES_MAX => connect(true, values.iter().map(equals)),
+                _ => None,
+            },
             Predicate::All(inner) if !inner.is_empty() => all(inner),
             Predicate::Not(inner) => all(inner).map(|holds| !holds),
             Predicate::Exists(wanted) => self.is_plain().then_some(*wanted),
