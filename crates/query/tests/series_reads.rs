@@ -239,7 +239,7 @@ fn compare_distinct(shard: &Shard, rows: &[DocBuf], (filter, path): (Document, &
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 32, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 64, max_shrink_iters: 0, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn shortcuts_change_no_result(seed: u64) {

@@ -25,7 +25,7 @@ pub(super) struct Pieces {
 
 /// What a search for the next piece has found.
 pub(super) enum Next {
-    Piece(Piece),
+    Piece(Box<Piece>),
     /// Nothing yet.
     Skipped,
     Done,
@@ -57,7 +57,7 @@ impl Pieces {
         let Some(mut piece) = self.walk.take(cx.view().as_ref())? else { return Ok(Next::Skipped) };
         cx.counters.keys_examined += piece.loose.iter().filter(|pair| pair.bytes().is_none()).count() as u64;
         piece.bucket = piece.bucket.filter(|bucket| self.may_have_ids(bucket));
-        Ok(Next::Piece(piece))
+        Ok(Next::Piece(Box::new(piece)))
     }
 
     /// Whether the source of the last piece is known to match. A tombstone does not tell.
