@@ -141,15 +141,21 @@ async fn documents_outlive_the_catalog_the_manifest_and_the_identity() {
     assert!(wrong.is_empty() && plan.contains("The Raft log is damaged"), "{wrong:?} {plan}");
 }
 
+/// Bytes that not even a column compresses. They end with the start of the number's padding.
+fn noise(number: i32) -> bson::Binary {
+    let word = |at: i32| document::key::hash(&(number * 128 + at).to_be_bytes()).to_be_bytes();
+    let bytes = (0..128).flat_map(word).chain(padding(number).bytes().take(16)).collect();
+    bson::Binary { subtype: bson::spec::BinarySubtype::Generic, bytes }
+}
+
 #[tokio::test]
 async fn a_damaged_bucket_costs_only_the_measurements_in_its_block() {
     let node = NodeProcess::start(&["--no-change-log"]);
     let create = doc! { "create": "loads", "timeseries": { "timeField": "at", "metaField": "of" } };
     ask(&node, create).await.expect("created");
     let at = bson::DateTime::from_millis(0);
-    let loads = Vec::from_iter(
-        (0..ORDERS).map(|id| doc! { "_id": id, "at": at, "of": id / 30, "padding": padding(id) }),
-    );
+    let loads =
+        Vec::from_iter((0..ORDERS).map(|id| doc! { "_id": id, "at": at, "of": id / 30, "noise": noise(id) }));
     ask(&node, doc! { "insert": "loads", "documents": loads }).await.expect("inserted");
     let statistics = "use shop\ndb.runCommand({collStats: 'loads'})\n";
     until("ten buckets", || {
@@ -157,7 +163,9 @@ async fn a_damaged_bucket_costs_only_the_measurements_in_its_block() {
     });
     let (all, files) = (node.ok(&["export", "shop.loads"]), node.stop());
     assert_eq!(recover(&files, &["--yes"]).code, 0);
-    flip(&files, "store/lsm", &padding(150)[100..]);
+    // A recovery is complete once the node has run.
+    NodeProcess::start_in(&files, &[]).stop();
+    flip(&files, "store/lsm", &padding(150));
     let read = |options: &[&str]| {
         let node = NodeProcess::start_in(&files, options);
         let exported = node.ok(&["export", "shop.loads"]);
