@@ -23,7 +23,7 @@ WITHOUT_WINDOW = {"$rank", "$denseRank", "$documentNumber", "$shift", "$expMovin
 NOT_GENERATED = {"$listClusterCatalog", "$listSearchIndexes", "$rankFusion", "$vectorSearch",
                  "$score", "$scoreFusion", "$search", "$searchMeta",
                  "$collStats", "$indexStats", "$currentOp", "$listSessions", "$listLocalSessions", "$planCacheStats",
-                 "$shardedDataDistribution", "$querySettings", "$concatArrays", "$setUnion",
+                 "$shardedDataDistribution", "$querySettings", "$queryStats", "$concatArrays", "$setUnion",
                  "$changeStream", "$changeStreamSplitLargeEvent"}
 # Stages whose result has no defined order, and those whose arrays have none.
 UNORDERED = ("$group", "$sortByCount", "$unionWith", "$bucket", "$bucketAuto", "$densify", "$sample")

@@ -171,7 +171,9 @@ fn check_purpose(settings: &Settings, directory: &DataDirectory) -> Result<(), F
     }
     // It would move to an address that the others cannot reach, and reset their parameters.
     if settings.mongod.is_some() && address_book::load(directory).is_ok_and(|members| members.len() > 1) {
-        return Err(Failure::Start(format!("{path} belongs to a cluster of several nodes: use 'psdb start'")));
+        return Err(Failure::Start(format!(
+            "{path} belongs to a cluster of several nodes: use 'psdb start'"
+        )));
     }
     Ok(())
 }
