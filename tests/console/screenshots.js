@@ -7,6 +7,14 @@ const [cluster, browser] = await Promise.all([startCluster(6, "open"), launch()]
 const page = await openPage(browser, cluster.urls[0]);
 const take = (name, fullPage = false) => page.screenshot({ fullPage, path: pathOf(`docs/console/${name}.png`) });
 
+await cluster.call("open_store", "items");
+await visit(page, "queries");
+await button(page, "10 s").click();
+for (const until = Date.now() + 15_000; Date.now() < until;) await cluster.call("browse", 10);
+await sees(page, "would help");
+await take("queries");
+await cluster.shell("store", "db.dropDatabase()");
+
 await cluster.psdb("import", "geo.cities", "--file", pathOf("data/cities.jsonl"));
 await cluster.psdb("reshard", "geo.cities", "--shards", "12");
 await cluster.shell("shop", 'db.createCollection("orders")');
@@ -39,14 +47,6 @@ await take("operations");
 await end.click();
 await button(page, "End operation").click();
 await endless;
-
-await cluster.call("open_store", "items");
-await visit(page, "queries");
-await button(page, "10 s").click();
-for (const until = Date.now() + 15_000; Date.now() < until;) await cluster.call("browse", 10);
-await sees(page, "would help");
-await take("queries");
-await cluster.shell("store", "db.dropDatabase()");
 
 await visit(page, "overview");
 await sleep(60_000);
