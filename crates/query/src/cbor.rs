@@ -10,7 +10,7 @@ use minicbor::Decoder;
 use crate::encoding::{
     TAG_DOCUMENT, TAG_INDEX, TAG_LOOSE, TAG_META, TAG_RETRY, check_value, parse_retry_key,
 };
-use crate::series::place;
+use crate::place;
 
 /// Checks that this is the key of a document.
 fn check_document_key(key: &Bytes) -> Result<()> {

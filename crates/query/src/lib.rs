@@ -8,6 +8,7 @@
 pub mod failure;
 mod transaction_id;
 pub mod encoding;
+pub mod place;
 pub mod cbor;
 mod reader;
 pub mod layered;

@@ -8,7 +8,6 @@
 //! - A loose pair hides what a bucket has at its place.
 //! - Packing changes neither the bytes of a measurement nor its place. So nobody who reads through a [`Walk`] or a [`Lookup`] notices it.
 
-pub mod place;
 mod bucket;
 mod loose;
 mod walk;
@@ -20,6 +19,7 @@ mod sorted_source;
 mod check;
 mod statistics;
 
+pub use crate::place::{self, Measurement, Span};
 pub use bucket::{Bucket, OpenBucket};
 pub use check::unusable_keys;
 pub use expire::{Expired, ExpiredBucket, Expiry};
@@ -27,7 +27,6 @@ pub use lookup::{Lookup, to_unpack};
 pub use loose::Loose;
 pub(crate) use pack::generation;
 pub use pack::{BucketSize, Packer, Repack};
-pub use place::{Measurement, Span};
 pub use sorted_source::with_sorted_source;
 pub use statistics::Statistics;
 pub use walk::{Ahead, Piece, Walk, documents, measurements};

@@ -1,4 +1,4 @@
-//! The three keys of a measurement.
+//! The three keys of a measurement in a time series.
 //!
 //! | | consists of | is used for |
 //! |---|---|---|
@@ -68,7 +68,7 @@ impl Span {
     }
 
     /// The places of a source at these times.
-    pub(super) fn of_times(source: &[u8], times: &RangeInclusive<i64>) -> Span {
+    pub(crate) fn of_times(source: &[u8], times: &RangeInclusive<i64>) -> Span {
         let at = |time: i64| [&[TAG_LOOSE], source, &encode_time(time)].concat();
         Span::between(at(*times.start()), &at(*times.end()))
     }
@@ -94,7 +94,7 @@ impl Span {
         self.start >= self.end
     }
 
-    pub(super) fn contains(&self, place: &[u8]) -> bool {
+    pub(crate) fn contains(&self, place: &[u8]) -> bool {
         *self.start <= *place && *place < *self.end
     }
 
@@ -115,7 +115,7 @@ pub(crate) fn after(key: &[u8]) -> Bytes {
 }
 
 /// The field of a measurement that has its source.
-pub(super) fn source_field<'a>(series: &TimeSeries, document: RawDoc<'a>) -> Option<RawElement<'a>> {
+pub(crate) fn source_field<'a>(series: &TimeSeries, document: RawDoc<'a>) -> Option<RawElement<'a>> {
     let (name, mut fields) = (series.meta_field.as_ref()?, document.iter());
     std::iter::from_fn(|| fields.next_element()).find(|field| field.name == name.as_bytes())
 }
@@ -146,7 +146,7 @@ pub fn of(series: &TimeSeries, key: &[u8], document: RawDoc<'_>) -> Bytes {
 }
 
 /// The time of a measurement as its place has it.
-pub(super) fn time_in(document: RawDoc<'_>, field: &str) -> [u8; 8] {
+pub(crate) fn time_in(document: RawDoc<'_>, field: &str) -> [u8; 8] {
     encode_time(if let Some(Value::DateTime(time)) = document.get(field) { time } else { i64::MIN })
 }
 
@@ -166,7 +166,7 @@ pub fn time(place: &[u8]) -> i64 {
 }
 
 /// The first time that a bound within a source does not exclude, and the bytes after it. A bound may end within its time.
-pub(super) fn split_time(bound: &[u8]) -> (i64, &[u8]) {
+pub(crate) fn split_time(bound: &[u8]) -> (i64, &[u8]) {
     let bytes = std::array::from_fn(|nth| bound.get(1 + SOURCE_BYTES + nth).copied().unwrap_or(0));
     (i64::from_be_bytes(bytes) ^ i64::MIN, bound.get(1 + LOCATION_BYTES..).unwrap_or_default())
 }
