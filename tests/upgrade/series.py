@@ -19,7 +19,7 @@ CONVERSION_TIMEOUT_S = 60
 
 def measurement(number: int) -> Measurement:
     """The fields of its source are not sorted, and must stay so."""
-    at = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc) + datetime.timedelta(seconds=number)
+    at = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(seconds=number)
     return {"_id": number, "at": at, "source": {"rack": number % 7, "host": "a"}, "load": number % 13 / 4}
 
 

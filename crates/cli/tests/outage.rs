@@ -22,7 +22,7 @@ fn status_and_waiting_commands_tell_that_the_majority_is_lost() {
     // At once, while the survivor may still take itself for a primary.
     second.kill();
     let page = first.ok(&["status"]);
-    let row = |start: &str| page.lines().find(|line| line.contains(start)).unwrap_or_default();
+    let row = |start: &str| page.lines().skip(1).find(|line| line.contains(start)).unwrap_or_default();
     for shard in [row("(catalog)"), row(" shop.orders ")] {
         assert!(shard.contains("none: unavailable") && shard.matches("(down)").count() == 2, "{page}");
     }

@@ -14,7 +14,7 @@ def await_buckets(series):
 
 
 def test_an_update_of_many_sources_changes_each_measurement_once(db):
-    at = datetime.datetime(2026, 1, 1, tzinfo=datetime.timezone.utc)
+    at = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
     series = db.create_collection("loads", timeseries={"timeField": "at", "metaField": "host"})
     series.insert_many({"_id": n, "at": at, "host": n % 50} for n in range(1500))
     await_buckets(series)
