@@ -59,7 +59,8 @@ impl Assembler<'_> {
     fn field(&mut self, column: usize, slot: usize, kept: &Kept) -> Option<()> {
         let Some(values) = self.columns[column].get() else { return Some(()) };
         let name = self.head.name(column);
-        kept.field(name).map_or(Some(()), |kept| self.element(name, (column, values), slot, kept))
+        let Some(kept) = kept.field(name) else { return Some(()) };
+        self.element(name, (column, values), slot, kept)
     }
 
     #[inline(always)]

@@ -9,6 +9,7 @@ use document::batch::{StoredColumn, Tags, range_word, tag};
 use crate::codec::entries::{self, Entries, Goal};
 use crate::codec::{doubles, integers};
 use crate::damage::{Damage, Result, ensure};
+use crate::short_bytes::same;
 use crate::statistics::{Extremes, Item, Statistics, is_word};
 
 /// Longer values stay out of the head.
@@ -101,12 +102,16 @@ fn encode_words(tag: u8, words: &[i64], out: &mut Vec<u8>) -> Extremes<'static> 
 }
 
 fn encode_entries<'a>(tag: u8, values: &[&'a [u8]], goal: Goal, out: &mut Vec<u8>) -> Extremes<'a> {
-    if values[0].len() <= CONSTANT_BYTES_MAX && values.iter().all(|value| *value == values[0]) {
+    if values[0].len() <= CONSTANT_BYTES_MAX && values.iter().all(|value| same(value, values[0])) {
         return Extremes::Constant(Item::Entry(values[0]));
     }
-    entries::encode(tag, values, goal, out);
+    let distinct = entries::encode(tag, values, goal, out);
     // Only these have the order of their bytes.
-    let ordered = if matches!(tag, tag::STRING | entries::OBJECT_ID) { values } else { &[] };
+    let ordered = if matches!(tag, tag::STRING | entries::OBJECT_ID) {
+        distinct.as_deref().unwrap_or(values)
+    } else {
+        &[]
+    };
     match ordered.iter().min().zip(ordered.iter().max()) {
         Some((least, greatest)) if least.len().max(greatest.len()) <= EXTREME_BYTES_MAX => {
             Extremes::Between(Item::Entry(least), Item::Entry(greatest))

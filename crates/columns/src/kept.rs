@@ -5,6 +5,8 @@
 
 use document::path::{Need, NeededPaths, Part};
 
+use crate::short_bytes::same;
+
 /// See the module's comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
@@ -41,7 +43,7 @@ impl Kept {
     #[inline]
     pub(crate) fn field(&self, name: &[u8]) -> Option<&Kept> {
         let Some(fields) = &self.fields else { return Some(self) };
-        fields.iter().find(|(known, _)| known.as_bytes() == name).map(|(_, kept)| kept)
+        fields.iter().find(|(known, _)| same(known.as_bytes(), name)).map(|(_, kept)| kept)
     }
 
     fn add(&mut self, path: &[Part], need: Need) {

@@ -10,6 +10,7 @@
 // Sequences of values.
 mod damage;
 mod limits;
+mod short_bytes;
 mod codec;
 
 // The parts of a block.

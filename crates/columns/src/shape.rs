@@ -20,7 +20,7 @@ pub(crate) enum Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Step::Column(position) => varint::put_size(position + 1, out),

@@ -19,6 +19,7 @@ use crate::head::{Children, HeadWriter};
 use crate::kept::Kept;
 use crate::limits::{BYTES_MAX, COLUMNS_MAX, DEPTH_MAX, ROWS_MAX, slots_max};
 use crate::shape::{self, Step};
+use crate::short_bytes::same;
 
 /// The most columns for the fields at one path, so that names which are data leave columns for other paths.
 const FIELDS_MAX: usize = 512;
@@ -132,7 +133,7 @@ impl<'a> Shredder<'a> {
             let (mut expected, mut needs_shape) = (0, false);
             while let Some(element) = elements.next_element() {
                 let (name, mut position) = (element.name, Some(expected));
-                if fields.columns.get(expected).is_none_or(|column| column.name != name) {
+                if fields.columns.get(expected).is_none_or(|column| !same(column.name, name)) {
                     let Some(kept) = parent.kept.field(name) else { continue };
                     position = fields.position(name).or_else(|| {
                         let has_room = fields.columns.len() < FIELDS_MAX && name.len() <= NAME_BYTES_MAX;
@@ -220,7 +221,7 @@ impl Shapes {
 
 impl<'a> Fields<'a> {
     fn position(&self, name: &[u8]) -> Option<usize> {
-        let early = self.columns.iter().take(LINEAR_NAMES_MAX).position(|column| column.name == name);
+        let early = self.columns.iter().take(LINEAR_NAMES_MAX).position(|column| same(column.name, name));
         early.or_else(|| self.later_names.as_ref()?.get(name).copied())
     }
 

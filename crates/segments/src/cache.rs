@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::sync::DefaultLifecycle;
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use storage::Store;
+use storage::{Store, allocated_bytes};
 
 /// The memory of an entry besides its contents.
 const ENTRY_BYTES: u64 = 160;
@@ -46,7 +46,7 @@ impl Weighter<(SegmentNumber, Slot), Entry> for Weight {
             Entry::Range(bytes) => bytes.len(),
             Entry::Decoded(_, bytes) => *bytes,
         };
-        ENTRY_BYTES + bytes as u64
+        ENTRY_BYTES + allocated_bytes(bytes) as u64
     }
 }
 

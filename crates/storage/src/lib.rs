@@ -12,6 +12,7 @@
 pub mod fault;
 pub mod budget;
 mod progress;
+mod size_class;
 pub mod kv;
 mod cursor;
 pub mod store;
@@ -54,6 +55,7 @@ pub use lost_range::LostRange;
 pub use lsm::{SalvagedStore, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
+pub use size_class::allocated_bytes;
 pub use store::{CompactionDone, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

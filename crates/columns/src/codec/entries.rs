@@ -8,6 +8,7 @@ use document::batch::{Dictionary, tag};
 use super::numbering::number;
 use super::{integers, object_ids, varint};
 use crate::damage::{Damage, Result, ensure};
+use crate::short_bytes::ShortBytes;
 
 pub(crate) const OBJECT_ID: u8 = 0x07;
 const TIMESTAMP: u8 = 0x11;
@@ -26,19 +27,26 @@ pub(crate) enum Goal {
     Speed,
 }
 
-/// Appends values of one type.
-pub(crate) fn encode(tag: u8, values: &[&[u8]], goal: Goal, out: &mut Vec<u8>) {
+/// Appends values of one type. Returns the distinct ones, if it has made a dictionary.
+pub(crate) fn encode<'a>(
+    tag: u8,
+    values: &[&'a [u8]],
+    goal: Goal,
+    out: &mut Vec<u8>,
+) -> Option<Vec<&'a [u8]>> {
     if tag == OBJECT_ID {
-        return object_ids::encode(values, out);
+        object_ids::encode(values, out);
+        return None;
     }
     if let Some(lanes) = lanes(tag) {
         for lane in 0..lanes {
             let word = |value: &&[u8]| i64::from_le_bytes(value.as_chunks().0[lane]);
             integers::encode(&values.iter().map(word).collect::<Vec<_>>(), out);
         }
-        return;
+        return None;
     }
-    let (distinct, codes) = number(values.iter().copied());
+    let (distinct, codes) = number(values.iter().copied().map(ShortBytes));
+    let distinct = Vec::from_iter(distinct.into_iter().map(|value| value.0));
     varint::put_size(distinct.len(), out);
     integers::encode(&codes, out);
     integers::encode(&distinct.iter().map(|value| value.len() as i64).collect::<Vec<_>>(), out);
@@ -47,13 +55,14 @@ pub(crate) fn encode(tag: u8, values: &[&[u8]], goal: Goal, out: &mut Vec<u8>) {
         ZSTD_BYTES_MIN.. if goal == Goal::Space => {
             zstd::bulk::compress(&text, 1).ok().map(|bytes| (ZSTD, bytes))
         }
-        LZ4_BYTES_MIN.. => Some((LZ4, lz4_flex::compress(&text))),
+        LZ4_BYTES_MIN.. => Some((LZ4, lz4_flex::block::compress(&text))),
         _ => None,
     };
     let worthwhile = compressed.filter(|(_, bytes)| bytes.len() < text.len() - text.len() / 8);
     let (method, stored) = worthwhile.unwrap_or((UNCOMPRESSED, text));
     out.push(method);
     varint::put_bytes(&stored, out);
+    Some(distinct)
 }
 
 /// The number of 64-bit integers that a value of this type is stored as.
@@ -133,7 +142,7 @@ impl Entries {
                 text.copy_from_slice(stored);
                 text.len()
             }),
-            LZ4 => lz4_flex::decompress_into(stored, text).ok(),
+            LZ4 => lz4_flex::block::decompress_into(stored, text).ok(),
             ZSTD => zstd::bulk::decompress_to_buffer(stored, text).ok(),
             _ => return Err(Damage::new("a dictionary has an unknown compression")),
         };

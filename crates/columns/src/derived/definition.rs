@@ -9,6 +9,7 @@ use document::{DocBuf, DocRef, RawDoc};
 use segments::{Builder, Kind, Output, Result};
 
 use super::layout::BlockWriter;
+use crate::short_bytes::same;
 use crate::{Kept, encode};
 
 /// Columns of another format are discarded.
@@ -57,7 +58,7 @@ pub fn path_names(paths: &NeededPaths) -> BTreeSet<String> {
 
 impl Kind for Definition {
     fn reads(&self, field: &str) -> bool {
-        self.fields.iter().any(|read| read == field)
+        self.fields.iter().any(|read| same(read.as_bytes(), field.as_bytes()))
     }
 
     fn keeps_bytes(&self) -> bool {
@@ -91,7 +92,7 @@ impl ColumnBuilder<'_> {
         let (start, mut fields) = (self.pending.len(), document.iter());
         self.pending.extend_from_slice(&[0; 4]);
         while let Some(field) = fields.next_element() {
-            if self.definition.fields.iter().any(|read| read.as_bytes() == field.name) {
+            if self.definition.fields.iter().any(|read| same(read.as_bytes(), field.name)) {
                 for part in [&[field.tag], field.name, &[0], field.value] {
                     self.pending.extend_from_slice(part);
                 }

@@ -18,6 +18,8 @@ use crate::KeyRange;
 const TOMBSTONE: u32 = 1 << 31;
 pub(super) const PLAIN: u8 = 1;
 pub(super) const LZ4: u8 = 2;
+/// The kind and the checksum of a stored block.
+pub(super) const TRAILER_BYTES: usize = 5;
 /// What follows the bytes of a stored block: one of these two, and the checksum.
 pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
@@ -213,6 +215,11 @@ impl BlockBuilder {
         self.entries.len() + 4 * self.offsets.len()
     }
 
+    /// The length of the stored block if it ended after this entry, and was not compressed.
+    pub(super) fn bytes_with(&self, key: &[u8], value: Option<&[u8]>) -> usize {
+        self.size_bytes() + 2 + key.len() + value.map_or(0, <[u8]>::len) + 4 + 4 + TRAILER_BYTES
+    }
+
     /// Gives the block's bytes to `write`, and begins the next block.
     pub(super) fn finish<T>(&mut self, write: impl FnOnce(&[u8]) -> T) -> T {
         let count = u32::try_from(self.offsets.len()).expect("fewer entries than bytes");
@@ -225,7 +232,7 @@ impl BlockBuilder {
 }
 
 /// The stored form of some bytes: the bytes, and an end that tells how they are compressed and has the checksum.
-pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; 5]) {
+pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; TRAILER_BYTES]) {
     let (body, kind) = match compress.then(|| compressed(plain)).flatten() {
         Some(compressed) => (Cow::Owned(compressed), LZ4),
         None => (Cow::Borrowed(plain), PLAIN),
@@ -239,7 +246,7 @@ fn compressed(plain: &[u8]) -> Option<Vec<u8>> {
     if plain.len() > 16 * SAMPLE_BYTES {
         compressed(&plain[plain.len() / 2..][..SAMPLE_BYTES])?;
     }
-    Some(lz4_flex::compress_prepend_size(plain))
+    Some(lz4_flex::block::compress_prepend_size(plain))
         .filter(|compressed| compressed.len() < plain.len() - plain.len() / 8)
 }
 
@@ -258,7 +265,7 @@ pub(super) fn restore(mut stored: Vec<u8>, place: Place) -> Option<Bytes> {
         PLAIN => Some(stored.into()),
         // The library allocates the declared length before it reads anything.
         LZ4 if u32::from_le_bytes(*stored.first_chunk()?) as usize / LZ4_RATIO_MAX <= stored.len() => {
-            lz4_flex::decompress_size_prepended(&stored).ok().map(Bytes::from)
+            lz4_flex::block::decompress_size_prepended(&stored).ok().map(Bytes::from)
         }
         _ => None,
     }

@@ -14,7 +14,7 @@ use quick_cache::{OptionsBuilder, Weighter};
 
 use super::block::{self, Place};
 use crate::file_system::{FileSystem, OpenFile};
-use crate::{Fault, Result, StoreOptions};
+use crate::{Fault, Result, StoreOptions, allocated_bytes};
 
 const EXTENSION: &str = "tables";
 /// Memory of a cached block besides its bytes.
@@ -62,7 +62,7 @@ struct BlockWeight;
 
 impl Weighter<Place, Bytes> for BlockWeight {
     fn weight(&self, _: &Place, block: &Bytes) -> u64 {
-        block.len() as u64 + CACHED_BLOCK_BYTES
+        allocated_bytes(block.len() + block::TRAILER_BYTES) as u64 + CACHED_BLOCK_BYTES
     }
 }
 

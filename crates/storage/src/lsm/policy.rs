@@ -3,6 +3,7 @@
 //! Runs of similar size are merged when there are enough of them (size-tiered compaction). So sizes grow geometrically with
 //! age, and a byte is rewritten once for each tier. Under load, tiers are wide and few, which favours writes. Afterwards they
 //! are narrow, which favours reads. All runs are merged when a quarter of the entries are tombstones, which scans must step over.
+//! Under load it takes two fifths.
 
 use std::ops::Range;
 
@@ -42,9 +43,15 @@ impl Policy {
         let (oldest, newer) = runs.split_last()?;
         let total = |of: fn(&RunSize) -> u64| runs.iter().map(of).sum::<u64>();
         let bytes = total(|run| run.bytes);
-        let is_cheap = bytes < self.table_bytes * if self.is_under_load { 1 } else { CHEAP_TABLES_MAX };
-        let is_outgrown = is_cheap && !newer.is_empty() && 2 * (bytes - oldest.bytes) >= oldest.bytes;
-        if has_oldest && (is_outgrown || 4 * total(|run| run.tombstones) > total(|run| run.entries)) {
+        let (tombstones, entries) = (total(|run| run.tombstones), total(|run| run.entries));
+        // Under load, what is still live in a queue will soon be deleted too.
+        let (cheap_bytes, is_littered) = match self.is_under_load {
+            true => (self.table_bytes / 4, 5 * tombstones > 2 * entries),
+            false => (self.table_bytes * CHEAP_TABLES_MAX, 4 * tombstones > entries),
+        };
+        let is_outgrown =
+            bytes < cheap_bytes && !newer.is_empty() && 2 * (bytes - oldest.bytes) >= oldest.bytes;
+        if has_oldest && (is_outgrown || is_littered) {
             return Some(0..runs.len());
         }
         let is_wide = self.is_under_load && runs.len() <= RUNS_MAX_UNDER_LOAD;
@@ -125,5 +132,8 @@ mod tests {
         let documents = RunSize { bytes: 1_000_000, entries: 1_000, ..RunSize::default() };
         assert_eq!(CALM.choose(&[deletes, documents], true), Some(0..2));
         assert_eq!(CALM.choose(&[deletes, documents], false), None, "tombstones stay while older runs exist");
+        assert_eq!(LOADED.choose(&[deletes, documents], true), None);
+        let most = RunSize { entries: 700, tombstones: 700, ..deletes };
+        assert_eq!(LOADED.choose(&[most, documents], true), Some(0..2));
     }
 }

@@ -133,8 +133,8 @@ impl<'a> TableWriter<'a> {
         if key <= self.last {
             return Err(Fault::corruption("the keys of a table that is being merged do not ascend"));
         }
-        // A large value gets a block of its own, so that reads of its neighbours do not pay for it.
-        if value.as_ref().is_some_and(|value| value.len() >= self.options.block_bytes) {
+        // One byte more would take the allocator's next size class. A large value gets a block of its own.
+        if self.block.bytes_with(&key, value.as_deref()) > self.options.block_bytes {
             self.end_block()?;
         }
         if let Some(extent) = self.unindexed.take() {

@@ -324,6 +324,22 @@ fn a_crash_at_any_byte_of_a_commit_leaves_the_state_before_or_after_it() {
 }
 
 #[test]
+fn the_cache_counts_what_the_allocator_takes_and_small_values_waste_little() {
+    for (value_bytes, percent) in [(500, 100..110), (17_000, 120..125)] {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let store = DiskStore::open(directory.path(), StoreOptions::default()).expect("it opens");
+        let (mut batch, keys) = (KvBatch::default(), (0..500).map(|index| format!("d{index:04}")));
+        keys.clone().for_each(|key| batch.put(key, vec![7; value_bytes]));
+        store.create_keyspace(keyspace(0)).expect("created");
+        store.apply(keyspace(0), &batch, LogIndex(1)).and_then(|()| store.flush()).expect("flushed");
+        let view = store.view(keyspace(0)).expect("it exists");
+        keys.for_each(|key| assert!(view.get(key.as_bytes()).expect("intact").is_some()));
+        let cached = store.statistics().cache_bytes as usize * 100 / batch.size_bytes();
+        assert!(percent.contains(&cached), "{cached}% for values of {value_bytes} bytes");
+    }
+}
+
+#[test]
 fn space_returns_after_deletes_and_drops_without_another_write() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (store, mut choose) = (open(directory.path()), chooser(1));

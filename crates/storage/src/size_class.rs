@@ -1,0 +1,23 @@
+//! The memory that a buffer really takes. A cache that counted lengths would be up to a quarter larger than it says.
+
+/// Larger buffers get pages of their own.
+const CLASS_BYTES_MAX: usize = 512 << 10;
+
+/// Rounds a length up like mimalloc, which has four size classes between two powers of two.
+pub fn allocated_bytes(bytes: usize) -> usize {
+    bytes.next_multiple_of(bytes.clamp(128, CLASS_BYTES_MAX).next_power_of_two() / 8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_is_rounded_to_its_class() {
+        let lengths = [0, 17, 129, 14_337, 16_384, 16_385, (8 << 20) + 1];
+        assert_eq!(
+            lengths.map(allocated_bytes),
+            [0, 32, 160, 16_384, 16_384, 20_480, (8 << 20) + (64 << 10)]
+        );
+    }
+}
