@@ -11,8 +11,11 @@ use crate::field::{Content, FieldName, Level, PATH_BYTES_MAX, descend};
 use crate::inverter::{Inverter, ValueWriter};
 use crate::mapping::{Detail, GeoType, Mapping, Types};
 use crate::reader::VECTOR_LENGTH_MIN;
+use crate::runs::{Runs, SegmentSize};
 use crate::{geo, scalar};
 
+/// The rows of one level at which a segment ends.
+const ROWS_MAX: u32 = 1 << 20;
 /// Shapes are written at once. This keeps the offsets in a segment far below 32 bits.
 const SHAPE_BYTES_MAX: u64 = 256 << 20;
 /// The work for checking and covering the shapes of one document.
@@ -24,8 +27,17 @@ impl Kind for Definition {
     }
 
     fn builder(&self) -> Box<dyn Builder + '_> {
+        self.builder_of_size(SegmentSize::DEFAULT)
+    }
+}
+
+impl Definition {
+    /// Like [`Kind::builder`], with other limits.
+    pub fn builder_of_size(&self, size: SegmentSize) -> Box<dyn Builder + '_> {
         Box::new(SegmentBuilder {
             definition: self,
+            size,
+            runs: Runs::new(self.levels()),
             inverter: Inverter::new(self.levels()),
             level: Level::ROOT,
             path: String::new(),
@@ -38,6 +50,8 @@ impl Kind for Definition {
 
 struct SegmentBuilder<'a> {
     definition: &'a Definition,
+    size: SegmentSize,
+    runs: Runs,
     inverter: Inverter,
     /// Where the current value is.
     level: Level,
@@ -49,6 +63,10 @@ struct SegmentBuilder<'a> {
 
 impl Builder for SegmentBuilder<'_> {
     fn add(&mut self, document: DocRef<'_>, out: &mut Output) -> Result<()> {
+        if self.has_full_run() {
+            self.runs
+                .add(std::mem::replace(&mut self.inverter, Inverter::new(self.definition.levels())), out)?;
+        }
         self.shape_steps.set_limit(Some(SHAPE_STEPS_MAX));
         self.row(Level::ROOT, document, out)?;
         self.shape_bytes = out.position();
@@ -56,15 +74,21 @@ impl Builder for SegmentBuilder<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.inverter.is_full() || self.shape_bytes >= SHAPE_BYTES_MAX
+        self.has_full_run() && self.runs.count() + 1 >= self.size.runs_max
+            || self.runs.rows.iter().zip(&self.inverter.rows).any(|(earlier, own)| earlier + own >= ROWS_MAX)
+            || self.shape_bytes >= SHAPE_BYTES_MAX
     }
 
     fn finish(self: Box<Self>, out: &mut Output) -> Result<()> {
-        self.inverter.finish(out)
+        self.runs.finish(self.inverter, out)
     }
 }
 
 impl<'a> SegmentBuilder<'a> {
+    fn has_full_run(&self) -> bool {
+        self.inverter.memory_bytes() >= self.size.run_bytes
+    }
+
     fn row(&mut self, level: Level, document: DocRef<'_>, out: &mut Output) -> Result<()> {
         let outer = std::mem::replace(&mut self.level, level);
         self.mapped(document, &self.definition.scope(level).mapping, out)?;

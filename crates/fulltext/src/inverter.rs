@@ -14,8 +14,6 @@ use crate::mapping::Detail;
 use crate::postings::PostingsWriter;
 use crate::{bm25, varint};
 
-const FULL_BYTES: usize = 40 << 20;
-const ROWS_MAX: u32 = 1 << 20;
 const ALLOWANCE_BYTES: usize = 24 << 20;
 /// The part of the allowance that is kept for the other fields after the first omission.
 const RESERVE_BYTES: usize = 2 << 20;
@@ -77,7 +75,7 @@ pub(crate) struct Inverter {
     field_bytes: usize,
     key: Vec<u8>,
     /// The current row of each level, and the first of the current document.
-    rows: Vec<u32>,
+    pub(crate) rows: Vec<u32>,
     first_rows: Vec<u32>,
     /// What the current document has used.
     charged_bytes: usize,
@@ -110,10 +108,9 @@ impl Inverter {
         }
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn memory_bytes(&self) -> usize {
         let terms = self.table.len() * size_of::<SortedTerm<'_>>() + self.lists.mem_usage();
-        self.table.mem_usage() + self.arena.mem_usage() + terms + self.field_bytes >= FULL_BYTES
-            || self.rows.iter().any(|rows| *rows >= ROWS_MAX)
+        self.table.mem_usage() + self.arena.mem_usage() + terms + self.field_bytes
     }
 
     /// Begins a value of the current row. `None` if the document has omitted the field.

@@ -28,6 +28,7 @@ mod reader;
 mod column;
 mod geo;
 mod inverter;
+mod runs;
 mod builder;
 
 // Queries.
@@ -58,6 +59,7 @@ mod search;
 
 pub use definition::Definition;
 pub use light::{is_light_index, is_light_search};
+pub use runs::SegmentSize;
 pub use search::{Found, Page, Search};
 pub use statistics::Statistics;
 pub use synonyms::Synonyms;

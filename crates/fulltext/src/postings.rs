@@ -357,6 +357,31 @@ impl<'a> Postings<'a> {
         Ok(())
     }
 
+    /// Appends all rows with their positions to another list, in which their numbers begin at `first_row`.
+    pub(crate) fn copy_to(&mut self, out: &mut PostingsWriter, first_row: u32) -> Result<()> {
+        let positions = std::mem::take(&mut self.positions);
+        let mut rest = &positions[..];
+        for number in 0..self.skips.max(1) {
+            self.number = number;
+            self.load()?;
+            let frequencies = self.block.repeats[..self.block.length].iter().map(|repeats| repeats + 1);
+            let mut uncopied = 0;
+            for (at, frequency) in frequencies.enumerate() {
+                uncopied += u64::from(frequency);
+                // The other list needs them only where one of its blocks ends.
+                if !positions.is_empty()
+                    && (out.block.length + 1 == BLOCK_ROWS || at + 1 == self.block.length)
+                {
+                    let before = rest;
+                    varint::skip(&mut rest, std::mem::take(&mut uncopied)).ok_or_else(|| self.damage())?;
+                    out.positions.extend_from_slice(&before[..before.len() - rest.len()]);
+                }
+                out.add(first_row + self.block.rows[at], frequency, self.block.norms[at]);
+            }
+        }
+        Ok(())
+    }
+
     /// Visits all rows with their frequencies. A row from `end` on is damage.
     pub(crate) fn for_each(&mut self, end: u32, mut visit: impl FnMut(u32, u32)) -> Result<()> {
         for number in 0..self.skips.max(1) {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use base::{Interrupt, MemoryBudget, Reservation};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use storage::allocated_bytes;
 use storage::derived::{DerivedFolder, PAYLOAD_BYTES, PageReader};
 
 use crate::cache::{Cache, Entry, SegmentNumber, Slot};
@@ -79,6 +80,8 @@ pub(crate) struct Stored {
     pub(crate) resident: Option<Resident>,
     pub(crate) is_in_manifest: AtomicBool,
     pub(crate) is_damaged: AtomicBool,
+    /// Whether it is read only once, which should displace nothing from the cache.
+    pub(crate) is_temporary: bool,
 }
 
 /// Most of these last only until the next write, so they bypass the cache.
@@ -102,6 +105,7 @@ impl Stored {
             resident,
             is_in_manifest: false.into(),
             is_damaged: false.into(),
+            is_temporary: false,
         }
     }
 
@@ -118,8 +122,11 @@ impl Stored {
         }
         let mut buffer = Vec::new();
         self.read_into(offset, bytes, &mut buffer)?;
+        if self.is_temporary {
+            return Ok(buffer.into());
+        }
         // The buffer has room for whole pages.
-        let read = if buffer.capacity() > bytes + bytes / 8 {
+        let read = if buffer.capacity() > allocated_bytes(bytes) {
             Bytes::copy_from_slice(&buffer)
         } else {
             buffer.into()

@@ -45,7 +45,7 @@ pub use keys::KeyReader;
 pub use kind::{Builder, Documents, Kind};
 pub use manifest::DefinitionHash;
 pub use optional::Lag;
-pub use output::Output;
+pub use output::{Output, Temporary};
 pub use registry::{Options, Segments};
 pub use segment::Segment;
 pub use snapshot::Snapshot;

@@ -9,7 +9,7 @@ use storage::derived::{PAYLOAD_BYTES, PageWriter};
 
 use crate::Result;
 use crate::failure::unwritten;
-use crate::file::{Files, Resident, Stored};
+use crate::file::{Files, Resident, SegmentFile, Stored};
 
 const BUFFER_BYTES: usize = 256 * PAYLOAD_BYTES;
 
@@ -22,6 +22,16 @@ pub struct Output {
     buffer: Vec<u8>,
     /// That of a buffer that cannot be written, because the node has no folder.
     memory: Reservation,
+}
+
+/// What a builder has put aside. Its file is removed with it.
+pub struct Temporary(Arc<Stored>);
+
+impl Temporary {
+    /// Its contents, which can be read until it is dropped.
+    pub fn file(&self) -> SegmentFile {
+        SegmentFile { stored: Arc::downgrade(&self.0), bytes: self.0.bytes }
+    }
 }
 
 impl Output {
@@ -67,6 +77,15 @@ impl Output {
             &self.buffer[offset.saturating_sub(self.written()) as usize..][..bytes - of_file],
         );
         Ok(())
+    }
+
+    /// Lets `write` fill another output, which is no part of the segment.
+    pub fn temporary(&self, write: impl FnOnce(&mut Output) -> Result<()>) -> Result<Temporary> {
+        let mut out = Output::new(&self.files, self.interrupts.clone());
+        write(&mut out)?;
+        let mut stored = out.finish(false)?;
+        stored.is_temporary = true;
+        Ok(Temporary(Arc::new(stored)))
     }
 
     /// `needs_file` says that even a small segment goes to the disk.

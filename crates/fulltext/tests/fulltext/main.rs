@@ -12,4 +12,5 @@ mod plain;
 
 mod limits;
 mod model;
+mod runs;
 mod scripts;
