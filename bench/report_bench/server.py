@@ -107,6 +107,8 @@ def psdb(program: str, cache_bytes: int, dataset: Dataset, reference: Reference 
         with node.connect() as client:
             # It would split and merge the shards.
             client.admin.command("balancerStop")
+            # Otherwise the weekly scrub would begin during the load, and count as a part of it.
+            client.admin.command("psdbScrub")
             yield ReportServer(node, client, dataset, reference)
 
 

@@ -6,7 +6,7 @@
 //! Invariants: with a limit, only that many items are held. The order of items must be total: no two of them are equal.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 
 use base::{Code, Error, Reservation, Result, SpillFile, limits};
 
@@ -30,6 +30,8 @@ pub struct ExternalSort<T> {
     command: &'static str,
     /// The number of items that are returned at most.
     limit: Option<u64>,
+    /// Without a limit: all items, as long as they arrive in order. That is the worst case of a heap.
+    ascending: VecDeque<T>,
     /// The greatest item is on top.
     heap: BinaryHeap<T>,
     memory_bytes: usize,
@@ -55,6 +57,7 @@ impl<T: SortItem> ExternalSort<T> {
         ExternalSort {
             command,
             limit,
+            ascending: VecDeque::new(),
             heap: BinaryHeap::new(),
             memory_bytes: 0,
             reserved: None,
@@ -74,11 +77,23 @@ impl<T: SortItem> ExternalSort<T> {
             self.memory_bytes = self.memory_bytes.saturating_sub(greatest);
         }
         self.memory_bytes += item.memory_bytes();
-        self.heap.push(item);
+        let has_only_ascending = self.limit.is_none() && self.heap.is_empty() && self.files.is_empty();
+        if has_only_ascending && self.ascending.back().is_none_or(|last| *last <= item) {
+            self.ascending.push_back(item);
+        } else {
+            self.use_heap();
+            self.heap.push(item);
+        }
         if self.memory_bytes > limits::SORT_MEMORY_BYTES_MAX {
             return self.spill(cx);
         }
         cx.reserve(&mut self.reserved, self.memory_bytes)
+    }
+
+    fn use_heap(&mut self) {
+        if !self.ascending.is_empty() {
+            self.heap = Vec::from(std::mem::take(&mut self.ascending)).into();
+        }
     }
 
     /// The greatest item that will be returned, if there are already as many as the limit. No item above it will be
@@ -98,6 +113,7 @@ impl<T: SortItem> ExternalSort<T> {
             return Err(Error::new(Code::QUERY_EXCEEDED_MEMORY_LIMIT, message));
         };
         let (mut file, mut record) = (area.create()?, Vec::new());
+        self.use_heap();
         for item in std::mem::take(&mut self.heap).into_sorted_vec() {
             record.clear();
             item.write(&mut record)?;
@@ -119,6 +135,9 @@ impl<T: SortItem> ExternalSort<T> {
 
     /// The next item.
     pub fn next_item(&mut self) -> Result<Option<T>> {
+        if let Some(item) = self.ascending.pop_front() {
+            return Ok(Some(item));
+        }
         let is_over = self.limit.is_some_and(|limit| self.returned >= limit);
         let Some(Reverse(next)) = self.sorted.pop().filter(|_| !is_over) else {
             self.sorted.clear();

@@ -11,6 +11,7 @@
 
 use std::ops::RangeInclusive;
 
+use ahash::AHashMap;
 use base::Timestamp;
 use bytes::Bytes;
 use catalog::TimeSeries;
@@ -131,18 +132,46 @@ fn begin_place(source: &Value<'_>) -> Vec<u8> {
     place
 }
 
+/// The tag and the source with which the places of a `metaField` begin.
+type Prefix = [u8; 1 + SOURCE_BYTES];
+
+fn prefix_of(field: Option<RawElement<'_>>) -> Prefix {
+    let mut prefix = begin_place(&field.as_ref().and_then(RawElement::decode).unwrap_or(Value::Null));
+    let hash = field.map_or(0, |field| key::hash(field.value) ^ u64::from(field.tag));
+    prefix.extend_from_slice(&hash.to_be_bytes());
+    prefix.try_into().expect("a source has a fixed length")
+}
+
 /// The place of a measurement. `key` is its document key, or any address that it has had.
 pub fn of(series: &TimeSeries, key: &[u8], document: RawDoc<'_>) -> Bytes {
-    let field = source_field(series, document);
-    let mut place = begin_place(&field.as_ref().and_then(RawElement::decode).unwrap_or(Value::Null));
-    let hash = field.map_or(0, |field| key::hash(field.value) ^ u64::from(field.tag));
-    place.extend_from_slice(&hash.to_be_bytes());
-    place.extend_from_slice(&time_in(document, &series.time_field));
+    complete(&prefix_of(source_field(series, document)), series, key, document)
+}
+
+fn complete(prefix: &Prefix, series: &TimeSeries, key: &[u8], document: RawDoc<'_>) -> Bytes {
     let key = key.get(1..).unwrap_or_default();
     let (id, rest) = key.split_at(without_suffix(key).len());
-    place.extend_from_slice(id);
-    place.extend_from_slice(rest.first_chunk().unwrap_or(&NO_SUFFIX));
-    Bytes::copy_from_slice(&place)
+    [&prefix[..], &time_in(document, &series.time_field), id, rest.first_chunk().unwrap_or(&NO_SUFFIX)]
+        .concat()
+        .into()
+}
+
+/// Makes the places of one batch, in which sources repeat. It encodes each source that is a document only once.
+#[derive(Default)]
+pub(crate) struct Places(Option<AHashMap<Box<[u8]>, Prefix>>);
+
+impl Places {
+    /// See [`of`].
+    pub(crate) fn of(&mut self, series: &TimeSeries, key: &[u8], document: RawDoc<'_>) -> Bytes {
+        let prefix = match source_field(series, document) {
+            Some(field) if field.is_document() => {
+                let known = self.0.get_or_insert_default();
+                let found = known.get(field.value).copied();
+                found.unwrap_or_else(|| *known.entry(field.value.into()).or_insert(prefix_of(Some(field))))
+            }
+            other => prefix_of(other),
+        };
+        complete(&prefix, series, key, document)
+    }
 }
 
 /// The time of a measurement as its place has it.

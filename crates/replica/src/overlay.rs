@@ -15,6 +15,8 @@ use crate::entry::delta::{Bases, VALUE_BYTES_MIN};
 
 /// The fewest changes of a batch that is kept as a whole.
 const SORTED_MIN: usize = if cfg!(test) { 2 } else { 1_000 };
+/// From so many such batches on, it must have ascending keys.
+const FEW_LAYERS: usize = 2;
 
 /// Proposed and unapplied changes.
 #[derive(Debug, Default)]
@@ -22,7 +24,7 @@ pub struct Overlay {
     changes: BTreeMap<Bytes, KeyChange>,
     /// Which keys each entry changed, in log order, so that applying an entry finds what it may remove.
     entries: VecDeque<(LogIndex, Vec<Bytes>)>,
-    /// Large batches with ascending keys, as those of an index build, in log order. Each is made and dropped as a whole. If `changes`
+    /// Large batches, as those of a load or an index build, in log order. Each is made and dropped as a whole. If `changes`
     /// has one of their keys, it has the newer value.
     sorted: VecDeque<(LogIndex, BTreeMap<Bytes, KeyChange>)>,
     /// Deleted ranges, in log order. They hide keys of the store. The changes that are kept within them are newer.
@@ -52,11 +54,16 @@ impl Overlay {
             layers.for_each(|changes| changes.retain(|key, _| !range.contains(key)));
             self.deleted.push_back((index, range.clone()));
         }
-        if batch.ops.len() >= SORTED_MIN && batch.ops.is_sorted_by(|a, b| a.key() < b.key()) {
-            let changes = batch
-                .ops
-                .iter()
-                .map(|op| (op.key().clone(), KeyChange { index, value: op.value().cloned() }));
+        // Sorting costs less than to insert and to remove each key, but each layer costs each read a search.
+        if batch.ops.len() >= SORTED_MIN
+            && (self.sorted.len() < FEW_LAYERS || batch.ops.is_sorted_by(|a, b| a.key() < b.key()))
+        {
+            // The sort is stable, so the last change of a key comes first, and stays.
+            let mut ops = Vec::from_iter(batch.ops.iter().rev());
+            ops.sort_by_key(|op| op.key());
+            ops.dedup_by_key(|op| op.key());
+            let changes =
+                ops.into_iter().map(|op| (op.key().clone(), KeyChange { index, value: op.value().cloned() }));
             let changes: BTreeMap<_, _> = changes.collect();
             self.changes.retain(|key, _| !changes.contains_key(key));
             return self.sorted.push_back((index, changes));

@@ -17,7 +17,7 @@ use super::scratch::{Scratch, Staged};
 use super::{Stop, WriteContext};
 use crate::encoding;
 use crate::index::IndexKeys;
-use crate::series::{Loose, place, source_index};
+use crate::series::{Loose, source_index};
 use crate::state::{Layout, ShardIndex, ShardState};
 
 /// The suffixes that one evaluator gives: the time of its first command with one, and consecutive numbers. These take almost no
@@ -114,10 +114,10 @@ impl Maintainer<'_> {
         new: Option<&DocBuf>,
     ) -> storage::Result<()> {
         if let Some(old) = old {
-            staged.put(self.place_of(key, old), Loose::encode(None, self.commit));
+            staged.put(self.place_of(scratch, key, old), Loose::encode(None, self.commit));
         }
         if let Some(new) = new {
-            let place = self.place_of(key, new);
+            let place = self.place_of(scratch, key, new);
             for index in self.maintained() {
                 self.index_source(scratch, staged, index, &place, new)?;
             }
@@ -136,7 +136,7 @@ impl Maintainer<'_> {
     ) -> Result<(), Stop> {
         let mut staged = Staged::default();
         self.check_keys(&mut staged, &mut Allowance::new(key), index, document)?;
-        self.index_source(scratch, &mut staged, index, &self.place_of(key, document), document)?;
+        self.index_source(scratch, &mut staged, index, &self.place_of(scratch, key, document), document)?;
         scratch.keep(staged);
         Ok(())
     }
@@ -145,8 +145,8 @@ impl Maintainer<'_> {
         self.state.options.time_series.as_ref().expect("only a time series has places")
     }
 
-    fn place_of(&self, key: &[u8], document: &DocBuf) -> Bytes {
-        place::of(self.series(), key, document.as_raw())
+    fn place_of(&self, scratch: &Scratch<'_>, key: &[u8], document: &DocBuf) -> Bytes {
+        scratch.places.borrow_mut().of(self.series(), key, document.as_raw())
     }
 
     /// Fails if a plain collection could not index the document. A read with a hint makes its keys again.

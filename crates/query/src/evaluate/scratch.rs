@@ -102,6 +102,7 @@ pub(super) struct Scratch<'r> {
     /// The key of the last place whose document was removed because it was the oldest, and the number of these documents.
     removed_oldest: (Option<Bytes>, usize),
     measurements: RefCell<Lookup>,
+    pub(super) places: RefCell<place::Places>,
     /// Whether no step reads a measurement that an earlier one has written.
     pub(super) forgets_places: bool,
     pub(super) events: Events,
@@ -123,6 +124,7 @@ impl<'r> Scratch<'r> {
             last_place: None,
             removed_oldest: (None, 0),
             measurements: RefCell::default(),
+            places: RefCell::default(),
             forgets_places: false,
             events: Events::default(),
         }

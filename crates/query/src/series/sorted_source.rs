@@ -2,7 +2,8 @@
 
 use catalog::CollectionOptions;
 use document::value::RawElement;
-use document::{DocBuf, DocWriter, RawDoc};
+use document::{DocBuf, RawDoc};
+use smallvec::SmallVec;
 
 use super::place::source_field;
 
@@ -10,14 +11,10 @@ use super::place::source_field;
 pub fn with_sorted_source(options: &CollectionOptions, document: &DocBuf) -> Option<DocBuf> {
     let series = options.time_series.as_ref().filter(|_| options.sorts_sources == Some(true))?;
     let source = source_field(series, document.as_raw()).filter(|source| !is_sorted(source))?;
-    let mut out = DocWriter::with_capacity(document.bytes().len());
-    for field in fields(document.bytes()) {
-        match field.name == source.name {
-            true => write_sorted(&field, &mut out),
-            false => out.element(&field),
-        }
-    }
-    out.finish()
+    let mut sorted = document.bytes().to_vec();
+    let start = source.value.as_ptr().addr() - document.bytes().as_ptr().addr();
+    sort(&source, &mut sorted[start..]);
+    Some(DocBuf::from_validated(sorted.into()))
 }
 
 fn fields(document: &[u8]) -> impl Iterator<Item = RawElement<'_>> {
@@ -34,13 +31,21 @@ fn is_sorted(field: &RawElement<'_>) -> bool {
         })
 }
 
-fn write_sorted(field: &RawElement<'_>, out: &mut DocWriter) {
+/// Reorders a copy of the field's value, with which `copy` begins. No length changes.
+fn sort(field: &RawElement<'_>, copy: &mut [u8]) {
     if !(field.is_document() || field.is_array()) {
-        return out.element(field);
+        return;
     }
-    let mut inner = Vec::from_iter(fields(field.value));
+    let mut inner = SmallVec::<[_; 8]>::from_iter(fields(field.value));
     if field.is_document() {
         inner.sort_by_key(|inner| inner.name);
     }
-    out.nested(field.name, field.is_array(), |out| inner.iter().for_each(|inner| write_sorted(inner, out)));
+    let mut end = size_of::<i32>();
+    for inner in &inner {
+        for part in [&[inner.tag], inner.name, &[0], inner.value] {
+            copy[end..][..part.len()].copy_from_slice(part);
+            end += part.len();
+        }
+        sort(inner, &mut copy[end - inner.value.len()..]);
+    }
 }

@@ -29,9 +29,12 @@ use crate::execute::sort::{Sort, SortOptions};
 use crate::plan::{Plan, SeriesPlan};
 use crate::position::Place;
 use crate::read::ReadRequest;
+use crate::series::{Span, place};
 
 /// Each window passes over all sources again, so their number is limited.
 const WINDOWS_MAX: u64 = 256;
+/// If no more sources match, the windows visit only these.
+const SOURCES_MAX: usize = 16;
 
 /// The measurements of a read after its filter, sort, skip and limit.
 pub(in crate::execute) fn measurements(
@@ -95,6 +98,8 @@ struct Windows {
     needs: Needs,
     /// `None` once the windows are chosen.
     survey: Option<(Pieces, Vec<Extent>, Reservation)>,
+    /// The first sources in which the survey has found a piece.
+    sources: Vec<Span>,
     later: VecDeque<Window>,
     current: Option<Input<ShardContext>>,
 }
@@ -109,7 +114,16 @@ impl Windows {
     ) -> Windows {
         let survey = (Pieces::new(series, Direction::Forward), Vec::new(), request.context.memory.clone());
         let (series, sort) = (Arc::clone(series), Arc::clone(sort));
-        Windows { series, sort, leading, needs, survey: Some(survey), later: VecDeque::new(), current: None }
+        Windows {
+            series,
+            sort,
+            leading,
+            needs,
+            survey: Some(survey),
+            sources: Vec::new(),
+            later: VecDeque::new(),
+            current: None,
+        }
     }
 
     /// Looks at further heads, and chooses the windows after the last one.
@@ -119,6 +133,12 @@ impl Windows {
                 Next::Skipped => {}
                 Next::Piece(piece) => {
                     cx.counters.keys_examined += piece.loose.len() as u64;
+                    let start = &piece.span.start;
+                    if self.sources.len() <= SOURCES_MAX
+                        && !self.sources.last().is_some_and(|last| last.contains(start))
+                    {
+                        self.sources.push(Span::of_source(place::source(start)));
+                    }
                     let Some(bucket) = piece.bucket else { continue };
                     let [least, greatest] = self.leading.bounds(&bucket);
                     memory.grow(size_of::<Extent>() + least.len() + greatest.len())?;
@@ -127,6 +147,9 @@ impl Windows {
                 Next::Done => {
                     self.later = windows(std::mem::take(extents), self.series.window_bytes);
                     self.survey = None;
+                    if self.sources.len() <= SOURCES_MAX {
+                        Arc::make_mut(&mut self.series).spans = std::mem::take(&mut self.sources);
+                    }
                     if let Place::Sort(returned) = &cx.request.after.0 {
                         self.later
                             .retain(|window| window.to.as_ref().is_none_or(|to| returned.sort_key < *to));
