@@ -92,6 +92,18 @@ fn a_script_that_exhausts_a_budget_ends_with_an_error() {
 }
 
 #[test]
+fn local_time_needs_no_zone_files() {
+    let text = "const d = new Date(2024, 6, 1); print(d.toISOString(), d.getHours(), d.getTimezoneOffset())";
+    for name in ["shell", "mongosh"] {
+        let end = run_with(
+            &[("TZ", "Europe/Berlin"), ("TZDIR", "/nonexistent")],
+            &[name, "--nodb", "--eval", text],
+        );
+        assert_eq!(end.stdout, "2024-06-30T22:00:00.000Z 0 -120\n", "{name}: {}", end.stderr);
+    }
+}
+
+#[test]
 fn an_empty_address_is_not_the_default_one() {
     for end in
         [run(&["shell", "", "--eval", "1"], ""), run_with(&[("PSDB_URI", "")], &["shell", "--eval", "1"])]

@@ -42,6 +42,10 @@ const MODULES: [(&str, &str); 15] = [
     ("globals", include_str!("js/globals.js")),
 ];
 
+/// Lists the engine's classes and namespaces, and functions like `isNaN` and `parseInt`.
+const BUILTIN_NAMES: &str =
+    "Object.getOwnPropertyNames(globalThis).filter((name) => /^([A-Z]|is|parse)/.test(name)).join()";
+
 /// Why a call into the engine has no result.
 pub(super) enum Abrupt {
     /// An error that the script has not caught, as `describe` of its dialect reports it.
@@ -140,8 +144,11 @@ fn install<'js>(ctx: &Ctx<'js>, host: &Rc<Host>, on_failure: impl Fn(&Document) 
     });
     native.set("call", call?)?;
     ctx.globals().set("$native", native)?;
-    let declare =
-        |name: &str, source: &str| Module::declare(ctx.clone(), format!("<shell>/{name}.js"), source);
+    // Each module binds these names for itself, because a script may reuse them for its variables.
+    let builtins = format!("const {{ {} }} = globalThis;", ctx.eval::<String, _>(BUILTIN_NAMES)?);
+    let declare = |name: &str, source: &str| {
+        Module::declare(ctx.clone(), format!("<shell>/{name}.js"), format!("{builtins}{source}"))
+    };
     for (name, source) in MODULES {
         declare(name, source)?;
     }

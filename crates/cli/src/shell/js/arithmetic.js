@@ -5,7 +5,7 @@
 
 import { BSONValue, Decimal128, Double, Int32, Long, Timestamp } from "./bson.js";
 import { TARGET } from "./database.js";
-import { host, isObject, shell } from "./host.js";
+import { host, isObject, isValueClass, shell } from "./host.js";
 import { isLooselyEqual } from "./node.js";
 
 /** @typedef {(a: any, b: any) => any} Operator */
@@ -30,7 +30,7 @@ function primitive(value) {
 export function text(value) {
   if (typeof value === "number") return Math.abs(value) >= 1e21 ? host("format", value) : `${value}`;
   if (Array.isArray(value)) return value.map(text).join();
-  if (typeof value === "function" && value.toBSON) return text(value.toBSON());
+  if (isValueClass(value)) return text(value.toBSON());
   const hasOwnText = typeof value?.toString === "function" && ![Object, Error].some((type) => value.toString === type.prototype.toString);
   if (!isObject(value) || hasOwnText || value[Symbol.toPrimitive]) return String(value);
   try {
@@ -102,6 +102,9 @@ function equal(a, b, isStrict) {
   return isStrict ? a === b : isLooselyEqual(a, b);
 }
 
+/** @type {unknown} The last condition, before a long of 0 became a plain 0. */
+let lastTested;
+
 Object.assign(shell, {
   add,
   subtract: arithmetic((a, b) => a - b),
@@ -119,7 +122,11 @@ Object.assign(shell, {
   unequal: (a, b) => !equal(a, b, false),
   identical: (a, b) => equal(a, b, true),
   different: (a, b) => !equal(a, b, true),
-  test: (value) => (typeof value === "object" && (isLong(value) ? value.isZero() : value instanceof BSONValue && value.value === 0) ? 0 : value),
+  test(value) {
+    lastTested = value;
+    return typeof value === "object" && (isLong(value) ? value.isZero() : value instanceof BSONValue && value.value === 0) ? 0 : value;
+  },
+  lastTested: () => lastTested,
 
   /** @param {any[]} parts Operands with an operator between each two. */
   chain(parts) {

@@ -48,7 +48,8 @@ function methodOf(value, name) {
   if (Array.isArray(value) && ARRAY_METHODS[name]) return ARRAY_METHODS[name];
   if (name === "toString") return isDocument(value) || value instanceof Error ? text : undefined;
   const isOwn = typeof value?.[name] === "function" && !isLong(value);
-  return isOwn || (value == null && name !== "pretty") ? undefined : { equals: isSame, pretty: shell.identity }[name];
+  if (isOwn || (value == null && name !== "pretty")) return undefined;
+  return { equals: isSame, hasOwnProperty: Object.hasOwn, pretty: shell.identity }[name];
 }
 
 /** @type {(value: unknown, name: string) => unknown} What a method of this name is called on. */
@@ -63,12 +64,12 @@ function exactInteger(written, radix = 0) {
   return digits && BigInt.asIntN(64, BigInt(digits)) === BigInt(digits) ? shell.long(BigInt(digits)) : whole(parseInt(written, radix));
 }
 
-const { print, printjson, sleep } = globalThis;
+const { sleep } = globalThis;
 const { exit } = process;
 
 /** @type {(name: string, isStrict: boolean, own: any) => Function} `own` is the value of the name, which a variable may have taken. */
 shell.callee = (name, isStrict, own) => {
-  if (typeof own !== "function") own = { print, printjson, sleep, ...shell.commands }[name];
+  if (name !== "Math") own = shell.builtin(name, own);
   const check = isStrict ? numeric : shell.identity;
   if (own === parseInt) return exactInteger;
   if (own === String) return (...args) => text(args.slice(0, 1).map((value) => (value instanceof Cursor ? value.toArray() : value)));

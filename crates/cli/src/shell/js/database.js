@@ -11,7 +11,7 @@ import { INSPECT, NO_DATA, extend, host, invalid, isObject, isPsdb, native, shel
  */
 export const TARGET = Symbol("target");
 
-/** Names that JavaScript looks for in any object, and that therefore are no collections. */
+/** `await` and serializers call these members of any object, so a collection of such a name must not be a function. */
 const PROBED = new Set(["then", "toJSON", "toBSON"]);
 
 /** @type {(target: Target, method: string, args: unknown[], isDeferred?: boolean) => unknown} */
@@ -97,10 +97,9 @@ export const METHODS = {
 
 /** @type {(target: Target, name: string, method?: Function) => unknown} In `psdb shell`, `db.stats` is a method and a collection. */
 function member(target, name, method) {
-  if (name === "_name") return target.name ?? target.database;
-  if (PROBED.has(name) || (name.startsWith("_") && !isPsdb)) return undefined;
+  if (name.startsWith("_") && !isPsdb) return name === "_name" ? (target.name ?? target.database) : undefined;
   // Calling a collection gives an error that suggests a method. In mongosh, its `typeof` must be "object".
-  const call = method ?? (() => invoke(target, name, []));
+  const call = PROBED.has(name) ? undefined : (method ?? (() => invoke(target, name, [])));
   if (target.owner !== "Database" && target.owner !== "Collection") return call;
   const path = target.name === undefined ? name : `${target.name}.${name}`;
   return handle({ ...target, owner: "Collection", name: path, method: method && name }, isPsdb ? call : {});
@@ -113,7 +112,7 @@ export function handle(target, base = {}) {
     get(own, name, receiver) {
       if (name === TARGET) return target;
       if (Object.prototype.propertyIsEnumerable.call(own, name)) return own[name];
-      if (target.method && ["apply", "bind", "call"].includes(name)) return own[name];
+      if (target.method && ["apply", "bind", "call"].includes(name)) return member(target, name, own[name]);
       const method = Reflect.get(methods, name, receiver);
       return typeof name === "symbol" || (method && !isPsdb) ? method : member(target, name, method);
     },

@@ -6,7 +6,7 @@ import { Mongo, connect } from "./connection.js";
 import "./convert.js";
 import { TARGET, handle } from "./database.js";
 import { EJSON } from "./ejson.js";
-import { callable, extend, host, invalid, isObject, isPsdb, say, shell, view } from "./host.js";
+import { callable, extend, global, host, invalid, isObject, isPsdb, say, shell, view } from "./host.js";
 import "./locale.js";
 import { load, modules, path, requireFrom } from "./node.js";
 import { complete, timers } from "./tasks.js";
@@ -77,10 +77,12 @@ extend(globalThis, {
   },
   sh: handle({ owner: "Sharding", route: currentRoute, database: "admin" }),
   rs: handle({ owner: "ReplicaSet", route: currentRoute, database: "admin" }),
-  global: globalThis,
+  global,
+  __filename: undefined,
+  __dirname: undefined,
   Mongo: callable(Mongo),
   printjson: (...values) => say(values.map((value) => shell.text(value, true)).join(" ")),
-  require: (name) => requireFrom(name, globalThis.__dirname ?? "."),
+  require: (name) => requireFrom(name, global.__dirname ?? "."),
   structuredClone: (value) => copy(value, new Map()),
   passwordPrompt: () => host("password"),
   bsonsize: (document) => host("bsonsize", document),

@@ -10,6 +10,9 @@ export const native = globalThis.$native;
 delete globalThis.$native;
 export const { call: host, isPsdb } = native;
 
+/** A script may assign to the name `globalThis`. */
+export const global = globalThis;
+
 /** The modules add their entries. Each dialect adds `run`, `showLast`, `describe`, `text`, `argumentsOf`, `result` and `commands`. */
 export const shell = {};
 Object.defineProperty(globalThis, "$shell", { value: shell });
@@ -32,6 +35,9 @@ export const say = (text) => void host("write", `${text}\n`);
 
 /** @type {(value: unknown) => value is object} */
 export const isObject = (value) => typeof value === "object" && value !== null;
+
+/** @type {(value: any) => boolean} Whether it is a class that stands for its only value, like `MinKey`. */
+export const isValueClass = (value) => typeof value === "function" && typeof value.toBSON === "function";
 
 /** @type {<T>(target: T, members: object) => T} Adds members that, like built-in ones, are not enumerable. */
 export function extend(target, members) {

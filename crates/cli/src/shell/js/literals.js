@@ -7,7 +7,7 @@ import { Cursor } from "./cursor.js";
 import { position } from "./data.js";
 import { hasZone } from "./dates.js";
 import { EJSON } from "./ejson.js";
-import { extend, host, isObject, shell } from "./host.js";
+import { extend, host, isObject, isValueClass, shell } from "./host.js";
 import { inspect } from "./inspect.js";
 
 // Constructors refuse what they cannot hold, and a date without a zone is in UTC.
@@ -71,7 +71,7 @@ extend(Array.prototype, {
     return includes.call(this, wanted, from) || Array.prototype.indexOf.call(this, wanted, from) >= 0;
   },
 });
-extend(NativeDate.prototype, { constructor: Date, toString: NativeDate.prototype.toISOString });
+extend(NativeDate.prototype, { constructor: globalThis.Date, toString: NativeDate.prototype.toISOString });
 for (const [owner, name] of [[NativeDate.prototype, "getTime"], [NativeDate.prototype, "valueOf"], [NativeDate, "UTC"]]) {
   const milliseconds = owner[name];
   owner[name] = function (...args) {
@@ -89,7 +89,10 @@ for (const { prototype } of [Long, Double]) {
   }
 }
 
-/** @type {(line: string, indent?: number | string) => string} Indents JSON, and leaves its numbers and its order as they are. */
+/** @type {(json?: string) => string | undefined} Indented JSON has `1e+21` where a line has `1e21`. */
+const signExponents = (json) => json?.replace(/(\de)(\d+,?)(?=\n|$)/g, "$1+$2");
+
+/** @type {(line: string, indent?: number | string) => string} Indents JSON, and keeps its number types and its order. */
 function indented(line, indent) {
   const unit = typeof indent === "number" ? " ".repeat(indent) : indent;
   let level = 0;
@@ -98,12 +101,12 @@ function indented(line, indent) {
     if (token.length > 1) return token;
     return token === ":" ? ": " : "]}".includes(token) ? margin(-1) + token : token + margin(token === "," ? 0 : 1);
   };
-  return unit ? line.replace(/"(?:[^"\\]+|\\.)*"|\[\]|\{\}|[[\]{},:]/g, spaced) : line;
+  return unit ? signExponents(line.replace(/"(?:[^"\\]+|\\.)*"|\[\]|\{\}|[[\]{},:]/g, spaced)) : line;
 }
 
 /** @type {(this: object, name: string, value: any) => unknown} */
 function exactly(name, value) {
-  const own = typeof value === "function" && value.toBSON ? (value = value.toBSON()) : this[name];
+  const own = isValueClass(value) ? (value = value.toBSON()) : this[name];
   if (own instanceof Error && own === value) return Object.fromEntries(Object.entries(own));
   if (typeof own === "number" && Math.abs(own) > 2 ** 53 && isFinite(own)) return JSON.rawJSON(host("json", own));
   if (isLong(own)) return JSON.rawJSON(String(own));
@@ -113,7 +116,10 @@ function exactly(name, value) {
 
 extend(JSON, {
   parse: (written, reviver) => (reviver ? parse(written, reviver) : host("parse", String(written))),
-  stringify: (value, replacer, indent) => stringify(value, replacer ?? exactly, indent),
+  stringify(value, replacer, indent) {
+    const json = stringify(value, replacer ?? exactly, indent);
+    return indent ? signExponents(json) : json;
+  },
 });
 Object.assign(EJSON, {
   parse: (written) => JSON.parse(written),

@@ -4,7 +4,7 @@ import { isScalar } from "./arithmetic.js";
 import { Cursor } from "./cursor.js";
 import { TARGET } from "./database.js";
 import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
-import { INSPECT, exhaustion, host, invalid, isObject, reports, say, shell, view } from "./host.js";
+import { INSPECT, exhaustion, host, invalid, isObject, isValueClass, reports, say, shell, view } from "./host.js";
 import { inspect } from "./inspect.js";
 import "./literals.js";
 import { awaited } from "./tasks.js";
@@ -13,6 +13,9 @@ import { awaited } from "./tasks.js";
 
 /** The results of these methods are printed document by document. */
 const LISTS = ["toArray", "getCollectionInfos", "getSearchIndexes"];
+
+/** @type {Map<unknown, string>} These are printed by their names. */
+const NAMESPACES = new Map(["Date", "EJSON", "JSON", "Math", "Object", "console", "process"].map((name) => [globalThis[name], name]));
 
 /** @type {WeakMap<object, Omit<Result, "value">>} Results that are printed as a sentence or a table. */
 const forms = new WeakMap();
@@ -34,7 +37,8 @@ function result(method, { value, table, sentence = method === "help" ? value : u
 
 /** @type {(value: unknown) => string} */
 function format(value) {
-  if (typeof value === "function" && value.toBSON) value = value.toBSON();
+  if (NAMESPACES.has(value)) return NAMESPACES.get(value);
+  if (isValueClass(value)) value = value.toBSON();
   const isData = value !== undefined && typeof value !== "function" && (isScalar(value) || !value?.[INSPECT]);
   try {
     if (isData) return host(view.json ? "json" : "format", value);
@@ -82,6 +86,10 @@ function keep(value, methods, variable) {
 /** @type {(value: any, methods: string[], variable: string) => void} Prints the result of a statement. See rewrite/statement.rs. */
 function show(value, methods, variable) {
   const name = typeof value === "function" && (value[TARGET]?.method ?? (Object.hasOwn(Cursor.prototype, value.name) && value.name));
+  if (name === "help") {
+    const owner = !value[TARGET] ? "Cursor" : value[TARGET].name === name ? "Database" : "Collection";
+    return show(message(name, host("helpOn", owner)), [name], "");
+  }
   if (name && !variable) throw invalid(`${name} is a method; write ${name}(..), or getCollection(..) for a collection of this name`);
   value = awaited(value);
   const { method, sentence } = resultFrom(value, methods) ?? (variables.get(variable)?.value === value && variables.get(variable)) ?? {};
@@ -139,3 +147,8 @@ installCommands({
     return result("show", { value: table, table });
   },
 });
+
+const BUILTINS = Object.getOwnPropertyDescriptors(globalThis);
+
+/** @type {(name: string, own: any) => Function} What a call of a global name means. `own` is its value, which may be data of the script. */
+shell.builtin = (name, own) => (typeof own === "function" && !own[TARGET] ? own : BUILTINS[name].value);

@@ -3,7 +3,7 @@
 // Requests block, so only timers make a promise wait. Timers fire while a script sleeps or while its result is awaited. As in mongosh,
 // they do not keep the shell from ending. A rejection that nobody handles is an error of the script.
 
-import { host, native, shell } from "./host.js";
+import { global, host, native, shell } from "./host.js";
 
 /** @type {Map<number, {due: number, period?: number, fire(): void}>} */
 const pending = new Map();
@@ -68,13 +68,13 @@ export function awaited(value) {
 
 /** @type {(script: Script) => unknown} Returns the value of its last statement. */
 export function evaluate({ code, awaits, name, path }) {
-  const { __filename, __dirname } = globalThis;
-  if (path) Object.assign(globalThis, { __filename: path, __dirname: path.replace(/\/[^/]*$/, "") || "/" });
+  const { __filename, __dirname } = global;
+  if (path) Object.assign(global, { __filename: path, __dirname: path.replace(/\/[^/]*$/, "") || "/" });
   try {
     const result = native.evaluate(code, name, awaits);
     return awaited(awaits ? awaited(result).value : result);
   } finally {
-    Object.assign(globalThis, { __filename, __dirname });
+    if (path) Object.assign(global, { __filename, __dirname });
   }
 }
 

@@ -1,7 +1,9 @@
 //! The expressions of JavaScript. Parameters and patterns are read as expressions too. Nearly all changes are for `psdb shell`.
 
 use super::lexer::Kind;
+use super::names::needs_quotes;
 use super::{Parsed, Rewriter, quote};
+use crate::literal::CONSTRUCTORS;
 use crate::shell::method::{self, Owner};
 
 const PREFIXES: [&str; 10] = ["!", "~", "+", "-", "++", "--", "typeof", "void", "delete", "await"];
@@ -13,8 +15,8 @@ const DATA_FUNCTIONS: [&str; 9] =
 /// The methods that `js/data.js` adds to data. In a prototype, they would look like fields of every document.
 const ADDED_METHODS: [&str; 2] = ["equals", "pretty"];
 /// The methods that it adds or changes in direct statements.
-const DIRECT_METHODS: [&str; 8] =
-    ["hasNext", "includes", "indexOf", "itcount", "join", "next", "table", "toString"];
+const DIRECT_METHODS: [&str; 9] =
+    ["hasNext", "hasOwnProperty", "includes", "indexOf", "itcount", "join", "next", "table", "toString"];
 
 /// The precedence of a binary operator, and the function of `js/arithmetic.js` that replaces it.
 fn operator(symbol: &str) -> Option<(u8, Option<&'static str>)> {
@@ -98,7 +100,8 @@ impl<'t> Rewriter<'t> {
         };
         let last = self.word_at(sign - 1);
         if sign == first + 1 {
-            self.replace(sign, format!("= {function}({last},"));
+            let variable = self.alias(last).unwrap_or_else(|| last.to_owned());
+            self.replace(sign, format!("= {function}({variable},"));
             self.append(")");
         } else if let Some(access) = self.last_access(first, sign).filter(|_| self.word_at(first) != "super")
         {
@@ -146,6 +149,13 @@ impl<'t> Rewriter<'t> {
         }
     }
 
+    /// The [`operator`] of the next token. At the start of a line, a variable called `in` begins a statement.
+    fn next_operator(&self) -> Option<(u8, Option<&'static str>)> {
+        let is_variable =
+            || self.is_at_alias() || (self.kind() == Kind::Name && self.word_at(self.next + 1) == "=");
+        operator(self.word()).filter(|_| !(self.token(self.next).starts_line && is_variable()))
+    }
+
     fn binary(&mut self, lowest: u8) -> Parsed {
         let first = self.next;
         self.unary()?;
@@ -153,9 +163,9 @@ impl<'t> Rewriter<'t> {
             self.next = first;
             return Err(self.error("a minus before ** needs parentheses"));
         }
-        while let Some((level, _)) = operator(self.word()).filter(|(level, _)| *level >= lowest) {
+        while let Some((level, _)) = self.next_operator().filter(|(level, _)| *level >= lowest) {
             let (mut calls, mut operand) = (Vec::new(), first);
-            while let Some((_, function)) = operator(self.word()).filter(|(own, _)| *own == level) {
+            while let Some((_, function)) = self.next_operator().filter(|(own, _)| *own == level) {
                 if matches!(self.word(), "&&" | "||") {
                     self.test(operand);
                 }
@@ -172,6 +182,11 @@ impl<'t> Rewriter<'t> {
                 if is_grouped {
                     self.wrap(operand, "(", ")");
                 }
+            }
+            // The result is the operand that was tested last, with its own type.
+            if self.is_direct() && self.word_at(operand - 1) == "&&" {
+                self.test(operand);
+                self.wrap(first, "$shell.lastTested(", ")");
             }
             match calls.into_iter().collect::<Option<Vec<_>>>().filter(|_| self.is_psdb()).as_deref() {
                 None => {}
@@ -196,7 +211,7 @@ impl<'t> Rewriter<'t> {
 
     fn unary(&mut self) -> Parsed {
         let (first, sign) = (self.next, self.word());
-        if !PREFIXES.contains(&sign) {
+        if !PREFIXES.contains(&sign) || self.is_at_alias() {
             return self.path();
         }
         self.next += 1;
@@ -220,9 +235,17 @@ impl<'t> Rewriter<'t> {
     /// A value with its properties and calls.
     fn path(&mut self) -> Parsed {
         let first = self.next;
-        while self.word_at(self.next + 1) != "." && self.eat("new") {}
+        while !matches!(self.word_at(self.next + 1), "." | "=") && self.eat("new") {}
+        let name = self.next;
         self.primary()?;
-        self.data_function(first)?;
+        self.constructor(name, name > first);
+        if name == first {
+            self.data_function(name)?;
+        } else if self.is_direct() && self.word() == "(" && DATA_FUNCTIONS.contains(&self.word_at(name)) {
+            // `new String("a")` would be stored as a document.
+            self.replace(first, "");
+            self.data_function(name)?;
+        }
         // The engine turns Ctrl-C and `quit` in the executor of a promise into a rejection, and goes on.
         if [first, first + 1, first + 2].map(|index| self.word_at(index)) == ["new", "Promise", "("] {
             self.list("(", ")")?;
@@ -256,10 +279,26 @@ impl<'t> Rewriter<'t> {
             && self.word_at(self.next + 1) != ")"
     }
 
+    /// Lets a direct statement call the constructor at `index`, even if a variable has taken its name.
+    fn constructor(&mut self, index: usize, follows_new: bool) {
+        let name = self.word_at(index);
+        let is_called = self.word() == "(" || (follows_new && self.word() != ".");
+        if self.is_direct()
+            && is_called
+            && (matches!(name, "Error" | "passwordPrompt")
+                || CONSTRUCTORS.iter().any(|(known, _)| *known == name))
+        {
+            let code = format!("$shell.builtin({name:?}, {name})");
+            // An error in code before a token is reported at the token's start.
+            self.wrap(index, &if follows_new { format!("({code})") } else { code }, "");
+            self.replace(index, "");
+        }
+    }
+
     /// The call of one of the [`DATA_FUNCTIONS`], if the name at `first` begins one.
     fn data_function(&mut self, first: usize) -> Parsed {
         let name = self.word_at(first);
-        let is_math = (name, self.word()) == ("Math", ".");
+        let is_math = (name, self.word()) == ("Math", ".") && !self.rules.variables.is_operand(name);
         let open = first + if is_math { 3 } else { 1 };
         if !self.is_psdb() || self.word_at(open) != "(" || !(is_math || DATA_FUNCTIONS.contains(&name)) {
             return Ok(());
@@ -299,6 +338,10 @@ impl<'t> Rewriter<'t> {
         }
         self.next += 1;
         if self.word() != "(" {
+            if self.is_psdb() && needs_quotes(name) {
+                self.replace(index - 1, if self.word_at(index - 1) == "." { "" } else { "?." });
+                self.replace(index, format!("[{}]", quote(name)));
+            }
             let is_command = match self.word_at(first) {
                 "db" => name == "help" && self.word_at(index - 2) != ")",
                 "sh" | "rs" => self.is_psdb() && matches!(name, "help" | "status") && index == first + 2,
@@ -353,6 +396,7 @@ impl<'t> Rewriter<'t> {
             }
             (_, "[") => self.array()?,
             (_, "{") => self.object()?,
+            _ if self.is_at_alias() => self.variable(),
             (_, "class") => self.nested(Self::class)?,
             _ if self.is_at_function() => {
                 while self.kind() == Kind::Name || self.word() == "*" {

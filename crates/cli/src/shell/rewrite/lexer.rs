@@ -1,5 +1,7 @@
 //! Splits JavaScript into tokens. It accepts any text, and can continue when lines are appended to it.
 
+use super::Variables;
+
 /// Longer symbols come before those that they start with.
 const SYMBOLS: [&str; 33] = [
     ">>>=", "...", "===", "!==", "**=", "<<=", ">>=", ">>>", "&&=", "||=", "??=", "=>", "==", "!=", "<=",
@@ -64,9 +66,17 @@ pub(super) struct Lexer {
     is_after_value: bool,
     /// Whether the text has a mistake that no further line can correct.
     is_broken: bool,
+    /// A slash after one of these words divides.
+    pub(super) variables: Variables,
+    /// Whether the tokens since `use` or `show indexes` may be one name, in which a quote begins no string.
+    is_in_subject: bool,
 }
 
 impl Lexer {
+    pub(super) fn new(variables: Variables) -> Lexer {
+        Lexer { variables, ..Lexer::default() }
+    }
+
     /// Reads the rest of the text, and says whether a bracket, a comment or a template string awaits its end.
     pub(super) fn ends_open(&mut self, text: &str) -> bool {
         while self.next(text).kind != Kind::End {}
@@ -77,12 +87,24 @@ impl Lexer {
         let rest = skip_blanks(&text[self.position..]);
         let start = text.len() - rest.len();
         let starts_line = text[self.position..start].contains(['\n', '\r']);
+        let (previous, is_adjacent) =
+            (&text[self.previous.start..self.previous.end], start == self.previous.end);
+        let is_quote = rest.starts_with(['\'', '`']);
+        self.is_in_subject = match is_adjacent {
+            true if is_quote => self.is_in_subject && self.is_after_value && previous != "of",
+            true => self.is_in_subject && rest.starts_with(|c| is_in_name(c) || c == '-'),
+            false => {
+                matches!(previous, "use" | "indexes")
+                    && !starts_line
+                    && rest.starts_with(|c| is_in_name(c) || matches!(c, '-' | '@'))
+            }
+        };
         self.position = start;
         let Some((kind, length)) = self.measure(rest) else {
             return Token { kind: Kind::End, start, end: text.len(), starts_line };
         };
         self.position += length;
-        self.track(kind, &rest[..length], &text[self.previous.start..self.previous.end]);
+        self.track(kind, &rest[..length], previous);
         self.previous = Token { kind, start, end: self.position, starts_line };
         self.previous
     }
@@ -91,6 +113,7 @@ impl Lexer {
         let first = rest.chars().next().filter(|_| !rest.starts_with("/*"))?;
         let has_digit_at = |index: usize| rest.as_bytes().get(index).is_some_and(u8::is_ascii_digit);
         Some(match first {
+            '\'' | '`' if self.is_in_subject => (Kind::Symbol, 1),
             '`' => (Kind::Template, template_length(rest)?),
             '}' if self.open.last() == Some(&Bracket::Substitution) => {
                 (Kind::Template, template_length(rest)?)
@@ -110,10 +133,15 @@ impl Lexer {
 
     fn track(&mut self, kind: Kind, word: &str, previous: &str) {
         let follows_keyword = !self.is_after_value && self.previous.kind == Kind::Name;
+        if word == "=" && follows_keyword {
+            self.variables.insert(previous);
+        }
         let has_header = |word| matches!(word, "if" | "while" | "for");
         self.is_after_value = match kind {
             Kind::Name => {
-                matches!(previous, "." | "?.") || !(BEFORE_VALUE.contains(&word) || has_header(word))
+                matches!(previous, "." | "?.")
+                    || !(BEFORE_VALUE.contains(&word) || has_header(word))
+                    || self.variables.is_operand(word)
             }
             Kind::Symbol => matches!(word, ")" | "]" | "++" | "--"),
             _ => !word.ends_with("${"),

@@ -114,7 +114,7 @@ impl<'t> Rewriter<'t> {
                 (_, "{") => self.function_body()?,
                 (Kind::Name | Kind::String | Kind::Number, _) => {
                     keys.push(self.next);
-                    self.next += 1;
+                    self.field_name();
                 }
                 _ if keys.last() == Some(&(self.next - 1)) => return Err(self.expected("':'")),
                 _ => return Err(self.expected("a field name")),

@@ -10,12 +10,14 @@
 mod expression;
 mod lexer;
 mod literal;
+mod names;
 mod statement;
 mod words;
 
 use std::collections::BTreeMap;
 
 use self::lexer::{Kind, Lexer, Token};
+pub use self::names::Variables;
 pub(super) use self::words::WORDS;
 use super::Dialect;
 use crate::literal::{ParseError, json};
@@ -31,6 +33,8 @@ pub struct Rules {
     pub shows_results: bool,
     /// Whether an error ends only its statement at the top level.
     pub keeps_going: bool,
+    /// What earlier texts have declared.
+    pub variables: Variables,
 }
 
 /// A rewritten text.
@@ -42,6 +46,8 @@ pub struct Program {
     pub(super) awaits: bool,
     /// Whether it has more than `help`, `use` and `exit`.
     pub(super) needs_server: bool,
+    /// What it and earlier texts have declared.
+    pub(super) variables: Variables,
     /// Offsets in the code and in the text that correspond, in ascending order.
     anchors: Vec<(usize, usize)>,
 }
@@ -70,10 +76,16 @@ pub fn rewrite(text: &str, rules: Rules) -> Result<Program, ParseError> {
 pub struct Continuation(Lexer);
 
 impl Continuation {
+    pub(super) fn new(variables: Variables) -> Continuation {
+        Continuation(Lexer::new(variables))
+    }
+
     /// Whether the text lacks its end. It must begin with the text of the previous call, which is not read again while a bracket is open.
     pub fn is_needed(&mut self, text: &str, dialect: Dialect) -> bool {
         self.0.ends_open(text) || {
-            let mut rewriter = Rewriter::new(text, Rules { dialect, ..Rules::default() });
+            let (shows_results, variables) = (dialect == Dialect::Psdb, self.0.variables);
+            let mut rewriter =
+                Rewriter::new(text, Rules { dialect, shows_results, keeps_going: false, variables });
             rewriter.program().is_err() && rewriter.lacks_end
         }
     }
@@ -109,7 +121,7 @@ struct Rewriter<'t> {
 
 impl<'t> Rewriter<'t> {
     fn new(text: &'t str, rules: Rules) -> Rewriter<'t> {
-        let (mut lexer, mut tokens) = (Lexer::default(), Vec::<Token>::new());
+        let (mut lexer, mut tokens) = (Lexer::new(rules.variables), Vec::<Token>::new());
         while tokens.last().is_none_or(|token| token.kind != Kind::End) {
             tokens.push(lexer.next(text));
         }
@@ -129,7 +141,7 @@ impl<'t> Rewriter<'t> {
     }
 
     fn finish(self) -> Program {
-        let (mut program, mut copied) = (self.program, 0);
+        let (mut program, mut copied) = (Program { variables: self.rules.variables, ..self.program }, 0);
         for (index, edit) in self.edits {
             let Token { start, end, .. } = self.tokens[index];
             let own = edit.replacement.as_deref().unwrap_or(&self.text[start..end]);

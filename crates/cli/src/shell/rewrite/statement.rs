@@ -5,7 +5,8 @@ use super::{Parsed, Rewriter, quote};
 
 impl Rewriter<'_> {
     pub(super) fn program(&mut self) -> Parsed {
-        if matches!(self.word(), "'use strict'" | "\"use strict\"") && self.ends_at(1) {
+        // Direct statements may assign to any name, so for them this is only a string.
+        if !self.is_direct() && matches!(self.word(), "'use strict'" | "\"use strict\"") && self.ends_at(1) {
             self.next += 1;
             self.eat(";");
         }
@@ -26,7 +27,7 @@ impl Rewriter<'_> {
     /// As in `mongosh`, all names of the top level are variables, so a statement can be corrected and run again.
     fn top_statement(&mut self) -> Parsed {
         let first = self.next;
-        if self.is_at_declaration() && self.word_at(first + 1) != "let" {
+        if self.is_at_declaration() && (self.is_direct() || self.word_at(first + 1) != "let") {
             self.replace(first, "var");
         }
         if self.word() == "{"
@@ -38,8 +39,9 @@ impl Rewriter<'_> {
             self.show(first, &[]);
             return self.end();
         }
+        let is_class = self.word() == "class" && self.has_subject();
         self.statement()?;
-        if self.word_at(first) == "class" {
+        if is_class {
             self.wrap(first, &format!("var {} = ", self.word_at(first + 1)), ";");
         }
         Ok(())
@@ -47,6 +49,7 @@ impl Rewriter<'_> {
 
     pub(super) fn is_at_function(&self) -> bool {
         self.word_at(self.next + usize::from(self.word() == "async")) == "function"
+            && self.word_at(self.next + 1) != "="
     }
 
     fn is_at_declaration(&self) -> bool {
@@ -56,11 +59,18 @@ impl Rewriter<'_> {
     }
 
     fn statement(&mut self) -> Parsed {
+        let following = self.word_at(self.next + 1);
+        if following == "=" {
+            self.declare();
+        }
         self.nested(|this| match this.word() {
             "{" => this.block(),
             ";" => this.expect(";"),
             "if" => this.conditional(),
             "try" => this.attempt(),
+            _ if this.is_at_alias() && following != ":" && !this.is_at_declaration() => {
+                this.expression_statement().and_then(|()| this.end())
+            }
             "for" | "while" | "do" => this.silently(Self::repetition),
             "switch" | "with" => {
                 this.next += 1;
@@ -74,7 +84,7 @@ impl Rewriter<'_> {
             }
             "import" | "export" => Err(this.error("a script is no module; use load() or require()")),
             word if word == "class" || this.is_at_function() => this.primary(),
-            _ if this.kind() == Kind::Name && this.word_at(this.next + 1) == ":" => {
+            _ if this.kind() == Kind::Name && following == ":" => {
                 this.next += 2;
                 if this.word() == "}" { Ok(()) } else { this.statement() }
             }
@@ -94,7 +104,8 @@ impl Rewriter<'_> {
         if self.eat("throw") {
             self.expression()?;
             if self.is_psdb() {
-                self.wrap(first + 1, "$shell.thrown((", "))");
+                self.replace(first, "throw $shell.thrown((");
+                self.append("))");
             }
         } else if ["return", "break", "continue", "debugger"].iter().any(|word| self.eat(word)) {
             if !self.ends_at(self.next) {
@@ -108,12 +119,17 @@ impl Rewriter<'_> {
         } else if self.kind() == Kind::Name && self.has_subject() && !self.is_at_prefix() {
             return Err(self.error(format!("{:?} is not a statement or a variable; try: help", self.word())));
         } else {
-            let assigns = self.expression()?
-                || matches!(self.word_at(first), "++" | "--" | "delete")
-                || matches!(self.word_at(self.next - 1), "++" | "--");
-            if !assigns {
-                self.show(first, &self.ending_methods());
-            }
+            self.expression_statement()?;
+        }
+        Ok(())
+    }
+
+    fn expression_statement(&mut self) -> Parsed {
+        let first = self.next;
+        let changes = matches!(self.word(), "++" | "--" | "delete") && !self.is_at_alias();
+        let assigns = self.expression()? || changes || matches!(self.word_at(self.next - 1), "++" | "--");
+        if !assigns {
+            self.show(first, &self.ending_methods());
         }
         Ok(())
     }
@@ -137,8 +153,7 @@ impl Rewriter<'_> {
         self.next += 1;
         loop {
             let first = self.next;
-            self.primary()?;
-            self.pattern(first);
+            self.binding()?;
             let sign = self.next;
             if self.eat("=") {
                 self.assignment()?;
@@ -156,6 +171,22 @@ impl Rewriter<'_> {
             self.statement()?;
         }
         Ok(())
+    }
+
+    /// A block. Around one direct statement, the braces are optional.
+    fn body(&mut self) -> Parsed {
+        let first = self.next;
+        if self.word() == "{" || !self.is_direct() {
+            return self.block();
+        }
+        self.statement()?;
+        self.wrap(first, "{", "}");
+        Ok(())
+    }
+
+    /// What follows `if (..)` or `else`. JavaScript wants braces around a `let` there.
+    fn branch(&mut self) -> Parsed {
+        if self.is_direct() && self.is_at_declaration() { self.body() } else { self.statement() }
     }
 
     /// Parses statements whose results are not printed.
@@ -178,23 +209,24 @@ impl Rewriter<'_> {
     fn conditional(&mut self) -> Parsed {
         while self.word() == "if" {
             self.condition("if")?;
-            self.statement()?;
+            self.branch()?;
             if !self.eat("else") {
                 return Ok(());
             }
         }
-        self.statement()
+        self.branch()
     }
 
     fn attempt(&mut self) -> Parsed {
         self.next += 1;
-        self.block()?;
+        self.body()?;
         if self.word() != "finally" {
             self.expect("catch")?;
-            if self.word() == "(" {
-                self.parameters()?;
+            if self.eat("(") {
+                self.binding()?;
+                self.expect(")")?;
             }
-            self.block()?;
+            self.body()?;
         }
         if self.eat("finally") { self.block() } else { Ok(()) }
     }

@@ -24,9 +24,17 @@ impl<'t> Rewriter<'t> {
     pub(super) fn words(&mut self) -> Parsed<Option<&'t str>> {
         let (first, word) = (self.next, self.word());
         let is_alone = self.ends_at(first + 1)
-            && (self.token(first + 1).kind != Kind::Symbol || matches!(self.word_at(first + 1), ";" | "}"));
+            && match self.word_at(first + 1) {
+                ";" | "}" => true,
+                "(" | "[" => {
+                    self.is_direct()
+                        && matches!(word, "it" | "help" | "exit" | "quit")
+                        && self.is_unshadowed()
+                }
+                _ => self.token(first + 1).kind != Kind::Symbol,
+            };
         match word {
-            "use" | "show" | "help" if self.has_subject() => {
+            "use" | "show" | "help" if self.has_subject() || self.has_operator_as_subject() => {
                 self.next += 1;
                 let topic = if word == "show" && self.eat("indexes") { "\"indexes\", " } else { "" };
                 let subject = self.subject();
@@ -50,6 +58,22 @@ impl<'t> Rewriter<'t> {
         matches!(second.kind, Kind::Name | Kind::String | Kind::Number) && !second.starts_line && !is_operator
     }
 
+    /// Whether the next token cannot be a variable. The parameters of functions are not tracked.
+    fn is_unshadowed(&self) -> bool {
+        !self.is_in_function && !self.rules.variables.is_operand(self.word())
+    }
+
+    /// Whether the name after a command begins like an operator, as in `use -x` and `find in {}`.
+    fn has_operator_as_subject(&self) -> bool {
+        let (second, is_apart) =
+            (self.word_at(self.next + 1), self.token(self.next).end < self.token(self.next + 1).start);
+        let fits = match self.word() {
+            "use" | "help" => is_apart && !second.ends_with(['=', '(']),
+            _ => self.is_direct() && matches!(second, "in" | "instanceof"),
+        };
+        fits && !self.ends_at(self.next + 1) && self.is_unshadowed()
+    }
+
     /// The rest of the statement as a string.
     fn subject(&mut self) -> String {
         let first = self.token(self.next);
@@ -66,7 +90,9 @@ impl<'t> Rewriter<'t> {
         let is_operator = self.word() == "delete"
             && self.word_at(end) != "{"
             && (end > self.next + 2 || !self.ends_at(end));
-        WORDS.iter().any(|(word, _)| *word == self.word()) && self.has_subject() && !is_operator
+        WORDS.iter().any(|(word, _)| *word == self.word())
+            && (self.has_subject() || self.has_operator_as_subject())
+            && !is_operator
     }
 
     /// The token after a name with dots.
