@@ -35,7 +35,7 @@ export class Cursor {
 
   /** @param {string} name @param {unknown[]} args */
   #call(name, args) {
-    const result = this.#opened.handle(name, ...args);
+    const result = this.#opened.handle(name, ...shell.argumentsOf(name, args));
     return "value" in result ? shell.result(name, result) : this;
   }
 

@@ -14,13 +14,19 @@ const SORT_KEYS = [
   (text) => text.toLowerCase(),
   (text) => text.replace(/\p{Ll}/gu, "0"),
 ];
+/** How many of these keys a `sensitivity` compares. */
+const KEY_COUNTS = { base: 1, accent: 2, variant: 3 };
+
+/** @type {(text: string) => string} Puts its length before each number, so that 9 sorts before 10. */
+const withLengths = (text) => text.replace(/0*(\d+)/g, (_, digits) => `${digits.length}`.padStart(10, "0") + digits);
 
 extend(String.prototype, {
   /** @param {string} other @param {string} [locale] @param {object} [options] */
   localeCompare(other, locale, options) {
-    check("localeCompare", locale, options);
-    const texts = [this, other].map((text) => String(text).normalize("NFD"));
-    for (const key of SORT_KEYS) {
+    check("localeCompare", locale, options, ["numeric", ...(options?.sensitivity in KEY_COUNTS ? ["sensitivity"] : [])]);
+    let texts = [this, other].map((text) => String(text).normalize("NFD"));
+    if (options?.numeric) texts = texts.map(withLengths);
+    for (const key of SORT_KEYS.slice(0, KEY_COUNTS[options?.sensitivity])) {
       const [a, b] = texts.map(key);
       if (a !== b) return a < b ? -1 : 1;
     }

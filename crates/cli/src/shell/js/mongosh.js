@@ -4,7 +4,7 @@ import { ObjectId } from "./bson.js";
 import { Cursor } from "./cursor.js";
 import { EJSON } from "./ejson.js";
 import { installCommands, loadedPlace, run, settings, showTopic, state } from "./globals.js";
-import { exhaustion, host, isObject, say, shell, view } from "./host.js";
+import { exhaustion, extend, global, host, isObject, say, shell, view } from "./host.js";
 import { inspect, unabridged } from "./inspect.js";
 
 /** @type {(given: any) => unknown} The driver of mongosh takes an `_id` that is null or undefined for a missing one. */
@@ -17,12 +17,32 @@ function withIds(given) {
 const operationWithId = (operation) =>
   operation?.insertOne?.document ? { insertOne: { document: withIds(operation.insertOne.document) } } : operation;
 
+/** @type {(names: string[]) => Record<string, 1>} */
+const ones = (names) => Object.fromEntries(names.map((name) => [name, 1]));
+
+const DIRECTIONS = new Map(Object.entries({ asc: 1, ascending: 1, desc: -1, descending: -1 }));
+
+/** @type {(given: unknown) => unknown} A sort may also be one name or a list of pairs, and may have words as directions. */
+function sortOrder(given) {
+  if (typeof given === "string") return ones([given]);
+  if (!isObject(given) || (Array.isArray(given) && !given.every(Array.isArray))) return given;
+  const pairs = Symbol.iterator in given ? [...given] : Object.entries(given);
+  return new Map(pairs.map(([name, value]) => [name, DIRECTIONS.get(value?.toLowerCase?.()) ?? value]));
+}
+
 /** @type {(method: string, args: any[]) => unknown[]} Brings the arguments to the form that the tables of methods know. */
 function argumentsOf(method, args) {
   const [first, second, third] = args;
   if (method.startsWith("insert") && args.length) return args.with(0, withIds(first));
   if (method === "bulkWrite" && Array.isArray(first)) return args.with(0, first.map(operationWithId));
-  if (first instanceof ObjectId && (method === "find" || method === "findOne")) return args.with(0, { _id: first });
+  if (method === "find" || method === "findOne") {
+    if (Array.isArray(second)) args = args.with(1, ones(second.length ? second : ["_id"]));
+    if (third?.sort) args = args.with(2, { ...third, sort: sortOrder(third.sort) });
+    return first instanceof ObjectId ? args.with(0, { _id: first }) : args;
+  }
+  // mongosh ignores a direction in the second argument.
+  if (method === "sort" && args.length) return [sortOrder(first)];
+  if (method === "limit" && first < 0) return [-first];
   if (isObject(second) && /^(create|ensure)Index/.test(method)) {
     return args.with(1, Object.fromEntries(Object.entries(second).filter(([, value]) => value !== undefined)));
   }
@@ -42,6 +62,15 @@ const RESULTS = {
 
 /** The value of the last text. */
 let last;
+
+const LAST_RESULT = {
+  get _() {
+    return last;
+  },
+  set _(value) {
+    extend(global, { _: value });
+  },
+};
 
 /** @type {(cursor: Cursor, isExpanded?: boolean) => string} The next page. */
 function page(cursor, isExpanded) {
@@ -82,6 +111,8 @@ function describe(error) {
 
 Object.assign(shell, {
   run(script) {
+    // At the prompt, `_` is the last result, until a script assigns to it.
+    if (view.isInteractive && !("_" in global)) extend(global, LAST_RESULT);
     last = run(script);
     if (!view.isSilent) say(text(last));
   },
