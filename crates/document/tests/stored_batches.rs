@@ -378,3 +378,20 @@ fn values_that_multiply_meet_the_memory_limit_of_rows() {
         run_batches(&parse(&given, &Variables::default()).expect("valid"), vec![batch], false, &context());
     assert_eq!(error.map(|error| error.code), Some(base::Code::EXCEEDED_MEMORY_LIMIT));
 }
+
+#[test]
+fn copies_of_sets_and_of_empty_arrays_meet_the_memory_limit_of_rows() {
+    let documents = [doc! { "a": Vec::from_iter(0..3_000_i32), "empty": [] }];
+    let (empty, copies) =
+        (bson!({ "$map": { "input": "$empty", "in": 1 } }), bson!({ "$map": { "input": "$a", "in": "$a" } }));
+    for mut given in [
+        vec![bson!({ "$unwind": "$a" }), bson!({ "$group": { "_id": null, "a": { "$addToSet": "$a" } } })],
+        vec![bson!({ "$project": { "a": { "$map": { "input": "$a", "in": empty } } } })],
+    ] {
+        given.push(bson!({ "$project": { "size": { "$bsonSize": { "copies": copies.clone() } } } }));
+        let stages = parse(&given, &Variables::default()).expect("valid");
+        let batch = Batch::of_stored(block(&documents, &|| false), [0]);
+        let (_, error) = run_batches(&stages, vec![batch], false, &context());
+        assert_eq!(error.map(|error| error.code), Some(base::Code::EXCEEDED_MEMORY_LIMIT), "{given:?}");
+    }
+}

@@ -22,6 +22,8 @@ const ELEMENTS_MAX: usize = 256 * 1024;
 const ENCODED_ELEMENTS_MAX: usize = 8 * 1024;
 /// What a stored document or array counts for [`Nested::bytes_max`].
 const STORED_BYTES: usize = 4 * 1024 * 1024;
+/// What any value counts at least. Many copies of an empty array are large too.
+const VALUE_BYTES_MIN: usize = 32;
 /// A value that may be larger is left to the row evaluator, which counts its memory.
 const WRITTEN_BYTES_MAX: usize = 16 * STORED_BYTES;
 /// The same for a value with more levels of computed columns, so that recursion is bounded.
@@ -168,8 +170,10 @@ impl<'a> Column<'a> {
         self.nested.as_ref().map_or(0, |nested| nested.depth)
     }
 
-    fn bytes_max(&self) -> usize {
-        self.nested.as_ref().map_or(32, |nested| nested.bytes_max).max(self.entries.bytes_max())
+    /// An estimate of its largest value, if that were assembled.
+    pub(crate) fn bytes_max(&self) -> usize {
+        let nested = self.nested.as_ref().map_or(0, |nested| nested.bytes_max);
+        nested.max(self.entries.bytes_max()).max(VALUE_BYTES_MIN)
     }
 
     /// Approximate memory, without that of a stored block.
@@ -398,8 +402,8 @@ impl<'a> Arrays<'a> {
         self.elements.gather(&places.words).overridden(&places, |tag| (tag == tag::MISSING).then_some(tag))
     }
 
-    /// The arrays as a column, in which the other rows are deferred. `whole` has values of which each array is only a part.
-    pub(crate) fn into_column(mut self, whole: Option<&Column<'_>>) -> Column<'a> {
+    /// The arrays as a column, in which the other rows are deferred. `bytes_max` is a size that none exceeds, if one is known.
+    pub(crate) fn into_column(mut self, bytes_max: Option<usize>) -> Column<'a> {
         if self.elements.has(tag::DEFERRED) {
             let deferred = self.any(&simd::map(&self.elements.tags(), |tag| tag == tag::DEFERRED));
             simd::update(&mut self.is_listed, &deferred, |is_listed, is_deferred| is_listed & !is_deferred);
@@ -412,8 +416,7 @@ impl<'a> Arrays<'a> {
         let longest = || simd::fold(&words, 0, |longest, word| (word as u32).max(longest)) as usize;
         let nested = Nested {
             depth: 1 + self.elements.depth(),
-            bytes_max: whole
-                .map_or_else(|| self.elements.bytes_max().saturating_mul(longest()), Column::bytes_max),
+            bytes_max: bytes_max.unwrap_or_else(|| self.elements.bytes_max().saturating_mul(longest())),
             memory_bytes: self.elements.memory_bytes(),
             content: Content::Elements(self.elements),
         };

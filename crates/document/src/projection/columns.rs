@@ -119,7 +119,7 @@ impl Fields {
         }
         arrays.elements = self.project(mode, arrays.elements, &mut Vec::new())?;
         let (projected, picks) = (
-            arrays.into_column(Some(&values)),
+            arrays.into_column(Some(values.bytes_max())),
             simd::map(&values.tags(), |tag| u8::from(!Types::ARRAYS.has(tag))),
         );
         let others =

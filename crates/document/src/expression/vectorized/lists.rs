@@ -36,7 +36,7 @@ pub(super) fn follow<'a>(column: Column<'a>, path: &[Part], wanted: Option<&[boo
         let is_present = simd::map(&arrays.elements.tags(), |tag| tag != tag::MISSING);
         arrays = arrays.retain(&is_present);
     }
-    let of_arrays = arrays.into_column(Some(&column));
+    let of_arrays = arrays.into_column(Some(column.bytes_max()));
     match column.has_only(Types::ARRAYS) {
         true => of_arrays,
         false => Column::choose(
@@ -205,7 +205,7 @@ impl<'a> Rows<'_, 'a> {
         let conditions = self.for_elements(&arrays, condition)?;
         arrays.elements = arrays.elements.deferred_with(&conditions);
         let kept = arrays.retain(&simd::map(&truths(&conditions), |truth| truth.unwrap_or(true)));
-        Ok(null_for_null(kept.into_column(Some(&input)), &input))
+        Ok(null_for_null(kept.into_column(Some(input.bytes_max())), &input))
     }
 
     pub(super) fn reduce(

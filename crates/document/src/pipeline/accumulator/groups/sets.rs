@@ -96,9 +96,9 @@ impl Sets {
 
     pub(super) fn finish(&self, groups: Range<usize>) -> Column<'static> {
         let members = self.column(groups.clone());
-        let whole = members.slice(0..0);
+        let bytes_max = groups.clone().map(|group| self.bytes_of(group)).max();
         Arrays::of_lengths(self.groups[groups].iter().map(|(members, _)| members.len()), members)
-            .into_column(Some(&whole))
+            .into_column(bytes_max)
     }
 
     /// The number of members of each group, and the members.
