@@ -11,7 +11,9 @@ use std::str::FromStr;
 use clap::{Arg, ArgAction, ArgMatches};
 
 use super::file::{self, Entry};
-use super::table::{FILE_ONLY, MongodOption, OPTIONS, PARAMETERS_WITHOUT_EFFECT, Support, Takes};
+use super::table::{
+    FILE_ONLY, MongodOption, OPTIONS, PARAMETER_FLAGS, PARAMETERS_WITHOUT_EFFECT, Support, Takes,
+};
 use crate::failure::Failure;
 
 const SET_PARAMETER: &str = "setParameter";
@@ -61,6 +63,8 @@ impl GivenValue {
 #[derive(Default)]
 pub(super) struct Given {
     values: BTreeMap<&'static str, GivenValue>,
+    /// The key `systemLog.destination`, which has no flag.
+    log_destination: Option<GivenValue>,
     /// Those of `--setParameter`.
     pub(super) parameters: BTreeMap<String, GivenValue>,
     /// A sentence for each option without an effect.
@@ -95,9 +99,17 @@ impl Given {
         for pair in ALTERNATIVES.iter().filter(|pair| pair.iter().any(|flag| flags.get(flag).is_some())) {
             all.values.retain(|flag, _| !pair.contains(flag));
         }
+        for (_, name) in PARAMETER_FLAGS.into_iter().filter(|(flag, _)| flags.get(flag).is_some()) {
+            all.parameters.remove(name);
+        }
         all.values.extend(flags.values);
         all.parameters.extend(flags.parameters);
         all.notes.extend(flags.notes);
+        if let Some(destination) = &all.log_destination
+            && all.get("logpath").is_none()
+        {
+            return Err(destination.wrong("it needs systemLog.path"));
+        }
         Ok(all)
     }
 
@@ -112,7 +124,11 @@ impl Given {
             return Ok(());
         }
         if let Some((_, support)) = FILE_ONLY.iter().find(|(known, _)| *known == key) {
-            return self.check(*support, &value);
+            self.check(*support, &value)?;
+            if key == "systemLog.destination" {
+                self.log_destination = Some(value);
+            }
+            return Ok(());
         }
         let key = if key == "replication.replSet" { "replSet" } else { key };
         // The older format has the names of the flags. What the process is to do belongs on its command line.

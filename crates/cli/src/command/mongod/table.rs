@@ -119,6 +119,10 @@ pub(super) const FILE_ONLY: &[(&str, Support)] = &[
     ("sharding.clusterRole", Only(&[], ROLES)),
 ];
 
+/// The flags that set a server parameter, each with its name.
+pub(super) const PARAMETER_FLAGS: [(&str, &str); 3] =
+    [("quiet", "quiet"), ("verbose", "logLevel"), ("oplogSize", "changeLogNodeMiB")];
+
 /// Parameters for parts of MongoDB that PSDB does not have.
 pub(super) const PARAMETERS_WITHOUT_EFFECT: [&str; 4] = [
     "diagnosticDataCollectionEnabled",

@@ -35,6 +35,19 @@ fn flags_override_the_file() {
     let file = "net: {port: 1, bindIpAll: true}\nsecurity: {authorization: enabled}";
     let options = translated("--port 2 --bind_ip 127.0.0.2 --noauth", file).expect("valid");
     assert_eq!((options.listen.as_deref(), options.auth), (Some("127.0.0.2:2"), false));
+    assert_eq!(translated("-vv", "setParameter: {logLevel: 0}"), translated("-vv", ""));
+}
+
+#[test]
+fn clients_must_sign_in_if_noauth_is_false() {
+    let auth = |flags: &str, file: &str| translated(flags, file).expect("valid").auth;
+    assert!(auth("", "noauth = false"));
+    assert!(!auth("", "noauth = true") && !auth("--noauth", "noauth = false"));
+}
+
+#[test]
+fn ipv6_alone_adds_its_loopback_address() {
+    assert_eq!(translated("--ipv6", ""), translated("--bind_ip 127.0.0.1,::1", ""));
 }
 
 #[test]
@@ -83,6 +96,7 @@ fn what_cannot_be_honoured_is_refused_with_its_place() {
         ("", "net: {port: 1}\nnet: {port: 2}", "it is set twice"),
         ("", "net: {port: &a 1, bindIp: *a}", "no list or alias"),
         ("", "insecure: true", "PSDB does not have"),
+        ("", "systemLog: {destination: file}", "FILE:1: systemLog.destination: it needs systemLog.path"),
         ("", "words", "FILE:1: expected"),
         ("", &"{a: ".repeat(100_000), "FILE:1:"),
         ("", &"#".repeat((1 << 20) + 1), "has more than"),

@@ -9,6 +9,7 @@ use server::{Options, StartupParameters, TlsMode};
 
 use super::given::Given;
 use super::initdb;
+use super::table::PARAMETER_FLAGS;
 use crate::command::start;
 use crate::failure::Failure;
 
@@ -68,7 +69,13 @@ fn addresses(given: &Given, default: Option<&str>) -> Result<(Vec<IpAddr>, u16),
                 );
             }
         }
-        None => ips.push(if given.is_on("bind_ip_all") { any_address(with_ipv6) } else { default.ip() }),
+        None if given.is_on("bind_ip_all") => ips.push(any_address(with_ipv6)),
+        None => {
+            ips.push(default.ip());
+            if with_ipv6 && default.ip().is_loopback() {
+                ips.push(Ipv6Addr::LOCALHOST.into());
+            }
+        }
     }
     ips.sort_by_key(|ip| (ip.is_loopback(), *ip));
     ips.dedup();
@@ -99,8 +106,7 @@ fn resolve(host: &str, with_ipv6: bool) -> Result<Vec<IpAddr>, String> {
 fn set_parameters(given: &Given, options: &mut Options) -> Result<(), Failure> {
     let mut parameters = StartupParameters::default();
     parameters.slow_ms = given.number("slowms", -1..=i32::MAX)?;
-    let of_flags = [("quiet", "quiet"), ("verbose", "logLevel"), ("oplogSize", "changeLogNodeMiB")];
-    let of_flags = of_flags.into_iter().filter_map(|(flag, name)| Some((name, given.get(flag)?)));
+    let of_flags = PARAMETER_FLAGS.into_iter().filter_map(|(flag, name)| Some((name, given.get(flag)?)));
     for (name, value) in of_flags.chain(given.parameters.iter().map(|(name, value)| (name.as_str(), value))) {
         match name {
             "enableTestCommands" => options.test_commands = value.flag()?,
@@ -121,6 +127,8 @@ fn set_sign_in(given: &Given, options: &mut Options) -> Result<(), Failure> {
         }
         options.first_user = root;
     }
+    // In the older format of the file, `noauth = false` means `auth = true`.
+    options.auth |= given.get("noauth").is_some() && !given.is_on("noauth");
     options.auth |=
         given.is_on("auth") || given.get("keyFile").is_some() || options.first_user.name.is_some();
     match options.auth && given.is_on("noauth") {
