@@ -103,6 +103,17 @@ fn upserts_and_merges_find_documents_by_chosen_fields() {
     import("--mode insert --upsert-fields k", "", 2, "needs --mode");
     import("--upsert-fields s,s.n", "", 2, "overlaps");
     import("--upsert-fields k --stop-on-error", "{_id: 9, k: 'a'}\n{_id: 8}\n", 1, "record 1:");
+    for (path, input) in
+        [("PM2.5", "k,PM2.5\na,1\n"), ("i[0].n", "k,i[0].n\na,1\n"), ("i.n", "{k: 'a', i: [{n: 1}]}\n")]
+    {
+        import(&format!("--upsert-fields k,{path}"), input, 1, "cannot be in a key");
+    }
+    import(
+        "--mode merge --upsert-fields k,typo",
+        "{k: 'a'}\n",
+        0,
+        "without typo match documents without it: 1",
+    );
     assert_eq!(documents(), three);
 
     import(

@@ -147,6 +147,9 @@ fn a_format_loses_neither_a_date_nor_a_zero() {
         ("yyyy-mm-dd hh:mm:ss.000", "45356.4375", moment),
         (r#"[=0]"";d/m/yy"#, "45356.4375", moment),
         ("h:mm", "1.25", "'30:00:00'"),
+        (r#"d "days" h:mm"#, "1.5", "'36:00:00'"),
+        ("dd:hh:mm", "2.25", "'54:00:00'"),
+        ("ddd hh:mm", "45356.4375", moment),
         ("[h]:mm", "500", "'12000:00:00'"),
         ("[h]:mm", "-0.5", "'-12:00:00'"),
         (r###"0#" "##" "##"###, "61234", "'061234'"),
@@ -166,6 +169,13 @@ fn a_format_loses_neither_a_date_nor_a_zero() {
         ("00.0", "5", "5"),
     ] {
         read("-", book(&grid(&["v", number]), code, "")).has(&format!("{{v: {value}}}")).is_clean();
+    }
+}
+
+#[test]
+fn a_date_on_day_zero_gets_a_warning() {
+    for number in ["0", "0.5"] {
+        read("-", book(&grid(&["v", number]), "m/d/yy h:mm", "")).warns("day 0", None);
     }
 }
 

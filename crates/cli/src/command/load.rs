@@ -4,12 +4,12 @@
 //! refuses is reported on standard error with its number and the reason. The memory is bounded, because the reader
 //! waits for the senders. Records with the same key take effect in the order of the input (`load_order`).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, RawDocumentBuf};
 use client::ClientError;
 use indicatif::ProgressBar;
 use interchange::{Problem, Reader, Record, Source};
@@ -199,13 +199,20 @@ impl Load {
         let options = &self.options;
         let (mut batch, mut encoded, mut hashes, mut keyless) =
             (RecordBatch::default(), Vec::new(), Vec::new(), 0);
-        let mut warnings = input.read(&mut |Record { number, document }| match document {
+        let mut missing = BTreeMap::<&String, u64>::new();
+        let check = |record: RawDocumentBuf| options.mode.check(&options.key, record);
+        let mut warnings = input.read(&mut |Record { number, document }| match document.and_then(check) {
             Ok(document) => {
                 hashes.clear();
                 keys.hash(&document, &mut encoded, &mut hashes);
                 let statement = options.mode.statement(&options.key, &document);
                 let is_update = statement.is_some();
                 keyless += u64::from(!is_update && options.mode != LoadMode::Insert);
+                if is_update {
+                    for path in options.key.missing_paths(&document) {
+                        *missing.entry(path).or_default() += 1;
+                    }
+                }
                 batch.add(
                     number,
                     statement.unwrap_or(document),
@@ -227,6 +234,12 @@ impl Load {
         if keyless > 0 {
             let (paths, count) = (options.key.0.join(" or "), output::grouped(keyless));
             let text = format!("records without {paths} are inserted: {count}; see --upsert-fields");
+            warnings.push(Problem { text, settings: Vec::new() });
+        }
+        for (path, count) in missing {
+            let count = output::grouped(count);
+            let text =
+                format!("records without {path} match documents without it: {count}; see --upsert-fields");
             warnings.push(Problem { text, settings: Vec::new() });
         }
         self.bar.suspend(|| warn(&warnings));

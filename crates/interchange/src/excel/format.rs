@@ -142,10 +142,16 @@ impl Section {
                 .find(letters)
                 .is_some_and(|at| symbols.find(['0', '#', '?']).is_none_or(|digit| at < digit))
         });
+        // Days have no `[d]`, so a duration is formatted as `d "days" h:mm` or `dd:hh:mm`.
+        let is_days_and_hours = symbols.starts_with('d')
+            && symbols.trim_start_matches(['d', ':', '.', ',']).starts_with('h')
+            && !symbols.contains('y');
         if self.is_elapsed {
             Style::Duration
         } else if !is_date && symbols.contains(['0', '#', '?']) {
             self.padding(&symbols).unwrap_or(Style::Number)
+        } else if is_days_and_hours {
+            Style::Time
         } else {
             // In East Asia, `aaa` is the day of the week, and `e` the year of the era.
             let has_day = symbols.contains(['y', 'd'])

@@ -4,6 +4,7 @@
 
 use super::format::NumberFormat;
 use super::merged::{MergedRanges, Repeater, column};
+use super::style::Style;
 use super::workbook::Workbook;
 use super::xml::{Tag, Xml, attribute, damaged, is_set};
 use crate::buffer::RECORD_BYTES_MAX;
@@ -57,6 +58,8 @@ struct Doubts {
     zeros: Tally,
     has_other_results: bool,
     hidden: Tally,
+    /// Dates on day 0, which a formula gives for an empty cell.
+    dayless: Tally,
 }
 
 impl<'a> Sheet<'a> {
@@ -103,6 +106,8 @@ impl<'a> Sheet<'a> {
             );
         }
         warnings.extend(doubts.hidden.warning("rows that are hidden or filtered out are imported too"));
+        warnings
+            .extend(doubts.dayless.warning("a date is on day 0, so it may stand for no date or for a time"));
         workbook.spans = merged.conclude(warnings);
         Ok(survey)
     }
@@ -184,13 +189,12 @@ impl<'a> Sheet<'a> {
         let stored = self.stored.as_str();
         match storage {
             _ if stored.is_empty() => {}
-            Storage::Number if let Ok(number) = stored.trim().parse() => {
-                format.style(number).write(
-                    number,
-                    stored.trim(),
-                    self.workbook.properties.is_1904,
-                    &mut self.text,
-                );
+            Storage::Number if let Ok(number) = stored.trim().parse::<f64>() => {
+                let style = format.style(number);
+                style.write(number, stored.trim(), self.workbook.properties.is_1904, &mut self.text);
+                if style == Style::Date && (0.0..1.0).contains(&number) {
+                    self.doubts.dayless.add(&self.text, self.line);
+                }
                 return Ok(Marking::Number);
             }
             Storage::Shared => self.workbook.strings.get(stored.trim(), self.line, &mut self.text)?,
