@@ -143,7 +143,7 @@ async fn errors_and_unused_indexes_are_those_of_all_nodes() {
 
     let before = bson::DateTime::now();
     let indexes = "{key: {idle: 1}, name: 'idle'}, {key: {r: 1}, name: 'read'}, {key: {w: 1}, name: 'write'},
-        {key: {t: 'text'}, name: 'text'}, {key: {j: 1}, name: 'join'},
+        {key: {t: 'text'}, name: 'text'}, {key: {j: 1}, name: 'join'}, {key: {place: '2dsphere'}, name: 'geo'},
         {key: {n: 1}, name: 'unique', unique: true}, {key: {at: 1}, name: 'ttl', expireAfterSeconds: 9}";
     run(&ash, "test", &format!("{{createIndexes: 'c', indexes: [{indexes}]}}")).await;
     await_reply(&elm, doc! { "psdbUnusedIndexes": 1 }, &|reply| parts(reply, "indexes").len() == 5).await;

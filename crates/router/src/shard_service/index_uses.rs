@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base::{CollectionId, HybridClock, IndexId, MonoTime, ShardId};
 use bson::Document;
-use catalog::{CollectionRecord, IndexSpec, IndexState};
+use catalog::{CollectionRecord, IndexSpec, IndexState, KeyKind};
 use parking_lot::{Mutex, RwLock};
 use query::plan::Access;
 
@@ -129,7 +129,9 @@ fn optional_indexes(record: &CollectionRecord) -> impl Iterator<Item = &IndexSpe
     ready.filter(|spec| {
         let options = &spec.options;
         let has_duty = options.unique || options.prepare_unique || options.expire_after_s.is_some();
-        spec.is_shown() && spec.id != IndexId(0) && !has_duty
+        // `$geoNear` fails without such an index, also where its plan is a scan.
+        let is_geospatial = spec.key.iter().any(|(_, kind)| matches!(kind, KeyKind::Sphere | KeyKind::Plane));
+        spec.is_shown() && spec.id != IndexId(0) && !has_duty && !is_geospatial
     })
 }
 
