@@ -38,4 +38,6 @@ fn the_remedies_for_a_backup_work() {
     assert_eq!(crate::process::run(&["backup", "verify", &location], "").code, 0);
     node.ok(&["backup", "create", &location]);
     assert_finds(&node, &["ok backup"]);
+    node.shell(&[], "db.runCommand({create: 'cache', psdbChangeLog: false})\n");
+    assert_finds(&node, &["warning backup Without a change log, test.cache cannot be backed up"]);
 }

@@ -409,6 +409,12 @@ impl<'c> Picture<'c> {
             }
         };
         let shards = Vec::from_iter(record.shard_map.shards.iter().map(shard));
-        doc! { "name": record.namespace.to_string(), "key": record.shown_key(), "uniqueIds": record.has_unique_ids(), "shards": shards }
+        doc! {
+            "name": record.namespace.to_string(),
+            "key": record.shown_key(),
+            "uniqueIds": record.has_unique_ids(),
+            "unlogged": record.options.skips_change_log,
+            "shards": shards,
+        }
     }
 }

@@ -3,7 +3,7 @@
 use bson::Document;
 
 use super::evidence::{Evidence, documents, text};
-use super::finding::{DAY_S, Finding, period};
+use super::finding::{DAY_S, Finding, listed, period};
 
 /// A daily backup and a weekly verification may be a little late.
 const AGE_S_MAX: i64 = DAY_S + 2 * 3_600;
@@ -14,9 +14,25 @@ const VERIFY: &str = "Run `psdb backup verify LOCATION`. The cluster learns the 
 
 pub(super) fn check(evidence: &Evidence) -> Vec<Finding> {
     let best = documents(&evidence.health, "backups").map(judge).max_by_key(|finding| finding.state);
-    vec![best.unwrap_or_else(|| {
+    let mut findings = vec![best.unwrap_or_else(|| {
         Finding::problem("No backup is known. Copies do not help against a wrong drop or update.", CREATE)
-    })]
+    })];
+    findings.extend(unlogged(evidence));
+    findings
+}
+
+/// Only a warning, because a backup leaves these collections out only on request.
+fn unlogged(evidence: &Evidence) -> Option<Finding> {
+    let names: Vec<&str> = documents(&evidence.health, "collections")
+        .filter(|collection| collection.get_bool("unlogged").unwrap_or(false))
+        .map(|collection| text(collection, "name"))
+        .collect();
+    (!names.is_empty()).then(|| {
+        Finding::warning(
+            format!("Without a change log, {} cannot be backed up.", listed(&names)),
+            "If you need this data, run `collMod` with `psdbChangeLog: true`.",
+        )
+    })
 }
 
 fn judge(backup: &Document) -> Finding {
