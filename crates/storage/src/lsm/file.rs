@@ -3,6 +3,7 @@
 //! A file is written once. It has one large table, or the small tables of several keyspaces. Invariant: a file is removed
 //! only after the manifest has durably stopped naming it, and when no view reads it any more.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,6 +23,8 @@ const CACHED_BLOCK_BYTES: u64 = 128;
 /// Each part of the cache has a lock of its own, and must be much larger than the filter of a table.
 const CACHE_PART_BYTES_MIN: u64 = 16 << 20;
 const CACHE_PARTS_MAX: u64 = 64;
+/// The size of the allocator's pages of blocks.
+const REGION_BYTES: usize = 512 << 10;
 
 /// The number in the name of a file. Two files of a store never have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,7 +119,22 @@ impl Files {
         })
     }
 
+    /// If blocks must go, these are neighbours in memory. The least used ones would leave gaps that fit nothing but other blocks.
     pub(super) fn resize_cache(&self, bytes: u64) {
+        let mut excess = self.blocks.weight().saturating_sub(bytes);
+        if excess > 0 {
+            let (region, mut regions) =
+                (|block: &Bytes| block.as_ptr().addr() / REGION_BYTES, BTreeMap::<usize, u64>::new());
+            for (place, block) in self.blocks.iter() {
+                *regions.entry(region(&block)).or_default() += BlockWeight.weight(&place, &block);
+            }
+            while excess > 0
+                && let Some((_, freed)) = regions.pop_last()
+            {
+                excess = excess.saturating_sub(freed);
+            }
+            self.blocks.retain(|_, block| regions.contains_key(&region(block)));
+        }
         self.blocks.set_capacity(bytes);
     }
 
