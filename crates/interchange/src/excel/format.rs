@@ -146,10 +146,14 @@ impl Section {
         let is_days_and_hours = symbols.starts_with('d')
             && symbols.trim_start_matches(['d', ':', '.', ',']).starts_with('h')
             && !symbols.contains('y');
+        // Some programs write `General` in their own language, such as `Standaard` or `Estándar`. No date has these letters.
+        let is_word = !is_date && symbols.chars().all(char::is_alphabetic) && symbols.contains(['n', 'o']);
         if self.is_elapsed {
             Style::Duration
         } else if !is_date && symbols.contains(['0', '#', '?']) {
             self.padding(&symbols).unwrap_or(Style::Number)
+        } else if is_word {
+            Style::Number
         } else if is_days_and_hours {
             Style::Time
         } else {
