@@ -114,7 +114,7 @@ impl Job<'_> {
             Lane::Medium => (self.node.medium.acquire().await.ok(), MEDIUM_BYTES_MAX),
             Lane::Large => (self.node.large.acquire().await.ok(), u64::MAX),
         };
-        self.write(lane, first, source, bytes_max).map(Some)
+        self.write(first, source, bytes_max).map(Some)
     }
 
     /// The same segment in a file.
@@ -124,22 +124,16 @@ impl Job<'_> {
         Ok(Segment::new(out.finish(true)?, segment.facts, segment.live().clone()))
     }
 
-    fn write(
-        &self,
-        lane: Lane,
-        first: (Bytes, DocBuf),
-        source: &mut Source<'_>,
-        bytes_max: u64,
-    ) -> Result<Segment> {
+    fn write(&self, first: (Bytes, DocBuf), source: &mut Source<'_>, bytes_max: u64) -> Result<Segment> {
         let mut out = Output::new(&self.node.files, self.interrupts.clone());
-        let mut loan = (lane == Lane::Large).then(|| self.node.files.cache.build_loan());
+        let borrower = self.node.files.cache.loan.begin_build();
         let (mut builder, mut keys) = (self.kind.builder(), KeyWriter::default());
         let (mut next, mut input_bytes, mut is_full) = (Some(first), 0, false);
         while let Some((key, document)) = next {
             builder.add(document.as_doc(), &mut out)?;
             keys.add(&key, fingerprint(self.kind, document.as_doc()));
             input_bytes += document.bytes().len() as u64;
-            loan.iter_mut().for_each(|loan| loan.cover(input_bytes));
+            borrower.cover(document.bytes().len() as u64);
             is_full = builder.is_full() || keys.bytes >= KEY_BYTES_MAX;
             next = if is_full || input_bytes >= bytes_max { None } else { source()? };
         }

@@ -12,6 +12,7 @@ mod failure;
 mod bitmap;
 
 // The bytes of segments.
+mod loan;
 mod cache;
 mod file;
 mod output;

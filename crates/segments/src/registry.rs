@@ -131,9 +131,10 @@ impl Segments {
         self.is_used.load(Ordering::Relaxed)
     }
 
-    /// Drops the other indexes like [`Segments::remove`], except optional ones.
+    /// Drops the other indexes like [`Segments::remove`], except optional ones. Call it once a second.
     pub fn retain(&self, is_wanted: &dyn Fn(KeyspaceName, DefinitionHash) -> bool) {
         self.remove(&|index| index.definition.is_none() && !is_wanted(index.keyspace, index.hash));
+        self.node.files.cache.loan.pay_back();
     }
 
     /// Drops indexes, and frees what the cache has of ended segments. Blocks on disk.
