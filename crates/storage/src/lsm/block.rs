@@ -18,8 +18,6 @@ use crate::KeyRange;
 const TOMBSTONE: u32 = 1 << 31;
 pub(super) const PLAIN: u8 = 1;
 pub(super) const LZ4: u8 = 2;
-/// The kind and the checksum of a stored block.
-pub(super) const TRAILER_BYTES: usize = 5;
 /// What follows the bytes of a stored block: one of these two, and the checksum.
 pub(super) const END_BYTES: usize = 5;
 const LZ4_RATIO_MAX: usize = 255;
@@ -217,7 +215,7 @@ impl BlockBuilder {
 
     /// The length of the stored block if it ended after this entry, and was not compressed.
     pub(super) fn bytes_with(&self, key: &[u8], value: Option<&[u8]>) -> usize {
-        self.size_bytes() + 2 + key.len() + value.map_or(0, <[u8]>::len) + 4 + 4 + TRAILER_BYTES
+        self.size_bytes() + 2 + key.len() + value.map_or(0, <[u8]>::len) + 4 + 4 + END_BYTES
     }
 
     /// Gives the block's bytes to `write`, and begins the next block.
@@ -232,7 +230,7 @@ impl BlockBuilder {
 }
 
 /// The stored form of some bytes: the bytes, and an end that tells how they are compressed and has the checksum.
-pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; TRAILER_BYTES]) {
+pub(super) fn store(plain: &[u8], place: Place, compress: bool) -> (Cow<'_, [u8]>, [u8; END_BYTES]) {
     let (body, kind) = match compress.then(|| compressed(plain)).flatten() {
         Some(compressed) => (Cow::Owned(compressed), LZ4),
         None => (Cow::Borrowed(plain), PLAIN),

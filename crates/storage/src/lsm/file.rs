@@ -65,7 +65,7 @@ struct BlockWeight;
 
 impl Weighter<Place, Bytes> for BlockWeight {
     fn weight(&self, _: &Place, block: &Bytes) -> u64 {
-        allocated_bytes(block.len() + block::TRAILER_BYTES) as u64 + CACHED_BLOCK_BYTES
+        allocated_bytes(block.len() + block::END_BYTES) as u64 + CACHED_BLOCK_BYTES
     }
 }
 

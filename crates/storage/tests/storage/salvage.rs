@@ -84,10 +84,10 @@ fn without_its_index_a_table_loses_only_its_damaged_blocks() {
     for distinct_bytes in [1, 256] {
         let (directory, mut choose) = (tempfile::tempdir().expect("a directory"), chooser(distinct_bytes));
         let store =
-            DiskStore::open(directory.path(), StoreOptions { block_bytes: 1_000, ..StoreOptions::default() })
+            DiskStore::open(directory.path(), StoreOptions { block_bytes: 1_009, ..StoreOptions::default() })
                 .expect("it opens");
         let mut batch = KvBatch::default();
-        // Ten of these fill a block.
+        // Ten of these fill a block, which ends with nine more bytes.
         (0..KEYS).for_each(|key| {
             batch.put(format!("d{key:03}"), Bytes::from_iter((0..90).map(|_| choose(distinct_bytes) as u8)))
         });
