@@ -12,5 +12,6 @@ fn main() -> std::process::ExitCode {
     if std::env::var_os("MIMALLOC_ARENA_PURGE_IMMEDIATE_SIZE").is_none() {
         mimalloc::option_set(mi_option_arena_purge_immediate_size, RETURNED_AT_ONCE_KIB);
     }
+    storage::set_purge(|| mimalloc::collect(true));
     cli::main()
 }

@@ -12,7 +12,7 @@
 pub mod fault;
 pub mod budget;
 mod progress;
-mod size_class;
+mod allocator;
 pub mod kv;
 mod cursor;
 pub mod store;
@@ -41,6 +41,7 @@ mod disk_store;
 // The store and the Raft log in memory, with injected faults.
 pub mod memory;
 
+pub use allocator::{allocated_bytes, set_purge};
 pub use budget::{DiskBudget, DiskReservation, Purpose, Shortage, Volume};
 pub use cursor::{Chunk, Cursor, Pair};
 pub use directory::{DataDirectory, Format, Identity};
@@ -55,7 +56,6 @@ pub use lost_range::LostRange;
 pub use lsm::{SalvagedStore, fuzz};
 pub use memory::{DiskPart, MemoryDisk, MemoryLogWriter, MemoryRaftLog, MemoryStore};
 pub use progress::Progress;
-pub use size_class::allocated_bytes;
 pub use store::{CompactionDone, KEY_BYTES_MAX, KeyspaceName, Scan, Store, View};
 pub use store_options::{StoreOptions, StoreStatistics};
 pub use temporary::TemporaryFiles;

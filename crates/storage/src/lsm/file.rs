@@ -14,8 +14,9 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 use super::block::{self, Place};
+use crate::allocator::{allocated_bytes, purge};
 use crate::file_system::{FileSystem, OpenFile};
-use crate::{Fault, Result, StoreOptions, allocated_bytes};
+use crate::{Fault, Result, StoreOptions};
 
 const EXTENSION: &str = "tables";
 /// Memory of a cached block besides its bytes.
@@ -134,6 +135,7 @@ impl Files {
                 excess = excess.saturating_sub(freed);
             }
             self.blocks.retain(|_, block| regions.contains_key(&region(block)));
+            purge();
         }
         self.blocks.set_capacity(bytes);
     }
