@@ -62,6 +62,9 @@ impl Node {
 /// Returns documents with their keys, which ascend.
 pub(crate) type Source<'a> = dyn FnMut() -> Result<Option<(Bytes, DocBuf)>> + Send + 'a;
 
+/// The key of a document, and the document if it was already fetched.
+pub(crate) type Wanted = (Bytes, Option<DocBuf>);
+
 /// Work on one index with the documents of one view.
 pub(crate) struct Job<'a> {
     pub(crate) node: &'a Node,
@@ -89,12 +92,15 @@ impl Job<'_> {
     pub(crate) async fn segments_of(
         &self,
         lane: Lane,
-        next_key: &mut (dyn FnMut() -> Result<Option<Bytes>> + Send),
+        next_key: &mut (dyn FnMut() -> Result<Option<Wanted>> + Send),
     ) -> Result<Vec<Segment>> {
         let (mut cursor, mut built) = (Arc::clone(self.view).cursor(), Vec::new());
         let mut source = || {
-            while let Some(key) = next_key()? {
-                if let Some(document) = self.fetch(cursor.as_mut(), &key)? {
+            while let Some((key, known)) = next_key()? {
+                self.check()?;
+                if let Some(document) =
+                    if known.is_some() { known } else { self.fetch(cursor.as_mut(), &key)? }
+                {
                     return Ok(Some((key, document)));
                 }
             }

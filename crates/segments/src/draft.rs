@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use document::DocBuf;
 use storage::Direction;
 
 use crate::build::{Job, Lane, MEDIUM_BYTES_MAX, SMALL_BYTES_MAX};
@@ -37,7 +38,7 @@ impl Draft {
         changed.sort();
         changed.dedup();
         let (mut finder, mut cursor) = (Finder::new(&self.segments)?, Arc::clone(job.view).cursor());
-        let (mut missing, mut bytes) = (Vec::new(), 0);
+        let (mut missing, mut bytes, memory) = (Vec::new(), 0, job.node.files.memory.reservation());
         for key in changed {
             let document = job.fetch(cursor.as_mut(), &key)?;
             if let Some(row) = finder.find(&key)? {
@@ -51,7 +52,11 @@ impl Draft {
             }
             if let Some(document) = document {
                 bytes += document.bytes().len() as u64;
-                missing.push(key);
+                // A reader is waiting, so it is spared a second fetch. The original would keep its block in memory.
+                let stored = document.bytes();
+                let is_kept =
+                    !job.needs_files && bytes <= MEDIUM_BYTES_MAX && memory.grow(stored.len()).is_ok();
+                missing.push((key, is_kept.then(|| DocBuf::from_validated(Bytes::copy_from_slice(stored)))));
             }
         }
         // Much work that a reader has left in memory is not done again.
@@ -64,9 +69,9 @@ impl Draft {
         bytes += absorbed.iter().map(Segment::live_bytes).sum::<u64>();
         let mut rows = SortedRows::new(&absorbed)?;
         while let Some(row) = rows.next_until(None)? {
-            missing.push(row.key);
+            missing.push((row.key, None));
         }
-        missing.sort();
+        missing.sort_by(|a, b| a.0.cmp(&b.0));
         let (lane, mut missing) =
             (if bytes <= SMALL_BYTES_MAX { Lane::Small } else { Lane::Medium }, missing.into_iter());
         self.segments.extend(job.segments_of(lane, &mut || Ok(missing.next())).await?);

@@ -107,7 +107,8 @@ impl Index {
             Lane::Large
         };
         let mut rows = SortedRows::new(&inputs)?;
-        let outputs = job.segments_of(lane, &mut || Ok(rows.next_until(None)?.map(|row| row.key))).await?;
+        let outputs =
+            job.segments_of(lane, &mut || Ok(rows.next_until(None)?.map(|row| (row.key, None)))).await?;
         let _writer = self.writer.lock().await;
         let State { applied, segments } = self.state.lock().clone();
         let mut draft = Draft::new(segments.to_vec());
