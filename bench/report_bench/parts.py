@@ -9,7 +9,8 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from random import Random
 from statistics import mean
@@ -139,31 +140,40 @@ class Run:
     def compare_writes(self, node: ReportServer) -> None:
         # The inserts do not reach DuckDB.
         node.reference = None
-        self.writes(node, "PSDB")
-        for column, program in [("no columns", self.options.psdb), ("baseline", self.options.baseline)]:
-            if program:
-                with psdb(program, self.cache_bytes, self.dataset) as other:
-                    other.load()
-                    self.writes(other, column)
+        with contextlib.ExitStack() as stack:
+            nodes = {"PSDB": node}
+            for column, program in [("no columns", self.options.psdb), ("baseline", self.options.baseline)]:
+                if program:
+                    nodes[column] = stack.enter_context(psdb(program, self.cache_bytes, self.dataset))
+                    nodes[column].load()
+            self.writes(nodes)
 
-    def writes(self, node: ReportServer, column: str) -> None:
+    def writes(self, nodes: dict[str, ReportServer]) -> None:
         """Updates 2% of the documents one by one, and 10% in bulk. Then inserts copies of 10%."""
-        count, query = self.dataset.count // 10, self.queries[0]
+        count, query, with_columns = self.dataset.count // 10, self.queries[0], nodes["PSDB"]
         ids, starts = Random(4).sample(self.dataset.ids, count + count // 5), range(0, count, WRITE_BATCH)
         copies = [bson.decode(document.raw) | {"_id": ObjectId()} for document in next(self.dataset.batches(count))]
-        works = [
-            lambda: [node.update([key]) for key in ids[count:]],
-            lambda: [node.update(ids[:count][start : start + WRITE_BATCH]) for start in starts],
-            lambda: [node.write("insert", "documents", copies[start : start + WRITE_BATCH]) for start in starts],
+        works: list[Callable[[ReportServer, int], object]] = [
+            lambda node, start: [node.update([key]) for key in ids[count + start // 5 :][: WRITE_BATCH // 5]],
+            lambda node, start: node.update(ids[:count][start : start + WRITE_BATCH]),
+            lambda node, start: node.write("insert", "documents", copies[start : start + WRITE_BATCH]),
         ]
         # All nodes begin with the same files and the same cache.
-        node.database.command("compact", self.name)
-        node.fill_cache()
-        node.await_idle()
-        for kind, work in zip(WRITES, works, strict=True):
-            cost = node.cost_of(work)
-            cost += node.run(query, 0) + node.await_idle() - node.run(query, 0) if column == "PSDB" else node.await_idle()
-            self.values[column][f"{self.name}: {kind}"] = cost
+        for node in nodes.values():
+            node.database.command("compact", self.name)
+            node.fill_cache()
+        with ThreadPoolExecutor(len(nodes)) as threads:
+            list(threads.map(ReportServer.await_idle, nodes.values()))
+            for kind, work in zip(WRITES, works, strict=True):
+                before = [node.cpu_ms() for node in nodes.values()]
+                # The nodes take turns, so that the machine's noise is the same for all.
+                for start, node in itertools.product(starts, nodes.values()):
+                    work(node, start)
+                with_columns.run(query, 0)
+                after = threads.map(lambda node: node.cpu_ms() + node.await_idle(), nodes.values())
+                for column, first, last in zip(nodes, before, after, strict=True):
+                    self.values[column][f"{self.name}: {kind}"] = last - first
+                self.values["PSDB"][f"{self.name}: {kind}"] -= with_columns.run(query, 0)
 
     def space(self) -> None:
         with psdb(self.options.psdb, self.cache_bytes, self.dataset) as node:
