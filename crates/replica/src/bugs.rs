@@ -328,6 +328,7 @@ impl Bug {
         matches!(
             self,
             Bug::ReadTimeOpenedLate
+                | Bug::ReadTimeOfOneClock
                 | Bug::ReadWhileSealed
                 | Bug::RecoverFromLongestLog
                 | Bug::ReadWithoutPrepared
@@ -372,7 +373,6 @@ impl Bug {
                 | Bug::RetryRecordsNotCopied
                 | Bug::EpochNotChecked
                 | Bug::KeepPartOfState
-                | Bug::ReadTimeOfOneClock
                 | Bug::VersionsNotCompared
         )
     }

@@ -82,6 +82,7 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     key_directory::a_key_moves_after_its_index_was_dropped,
     statements::a_primary_changes_while_it_caches_the_writes,
     statements::a_transaction_reads_on_a_secondary_that_is_behind,
+    snapshots::a_router_with_a_slow_clock_reads_after_a_write,
 ];
 
 const STREAM_SCENARIOS: &[(&str, Scenario)] = scenarios![

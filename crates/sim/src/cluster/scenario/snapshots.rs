@@ -131,6 +131,16 @@ pub(super) async fn a_replaced_primary_is_asked_for_a_promised_snapshot(fixture:
     read.map_or(Ok(()), |read| expect("the snapshot", read, vec![1]))
 }
 
+/// The primary has written at a time that the router's clock has not heard of, so it refuses the router's first proposal.
+pub(super) async fn a_router_with_a_slow_clock_reads_after_a_write(fixture: &Fixture) -> Outcome {
+    for round in 1..=3 {
+        fixture.world.node(PARTICIPANT_NODE).clock.set_ahead(AHEAD_MS * i64::from(round));
+        fixture.write_with(PARTICIPANT_NODE, OperationContext::default(), PARTICIPANT, increment()).await?;
+        expect("the snapshot", fixture.begin(round.into()).await?.read(PARTICIPANT).await?, vec![round])?;
+    }
+    Ok(())
+}
+
 /// Without a fault, the state at a snapshot is always kept.
 pub(super) async fn a_shard_changes_before_its_first_read(fixture: &Fixture) -> Outcome {
     // Another node that does not answer makes no difference.
