@@ -47,6 +47,7 @@ const ARRAY_METHODS = {
 function methodOf(value, name) {
   if (Array.isArray(value) && ARRAY_METHODS[name]) return ARRAY_METHODS[name];
   if (name === "toString") return isDocument(value) || value instanceof Error ? text : undefined;
+  if (name === "toNumber" || name === "valueOf") return isLong(value) ? shell.identity : undefined;
   const isOwn = typeof value?.[name] === "function" && !isLong(value);
   if (isOwn || (value == null && name !== "pretty")) return undefined;
   return { equals: isSame, hasOwnProperty: Object.hasOwn, pretty: shell.identity }[name];

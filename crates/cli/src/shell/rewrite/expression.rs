@@ -15,8 +15,19 @@ const DATA_FUNCTIONS: [&str; 9] =
 /// The methods that `js/data.js` adds to data. In a prototype, they would look like fields of every document.
 const ADDED_METHODS: [&str; 2] = ["equals", "pretty"];
 /// The methods that it adds or changes in direct statements.
-const DIRECT_METHODS: [&str; 9] =
-    ["hasNext", "hasOwnProperty", "includes", "indexOf", "itcount", "join", "next", "table", "toString"];
+const DIRECT_METHODS: [&str; 11] = [
+    "hasNext",
+    "hasOwnProperty",
+    "includes",
+    "indexOf",
+    "itcount",
+    "join",
+    "next",
+    "table",
+    "toNumber",
+    "toString",
+    "valueOf",
+];
 
 /// The precedence of a binary operator, and the function of `js/arithmetic.js` that replaces it.
 fn operator(symbol: &str) -> Option<(u8, Option<&'static str>)> {

@@ -89,6 +89,8 @@ impl Lexer {
         let starts_line = text[self.position..start].contains(['\n', '\r']);
         let (previous, is_adjacent) =
             (&text[self.previous.start..self.previous.end], start == self.previous.end);
+        // The name after `use` ends its statement, so a slash on the next line does not divide it.
+        self.is_after_value &= !(self.is_in_subject && starts_line);
         let is_quote = rest.starts_with(['\'', '`']);
         self.is_in_subject = match is_adjacent {
             true if is_quote => self.is_in_subject && self.is_after_value && previous != "of",

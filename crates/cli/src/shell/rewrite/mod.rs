@@ -115,6 +115,8 @@ struct Rewriter<'t> {
     last_calls: (Vec<&'t str>, usize),
     /// The brackets of the literals that have become calls.
     passed_literals: Vec<[usize; 2]>,
+    /// The names that direct statements have declared with `let` or `const` in the open blocks, each with the index of its keyword.
+    block_names: Vec<(&'t str, usize)>,
     lacks_end: bool,
     program: Program,
 }
@@ -135,6 +137,7 @@ impl<'t> Rewriter<'t> {
             is_in_function: false,
             last_calls: (Vec::new(), 0),
             passed_literals: Vec::new(),
+            block_names: Vec::new(),
             lacks_end: false,
             program: Program::default(),
         }

@@ -3,7 +3,7 @@
 //! A direct statement may declare a variable of any name. If the engine would refuse the name, the variable gets another one. A word
 //! changes its meaning only after such a declaration, so a misplaced keyword is otherwise still a mistake in the syntax.
 
-use super::lexer::Kind;
+use super::lexer::{Kind, Lexer};
 use super::{Parsed, Rewriter, WORDS, quote};
 
 /// These words stay keywords, so only `{name}` reads their variable.
@@ -138,7 +138,18 @@ impl Rewriter<'_> {
             } else if needs_quotes(name) {
                 self.replace(self.next, quote(name));
             }
+        } else if let Some(variable) = self.quoted_shorthand() {
+            self.replace(self.next, format!("[{name}]: {variable}"));
         }
         self.next += 1;
+    }
+
+    /// The variable that the next token reads, if it is a field like that of `{"name"}` in a direct statement.
+    fn quoted_shorthand(&self) -> Option<String> {
+        let name = self.word().strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?;
+        let token = Lexer::default().next(name);
+        let is_name = (token.kind, token.start, token.end) == (Kind::Name, 0, name.len());
+        (self.is_direct() && is_name && matches!(self.word_at(self.next + 1), "," | "}"))
+            .then(|| self.alias(name).unwrap_or_else(|| name.to_owned()))
     }
 }

@@ -150,9 +150,11 @@ impl Rewriter<'_> {
     }
 
     fn declarations(&mut self) -> Parsed {
+        let keyword = self.next;
         self.next += 1;
         loop {
             let first = self.next;
+            self.allow_redeclaration(keyword);
             self.binding()?;
             let sign = self.next;
             if self.eat("=") {
@@ -165,21 +167,37 @@ impl Rewriter<'_> {
         }
     }
 
+    /// In direct statements, `var` may repeat a name of `let` or `const`. The earlier declaration then becomes a `var` too.
+    fn allow_redeclaration(&mut self, keyword: usize) {
+        let name = self.word();
+        if !self.is_direct() || self.nesting == 1 || self.kind() != Kind::Name {
+            return;
+        }
+        if self.word_at(keyword) != "var" {
+            self.block_names.push((name, keyword));
+        } else if let Some(&(_, earlier)) = self.block_names.iter().rfind(|(own, _)| *own == name) {
+            self.replace(earlier, "var");
+        }
+    }
+
     pub(super) fn block(&mut self) -> Parsed {
+        let outer_names = self.block_names.len();
         self.expect("{")?;
         while !self.eat("}") {
             self.statement()?;
         }
+        self.block_names.truncate(outer_names);
         Ok(())
     }
 
     /// A block. Around one direct statement, the braces are optional.
     fn body(&mut self) -> Parsed {
-        let first = self.next;
+        let (first, outer_names) = (self.next, self.block_names.len());
         if self.word() == "{" || !self.is_direct() {
             return self.block();
         }
         self.statement()?;
+        self.block_names.truncate(outer_names);
         self.wrap(first, "{", "}");
         Ok(())
     }

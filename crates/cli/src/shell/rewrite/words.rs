@@ -19,10 +19,17 @@ pub(in crate::shell) const WORDS: &[(&str, &str)] = &[
     ("update", "update users {name: \"Ada\"} {$set: {age: 37}} multi upsert"),
 ];
 
+/// In a direct statement, these words belong to a `show` before them even across a line break.
+const TOPICS: [&str; 8] =
+    ["collections", "databases", "dbs", "indexes", "profile", "roles", "tables", "users"];
+
 impl<'t> Rewriter<'t> {
     /// Rewrites such a statement if one is next, and returns the method that it calls.
     pub(super) fn words(&mut self) -> Parsed<Option<&'t str>> {
         let (first, word) = (self.next, self.word());
+        if word == "show" && self.is_direct() && TOPICS.contains(&self.word_at(first + 1)) {
+            self.tokens[first + 1].starts_line = false;
+        }
         let is_alone = self.ends_at(first + 1)
             && match self.word_at(first + 1) {
                 ";" | "}" => true,
