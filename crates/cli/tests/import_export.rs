@@ -106,7 +106,9 @@ fn upserts_and_merges_find_documents_by_chosen_fields() {
     for (path, input) in
         [("PM2.5", "k,PM2.5\na,1\n"), ("i[0].n", "k,i[0].n\na,1\n"), ("i.n", "{k: 'a', i: [{n: 1}]}\n")]
     {
-        import(&format!("--upsert-fields k,{path}"), input, 1, "cannot be in a key");
+        for option in ["", " --dry-run", " --drop"] {
+            import(&format!("--upsert-fields k,{path}{option}"), input, 1, "cannot be in a key");
+        }
     }
     import(
         "--mode merge --upsert-fields k,typo",

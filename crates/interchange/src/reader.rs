@@ -1,5 +1,7 @@
 //! Reads a whole input: finds what it is, and then passes on its records.
 
+use bson::RawDocumentBuf;
+
 use crate::buffer::Buffer;
 use crate::detect::{self, HEAD_BYTES, Opening};
 use crate::encoding::TextEncoding;
@@ -113,10 +115,15 @@ impl Reader {
     /// Reads all records without passing them on, and fails unless they can replace other data: if the input cannot be read to its
     /// end, if it has no record (only an empty JSON array says that this is meant), or if its last record or most records are invalid.
     /// That is how a truncated file looks, and one of another format. A stray quote that joins lines fails too, because its one invalid
-    /// record may hold most of the rows. If `is_strict`, every record must be valid.
-    pub fn verify(&mut self, is_strict: bool) -> Result<(), Error> {
+    /// record may hold most of the rows. If `is_strict`, every record must be valid. A record that `check` refuses is invalid.
+    pub fn verify(
+        &mut self,
+        is_strict: bool,
+        check: impl Fn(RawDocumentBuf) -> Result<RawDocumentBuf, Problem>,
+    ) -> Result<(), Error> {
         let (mut valid, mut invalid, mut is_last_valid, mut fault) = (0_u64, 0_u64, true, None);
         self.pass(&mut |Record { number, document }| {
+            let document = document.and_then(&check);
             is_last_valid = document.is_ok();
             let joins_lines =
                 document.as_ref().is_err_and(|problem| problem.settings.contains(&Setting::Quotes));

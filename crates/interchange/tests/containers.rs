@@ -89,7 +89,7 @@ fn other_formats_are_named() {
 #[test]
 fn only_a_complete_input_can_replace_other_data() {
     let verify = |name, text: &str, is_strict| {
-        open(name, text).and_then(|mut reader| reader.verify(is_strict)).is_ok()
+        open(name, text).and_then(|mut reader| reader.verify(is_strict, Ok)).is_ok()
     };
     for (name, text) in [("-", "[]"), ("-", "{}\n{\n{}\n"), ("a.csv", "a,b\n1,2"), ("a.csv", "a,b\n1,2\n3\n")]
     {

@@ -82,22 +82,23 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         (mode, Some(key)) => (mode.unwrap_or(LoadMode::Upsert), key),
         (mode, None) => (mode.unwrap_or(LoadMode::Insert), RecordKey::id()),
     };
+    let options = LoadOptions { batch: batch as usize, stop_on_error, mode, key };
     let (database, collection) = split_namespace(&namespace)?;
     let client = if dry_run { None } else { Some(target.connect()?) };
-    let examined = examine(&file, &file_options.into(), drop.then_some(stop_on_error));
+    let examined = examine(&file, &file_options.into(), drop.then_some(&options));
     let reader = examined.map_err(|failure| match drop {
         true => Failure { message: format!("{}\n{namespace} was not changed.", failure.message), ..failure },
         false => failure,
     })?;
     if mode != LoadMode::Insert {
-        check_key(&reader, &key)?;
+        check_key(&reader, &options.key)?;
     }
-    let Some(client) = client else { return preview(reader, stop_on_error) };
+    let Some(client) = client else { return preview(reader, &options) };
     let collection = Collection::new(&client, database, collection);
     if drop {
         collection.drop().await?;
     }
-    load::load(reader, collection, LoadOptions { batch: batch as usize, stop_on_error, mode, key }).await
+    load::load(reader, collection, options).await
 }
 
 fn record_key(text: &str) -> Result<RecordKey, String> {
@@ -129,8 +130,8 @@ fn check_key(reader: &Reader, key: &RecordKey) -> Result<(), Failure> {
     }
 }
 
-/// Opens the input, and reports what it is. With `verify`, also checks all records, strictly or not.
-fn examine(path: &Path, options: &ReadOptions, verify: Option<bool>) -> Result<Reader, Failure> {
+/// Opens the input, and reports what it is. With `verify`, also checks all records for that load.
+fn examine(path: &Path, options: &ReadOptions, verify: Option<&LoadOptions>) -> Result<Reader, Failure> {
     let is_stdin = path.as_os_str() == "-";
     let file = if is_stdin {
         std::io::stdin().as_fd().try_clone_to_owned().map(File::from)
@@ -143,7 +144,10 @@ fn examine(path: &Path, options: &ReadOptions, verify: Option<bool>) -> Result<R
     bar.set_message("checking");
     let examined = Reader::open(source, FileName::of(path), options).and_then(|mut reader| {
         bar.suspend(|| report(&mut reader));
-        verify.map_or(Ok(()), |is_strict| reader.verify(is_strict)).map(|()| reader)
+        if let Some(load) = verify {
+            reader.verify(load.stop_on_error, |record| load.mode.check(&load.key, record))?;
+        }
+        Ok(reader)
     });
     bar.finish_and_clear();
     examined.map_err(|error| named(error.into()))
@@ -159,10 +163,11 @@ fn report(reader: &mut Reader) {
 }
 
 /// Reads all records like a load, and prints the first documents.
-fn preview(mut reader: Reader, stop_on_error: bool) -> Result<(), Failure> {
+fn preview(mut reader: Reader, options: &LoadOptions) -> Result<(), Failure> {
     let bar = load::progress(reader.source());
     let (mut documents, mut rejected, mut first) = (0, 0, Vec::new());
-    let warnings = reader.read(&mut |Record { number, document }| match document {
+    let check = |record| options.mode.check(&options.key, record);
+    let warnings = reader.read(&mut |Record { number, document }| match document.and_then(check) {
         Ok(document) => {
             documents += 1;
             first.extend((documents <= PREVIEW_DOCUMENTS).then_some(document));
@@ -171,7 +176,7 @@ fn preview(mut reader: Reader, stop_on_error: bool) -> Result<(), Failure> {
         Err(problem) => {
             rejected += 1;
             bar.suspend(|| output::warn(format!("record {number}: {}", explain(&problem))));
-            !stop_on_error
+            !options.stop_on_error
         }
     });
     bar.finish_and_clear();
