@@ -134,6 +134,13 @@ def test_init_scripts_have_their_effect_once_however_the_first_start_ends(server
         server.process.wait(TIMEOUT_S)
     assert "Waiting for connections" not in server.log.read_text()
     assert "have not completed" in run("mongod", "--port", 0, "--dbpath", server.data).stderr
+    # A lost mount leaves the root user, and a folder without scripts.
+    (lost := tmp_path / "lost").mkdir()
+    (lost / "README").touch()
+    server.options = ["--initdb", lost]
+    server.spawn()
+    assert server.process.wait(TIMEOUT_S) == 100 and "have not completed" in server.log.read_text()
+    server.options = ["--initdb", scripts]
 
     (scripts / "3.sh").unlink()
     for _ in range(2):
@@ -141,3 +148,14 @@ def test_init_scripts_have_their_effect_once_however_the_first_start_ends(server
             assert sorted(item["n"] for item in client.test.items.find()) == [1, 2, 3, 4]
         server.kill()
     assert len(list((server.data / "set-aside").iterdir())) == 1
+
+
+def test_a_root_user_needs_no_scripts(server: Mongod, tmp_path: Path) -> None:
+    (scripts := tmp_path / "scripts").mkdir()
+    server.options = ["--initdb", scripts]
+    server.environment = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD": "secret"}
+    for count in (1, 2):
+        with server.start().connect(username="root", password="secret") as client:
+            client.test.items.insert_one({})
+            assert client.test.items.count_documents({}) == count
+        server.kill()

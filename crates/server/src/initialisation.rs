@@ -29,18 +29,25 @@ pub enum Initialisation {
 }
 
 /// If the directory is new, runs a private node in it for as long as `scripts` takes, which gets its address.
+///
+/// Without `has_scripts`, there is only the first user, which any later start would create too. Such a start leaves nothing unfinished,
+/// and cannot finish what scripts have begun.
 pub fn initialise(
     options: &Options,
+    has_scripts: bool,
     scripts: impl AsyncFnOnce(SocketAddr) -> Result<(), String>,
 ) -> Result<Initialisation, Failure> {
     let settings = private(options.resolve()?);
     let mut directory = DataDirectory::open(&settings.data)?;
-    if directory.identity().is_some() && !directory.is_initialising()? {
+    let is_needed = if directory.is_initialising()? { has_scripts } else { directory.identity().is_none() };
+    if !is_needed {
         return Ok(Initialisation::NotNeeded);
     }
     let recent = Arc::new(RecentLog::default());
     logging::start(settings.log_format, &recent);
-    directory.begin_initialisation()?;
+    if has_scripts {
+        directory.begin_initialisation()?;
+    }
     drop(directory);
     run_until_exit(async {
         let mut signals = Signals::listen()?;
@@ -52,7 +59,7 @@ pub fn initialise(
             failure = server.failed() => return Err(failure),
             ran = scripts(address) => ran.map(|()| Initialisation::Complete).map_err(Failure::Start),
         };
-        if ran == Ok(Initialisation::Complete) {
+        if has_scripts && ran == Ok(Initialisation::Complete) {
             server.directory().complete_initialisation()?;
             info!("the data directory is initialised");
         }

@@ -71,7 +71,9 @@ impl InitScripts {
         if self.files.is_empty() && options.first_user.name.is_none() {
             return Ok(Initialisation::NotNeeded);
         }
-        server::initialise(options, async |node| {
+        let has_scripts =
+            self.files.iter().filter_map(|path| path.extension()).any(|kind| kind == "js" || kind == "sh");
+        server::initialise(options, has_scripts, async |node| {
             for path in &self.files {
                 self.run(path, node, &options.first_user).await.map_err(|error| {
                     format!(
