@@ -273,7 +273,7 @@ fn what_next(uri: &str, keep: bool) -> String {
     }
     "\nWhat to try next\n  \
      psdb demo --nodes 3 --keep           the same, but keep the database running\n  \
-     psdb start --data ./data             start your own database\n  \
+     psdb start --data d1                 start your own database\n  \
      psdb shell                           use it; \"help\" shows examples\n  \
      psdb import geo.cities --file data/cities.jsonl"
         .to_owned()

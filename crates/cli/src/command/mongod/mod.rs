@@ -42,8 +42,8 @@ const EXIT_FAILED: u8 = 100;
 #[derive(clap::Args)]
 #[command(args = given::flags())]
 #[command(after_help = "Examples:\n  \
-    psdb mongod --dbpath ./data --port 27018\n  \
-    psdb mongod --dbpath ./data --replSet rs0 --fork --logpath mongod.log\n  \
+    psdb mongod --dbpath ./db --port 27018\n  \
+    psdb mongod --dbpath ./db --replSet rs0 --fork --logpath mongod.log\n  \
     psdb mongod --config /etc/mongod.conf\n\n\
     Options that only tune MongoDB's storage engine are accepted, and those that PSDB cannot honour are refused. The variables of \
     'psdb start' apply too.\n\n\
