@@ -103,13 +103,20 @@ fn upserts_and_merges_find_documents_by_chosen_fields() {
     import("--mode insert --upsert-fields k", "", 2, "needs --mode");
     import("--upsert-fields s,s.n", "", 2, "overlaps");
     import("--upsert-fields k --stop-on-error", "{_id: 9, k: 'a'}\n{_id: 8}\n", 1, "record 1:");
-    for (path, input) in
-        [("PM2.5", "k,PM2.5\na,1\n"), ("i[0].n", "k,i[0].n\na,1\n"), ("i.n", "{k: 'a', i: [{n: 1}]}\n")]
-    {
+    for (path, input) in [
+        ("PM2.5", "k,PM2.5\na,1\n"),
+        ("i[0].n", "k,i[0].n\na,1\n"),
+        ("i.n", "{k: 'a', i: [{n: 1}]}\n"),
+        ("i", "{k: 'a', i: [1, 2]}\n"),
+    ] {
         for option in ["", " --dry-run", " --drop"] {
             import(&format!("--upsert-fields k,{path}{option}"), input, 1, "cannot be in a key");
         }
     }
+    import("--upsert-fields _id.a --drop", "", 2, "the whole _id");
+    import("--drop", "{_id: [1]}\n", 1, "cannot be of type array");
+    import("--upsert-fields k,typo --drop", "{k: 'a'}\n", 1, "no record has \"typo\"");
+    import("--upsert-fields k,typo --dry-run", "{k: 'a'}\n", 0, "without typo match");
     import(
         "--mode merge --upsert-fields k,typo",
         "{k: 'a'}\n",

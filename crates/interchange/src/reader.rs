@@ -119,11 +119,11 @@ impl Reader {
     pub fn verify(
         &mut self,
         is_strict: bool,
-        check: impl Fn(RawDocumentBuf) -> Result<RawDocumentBuf, Problem>,
+        mut check: impl FnMut(RawDocumentBuf) -> Result<RawDocumentBuf, Problem>,
     ) -> Result<(), Error> {
         let (mut valid, mut invalid, mut is_last_valid, mut fault) = (0_u64, 0_u64, true, None);
         self.pass(&mut |Record { number, document }| {
-            let document = document.and_then(&check);
+            let document = document.and_then(&mut check);
             is_last_valid = document.is_ok();
             let joins_lines =
                 document.as_ref().is_err_and(|problem| problem.settings.contains(&Setting::Quotes));

@@ -12,6 +12,7 @@ use interchange::{FileName, ReadOptions, Reader, Record, Source};
 
 use super::file_options::{FileOptions, explain};
 use super::load::{self, LoadOptions};
+use super::load_check::{KeyCheck, check_id};
 use super::load_mode::{LoadMode, RecordKey};
 use crate::collection::Collection;
 use crate::connection::{Target, split_namespace};
@@ -107,6 +108,9 @@ fn record_key(text: &str) -> Result<RecordKey, String> {
         if path.split('.').any(|name| name.is_empty() || name.starts_with('$')) {
             return Err(format!("{path:?} is not the path of a field"));
         }
+        if path.starts_with("_id.") {
+            return Err(format!("an upsert needs the whole _id: write _id instead of {path:?}"));
+        }
         if paths.iter().take(position).any(|other| overlap(path, other)) {
             return Err(format!("{path:?} is given twice, or overlaps with another field"));
         }
@@ -145,7 +149,9 @@ fn examine(path: &Path, options: &ReadOptions, verify: Option<&LoadOptions>) -> 
     let examined = Reader::open(source, FileName::of(path), options).and_then(|mut reader| {
         bar.suspend(|| report(&mut reader));
         if let Some(load) = verify {
-            reader.verify(load.stop_on_error, |record| load.mode.check(&load.key, record))?;
+            let mut check = KeyCheck::new(load.mode, &load.key);
+            reader.verify(load.stop_on_error, |record| check.admit(check_id(record)?))?;
+            check.require_each_path()?;
         }
         Ok(reader)
     });
@@ -166,8 +172,9 @@ fn report(reader: &mut Reader) {
 fn preview(mut reader: Reader, options: &LoadOptions) -> Result<(), Failure> {
     let bar = load::progress(reader.source());
     let (mut documents, mut rejected, mut first) = (0, 0, Vec::new());
-    let check = |record| options.mode.check(&options.key, record);
-    let warnings = reader.read(&mut |Record { number, document }| match document.and_then(check) {
+    let mut check = KeyCheck::new(options.mode, &options.key);
+    let mut admit = |record| check.admit(record);
+    let warnings = reader.read(&mut |Record { number, document }| match document.and_then(&mut admit) {
         Ok(document) => {
             documents += 1;
             first.extend((documents <= PREVIEW_DOCUMENTS).then_some(document));
@@ -184,6 +191,7 @@ fn preview(mut reader: Reader, options: &LoadOptions) -> Result<(), Failure> {
         output::json_line(&Document::try_from(document).map_err(Failure::refused)?)?;
     }
     load::warn(&warnings?);
+    load::warn(&check.warnings());
     let counts = format!("{}, {} rejected", output::documents(documents), output::grouped(rejected));
     load::conclude(format!("{counts}; a dry run imports nothing"), rejected)
 }

@@ -4,12 +4,12 @@
 //! refuses is reported on standard error with its number and the reason. The memory is bounded, because the reader
 //! waits for the senders. Records with the same key take effect in the order of the input (`load_order`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bson::{Bson, Document, RawDocumentBuf};
+use bson::{Bson, Document};
 use client::ClientError;
 use indicatif::ProgressBar;
 use interchange::{Problem, Reader, Record, Source};
@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::file_options::explain;
+use super::load_check::KeyCheck;
 use super::load_mode::{LoadMode, RecordKey};
 use super::load_order::{RecordBatch, RecordWrites, UniqueKeys, fields_of};
 use crate::collection::Collection;
@@ -197,51 +198,35 @@ impl Load {
         sender: &mpsc::Sender<RecordBatch>,
     ) -> Result<(), Failure> {
         let options = &self.options;
-        let (mut batch, mut encoded, mut hashes, mut keyless) =
-            (RecordBatch::default(), Vec::new(), Vec::new(), 0);
-        let mut missing = BTreeMap::<&String, u64>::new();
-        let check = |record: RawDocumentBuf| options.mode.check(&options.key, record);
-        let mut warnings = input.read(&mut |Record { number, document }| match document.and_then(check) {
-            Ok(document) => {
-                hashes.clear();
-                keys.hash(&document, &mut encoded, &mut hashes);
-                let statement = options.mode.statement(&options.key, &document);
-                let is_update = statement.is_some();
-                keyless += u64::from(!is_update && options.mode != LoadMode::Insert);
-                if is_update {
-                    for path in options.key.missing_paths(&document) {
-                        *missing.entry(path).or_default() += 1;
-                    }
+        let (mut batch, mut encoded, mut hashes) = (RecordBatch::default(), Vec::new(), Vec::new());
+        let mut check = KeyCheck::new(options.mode, &options.key);
+        let mut admit = |record| check.admit(record);
+        let mut warnings =
+            input.read(&mut |Record { number, document }| match document.and_then(&mut admit) {
+                Ok(document) => {
+                    hashes.clear();
+                    keys.hash(&document, &mut encoded, &mut hashes);
+                    let statement = options.mode.statement(&options.key, &document);
+                    let is_update = statement.is_some();
+                    batch.add(
+                        number,
+                        statement.unwrap_or(document),
+                        is_update,
+                        (!options.stop_on_error).then_some(&hashes),
+                    );
+                    let is_full = batch.records >= options.batch || batch.bytes >= BATCH_BYTES_MAX;
+                    !is_full || sender.blocking_send(std::mem::take(&mut batch)).is_ok()
                 }
-                batch.add(
-                    number,
-                    statement.unwrap_or(document),
-                    is_update,
-                    (!options.stop_on_error).then_some(&hashes),
-                );
-                let is_full = batch.records >= options.batch || batch.bytes >= BATCH_BYTES_MAX;
-                !is_full || sender.blocking_send(std::mem::take(&mut batch)).is_ok()
-            }
-            Err(problem) => {
-                self.reject(number, &explain(&problem));
-                !options.stop_on_error
-            }
-        })?;
+                Err(problem) => {
+                    self.reject(number, &explain(&problem));
+                    !options.stop_on_error
+                }
+            })?;
         if batch.records > 0 {
             // The channel is closed if a sender failed, which reports the error.
             let _ = sender.blocking_send(batch);
         }
-        if keyless > 0 {
-            let (paths, count) = (options.key.0.join(" or "), output::grouped(keyless));
-            let text = format!("records without {paths} are inserted: {count}; see --upsert-fields");
-            warnings.push(Problem { text, settings: Vec::new() });
-        }
-        for (path, count) in missing {
-            let count = output::grouped(count);
-            let text =
-                format!("records without {path} match documents without it: {count}; see --upsert-fields");
-            warnings.push(Problem { text, settings: Vec::new() });
-        }
+        warnings.extend(check.warnings());
         self.bar.suspend(|| warn(&warnings));
         Ok(())
     }

@@ -3,8 +3,7 @@
 //! Always holds: a record is data. Neither its names nor its values act as operators or patterns.
 
 use bson::{Document, RawDocument, RawDocumentBuf, rawdoc};
-use document::{DocRef, RawDoc, Value};
-use interchange::Problem;
+use document::{RawDoc, Value};
 
 /// What happens if a document has the key of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -46,11 +45,6 @@ impl RecordKey {
         values.filter(|(_, value)| matches!(value, Value::Null)).map(|(path, _)| path).collect()
     }
 
-    /// A value that its path cannot reach would count as missing, so records with different keys would replace each other.
-    fn unreachable_path(&self, record: &RawDocument) -> Option<&String> {
-        self.0.iter().find(|path| is_unreachable(DocRef::Raw(RawDoc::new(record.as_bytes())), path))
-    }
-
     fn filter(&self, record: &RawDocument) -> Option<RawDocumentBuf> {
         let condition = |value: Value<'_>| match value {
             Value::Document(_) | Value::Regex { .. } => bson::bson!({ "$eq": value.to_bson() }),
@@ -61,34 +55,7 @@ impl RecordKey {
     }
 }
 
-/// Whether the path leads into an array, or is one name with a dot.
-fn is_unreachable(parent: DocRef<'_>, path: &str) -> bool {
-    let (name, rest) = path.split_once('.').unwrap_or((path, ""));
-    match parent.get(name) {
-        Some(_) if rest.is_empty() => false,
-        Some(Value::Document(inner)) => is_unreachable(inner, rest),
-        Some(Value::Array(_)) => true,
-        _ => {
-            parent.get(path).is_some()
-                || name.split_once('[').is_some_and(|(array, _)| parent.get(array).is_some())
-        }
-    }
-}
-
 impl LoadMode {
-    /// Refuses a record that cannot find its document by this key.
-    pub(super) fn check(self, key: &RecordKey, record: RawDocumentBuf) -> Result<RawDocumentBuf, Problem> {
-        if self != LoadMode::Insert
-            && let Some(path) = key.unreachable_path(&record)
-        {
-            let text = format!(
-                "{path:?} is in an array, or is a name with a dot, so it cannot be in a key; see --upsert-fields"
-            );
-            return Err(Problem { text, settings: Vec::new() });
-        }
-        Ok(record)
-    }
-
     /// The statement of an update for a record. `None` if the record is to be inserted.
     pub(super) fn statement(self, key: &RecordKey, record: &RawDocument) -> Option<RawDocumentBuf> {
         if self == LoadMode::Insert || !key.is_in(record) {

@@ -30,6 +30,7 @@ mod invite;
 mod keys;
 mod kv;
 mod load;
+mod load_check;
 mod load_mode;
 mod load_order;
 mod manual;
