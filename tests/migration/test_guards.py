@@ -1,5 +1,7 @@
 """What a migration must notice or refuse. These run with any supported MongoDB. Those named `long` are left to the long run."""
 
+import concurrent.futures
+
 import bson
 import mongodb
 import pymongo
@@ -13,7 +15,7 @@ from processes import TIMEOUT_S, Cluster, Processes, stop, until
 def host(tmp_path_factory):
     started = Processes(tmp_path_factory.mktemp("source"))
     try:
-        yield mongodb.replica_set(started, "old")[0]
+        yield mongodb.replica_set(started, "old", options=["--setParameter", "enableTestCommands=1"])[0]
     finally:
         started.close()
 
@@ -55,6 +57,24 @@ def test_bad_documents_narrower_selections_and_other_writers_are_named(sides):
     assert new.orders.update_one({"_id": 3}, {"$set": {"u": "trial"}}).modified_count == 1
     migration.run(DIFFERS, "shop.orders differs in 1 documents, such as 3", "cutover")
     finish(old, new, migration)
+
+
+def test_an_index_whose_build_will_fail_is_not_copied(sides):
+    old, new, migration = sides
+    admin = old.client.admin
+    admin.command("configureFailPoint", "hangAfterInitializingIndexBuild", mode="alwaysOn")
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        try:
+            build = threads.submit(old.orders.create_index, "u", unique=True)
+            until(lambda: "u_1" in old.orders.index_information(), "the start of the build")
+            migration.start()
+            migration.await_current()
+            assert (new.orders.count_documents({}), list(new.orders.index_information())) == (10, ["_id_"])
+        finally:
+            admin.command("configureFailPoint", "hangAfterInitializingIndexBuild", mode="off")
+        assert isinstance(build.exception(), pymongo.errors.DuplicateKeyError)
+    migration.cut_over()
+    assert_equal(old.client, new.client, "shop")
 
 
 def lose_history(new):

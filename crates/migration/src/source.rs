@@ -3,8 +3,8 @@
 //! Always holds: a read of documents has only what a majority has, and everything up to the latest time that any reply has named. So it
 //! has the change of every event that was received before it.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use base::{Code, Namespace};
 use bson::{Bson, Document, Timestamp, doc};
@@ -12,7 +12,7 @@ use client::ConnectionString;
 use futures::{StreamExt, TryStreamExt};
 use job::Selection;
 
-use crate::definition::{Definition, Kind, is_id_index};
+use crate::definition::{Definition, Kind, index_name, is_id_index};
 use crate::error::ignoring;
 use crate::events::Events;
 use crate::id::{Id, among, between};
@@ -31,12 +31,18 @@ pub(crate) struct Source {
     /// Whether it is older than MongoDB 6.0. It then has no events about new collections, indexes and options. It may have none about the
     /// documents that a capped collection removes, and may use no index for a range in an expression.
     pub(crate) is_legacy: Cell<bool>,
+    /// The collections and names of the indexes that were still being built when the definitions were last read.
+    pub(crate) unfinished_indexes: RefCell<BTreeSet<(String, String)>>,
 }
 
 impl Source {
     pub(crate) fn new(mut options: ConnectionString) -> Source {
         (options.gossips_time, options.marks_invalid_documents) = (true, true);
-        Source { server: Server::new(options, "source"), is_legacy: Cell::new(false) }
+        Source {
+            server: Server::new(options, "source"),
+            is_legacy: Cell::new(false),
+            unfinished_indexes: RefCell::default(),
+        }
     }
 
     /// What tells it from another deployment, also at the same address: the UUID of a collection that each creates at its first start.
@@ -79,6 +85,7 @@ impl Source {
     /// The selected collections and views, by their full names.
     pub(crate) async fn definitions(&self, selection: &Selection) -> Result<BTreeMap<String, Definition>> {
         let mut all = self.collections().await?;
+        self.unfinished_indexes.take();
         all.retain(|definition| selection.has(&definition.name.full_name()));
         let listed = futures::stream::iter(all).map(|definition| self.with_indexes(definition));
         let found: Vec<Option<Definition>> = listed.buffered(LISTS_AT_A_TIME).try_collect().await?;
@@ -109,19 +116,22 @@ impl Source {
         Ok(all)
     }
 
-    /// `None` if it was dropped meanwhile.
+    /// `None` if it was dropped meanwhile. An index counts only once it is built, because its build may fail at documents that the
+    /// target would then refuse.
     async fn with_indexes(&self, definition: Definition) -> Result<Option<Definition>> {
         if definition.kind() == Kind::View {
             return Ok(Some(definition));
         }
-        let listed = self
-            .server
-            .collect(&definition.name.database, doc! { "listIndexes": &definition.name.collection })
-            .await;
-        Ok(ignoring(Code::NAMESPACE_NOT_FOUND, listed)?.map(|mut indexes| {
-            indexes.retain(|index| !is_id_index(index));
-            Definition { indexes, ..definition }
-        }))
+        let list = doc! { "listIndexes": &definition.name.collection, "includeBuildUUIDs": true };
+        let listed = self.server.collect(&definition.name.database, list).await;
+        let Some(mut indexes) = ignoring(Code::NAMESPACE_NOT_FOUND, listed)? else { return Ok(None) };
+        // The option wraps the description of an unfinished index.
+        for unfinished in indexes.extract_if(.., |index| !index.contains_key("key")) {
+            let name = unfinished.get_document("spec").map_or("", index_name).to_owned();
+            self.unfinished_indexes.borrow_mut().insert((definition.name.full_name(), name));
+        }
+        indexes.retain(|index| !is_id_index(index));
+        Ok(Some(Definition { indexes, ..definition }))
     }
 
     /// Counts by reading. The stored number has the orphans of moved chunks, and is wrong after a crash.

@@ -55,6 +55,11 @@ impl Run<'_> {
                 break;
             }
         }
+        for (collection, index) in self.source.unfinished_indexes.take() {
+            self.progress.say(format!(
+                "the source is still building the index {index} of {collection}, so it was not copied: create it in the target"
+            ));
+        }
         self.copy_search_indexes().await?;
         if let Some(access) = access {
             let created = access.copy(&self.target.server, self.progress).await?;
