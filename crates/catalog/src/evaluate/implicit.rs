@@ -47,8 +47,9 @@ fn wanted(catalog: &Catalog, record: &CollectionRecord) -> Vec<Key> {
     let ascending = |path: &String| (path.clone(), KeyKind::Ascending);
     let shard_key: Key = record.key_pattern.keys().map(ascending).collect();
     let shard_key = Some(shard_key).filter(|key| key.first().is_some_and(|(path, _)| path != "_id"));
-    // Measurements that expire get an index by time that clients see.
-    let series = record.options.time_series.as_ref().filter(|_| record.options.expire_after_s.is_none());
+    // Until a cluster has buckets, expiry adds an index by time that clients see.
+    let is_left_to_expiry = record.options.expire_after_s.is_some() && !catalog.uses_buckets(&record.options);
+    let series = record.options.time_series.as_ref().filter(|_| !is_left_to_expiry);
     let time = series.map(|series| vec![ascending(&series.time_field)]);
     shard_key.into_iter().chain(time).chain(catalog.vector_keys(record)).collect()
 }

@@ -3,25 +3,27 @@
 //! Each node does this for the shards that it leads, so a new primary continues where the last one ended. A round visits
 //! all TTL indexes of these shards in turns, with a batch at each, until nothing is left or the time for a round is over.
 //! Always holds: the deletes are replicated writes, at a limited rate while clients are served, and the time by which
-//! documents expire never jumps ahead (`expiry_clock`).
+//! documents expire never jumps ahead (`expiry_clock`). What a round could not do is reported to the cluster's health.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use base::{IndexId, MonoTime};
+use base::MonoTime;
+use catalog::Catalog;
 use catalog::settings::{TTL_MONITOR_ENABLED, TTL_MONITOR_SLEEP_SECS};
-use catalog::{Catalog, IndexSpec, IndexState, KeyKind, TimeSeries};
 use query::series::Span;
 use replica::pace::Pace;
 
 use super::definition::Definitions;
+use super::expiry_failures::ExpiryFailures;
 use super::indexes::Indexes;
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::{Place, all_places, live_indexes};
 use crate::shard_service::ShardService;
+use crate::shard_service::expire::{ExpiryRule, index_by_time, is_by_time};
 
 /// How often the settings are read, and whether a round is due.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,20 +45,13 @@ pub struct ExpiryMetrics {
     pub passes: u64,
 }
 
-/// An index to visit, in a shard that this node leads. That on `_id` stands for the documents of a clustered collection.
+/// A rule to apply, in a shard that this node leads.
 struct Target {
     place: Place,
-    index: IndexId,
+    rule: ExpiryRule,
     expire_after_ms: i64,
     /// In a time series: the places that the round has not searched.
     rest: Span,
-}
-
-/// Whether an index has all measurements in the order of their times.
-fn is_by_time(spec: &IndexSpec, series: &TimeSeries) -> bool {
-    let is_first =
-        spec.key.first().is_some_and(|(path, kind)| *path == series.time_field && kind.is_by_value());
-    is_first && spec.options.partial_filter.is_none()
 }
 
 /// Deletes the expired documents of the shards that this node leads.
@@ -65,6 +60,7 @@ pub(crate) struct Expiry {
     shards: Arc<ShardService>,
     definitions: Arc<Definitions>,
     indexes: Arc<Indexes>,
+    failures: Arc<ExpiryFailures>,
     pace: Pace,
     /// What the rounds have done since the process started.
     deleted: AtomicU64,
@@ -77,12 +73,14 @@ impl Expiry {
         shards: &Arc<ShardService>,
         definitions: &Arc<Definitions>,
         indexes: &Arc<Indexes>,
+        failures: &Arc<ExpiryFailures>,
     ) -> Expiry {
         Expiry {
             cluster: Arc::clone(cluster),
             shards: Arc::clone(shards),
             definitions: Arc::clone(definitions),
             indexes: Arc::clone(indexes),
+            failures: Arc::clone(failures),
             pace: Pace::new(DOCUMENTS_PER_S),
             deleted: AtomicU64::new(0),
             passes: AtomicU64::new(0),
@@ -123,6 +121,7 @@ impl Expiry {
         let begun = self.cluster.clock.monotonic();
         self.add_missing_indexes(catalog).await;
         let mut targets = self.targets(catalog);
+        self.failures.retain(&targets.iter().map(|target| (target.place.shard, target.rule)).collect());
         while let Some(target) = targets.pop_front() {
             let started = self.cluster.clock.monotonic();
             if started.since(begun) >= ROUND_MAX
@@ -131,20 +130,15 @@ impl Expiry {
                 break;
             }
             let until_ms = self.cluster.clock.state().expiry_ms().saturating_sub(target.expire_after_ms);
-            match self
-                .shards
-                .expire_here(&target.place, target.index, (until_ms, target.expire_after_ms), target.rest)
-                .await
-            {
-                Ok(batch) => {
-                    self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
-                    if let Some(rest) = batch.rest {
-                        targets.push_back(Target { rest, ..target });
-                        self.rest_after(batch.cost, started).await;
-                    }
-                }
-                // Another node leads the shard now, or the collection was dropped. The next round sees that.
-                Err(error) => tracing::debug!(%error, "expired documents could not be deleted"),
+            let times = (until_ms, target.expire_after_ms);
+            let outcome =
+                self.shards.expire_here(&target.place, target.rule, times, target.rest.clone()).await;
+            self.failures.note(&target.place, target.rule, outcome.as_ref().err());
+            let Ok(batch) = outcome else { continue };
+            self.deleted.fetch_add(batch.deleted, Ordering::Relaxed);
+            if let Some(rest) = batch.rest {
+                targets.push_back(Target { rest, ..target });
+                self.rest_after(batch.cost, started).await;
             }
         }
         self.passes.fetch_add(1, Ordering::Relaxed);
@@ -155,35 +149,26 @@ impl Expiry {
     fn targets(&self, catalog: &Catalog) -> VecDeque<Target> {
         let mut targets = VecDeque::new();
         for record in catalog.active() {
-            let ready = || record.indexes.iter().filter(|(_, state)| *state == IndexState::Ready);
-            let by_index =
-                ready().filter_map(|(spec, _)| Some((spec.id, i64::from(spec.options.expire_after_s?))));
-            let of_collection = record.options.expire_after_s.and_then(|seconds| {
-                let index = match &record.options.time_series {
-                    Some(series) => ready().map(|(spec, _)| spec).find(|spec| is_by_time(spec, series))?.id,
-                    None => IndexId(0),
-                };
-                Some((index, i64::try_from(seconds).unwrap_or(i64::MAX)))
-            });
-            for (index, seconds) in by_index.chain(of_collection) {
+            for (rule, seconds) in ExpiryRule::all_of(record) {
                 let led = all_places(record).into_iter().filter(|place| self.cluster.leads(place));
                 let expire_after_ms = seconds.saturating_mul(1_000);
-                targets.extend(led.map(|place| Target { place, index, expire_after_ms, rest: Span::ALL }));
+                targets.extend(led.map(|place| Target { place, rule, expire_after_ms, rest: Span::ALL }));
             }
         }
         targets
     }
 
-    /// Adds an index by time to each time series that has expiring documents and no such index. The nodes build it in the
-    /// background, and a later round uses it.
+    /// In a cluster without buckets, adds an index by time to each time series that has expiring documents and no such index. The
+    /// nodes build it in the background, and a later round uses it.
     async fn add_missing_indexes(&self, catalog: &Catalog) {
         let cx = OperationContext::default();
-        for record in catalog.active().filter(|record| record.options.expire_after_s.is_some()) {
+        let expiring = catalog.active().filter(|record| record.options.expire_after_s.is_some());
+        for record in expiring.filter(|record| !catalog.uses_buckets(&record.options)) {
             let Some(series) = &record.options.time_series else { continue };
             let is_led = all_places(record).iter().any(|place| self.cluster.leads(place));
             let is_indexed = live_indexes(record).any(|spec| is_by_time(spec, series));
             if is_led && !is_indexed && record.reshard.is_none() {
-                let index = IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false);
+                let index = index_by_time(series);
                 if let Err(error) = self.indexes.add_indexes(&cx, record.id, &[index]).await {
                     tracing::warn!(namespace = %record.namespace, %error, "no index can be added for expireAfterSeconds");
                 }

@@ -7,6 +7,7 @@
 //! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
 //! node can see: a node that it cannot reach counts as down.
 
+mod expiry;
 mod recommendations;
 mod report;
 mod tasks;
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 use self::report::CommitMarks;
 use super::copies::Copies;
 use super::disk_space::DiskSpace;
+use super::expiry_failures::ExpiryFailures;
 use super::number::number;
 use super::scrub_state::ScrubState;
 use super::status::Describe;
@@ -143,6 +145,7 @@ pub(crate) struct HealthMonitor {
     copies: Arc<Copies>,
     scrub: Arc<ScrubState>,
     disk_space: Arc<DiskSpace>,
+    expiry_failures: Arc<ExpiryFailures>,
     memory: Mutex<HealthMemory>,
 }
 
@@ -153,6 +156,7 @@ impl HealthMonitor {
         copies: &Arc<Copies>,
         scrub: &Arc<ScrubState>,
         disk_space: &Arc<DiskSpace>,
+        expiry_failures: &Arc<ExpiryFailures>,
     ) -> HealthMonitor {
         HealthMonitor {
             cluster: Arc::clone(cluster),
@@ -160,6 +164,7 @@ impl HealthMonitor {
             copies: Arc::clone(copies),
             scrub: Arc::clone(scrub),
             disk_space: Arc::clone(disk_space),
+            expiry_failures: Arc::clone(expiry_failures),
             memory: Mutex::default(),
         }
     }

@@ -14,6 +14,7 @@ pub(crate) mod loads;
 mod disk_space;
 mod primaries;
 mod expiry_clock;
+mod expiry_failures;
 
 // The work of primaries, and the reconciler that starts it.
 mod transactions;
@@ -132,6 +133,7 @@ impl Controller {
         let indexes = Arc::new(Indexes::new(cluster, client));
         let definitions =
             Arc::new(Definitions::new(cluster, shards, client, &reconciler, &change_logs, &indexes));
+        let expiry_failures = Arc::default();
         let scrub_state = Arc::new(ScrubState::new(cluster));
         let copies = Arc::new(Copies::new(cluster, &scrub_state));
         let status = Arc::new(Status::new(cluster, describe, &scrub_state));
@@ -141,12 +143,19 @@ impl Controller {
             repair: Repair::new(cluster, &copies),
             scrubber: Arc::new(Scrubber::new(cluster, client, &copies, &scrub_state)),
             balancer: Arc::new(Balancer::new(cluster, &disk_space, &primaries)),
-            monitor: HealthMonitor::new(cluster, describe, &copies, &scrub_state, &disk_space),
+            monitor: HealthMonitor::new(
+                cluster,
+                describe,
+                &copies,
+                &scrub_state,
+                &disk_space,
+                &expiry_failures,
+            ),
             resharding: Resharding::new(cluster, &definitions, &indexes),
             moves: ShardMoves::new(cluster, &primaries),
             nodes: Nodes::new(cluster, &primaries, &status),
             compactor: Compactor::new(cluster),
-            expiry: Expiry::new(cluster, shards, &definitions, &indexes),
+            expiry: Expiry::new(cluster, shards, &definitions, &indexes, &expiry_failures),
             reconciler,
             primaries,
             reshard_copies,

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use base::limits::MULTI_WRITE_BATCH;
-use base::{IndexId, Result};
+use base::{Code, Error, IndexId, Result};
 use bytes::Bytes;
-use catalog::{IndexSpec, IndexState};
+use catalog::{CollectionRecord, IndexSpec, IndexState, KeyKind, TimeSeries};
 use query::evaluate::{
     Candidates, Outcome, ReturnDocument, SeriesCommand, ShardCommand, ShardReply, Statement, WriteOp,
 };
 use query::execute::{expired, expiry_filter};
 use query::series::{ExpiredBucket, Expiry, Span};
-use query::state::ShardIndex;
+use query::state::{ShardIndex, ShardState};
 use storage::Purpose;
 
 use super::ShardService;
@@ -32,25 +32,74 @@ pub(crate) struct ExpiredBatch {
     pub(crate) rest: Option<Span>,
 }
 
+/// What says that documents expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ExpiryRule {
+    /// A TTL index.
+    Index(IndexId),
+    /// The `expireAfterSeconds` of a clustered collection or a time series.
+    Collection,
+}
+
+impl ExpiryRule {
+    /// The rules of a collection, each with its `expireAfterSeconds`.
+    pub(crate) fn all_of(record: &CollectionRecord) -> impl Iterator<Item = (ExpiryRule, i64)> {
+        let ready = record.indexes.iter().filter(|(_, state)| *state == IndexState::Ready);
+        let of_indexes = ready.filter_map(|(spec, _)| {
+            Some((ExpiryRule::Index(spec.id), i64::from(spec.options.expire_after_s?)))
+        });
+        let seconds = record.options.expire_after_s.map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
+        of_indexes.chain(seconds.map(|seconds| (ExpiryRule::Collection, seconds)))
+    }
+
+    /// The index whose first field has the dates. `None` if the shard does not have the rule.
+    fn index(self, state: &ShardState) -> Result<Option<ShardIndex>> {
+        let ready = |spec| Ok(Some(ShardIndex::new(spec, IndexState::Ready)));
+        let mut usable = state.indexes.iter().filter(|index| index.state == IndexState::Ready);
+        match (self, &state.options.time_series) {
+            (ExpiryRule::Index(id), _) => Ok(usable.find(|index| index.spec.id == id).cloned()),
+            _ if state.options.expire_after_s.is_none() => Ok(None),
+            // The index on `_id` is not in the list of indexes.
+            (_, None) => ready(IndexSpec::id_index()),
+            // Buckets are in the order of time, so no index need exist.
+            (_, Some(series)) if state.has_buckets() => ready(index_by_time(series).with_id(IndexId(0))),
+            (_, Some(series)) => {
+                usable.find(|index| is_by_time(&index.spec, series)).cloned().map(Some).ok_or_else(|| {
+                    Error::new(
+                        Code::INDEX_NOT_FOUND,
+                        "a shard of the time series has neither buckets nor an index by time yet",
+                    )
+                })
+            }
+        }
+    }
+}
+
+/// The index with all measurements in the order of their times.
+pub(crate) fn index_by_time(series: &TimeSeries) -> IndexSpec<()> {
+    IndexSpec::new([(series.time_field.clone(), KeyKind::Ascending)], false)
+}
+
+/// Whether an index serves as well as [`index_by_time`].
+pub(crate) fn is_by_time(spec: &IndexSpec, series: &TimeSeries) -> bool {
+    let is_first =
+        spec.key.first().is_some_and(|(path, kind)| *path == series.time_field && kind.is_by_value());
+    is_first && spec.options.partial_filter.is_none()
+}
+
 impl ShardService {
-    /// Deletes a batch of the documents that have expired at `until_ms` by the date in the first field of an index. Fails as stale if this node's replica
-    /// does not lead.
+    /// Deletes a batch of the documents that have expired at `until_ms` by a rule. Fails as stale if this node's replica does not lead.
     pub(crate) async fn expire_here(
         &self,
         place: &Place,
-        index: IndexId,
+        rule: ExpiryRule,
         (until_ms, after_ms): (i64, i64),
         span: Span,
     ) -> Result<ExpiredBatch> {
-        let none = ExpiredBatch { deleted: 0, cost: 0, rest: None };
         let (view, state) = self.with_committed(self.cluster.shard_of(place)?.read_internal().await?);
-        // The index on `_id` is not in the list of indexes.
-        let of_ids = ShardIndex::new(IndexSpec::id_index(), IndexState::Ready);
-        let index = match index {
-            IndexId(0) => Some(&of_ids).filter(|_| state.options.expire_after_s.is_some()),
-            index => state.index(index).filter(|index| index.state == IndexState::Ready),
+        let Some(index) = &rule.index(&state)? else {
+            return Ok(ExpiredBatch { deleted: 0, cost: 0, rest: None });
         };
-        let Some(index) = index else { return Ok(none) };
         if state.has_buckets() {
             let (spec, state) = (index.spec.clone(), Arc::clone(&state));
             let search = async move {

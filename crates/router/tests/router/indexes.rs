@@ -175,7 +175,7 @@ async fn measurements_expire_by_their_time() {
     node.insert((0..10).map(|id| doc! { "_id": id, "at": ago(55 + i64::from(id)) })).await;
     expire(&node, 5).await;
     let indexes = node.router.list_indexes(&node.cx, things()).await.expect("lists");
-    assert_eq!(indexes.iter().map(|index| index.name.as_str()).collect::<Vec<_>>(), ["at_1"]);
+    assert_eq!(indexes, [], "expiry takes no name that a client might want");
 }
 
 #[tokio::test]

@@ -62,6 +62,7 @@ impl HealthMonitor {
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);
             }
+            process.extend(super::expiry::report(&self.expiry_failures));
             Box::new(NodeReport { process, primaries, receiving, disk_full_s })
         })
     }

@@ -24,13 +24,13 @@ const NAMES_MAX: usize = 4;
 
 const SPACE_ADVICE: &str = "Free some space, delete documents, drop collections or indexes, or add a node.";
 
-struct Problem {
-    is_critical: bool,
+pub(super) struct Problem {
+    pub(super) is_critical: bool,
     /// A sentence without its full stop.
-    what: String,
-    duration: Duration,
-    advice: String,
-    command: Option<String>,
+    pub(super) what: String,
+    pub(super) duration: Duration,
+    pub(super) advice: String,
+    pub(super) command: Option<String>,
 }
 
 /// The shards in one state.
@@ -57,6 +57,7 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         degraded(picture, sightings),
         damaged_backup(backups),
         late_backup(backups),
+        super::expiry::problem(picture, sightings),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
         found.into_iter().flatten().partition(|problem| problem.is_critical);
