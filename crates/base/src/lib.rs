@@ -37,7 +37,7 @@ pub use id::{
     SessionId, ShardId, Term, UserId,
 };
 pub use interrupt::{Interrupt, InterruptReason, StepCounter};
-pub use memory::{MemoryBudget, Reservation};
+pub use memory::{MemoryAccount, MemoryBudget, Reservation};
 pub use namespace::Namespace;
 pub use spill::{SpillArea, SpillFile};
 pub use stream_place::HistoryId;

@@ -43,7 +43,7 @@ pub const FACETS_MAX: usize = 10_000;
 pub const SUB_PIPELINES_MAX: usize = 20;
 /// Most views between a view and its collection.
 pub const VIEW_DEPTH_MAX: usize = 20;
-/// Most memory of one blocking sort or group, in bytes. A command that needs more fails with code 292.
+/// Most memory of one blocking sort or group, in bytes. Beyond it, the stage spills, or fails with code 292 if it must not.
 pub const SORT_MEMORY_BYTES_MAX: usize = 100 * 1024 * 1024;
 /// Most bytes in the temporary files of all sorts and groups of a node that exceed their memory.
 pub const TEMPORARY_FILES_BYTES_MAX: u64 = 32 * 1024 * 1024 * 1024;

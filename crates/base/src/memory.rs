@@ -4,10 +4,15 @@
 //! its bytes and returns them when it is dropped. A reservation takes its memory from the budget in steps of a
 //! megabyte, and nothing for its first [`FREE_BYTES`]. So small operations never touch the shared counter.
 //!
-//! Always holds: a part of the budget is only for reservations up to [`SMALL_BYTES`]. Clients with large requests cannot
-//! keep others from small ones.
+//! Always holds:
+//! - A part of the budget is only for reservations up to [`SMALL_BYTES`]. Clients with large requests cannot keep others from
+//!   small ones.
+//! - What could be on disk leaves half of the budget to what cannot ([`Reservation::set_spillable`]).
+//! - A refusal advises a retry only if the operation would have got the memory without the others.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::{Code, Error, Result};
 
@@ -18,7 +23,8 @@ pub const SMALL_BYTES: usize = 4 * 1024 * 1024;
 /// Larger reservations leave one part in this many to small ones.
 const PARTS: usize = 8;
 /// Reservations take and return memory in multiples of this.
-const STEP_BYTES: usize = 1024 * 1024;
+const STEP_BYTES: usize = MEBIBYTE;
+const MEBIBYTE: usize = 1024 * 1024;
 
 /// The memory for all clients of a node. Copies share it. The default has no limit and counts nothing.
 ///
@@ -26,20 +32,106 @@ const STEP_BYTES: usize = 1024 * 1024;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryBudget {
     shared: Option<&'static Shared>,
+    /// The account to which the reservations of this copy are charged.
+    account: MemoryAccount,
 }
 
-#[derive(Debug)]
+/// Tells the reservations of one operation from those of others. The default is the account of the node itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemoryAccount(u64);
+
+#[derive(Debug, Default)]
 struct Shared {
     bytes_max: usize,
-    reserved: AtomicUsize,
+    ledger: Mutex<Ledger>,
+    accounts_opened: AtomicU64,
     shortages: AtomicU64,
+}
+
+/// The bytes that are reserved.
+#[derive(Debug, Default)]
+struct Ledger {
+    total: usize,
+    /// Only the accounts that have some.
+    by_account: BTreeMap<MemoryAccount, usize>,
+}
+
+impl Ledger {
+    fn of(&self, account: MemoryAccount) -> usize {
+        self.by_account.get(&account).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, account: MemoryAccount, bytes: usize) {
+        self.total += bytes;
+        *self.by_account.entry(account).or_default() += bytes;
+    }
+
+    fn remove(&mut self, account: MemoryAccount, bytes: usize) {
+        self.total -= bytes;
+        match self.of(account) - bytes {
+            0 => self.by_account.remove(&account),
+            left => self.by_account.insert(account, left),
+        };
+    }
+}
+
+impl Shared {
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The part of the budget that is open to a reservation of this size.
+    fn limit_for(&self, bytes: usize) -> usize {
+        self.bytes_max - if bytes <= SMALL_BYTES { 0 } else { self.bytes_max / PARTS }
+    }
+
+    /// The error for an account that does not get `more` for a reservation of `bytes`.
+    fn refusal(&self, ledger: &Ledger, account: MemoryAccount, more: usize, bytes: usize) -> Error {
+        let node = MemoryAccount::default();
+        let needed = if account == node { bytes } else { ledger.of(account).saturating_add(more) };
+        // The node keeps a little for sessions and the like, also while it is idle.
+        let lasting = if account == node { 0 } else { ledger.of(node).min(self.bytes_max / PARTS) };
+        let available = self.limit_for(bytes).saturating_sub(lasting);
+        let message = if needed > available {
+            format!(
+                "This operation needs at least {} MiB of memory, but this node has only {} MiB for it. Make the \
+                 operation smaller, or start the node with a larger --request-memory",
+                needed.div_ceil(MEBIBYTE),
+                available / MEBIBYTE
+            )
+        } else {
+            format!(
+                "This node has no memory left for an operation of {} MiB: {} of {} MiB for clients are in use. Retry in \
+                 a moment, or start the node with a larger --request-memory",
+                needed.div_ceil(MEBIBYTE),
+                ledger.total / MEBIBYTE,
+                self.bytes_max / MEBIBYTE
+            )
+        };
+        Error::new(Code::EXCEEDED_MEMORY_LIMIT, message)
+    }
 }
 
 impl MemoryBudget {
     /// A budget of this many bytes.
     pub fn new(bytes_max: usize) -> MemoryBudget {
-        let shared = Shared { bytes_max, reserved: AtomicUsize::new(0), shortages: AtomicU64::new(0) };
-        MemoryBudget { shared: Some(Box::leak(Box::new(shared))) }
+        let shared = Box::leak(Box::new(Shared { bytes_max, ..Shared::default() }));
+        MemoryBudget { shared: Some(shared), account: MemoryAccount::default() }
+    }
+
+    /// The account of a new operation.
+    #[inline]
+    pub fn open_account(self) -> MemoryAccount {
+        MemoryAccount(
+            self.shared.map_or(0, |shared| 1 + shared.accounts_opened.fetch_add(1, Ordering::Relaxed)),
+        )
+    }
+
+    /// The same budget, whose reservations are charged to this account.
+    #[must_use]
+    #[inline]
+    pub fn charging(self, account: MemoryAccount) -> MemoryBudget {
+        MemoryBudget { account, ..self }
     }
 
     /// A new reservation, which has nothing yet.
@@ -49,7 +141,7 @@ impl MemoryBudget {
 
     /// The bytes that are reserved now.
     pub fn reserved(self) -> usize {
-        self.shared.map_or(0, |shared| shared.reserved.load(Ordering::Relaxed))
+        self.shared.map_or(0, |shared| shared.ledger().total)
     }
 
     /// The size of the budget. `None` if it has no limit.
@@ -62,44 +154,41 @@ impl MemoryBudget {
         self.shared.map_or(0, |shared| shared.shortages.load(Ordering::Relaxed))
     }
 
-    /// Takes `bytes` for a reservation whose holder then uses `total`.
-    fn take(self, bytes: usize, total: usize) -> Result<()> {
+    /// Takes `more` for a reservation whose holder then uses `bytes`.
+    fn take(self, more: usize, bytes: usize) -> Result<()> {
         let Some(shared) = self.shared else { return Ok(()) };
-        let set_aside = if total <= SMALL_BYTES { 0 } else { shared.bytes_max / PARTS };
-        let limit = shared.bytes_max - set_aside;
-        let grown = |reserved: usize| reserved.checked_add(bytes).filter(|sum| *sum <= limit);
-        match shared.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grown) {
-            Ok(_) => Ok(()),
-            Err(reserved) => {
-                shared.shortages.fetch_add(1, Ordering::Relaxed);
-                Err(exhausted(total, reserved, shared.bytes_max))
-            }
+        let mut ledger = shared.ledger();
+        if ledger.total.saturating_add(more) > shared.limit_for(bytes) {
+            shared.shortages.fetch_add(1, Ordering::Relaxed);
+            return Err(shared.refusal(&ledger, self.account, more, bytes));
         }
+        ledger.add(self.account, more);
+        Ok(())
+    }
+
+    /// The same for a holder that can spill. It leaves as much of the first half of the budget as it takes, so the next holder
+    /// gets some too. That may be the stage to which it passes its rows.
+    fn take_spare(self, more: usize, bytes: usize) -> bool {
+        let Some(shared) = self.shared else { return true };
+        let mut ledger = shared.ledger();
+        let is_spare = ledger.total.saturating_add(more).saturating_add(bytes) <= shared.bytes_max / 2;
+        if is_spare {
+            ledger.add(self.account, more);
+        }
+        is_spare
     }
 
     fn take_always(self, bytes: usize) {
         if let Some(shared) = self.shared {
-            shared.reserved.fetch_add(bytes, Ordering::Relaxed);
+            shared.ledger().add(self.account, bytes);
         }
     }
 
     fn give_back(self, bytes: usize) {
         if let Some(shared) = self.shared {
-            shared.reserved.fetch_sub(bytes, Ordering::Relaxed);
+            shared.ledger().remove(self.account, bytes);
         }
     }
-}
-
-fn exhausted(wanted: usize, reserved: usize, bytes_max: usize) -> Error {
-    const MEBIBYTE: usize = 1024 * 1024;
-    let message = format!(
-        "This node has no memory left for an operation of {} MiB: {} of {} MiB for clients are in use. Retry in a \
-         moment, or start the node with a larger --request-memory",
-        wanted.div_ceil(MEBIBYTE),
-        reserved / MEBIBYTE,
-        bytes_max / MEBIBYTE
-    );
-    Error::new(Code::EXCEEDED_MEMORY_LIMIT, message)
 }
 
 /// The memory of one request, evaluation or cursor. Returns it to the budget when it is dropped.
@@ -119,6 +208,17 @@ impl Reservation {
     /// The bytes that are used.
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// The account to which it is charged.
+    #[inline]
+    pub fn account(&self) -> MemoryAccount {
+        self.budget.account
+    }
+
+    /// Whether it could have this many bytes if nothing else were reserved.
+    pub fn could_hold(&self, bytes: usize) -> bool {
+        self.budget.shared.is_none_or(|shared| bytes <= shared.limit_for(bytes))
     }
 
     /// Counts `bytes` more, before they are allocated. Fails with `ExceededMemoryLimit` (146) if the budget is exhausted.
@@ -143,11 +243,27 @@ impl Reservation {
         }
     }
 
+    /// Sets the bytes of something that can go to disk instead. Returns false, and changes nothing, if it has to.
+    ///
+    /// The first megabyte is reserved like any other memory, because smaller files are not worth writing. So only that can fail.
+    #[inline]
+    pub fn set_spillable(&self, bytes: usize) -> Result<bool> {
+        let granted = self.granted.load(Ordering::Relaxed);
+        if bytes > granted.max(STEP_BYTES) {
+            let more = steps_above(granted, bytes);
+            if !self.budget.take_spare(more, bytes) {
+                return Ok(false);
+            }
+            self.granted.store(granted.saturating_add(more), Ordering::Relaxed);
+        }
+        self.set(bytes).map(|()| true)
+    }
+
     /// Sets the bytes that are used, even if the budget does not have them: they are allocated already.
     pub fn set_allocated(&self, bytes: usize) {
         let granted = self.granted.load(Ordering::Relaxed);
         if bytes > granted {
-            let more = (bytes - granted).next_multiple_of(STEP_BYTES);
+            let more = steps_above(granted, bytes);
             self.budget.take_always(more);
             self.granted.store(granted + more, Ordering::Relaxed);
         }
@@ -157,7 +273,7 @@ impl Reservation {
     #[cold]
     fn extend(&self, used: usize) -> Result<()> {
         let granted = self.granted.load(Ordering::Relaxed);
-        let more = (used - granted).checked_next_multiple_of(STEP_BYTES).unwrap_or(usize::MAX);
+        let more = steps_above(granted, used);
         self.budget.take(more, used)?;
         self.granted.store(granted.saturating_add(more), Ordering::Relaxed);
         Ok(())
@@ -172,6 +288,11 @@ impl Reservation {
             self.granted.store(granted - surplus, Ordering::Relaxed);
         }
     }
+}
+
+/// What a reservation must take from the budget, in whole steps.
+fn steps_above(granted: usize, used: usize) -> usize {
+    (used - granted).checked_next_multiple_of(STEP_BYTES).unwrap_or(usize::MAX)
 }
 
 /// Without a limit.
@@ -247,6 +368,32 @@ mod tests {
         reservation.grow(2 * MIB).expect("there is room");
         assert!(reservation.set(usize::MAX).is_err());
         assert_eq!((reservation.used(), budget.reserved()), (2 * MIB, 2 * MIB));
+    }
+
+    #[test]
+    fn what_can_spill_gets_a_falling_share_and_leaves_half_of_the_budget() {
+        let budget = MemoryBudget::new(128 * MIB);
+        let stages: Vec<Reservation> = (0..8).map(|_| budget.reservation()).collect();
+        let fill =
+            |stage: &Reservation| (1..).take_while(|mib| stage.set_spillable(mib * MIB) == Ok(true)).count();
+        assert_eq!(Vec::from_iter(stages.iter().map(fill)), [32, 16, 8, 4, 2, 1, 1, 1]);
+        assert_eq!((budget.reservation().grow(47 * MIB), budget.shortages()), (Ok(()), 0));
+    }
+
+    #[test]
+    fn only_an_operation_that_fits_alone_is_told_to_retry() {
+        let budget = MemoryBudget::new(80 * MIB);
+        let (own, other) = (budget.charging(budget.open_account()), budget.charging(budget.open_account()));
+        let is_retried =
+            |bytes| own.reservation().grow(bytes).expect_err("no room").message.contains("Retry");
+        let (message, neighbour) = (own.reservation(), other.reservation());
+        message.grow(30 * MIB).expect("there is room");
+        assert!(!is_retried(45 * MIB), "its own message takes the rest");
+        neighbour.grow(30 * MIB).expect("there is room");
+        assert!(is_retried(35 * MIB));
+        assert!(!is_retried(45 * MIB));
+        drop((message, neighbour));
+        assert!(budget.shared.is_some_and(|shared| shared.ledger().by_account.is_empty()));
     }
 
     #[test]

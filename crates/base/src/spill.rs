@@ -9,6 +9,9 @@ use std::fmt;
 
 use crate::Result;
 
+/// The memory that a file takes while it is written or read.
+pub const BUFFER_BYTES: usize = 64 * 1024;
+
 /// A place for temporary files. A node has one as long as it runs. It is never freed, so that each operation can refer to it
 /// at no cost.
 pub trait SpillArea: fmt::Debug + Send + Sync {
@@ -20,11 +23,14 @@ pub trait SpillArea: fmt::Debug + Send + Sync {
 
 /// Records that are written one after the other, and then read once in the same order.
 pub trait SpillFile: Send + Sync {
-    /// Appends a record. Must not be called after [`SpillFile::next_record`].
+    /// Appends a record. Must not be called after [`SpillFile::finish`].
     ///
     /// Errors: `OutOfDiskSpace` (14031) if the area is full.
     fn append(&mut self, record: &[u8]) -> Result<()>;
 
-    /// The next record. `None` after the last one.
+    /// Ends the writing. The file then takes next to no memory until it is read.
+    fn finish(&mut self) -> Result<()>;
+
+    /// The next record. `None` after the last one. The first call ends the writing.
     fn next_record(&mut self) -> Result<Option<Vec<u8>>>;
 }

@@ -143,6 +143,17 @@ impl EvalContext {
         held.get_or_insert_with(|| self.memory.clone()).set(bytes)
     }
 
+    /// The same for memory whose content can go to disk. Returns false if the stage must spill now. Fails only if there is no
+    /// spill area, or if the budget has nothing left at all.
+    pub fn reserve_spillable(&self, held: &mut Option<Reservation>, bytes: usize) -> Result<bool> {
+        let held = held.get_or_insert_with(|| self.memory.clone());
+        match self.spill {
+            _ if bytes > limits::SORT_MEMORY_BYTES_MAX => Ok(false),
+            Some(_) => held.set_spillable(bytes),
+            None => held.set(bytes).map(|()| true),
+        }
+    }
+
     /// Counts this many steps.
     #[inline]
     pub fn step(&self, steps: usize) -> Result<()> {

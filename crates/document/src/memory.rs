@@ -2,6 +2,8 @@
 
 use bson::Bson;
 
+use crate::value::Value;
+
 /// Approximate memory that a field of a document takes, in addition to its value and twice its name.
 pub(crate) const FIELD_BYTES: usize = 40;
 
@@ -23,4 +25,25 @@ pub(crate) fn bytes_with<const VALUE: usize>(value: &Bson) -> usize {
         _ => 0,
     };
     VALUE + content
+}
+
+/// The memory that an encoded value will take from the allocator once it is decoded, without its own slot. Small documents take
+/// forty times their size, which is too much to count afterwards.
+pub fn decoded_bytes(value: &Value<'_>) -> usize {
+    /// A slot of a document has a hash, a name, a value, and a place in the hash table.
+    const SLOT_BYTES: usize = size_of::<(u64, String, Bson)>() + 16;
+    match value {
+        Value::Document(document) => {
+            let contents = document.iter().map(|(name, value)| name.len() + 8 + decoded_bytes(&value));
+            let (fields, bytes) =
+                contents.fold((0_usize, 0), |(fields, sum), bytes| (fields + 1, sum + bytes));
+            // Hash tables have a power of two of places, and keep an eighth of them free.
+            let slots = if fields == 0 { 0 } else { (fields * 8 / 7 + 1).next_power_of_two().max(4) * 7 / 8 };
+            slots * SLOT_BYTES + bytes
+        }
+        Value::Array(array) => array.iter().map(|element| size_of::<Bson>() + decoded_bytes(&element)).sum(),
+        Value::String(text) | Value::Symbol(text) | Value::JavaScript(text) => text.len(),
+        Value::Binary { bytes, .. } => bytes.len(),
+        _ => 0,
+    }
 }

@@ -56,6 +56,14 @@ impl DocBuf {
         self.0
     }
 
+    /// Copies the bytes if they are a part of a shared buffer. Otherwise a small document keeps a whole block or message in memory.
+    #[inline]
+    pub fn unshare(&mut self) {
+        if !self.0.is_unique() {
+            self.0 = Bytes::copy_from_slice(&self.0);
+        }
+    }
+
     /// The document as an owned tree.
     pub fn to_document(&self) -> Document {
         self.as_doc().to_document()

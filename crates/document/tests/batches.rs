@@ -68,7 +68,7 @@ pub(crate) fn run_batches(
         }
         for first in 0..steps.len() {
             if !steps[first..].iter().any(|step| step.is_done()) {
-                steps[first].end_input(cx)?;
+                while steps[first].end_input(cx)? == document::batch::Flow::More {}
                 drain(&mut steps[first..], is_oracle, cx, &mut out)?;
             }
         }

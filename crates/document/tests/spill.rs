@@ -1,11 +1,12 @@
-//! Stages that exceed their memory limit write rows to temporary files, and return the same results.
+//! Stages that exceed their memory limit, or the budget of the node, write rows to temporary files, and return the same results.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::{SpillArea, SpillFile, limits};
+use base::{MemoryBudget, SpillArea, SpillFile, limits};
 use bson::{Document, doc};
+use document::DocBuf;
 use document::pipeline::Row;
 
 use crate::pipeline::parsed;
@@ -34,6 +35,10 @@ impl SpillArea for Area {
 impl SpillFile for MemoryFile {
     fn append(&mut self, record: &[u8]) -> base::Result<()> {
         self.records.push_back(record.to_vec());
+        Ok(())
+    }
+
+    fn finish(&mut self) -> base::Result<()> {
         Ok(())
     }
 
@@ -112,4 +117,72 @@ fn buckets_and_windows_read_their_rows_from_files() {
     let window = doc! { "sortBy": { "n": 1 }, "output": { "number": { "$documentNumber": {} } } };
     let rows = run(vec![doc! { "$setWindowFields": window }, doc! { "$unset": "text" }]);
     assert_eq!(numbers(&rows, "number"), (1..=ROWS).collect::<Vec<_>>());
+}
+
+/// Requires that stages return the same with 6 MiB as without a budget, and that they need files for it.
+fn compare_with_memory(stages: Vec<Document>, rows: i64, text_bytes: usize) {
+    let seed = i64::from(std::process::id());
+    let input = || {
+        (0..rows).map(move |id| {
+            let mixed = (id * 7_919 + seed) % 10_007;
+            let mut row =
+                doc! { "_id": id, "n": mixed, "text": format!("{mixed:0>8}").repeat(text_bytes / 8) };
+            row.extend((mixed % 3 > 0).then(|| ("sparse".to_owned(), mixed.into())));
+            Row::Raw(DocBuf::encode(&row).expect("encodes"))
+        })
+    };
+    let (area, budget, pipeline) = (Area::default(), MemoryBudget::new(6 << 20), parsed(stages.clone()));
+    let small = context().with_budget(budget).with_spill(Some(Box::leak(Box::new(area.clone()))));
+    let [spilled, expected] = [small, context()].map(|cx| results(operators(&pipeline.stages, input()), cx));
+    let (spilled, expected) = (spilled.expect("spills"), expected.expect("fits"));
+    assert!(!expected.is_empty() && spilled == expected, "seed {seed}: {stages:?}");
+    assert!(area.created.load(Ordering::Relaxed) > 1, "{stages:?}");
+    assert_eq!((area.existing.load(Ordering::Relaxed), budget.reserved()), (0, 0));
+}
+
+#[test]
+fn stages_spill_when_the_budget_ends() {
+    let by_id = doc! { "$sort": { "_id": 1 } };
+    for stages in [
+        vec![doc! { "$sort": { "text": -1 } }, doc! { "$project": { "n": 1 } }],
+        vec![doc! { "$sort": { "n": 1 } }, doc! { "$limit": 3_000 }, doc! { "$project": { "n": 1 } }],
+        vec![doc! { "$group": { "_id": "$text", "ids": { "$push": "$_id" } } }, by_id],
+        vec![doc! { "$bucketAuto": { "groupBy": "$n", "buckets": 7 } }],
+    ] {
+        compare_with_memory(stages, 12_000, 1_000);
+    }
+}
+
+#[test]
+fn a_sort_merges_in_several_passes_if_its_runs_are_too_many() {
+    compare_with_memory(vec![doc! { "$sort": { "n": 1 } }, doc! { "$project": { "n": 1 } }], 400, 100_000);
+}
+
+#[test]
+fn a_partition_of_a_window_need_not_fit_into_memory() {
+    let within = |function: Document, window: Document| {
+        Document::from_iter(function.into_iter().chain(doc! { "window": window }))
+    };
+    let (so_far, around) = (doc! { "documents": ["unbounded", "current"] }, doc! { "documents": [-3, 2] });
+    for function in [
+        doc! { "$rank": {} },
+        doc! { "$sum": "$n" },
+        doc! { "$last": "$n" },
+        doc! { "$locf": "$sparse" },
+        doc! { "$linearFill": "$sparse" },
+        doc! { "$shift": { "output": "$n", "by": -40 } },
+        doc! { "$shift": { "output": "$n", "by": 40 } },
+        within(doc! { "$firstN": { "input": "$n", "n": 3 } }, so_far.clone()),
+        within(doc! { "$lastN": { "input": "$n", "n": 3 } }, so_far.clone()),
+        within(doc! { "$derivative": { "input": "$n" } }, so_far),
+        within(doc! { "$addToSet": "$sparse" }, around.clone()),
+        within(doc! { "$topN": { "output": "$_id", "sortBy": { "n": 1 }, "n": 2 } }, around.clone()),
+        within(doc! { "$integral": { "input": "$n" } }, around),
+        within(doc! { "$max": "$n" }, doc! { "range": [-20, -5] }),
+        within(doc! { "$sum": "$n" }, doc! { "range": ["unbounded", 7] }),
+        within(doc! { "$push": "$n" }, doc! { "documents": [11_000, 11_001] }),
+    ] {
+        let window = doc! { "sortBy": { "_id": 1 }, "output": { "result": function } };
+        compare_with_memory(vec![doc! { "$setWindowFields": window }], 12_000, 0);
+    }
 }

@@ -8,9 +8,9 @@ use storage::{
     LogOptions, Progress, StoreOptions,
 };
 
-use crate::Failure;
 use crate::files::FileLimits;
 use crate::options::Settings;
+use crate::{Failure, memory};
 
 /// Segments of search indexes get this part of the open files for tables.
 const OPEN_SEGMENTS_SHARE: usize = 8;
@@ -35,6 +35,7 @@ impl Engines {
         let open_segments_max = files.tables / OPEN_SEGMENTS_SHARE;
         let store_options = StoreOptions {
             cache_bytes: settings.cache_bytes,
+            memtable_bytes_max: memory::memtable_bytes(memory::machine_memory_bytes()),
             open_tables_max: files.tables - open_segments_max,
             progress: progress.clone(),
             budget: budget.clone(),

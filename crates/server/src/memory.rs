@@ -1,6 +1,45 @@
-//! The memory of the machine and of this process, as Linux shows it in `/proc`.
+//! The memory of the machine and of this process, as Linux shows it in `/proc`, and how a node divides it.
 
 use std::fs;
+
+const MIB: u64 = 1 << 20;
+/// What a node needs besides its cache and the memory for requests: memtables, Raft entries, messages between nodes, builds of
+/// indexes, and what the allocator keeps.
+const OTHER_BYTES: u64 = 256 * MIB;
+/// The least memory with which the default options work.
+const MACHINE_BYTES_MIN: u64 = 512 * MIB;
+
+/// The default size of the cache.
+pub(crate) fn default_cache_bytes(machine_bytes: u64) -> u64 {
+    // On the smallest machines, the fixed needs of a node come first.
+    (machine_bytes / 4).min(machine_bytes.saturating_sub(MACHINE_BYTES_MIN)).clamp(64 * MIB, 4096 * MIB)
+}
+
+/// The default memory for clients.
+pub(crate) fn default_request_memory(machine_bytes: u64) -> u64 {
+    (machine_bytes / 16).clamp(128 * MIB, 4096 * MIB)
+}
+
+/// The limit for all memtables.
+pub(crate) fn memtable_bytes(machine_bytes: u64) -> u64 {
+    (machine_bytes / 16).clamp(32 * MIB, storage::StoreOptions::default().memtable_bytes_max)
+}
+
+/// The warning for a node that may need more memory than it has.
+pub(crate) fn shortage(machine_bytes: u64, cache_bytes: u64, request_memory: u64) -> Option<String> {
+    let needed = cache_bytes.saturating_add(request_memory).saturating_add(OTHER_BYTES);
+    let (least, advice) = match machine_bytes < MACHINE_BYTES_MIN {
+        true => (MACHINE_BYTES_MIN.max(needed), "give it more"),
+        false => (needed, "give it more, or lower --cache-bytes or --request-memory"),
+    };
+    (machine_bytes < least).then(|| {
+        format!(
+            "this node has {} MiB of memory and needs at least {} MiB, so the system may kill it under load: {advice}",
+            machine_bytes / MIB,
+            least.div_ceil(MIB)
+        )
+    })
+}
 
 /// Memory available to this process: that of the machine, or the limit of its control group.
 pub(crate) fn machine_memory_bytes() -> u64 {
@@ -23,4 +62,24 @@ pub(crate) fn kib_line(text: &str, name: &str) -> Option<u64> {
 /// The text of a file. Empty if it cannot be read.
 pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_fit_from_the_least_memory_on() {
+        for mib in (64..4096).step_by(8).chain([511, 1 << 20]) {
+            let bytes = mib * MIB;
+            let warning = shortage(bytes, default_cache_bytes(bytes), default_request_memory(bytes));
+            assert_eq!(warning.is_some(), mib < 512, "{mib} MiB: {warning:?}");
+        }
+    }
+
+    #[test]
+    fn options_that_exceed_the_memory_are_named() {
+        let warning = shortage(1024 * MIB, 1024 * MIB, 128 * MIB).expect("the cache alone takes everything");
+        assert!(warning.contains("at least 1408 MiB") && warning.contains("--cache-bytes"), "{warning}");
+    }
 }

@@ -13,16 +13,9 @@ use crate::address::{PORT_DEFAULT, address, admin_address, default_admin, own_ad
 use crate::advertise::Advertise;
 use crate::config::{ConfigFile, check_set_name, node_called};
 use crate::first_user::{FirstUser, FirstUserOptions};
-use crate::memory::machine_memory_bytes;
+use crate::memory::{default_cache_bytes, default_request_memory, machine_memory_bytes};
 use crate::security_options::{SecurityOptions, SecuritySettings};
 use crate::{Failure, LogFormat};
-
-/// The default cache size is a quarter of the machine's memory, within these limits.
-const CACHE_BYTES_MIN: u64 = 64 << 20;
-const CACHE_BYTES_MAX: u64 = 4 << 30;
-/// The default memory for clients is a sixteenth of the machine's memory, within these limits.
-const REQUEST_MEMORY_MIN: u64 = 128 << 20;
-const REQUEST_MEMORY_MAX: u64 = 4 << 30;
 
 /// The options of the command line. For `None`, the configuration file applies, and then the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -251,11 +244,14 @@ impl Options {
             replication_factor: file.replication_factor(),
             storage: node.is_none_or(|node| node.storage),
             labels,
-            cache_bytes: self.cache_bytes.or(file.cache_bytes).unwrap_or_else(default_cache_bytes),
+            cache_bytes: self
+                .cache_bytes
+                .or(file.cache_bytes)
+                .unwrap_or_else(|| default_cache_bytes(machine_memory_bytes())),
             request_memory: self
                 .request_memory
                 .or(file.request_memory)
-                .unwrap_or_else(default_request_memory),
+                .unwrap_or_else(|| default_request_memory(machine_memory_bytes())),
             max_connections: self.max_connections.or(file.max_connections).unwrap_or(CONNECTIONS_MAX),
             audit_log: self.audit_log.clone().or_else(|| file.audit_log.clone()),
             test_commands: self.test_commands,
@@ -292,14 +288,6 @@ fn check_loopback(listen: SocketAddr, is_protected: bool) -> Result<(), Failure>
          connections are encrypted. Or use --insecure, which lets everybody who reaches the address read and change all \
          data"
     )))
-}
-
-fn default_request_memory() -> u64 {
-    (machine_memory_bytes() / 16).clamp(REQUEST_MEMORY_MIN, REQUEST_MEMORY_MAX)
-}
-
-fn default_cache_bytes() -> u64 {
-    (machine_memory_bytes() / 4).clamp(CACHE_BYTES_MIN, CACHE_BYTES_MAX)
 }
 
 #[cfg(test)]

@@ -1,28 +1,26 @@
 //! Temporary files for sorts and groups that exceed their memory: the folder `temporary` of the data directory.
 //!
 //! Nothing in the folder survives a restart: it is emptied when it is opened. So its files are never fsynced. Each record
-//! has its length and a checksum before it, because the rows in it are not validated again.
+//! has its length and a checksum before it, because the rows in it are not validated again. A file is open only during a
+//! call, so a sort can have thousands of them whatever the limit of open files is.
 //!
 //! Invariant: all files together stay within the limit, and leave the disk's reserve to the node's own writes. An error
 //! ends the command that uses the file, and not the node.
 
 use std::fmt;
 use std::fs::File;
-use std::io::{BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use base::spill::BUFFER_BYTES;
 use base::{Code, Error, SpillArea, SpillFile};
 
 use crate::{DataDirectory, DiskBudget, DiskReservation, Fault, Purpose, Result};
 
-/// Bytes that a file reads or writes at a time. A large sort reads many files at the same time.
-const BUFFER_BYTES: usize = 64 * 1024;
-/// Bytes that a file takes from the limit at a time.
-const GRANT_BYTES: u64 = 16 * 1024 * 1024;
-/// Bytes that a file reserves on the disk at a time.
-const RESERVATION_BYTES: u64 = 1024 * 1024;
+/// Bytes that a file takes from the limit, and reserves on the disk, at a time.
+const GRANT_BYTES: u64 = 1024 * 1024;
 /// The length of a record and its checksum.
 const HEAD_BYTES: usize = 8;
 
@@ -50,9 +48,8 @@ impl TemporaryFiles {
         budget: DiskBudget,
     ) -> Result<&'static TemporaryFiles> {
         let folder = directory.path().join("temporary");
-        let failed = |what: &str, error: std::io::Error| {
-            Fault::io(format!("{what} {} failed: {error}", folder.display()))
-        };
+        let failed =
+            |what: &str, error: io::Error| Fault::io(format!("{what} {} failed: {error}", folder.display()));
         match std::fs::remove_dir_all(&folder) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed("emptying", error)),
             _ => {}
@@ -79,10 +76,10 @@ impl SpillArea for TemporaryFiles {
     fn create(&self) -> base::Result<Box<dyn SpillFile>> {
         let number = self.shared.created.fetch_add(1, Ordering::Relaxed);
         let path = self.shared.folder.join(number.to_string());
-        let file = File::options().read(true).write(true).create_new(true).open(&path);
-        let file = file.map_err(|error| failed(&path, &error))?;
-        let shared = Arc::clone(&self.shared);
-        let content = Content::Written(BufWriter::with_capacity(BUFFER_BYTES, file));
+        File::create_new(&path).map_err(|error| failed(&path, &error))?;
+        let unopened = UnopenedFile { path: path.clone(), read_bytes: 0 };
+        let (shared, content) =
+            (Arc::clone(&self.shared), Content::Written(BufWriter::with_capacity(BUFFER_BYTES, unopened)));
         Ok(Box::new(TemporaryFile { shared, path, content, written: 0, granted: 0, space: None }))
     }
 }
@@ -94,8 +91,8 @@ impl Shared {
         let within = |granted: u64| granted.checked_add(bytes).filter(|sum| *sum <= limit);
         if self.granted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
             let message = format!(
-                "The temporary files of this node's sorts and groups have reached their limit of {} MiB. Retry when \
-                 other commands have finished, or use an index for the sort",
+                "The temporary files of this node's sorts and groups have reached their limit of {} MiB. Sort by an \
+                 index, pass fewer or smaller documents to the stage, or run fewer such commands at a time",
                 limit / mebibyte
             );
             return Err(Error::new(Code::OUT_OF_DISK_SPACE, message));
@@ -124,46 +121,86 @@ struct TemporaryFile {
     written: u64,
     /// What the file has taken from the limit.
     granted: u64,
-    /// The disk space for its next writes, and the size of the file at which that is used up.
-    space: Option<(DiskReservation, u64)>,
+    /// The disk space for the granted bytes that are not written yet.
+    space: Option<DiskReservation>,
 }
 
 enum Content {
-    Written(BufWriter<File>),
-    Read(BufReader<File>),
-    /// Between the two, and after an error.
+    Written(BufWriter<UnopenedFile>),
+    Finished(UnopenedFile),
+    Read(BufReader<UnopenedFile>),
+    /// Between two of the others, and after an error.
     Closed,
 }
 
+/// A file that is opened for each write and each read.
+struct UnopenedFile {
+    path: PathBuf,
+    read_bytes: u64,
+}
+
+impl Write for UnopenedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        File::options().append(true).open(&self.path)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Read for UnopenedFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut file = File::open(&self.path)?;
+        file.seek(SeekFrom::Start(self.read_bytes))?;
+        file.read(buffer).inspect(|count| self.read_bytes += *count as u64)
+    }
+}
+
 impl TemporaryFile {
-    /// The file for reading, from its start.
-    fn reader(&mut self) -> std::io::Result<&mut BufReader<File>> {
+    fn end_writing(&mut self) -> io::Result<()> {
         self.content = match std::mem::replace(&mut self.content, Content::Closed) {
             Content::Written(writer) => {
-                let mut file = writer.into_inner().map_err(std::io::IntoInnerError::into_error)?;
-                file.seek(SeekFrom::Start(0))?;
-                Content::Read(BufReader::with_capacity(BUFFER_BYTES, file))
+                self.shared.give_back(self.granted.saturating_sub(self.written));
+                (self.granted, self.space) = (self.granted.min(self.written), None);
+                Content::Finished(writer.into_inner().map_err(io::IntoInnerError::into_error)?)
             }
+            other => other,
+        };
+        Ok(())
+    }
+
+    /// The file for reading, from its start.
+    fn reader(&mut self) -> io::Result<&mut BufReader<UnopenedFile>> {
+        self.end_writing()?;
+        self.content = match std::mem::replace(&mut self.content, Content::Closed) {
+            Content::Finished(file) => Content::Read(BufReader::with_capacity(BUFFER_BYTES, file)),
             other => other,
         };
         match &mut self.content {
             Content::Read(reader) => Ok(reader),
-            _ => Err(std::io::Error::other("the file failed before")),
+            _ => Err(io::Error::other("the file failed before")),
         }
     }
 
-    fn read_record(&mut self) -> std::io::Result<Option<Vec<u8>>> {
+    fn read_record(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let (written, damaged) = (self.written, |what| io::Error::new(ErrorKind::InvalidData, what));
         let reader = self.reader()?;
-        let mut head = [0; HEAD_BYTES];
-        match reader.read_exact(&mut head) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
-            result => result?,
+        if reader.fill_buf()?.is_empty() {
+            let is_whole = reader.get_ref().read_bytes == written;
+            return if is_whole { Ok(None) } else { Err(damaged("its end is missing")) };
         }
+        let mut head = [0; HEAD_BYTES];
+        reader.read_exact(&mut head)?;
         let [l0, l1, l2, l3, checksum @ ..] = head;
-        let mut record = vec![0; u32::from_le_bytes([l0, l1, l2, l3]) as usize];
+        let length = u32::from_le_bytes([l0, l1, l2, l3]);
+        if u64::from(length) > written {
+            return Err(damaged("a record is longer than the file"));
+        }
+        let mut record = vec![0; length as usize];
         reader.read_exact(&mut record)?;
         if crc32fast::hash(&record) != u32::from_le_bytes(checksum) {
-            return Err(std::io::Error::new(ErrorKind::InvalidData, "a record has another checksum"));
+            return Err(damaged("a record has another checksum"));
         }
         Ok(Some(record))
     }
@@ -175,27 +212,26 @@ impl SpillFile for TemporaryFile {
             let message = "A group or a row of more than 4 GiB cannot be written to a temporary file";
             Error::new(Code::EXCEEDED_MEMORY_LIMIT, message)
         })?;
-        self.written += (HEAD_BYTES + record.len()) as u64;
-        if self.written > self.granted {
-            let more = (self.written - self.granted).next_multiple_of(GRANT_BYTES);
-            self.shared.grant(more)?;
-            self.granted += more;
-        }
-        if self.space.as_ref().is_none_or(|(_, end)| self.written > *end) {
-            self.space = None;
-            self.space = Some((
-                self.shared.reserve(u64::from(len) + RESERVATION_BYTES)?,
-                self.written + RESERVATION_BYTES,
-            ));
-        }
         let Content::Written(writer) = &mut self.content else {
-            return Err(Error::new(Code::INTERNAL_ERROR, "A temporary file was written after it was read"));
+            return Err(Error::new(Code::INTERNAL_ERROR, "A temporary file was written after its end"));
         };
+        let end = self.written + (HEAD_BYTES + record.len()) as u64;
+        if end > self.granted {
+            let more = (end - self.granted).next_multiple_of(GRANT_BYTES);
+            self.shared.grant(more)?;
+            (self.granted, self.space) = (self.granted + more, None);
+            self.space = Some(self.shared.reserve(self.granted - self.written)?);
+        }
+        self.written = end;
         let written = writer
             .write_all(&len.to_le_bytes())
             .and_then(|()| writer.write_all(&crc32fast::hash(record).to_le_bytes()))
             .and_then(|()| writer.write_all(record));
         written.map_err(|error| failed(&self.path, &error))
+    }
+
+    fn finish(&mut self) -> base::Result<()> {
+        self.end_writing().map_err(|error| failed(&self.path, &error))
     }
 
     fn next_record(&mut self) -> base::Result<Option<Vec<u8>>> {
@@ -213,7 +249,7 @@ impl Drop for TemporaryFile {
 }
 
 /// The error of a command whose temporary file failed.
-fn failed(path: &Path, error: &std::io::Error) -> Error {
+fn failed(path: &Path, error: &io::Error) -> Error {
     let code = match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Code::OUT_OF_DISK_SPACE,
         _ => Code::INTERNAL_ERROR,
@@ -244,14 +280,28 @@ mod tests {
         for record in &records {
             file.append(record).expect("appends");
         }
+        assert_eq!(files.bytes(), GRANT_BYTES);
+        let bytes: usize = records.iter().map(|record| HEAD_BYTES + record.len()).sum();
         for record in records {
             assert_eq!(file.next_record(), Ok(Some(record)));
         }
         assert_eq!(file.next_record(), Ok(None));
         assert!(file.append(&[1]).is_err(), "reading ends writing");
-        assert_eq!((entries(&directory), files.bytes()), (1, GRANT_BYTES));
+        assert_eq!((entries(&directory), files.bytes()), (1, bytes as u64));
         drop(file);
         assert_eq!((entries(&directory), files.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn a_file_that_has_lost_whole_records_is_an_error() {
+        let (_folder, directory, files) = open(u64::MAX);
+        let mut file = files.create().expect("creates");
+        [[1; 8], [2; 8]].iter().try_for_each(|record| file.append(record)).expect("appends");
+        file.finish().expect("finishes");
+        let opened = File::options().write(true).open(directory.path().join("temporary/0"));
+        opened.and_then(|file| file.set_len(16)).expect("truncates");
+        assert_eq!(file.next_record(), Ok(Some(vec![1; 8])));
+        assert!(file.next_record().is_err());
     }
 
     #[test]

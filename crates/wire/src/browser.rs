@@ -148,7 +148,9 @@ impl BrowserRequest {
 
     /// Runs a command of a SASL conversation, and returns the payload of its reply.
     async fn sasl_step(&self, database: &str, command: Document) -> Result<String> {
-        let reply = DocBuf::from_validated(self.execute(request_of(database, command)?).await?.into_body());
+        let reply = DocBuf::from_validated(
+            self.execute(request_of(database, command)?, base::MemoryAccount::default()).await?.into_body(),
+        );
         match reply.as_doc().get("errmsg").and_then(|message| message.as_str()) {
             Some(message) => Err(Error::new(Code::AUTHENTICATION_FAILED, message)),
             None => Ok(String::from_utf8_lossy(payload(&reply)).into_owned()),
@@ -162,7 +164,7 @@ impl BrowserRequest {
             let (request, memory) = blocking(Box::new(move || (parse(&text, &memory), memory))).await?;
             let request = request?;
             memory.set_allocated(request.body.bytes().len());
-            let body = DocBuf::from_validated(self.execute(request).await?.into_body());
+            let body = DocBuf::from_validated(self.execute(request, memory.account()).await?.into_body());
             memory.set_allocated(TEXT_COPIES * body.bytes().len());
             let text = blocking(Box::new(move || json::canonical(body.as_doc()))).await?;
             memory.set_allocated(text.capacity());
@@ -170,13 +172,13 @@ impl BrowserRequest {
         })
     }
 
-    async fn execute(&self, request: Request) -> Result<Reply> {
+    async fn execute(&self, request: Request, account: base::MemoryAccount) -> Result<Reply> {
         let BrowserRequest { state, client, interrupt: left } = self;
         let body = request.body.clone();
         let is_write = outlives_client(body.as_raw());
         let interrupt = &if is_write { Interrupt::new() } else { left.clone() };
         let mut command =
-            Box::pin(dispatch::start(state, client, Arc::new(request), String::new(), interrupt));
+            Box::pin(dispatch::start(state, client, Arc::new(request), String::new(), interrupt, account));
         let mut running = Box::pin(async {
             tokio::select! {
                 outcome = &mut command => outcome,

@@ -133,7 +133,9 @@ impl Connection {
 
     /// Reads the next message. Returns `None` if the client has disconnected or the node is shutting down.
     async fn read_message(&mut self) -> Result<Option<Bytes>, CloseReason> {
-        let mut overdue = pin!(transfer::overdue(self.state.settings.memory));
+        let budget = self.state.settings.memory;
+        self.memory = budget.charging(budget.open_account()).reservation();
+        let mut overdue = pin!(transfer::overdue(budget));
         loop {
             let missing = match self.missing_bytes() {
                 Ok(0) => return Ok(Some(self.take_message()?)),
@@ -327,14 +329,20 @@ impl Connection {
         request: &Arc<Request>,
         default_database: String,
     ) -> Result<Option<Outcome>, CloseReason> {
-        let Connection { state, client, stream, buffer, departure, .. } = self;
+        let Connection { state, client, stream, buffer, departure, memory, .. } = self;
         let body = request.body.as_raw();
         if departure.is_some() && !request.more_to_come && !outlives_client(body) {
             return Ok(None);
         }
         let interrupt = Interrupt::new();
-        let mut running =
-            pin!(dispatch::start(state, client, Arc::clone(request), default_database, &interrupt));
+        let mut running = pin!(dispatch::start(
+            state,
+            client,
+            Arc::clone(request),
+            default_database,
+            &interrupt,
+            memory.account()
+        ));
         let ahead = state.settings.memory.reservation();
         let mut watching = pin!(wait_for_disconnect(stream, buffer, &ahead));
         if departure.is_none() {

@@ -8,7 +8,9 @@ mod stream_labels;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::{Code, Error, Interrupt, Reservation, Result};
+use base::{Code, Error, Interrupt, MemoryAccount, Reservation, Result};
+use document::Value;
+use document::memory::decoded_bytes;
 use protocol::message::Request;
 use protocol::reply::{Effects, Reply, is_retryable_write_error};
 use protocol::value::is_truthy;
@@ -54,11 +56,12 @@ pub(crate) fn start<'s>(
     request: Arc<Request>,
     default_database: String,
     interrupt: &Interrupt,
+    account: MemoryAccount,
 ) -> impl Future<Output = Option<Outcome>> + use<'s> {
     let command = {
         let (state, client, interrupt) = (Arc::clone(state), Arc::clone(client), interrupt.clone());
-        |offload| async move {
-            let control = Control { interrupt, offload, started: state.clock.monotonic() };
+        move |offload| async move {
+            let control = Control { interrupt, account, offload, started: state.clock.monotonic() };
             run(&state, &client, &request, &default_database, control).await
         }
     };
@@ -274,14 +277,22 @@ async fn check_and_run<'r>(call: &Call<'r>, authorized: &mut Authorized<'r>) -> 
 
 /// Reserves memory for the parsed form of a command.
 fn reserve_parsed(call: &Call<'_>) -> Result<Reservation> {
-    let memory = call.state.settings.memory.reservation();
-    let bytes = match call.spec.name {
+    let memory = call.reservation();
+    let (message_bytes, decoded_bytes) =
+        (call.message().len(), || decoded_bytes(&Value::Document(call.body())));
+    memory.grow(match call.spec.name {
         // The documents of an insert are not parsed.
         "insert" => 0,
-        "bulkWrite" => bulk_write::parsed_bytes(call)?,
-        _ => call.message().len(),
-    };
-    memory.grow(PARSED_FACTOR * bytes)?;
+        "bulkWrite" => PARSED_FACTOR * bulk_write::parsed_bytes(call)?,
+        // A pipeline is decoded as a whole. An explanation has the command once more, and sends it to the shards.
+        "aggregate" if message_bytes > SERVED_COMMAND_BYTES_MAX => {
+            decoded_bytes().max(PARSED_FACTOR * message_bytes)
+        }
+        "explain" if message_bytes > SERVED_COMMAND_BYTES_MAX => {
+            (3 * decoded_bytes()).max(PARSED_FACTOR * message_bytes)
+        }
+        _ => PARSED_FACTOR * message_bytes,
+    })?;
     Ok(memory)
 }
 

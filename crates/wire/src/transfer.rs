@@ -17,12 +17,12 @@ const TRANSFER_TIME_SHORT: Duration = Duration::from_secs(10);
 /// How many times as long it may take otherwise.
 const TRANSFER_PERIODS: u32 = 60;
 
-/// Reserves memory for a message of `bytes`. Waits for it, but not for long.
+/// Reserves memory for a message of `bytes`. Waits for it if the budget is large enough, but not for long.
 pub(crate) async fn reserve(memory: &Reservation, bytes: usize) -> Result<()> {
     let mut attempts = MEMORY_WAIT.as_millis() / RETRY_PAUSE.as_millis();
     loop {
         match memory.set(bytes) {
-            Err(_) if attempts > 0 => attempts -= 1,
+            Err(_) if attempts > 0 && memory.could_hold(bytes) => attempts -= 1,
             outcome => return outcome,
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -75,6 +75,22 @@ struct Origins {
     offset: usize,
 }
 
+/// Whether a batch is the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    /// More rows may follow.
+    More,
+    /// No rows follow.
+    Done,
+}
+
+impl Flow {
+    /// `Done` if the condition holds.
+    pub fn done_if(is_done: bool) -> Flow {
+        if is_done { Flow::Done } else { Flow::More }
+    }
+}
+
 /// The failure of one row of a batch. The rows before it have their results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RowError {

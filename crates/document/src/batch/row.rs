@@ -63,6 +63,15 @@ impl Row {
         }
     }
 
+    /// See [`DocBuf::unshare`].
+    pub(crate) fn unshare(&mut self) {
+        match self {
+            Row::Raw(bytes) => bytes.unshare(),
+            Row::Tree(_) => {}
+            Row::Annotated(annotated) => annotated.row.unshare(),
+        }
+    }
+
     /// The document's bytes, for a reply. They have no metadata.
     ///
     /// Errors: `BSONObjectTooLarge` (10334) past the size of an internal document.

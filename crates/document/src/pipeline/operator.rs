@@ -15,6 +15,7 @@ use std::task::{Poll, Waker};
 use base::{Error, Result};
 
 use super::stage::{Stage, Step};
+pub use crate::batch::Flow;
 use crate::batch::{Batch, Row};
 use crate::context::EvalContext;
 
@@ -42,22 +43,6 @@ pub type Tree<C> = Box<dyn Operator<C>>;
 /// The result of [`Operator::next`].
 pub type NextBatch<'a, C> =
     Pin<Box<dyn Future<Output = Result<(Batch, Flow), <C as Context>::Error>> + Send + 'a>>;
-
-/// Whether a batch is the last one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flow {
-    /// More rows may follow.
-    More,
-    /// No rows follow.
-    Done,
-}
-
-impl Flow {
-    /// `Done` if the condition holds.
-    pub fn done_if(is_done: bool) -> Flow {
-        if is_done { Flow::Done } else { Flow::More }
-    }
-}
 
 /// The input of an operator. It is dropped with its last batch, which frees its memory and closes its cursors.
 pub struct Input<C: Context>(Option<Tree<C>>);
@@ -180,8 +165,10 @@ impl<C: Context> Apply<C> {
             } else if self.steps[at].is_done() || (at == 0 && self.input.is_done()) {
                 self.input.close();
                 self.steps.drain(..at);
-                (at, self.has_ended) = (0, true);
-                self.steps[at].end_input(cx)?;
+                (at, self.has_ended) = (0, self.steps[0].end_input(cx)? == Flow::Done);
+                if !self.has_ended {
+                    break;
+                }
             } else if has_passed_on {
                 break;
             } else if at == 0 {

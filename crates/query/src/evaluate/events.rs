@@ -62,12 +62,6 @@ impl Events {
         }
     }
 
-    pub(super) fn replace(&mut self, state: &ShardState, old: &DocBuf, new: &DocBuf) {
-        if self.is_on {
-            self.push(self.list.len() as u64, updated(state, old, new, &Reach::Whole));
-        }
-    }
-
     pub(super) fn delete(&mut self, state: &ShardState, old: &DocBuf) {
         if self.is_on {
             self.push(self.list.len() as u64, of_stored(state, old, Change::Delete));

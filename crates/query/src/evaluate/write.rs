@@ -30,7 +30,7 @@ use super::{
     Stop, WriteContext, WriteOp, WriteRequest, split,
 };
 use crate::encoding::{self, Count, StoredDocument};
-use crate::series::{place, with_sorted_source};
+use crate::series::place;
 use crate::state::{Origin, ShardState};
 
 pub(super) fn evaluate(
@@ -381,9 +381,6 @@ impl Writer<'_> {
                 Effect::Matched => None,
                 Effect::Changed(new) => Some(new),
             };
-            let sorted = new.as_ref().and_then(|new| with_sorted_source(&self.maintainer.state.options, new));
-            let is_reordered = sorted.is_some();
-            let new = if is_reordered { sorted.filter(|sorted| sorted.bytes() != old.bytes()) } else { new };
             matched += 1;
             if let Some(new) = &new {
                 check_updated(key, new, self.cx.cluster_version)?;
@@ -393,10 +390,7 @@ impl Writer<'_> {
                     self.moved.borrow_mut().push(new.clone());
                 } else {
                     self.maintainer.replace(scratch, key, &old, new, &touched)?;
-                    match is_reordered {
-                        true => scratch.events.replace(self.maintainer.state, &old, new),
-                        false => scratch.events.update(self.maintainer.state, &old, new, update),
-                    }
+                    scratch.events.update(self.maintainer.state, &old, new, update);
                 }
                 modified += 1;
             }

@@ -242,11 +242,16 @@ impl ShardRead {
             };
             let origins: Vec<usize> = (0..batch.len()).map(|row| batch.origin(row)).collect();
             self.ready.reserve(origins.len());
+            // Each document that was fetched by its key keeps another block in memory.
+            let keeps_blocks = self.cx.counters.returned >= Batch::ROWS_MAX as u64
+                && !matches!(self.cx.plan.access, Access::Collection { .. });
             for (row, origin) in batch.into_rows().into_iter().zip(origins) {
-                self.ready.push_back((
-                    if self.is_annotated { Row::into_message(row)? } else { row.into_docbuf()? },
-                    origin,
-                ));
+                let mut document =
+                    if self.is_annotated { Row::into_message(row)? } else { row.into_docbuf()? };
+                if keeps_blocks {
+                    document.unshare();
+                }
+                self.ready.push_back((document, origin));
             }
         }
         Ok(Progress::Full)

@@ -260,7 +260,10 @@ impl Scan {
             if rows.len == 0 && rows.yields != Yield::Nothing {
                 rows.batch = Batch::with_capacity(selected.len());
             }
-            let mut consumed = 0;
+            // A few matches are copied, so that whoever keeps them does not keep their blocks.
+            let matched_bytes: usize =
+                selected.iter().map(|row| documents[*row as usize].bytes().len()).sum();
+            let (is_sparse, mut consumed) = (2 * matched_bytes < bytes, 0);
             for &row in selected.iter() {
                 let (row, document) = (row as usize, &documents[row as usize]);
                 let Some(pair) = pairs.get(row) else { break };
@@ -271,7 +274,14 @@ impl Scan {
                     && !repeats.came_earlier(pair.key, DocRef::Raw(*document))
                 {
                     let keys = RowKeys { document: pair.key, branch, ..RowKeys::default() };
-                    rows.add(cx, keys, || DocBuf::from_validated(pair.shared(document.bytes())));
+                    rows.add(cx, keys, || {
+                        let bytes = document.bytes();
+                        DocBuf::from_validated(if is_sparse {
+                            Bytes::copy_from_slice(bytes)
+                        } else {
+                            pair.shared(bytes)
+                        })
+                    });
                     *misses = 0;
                     if rows.len >= wanted {
                         cx.counters.count_documents(consumed as u64, through_index);

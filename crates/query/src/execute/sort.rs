@@ -35,6 +35,8 @@ pub(super) struct Sort {
     options: SortOptions,
     documents: ExternalSort<Sorted>,
     added: u64,
+    /// Whether the documents are ready to be returned.
+    is_finished: bool,
     per_value: Option<PerValue>,
 }
 
@@ -95,6 +97,7 @@ impl Sort {
             options,
             documents,
             added: 0,
+            is_finished: false,
             per_value,
         })
     }
@@ -155,7 +158,7 @@ impl Sort {
         if !self.options.keeps_view {
             cx.finish_reading();
         }
-        self.documents.finish()
+        Ok(())
     }
 
     fn drain(&mut self, cx: &mut ShardContext, wanted: usize) -> Result<(Batch, Flow)> {
@@ -189,7 +192,8 @@ impl Operator<ShardContext> for Sort {
                     self.end_input(cx)?;
                 }
             }
-            Ok(self.drain(cx, wanted)?)
+            self.is_finished = self.is_finished || self.documents.finish(cx.eval())? == Flow::Done;
+            Ok(if self.is_finished { self.drain(cx, wanted)? } else { (Batch::default(), Flow::More) })
         })
     }
 
@@ -245,7 +249,7 @@ impl Operator<ShardContext> for Fetch {
 impl PerValue {
     /// Keeps a document if it is the best of its value so far. Returns it if it must be sorted like any other: if the path has
     /// an array, or if there is no room for it.
-    fn offer(&mut self, sorted: Sorted, collation: &Collation) -> Result<Option<Sorted>> {
+    fn offer(&mut self, mut sorted: Sorted, collation: &Collation) -> Result<Option<Sorted>> {
         let mut value = Value::Document(sorted.document.as_doc());
         for part in self.path.parts() {
             value = match value {
@@ -259,13 +263,19 @@ impl PerValue {
         let (used, bytes) = (self.memory.used(), sorted.memory_bytes() + self.value.len());
         match self.best.get_mut(&self.value) {
             Some(best) if (sorted.rank > best.rank) != self.wants_last => {}
-            _ if used + bytes > PER_VALUE_BYTES_MAX => return Ok(Some(sorted)),
+            // A lack of memory is left to the sort, which spills or reports it.
+            _ if used + bytes > PER_VALUE_BYTES_MAX
+                || self.memory.set_spillable(used + bytes) != Ok(true) =>
+            {
+                return Ok(Some(sorted));
+            }
             Some(best) => {
                 self.memory.set(used + sorted.memory_bytes() - best.memory_bytes())?;
+                sorted.unshare();
                 *best = sorted;
             }
             None => {
-                self.memory.grow(bytes)?;
+                sorted.unshare();
                 self.best.insert(self.value.clone(), sorted);
             }
         }
@@ -277,6 +287,10 @@ impl SortItem for Sorted {
     fn memory_bytes(&self) -> usize {
         let keys = self.rank.sort_key.len() + self.rank.document_key.len();
         keys + self.document.bytes().len() + size_of::<Sorted>()
+    }
+
+    fn unshare(&mut self) {
+        self.document.unshare();
     }
 
     fn write(&self, record: &mut Vec<u8>) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Sorts the fields of a measurement's source by their names, at every depth, as MongoDB does. Arrays keep their order.
+//! Sorts the fields of a new measurement's source by their names, at every depth, as MongoDB does. Arrays keep their order. An
+//! update stores a source as it was written.
 
 use catalog::CollectionOptions;
 use document::value::RawElement;

@@ -185,8 +185,21 @@ impl Cluster {
     ) -> EvalContext {
         let mut variables = read.parse_variables();
         variables.text_fields = place.and_then(Place::text_fields);
-        let spill = self.spill.filter(|_| !read.memory_only);
-        self.eval_context(cx, variables).with_spill(spill)
+        self.eval_context(cx, variables).with_spill(self.spill_area(read))
+    }
+
+    /// The most bytes of documents in a batch. Only the smallest budgets lack room for a client's largest batch. A read without a
+    /// cursor gets that in any case, because it would lose the other documents.
+    pub(crate) fn batch_bytes_max(&self, has_cursor: bool) -> usize {
+        /// Several batches of one read are on their way at a time.
+        const BATCHES_IN_BUDGET: usize = 8;
+        let budget = self.memory.bytes_max().filter(|_| has_cursor).unwrap_or(usize::MAX);
+        (budget / BATCHES_IN_BUDGET).min(base::limits::BATCH_BYTES_MAX)
+    }
+
+    /// Where a read may put what does not fit into memory.
+    pub(crate) fn spill_area(&self, read: &ReadSpec) -> Option<&'static dyn SpillArea> {
+        self.spill.filter(|_| !read.memory_only)
     }
 
     /// The context in which a command's expressions are evaluated.
@@ -196,11 +209,16 @@ impl Cluster {
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
         let now = bson::DateTime::from_millis(wall_ms);
         let context = EvalContext::new(now, cluster_time).with_seed(seed).with_variables(variables);
-        context.with_interrupt(cx.interrupt.clone()).with_budget(self.memory)
+        context.with_interrupt(cx.interrupt.clone()).with_budget(self.memory_of(cx))
     }
 
     /// A command's variables for parsing its parts.
     pub(crate) fn parse_context(&self, cx: &OperationContext, variables: Variables) -> Variables {
-        variables.for_operation(cx.interrupt.clone(), self.memory)
+        variables.for_operation(cx.interrupt.clone(), self.memory_of(cx))
+    }
+
+    /// The node's budget, for the reservations of an operation.
+    pub(crate) fn memory_of(&self, cx: &OperationContext) -> MemoryBudget {
+        self.memory.charging(cx.account)
     }
 }

@@ -89,6 +89,8 @@ pub struct OperationContext {
     pub found: Option<Box<Found>>,
     /// Whether it writes documents without validating them (`bypassDocumentValidation`).
     pub bypasses_validator: bool,
+    /// Whether its inserts are copies of stored documents, which keep their bytes (`bypassEmptyTsReplacement`).
+    pub inserts_copies: bool,
     /// Which replicas may execute it, if it is a read.
     pub reads: ReadPreference,
     /// Where this node executes it, if it is a read.
@@ -103,6 +105,8 @@ pub struct OperationContext {
     pub inputs: Option<Arc<Vec<Namespace>>>,
     /// Cancels the operation: when the client disconnects, the deadline passes, or the operation is killed.
     pub interrupt: Interrupt,
+    /// The account to which its memory is charged.
+    pub account: base::MemoryAccount,
     /// Moves the operation to the query threads, and collects the statistics of its plans.
     pub offload: Offload,
 }

@@ -70,7 +70,7 @@ impl Cursors {
         cursor: Option<Cursor>,
         batch: Vec<DocBuf>,
     ) -> Result<CursorReply> {
-        let memory = self.reserve(&batch)?;
+        let memory = self.reserve(cx, &batch)?;
         let cursor = cursor.map(|cursor| self.open(cx, namespace.clone(), cursor)).transpose()?;
         if let Some(cursor) = cursor {
             self.transactions.add_cursor(cx, cursor)?;
@@ -137,7 +137,7 @@ impl Cursors {
         more: Result<bool>,
         read_time: Option<Timestamp>,
     ) -> Result<CursorReply> {
-        let filled = more.and_then(|more| self.reserve(&batch).map(|memory| (more, memory)));
+        let filled = more.and_then(|more| self.reserve(cx, &batch).map(|memory| (more, memory)));
         let (more, memory) = filled.inspect_err(|_| self.registry.finish(command.cursor))?;
         let resume_token =
             if let Cursor::Changes(stream) = &open.cursor.rest { Some(stream.token()) } else { None };
@@ -166,8 +166,8 @@ impl Cursors {
     }
 
     /// Reserves the memory of the documents in a reply. Fails with `ExceededMemoryLimit` (146).
-    fn reserve(&self, batch: &[DocBuf]) -> Result<Reservation> {
-        let memory = self.cluster.memory.reservation();
+    fn reserve(&self, cx: &OperationContext, batch: &[DocBuf]) -> Result<Reservation> {
+        let memory = self.cluster.memory_of(cx).reservation();
         memory.grow(batch.iter().map(|document| document.bytes().len()).sum())?;
         Ok(memory)
     }

@@ -126,7 +126,7 @@ impl ShardService {
         };
         let view =
             self.view_of(cx, members, Footprint::Reads(&parse)).await?.ok_or_else(|| gone(&members.first))?;
-        let (mut matches, memory) = (Vec::new(), self.cluster.memory.reservation());
+        let (mut matches, memory) = (Vec::new(), self.cluster.memory_of(cx).reservation());
         for (_, target) in targets {
             let request = self.cluster.parse_read(cx, Some(&members.first), target)?;
             let mut read = self.start_on(cx, members, &view, request, Output::default())?;

@@ -22,7 +22,7 @@ pub(crate) mod definition;
 pub(crate) mod directory;
 mod disk_space;
 mod drive;
-mod expire;
+pub(crate) mod expire;
 mod explain;
 mod explain_change;
 mod find_and_modify;
@@ -289,6 +289,7 @@ impl ShardService {
         let cx = OperationContext {
             deadline: request.timeout_ms.map(|left| now + Duration::from_millis(left)),
             interrupt,
+            account: self.cluster.memory.open_account(),
             offload,
             session: request.session,
             txn_number: request.txn_number,

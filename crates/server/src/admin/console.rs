@@ -151,7 +151,7 @@ impl Console {
         let running = view.running().filter(|running| !running.state.is_stopping());
         let state = &running.ok_or_else(Refusal::unavailable)?.state;
         let browser = BrowserRequest::new(state.clone(), connection.peer, connection.local)?;
-        let memory = state.memory().reservation();
+        let memory = state.memory().charging(state.memory().open_account()).reservation();
         let resume = || self.sessions.find(&head.headers, view.now()).filter(|login| browser.resume(login));
         match (head.uri.path(), &head.method) {
             ("/api/session", &Method::GET) => Ok(self.session(resume().as_ref(), None)),

@@ -71,6 +71,7 @@ impl Foundation {
         founding::clear_directory(&settings, &mut directory)?;
         let warnings = Arc::new(Warnings::default());
         surroundings::check_directory(&settings.data, &warnings);
+        surroundings::check_memory(settings.cache_bytes, settings.request_memory, &warnings);
         let clock = Arc::new(HybridClock::new(Arc::new(SystemClock::default())));
         let view = Arc::new(NodeView::new(clock.clone()));
         let clients = bind(settings.listen).await?;

@@ -67,6 +67,8 @@ pub(crate) struct Call<'a> {
 pub(crate) struct Control {
     /// Cancels the request.
     pub(crate) interrupt: Interrupt,
+    /// The account to which the memory of the request is charged.
+    pub(crate) account: base::MemoryAccount,
     /// Moves the request to the query threads.
     pub(crate) offload: Offload,
     /// When the request was complete.
@@ -117,6 +119,7 @@ impl<'a> Call<'a> {
         let mut call =
             Call::read(state, client, spec, request.body.bytes(), request.body.as_raw(), default_database)?;
         call.context.interrupt = control.interrupt;
+        call.context.account = control.account;
         call.context.offload = control.offload;
         call.authority = authority;
         call.sequences = &request.sequences;
@@ -213,6 +216,8 @@ impl<'a> Call<'a> {
         self.observe_cluster_time();
         self.write_concern = self.read_write_concern()?;
         self.read_session()?;
+        self.context.inserts_copies =
+            self.spec.writes && self.fields.bool("bypassEmptyTsReplacement") == Some(true);
         self.context.bypasses_validator =
             self.spec.writes && self.fields.bool("bypassDocumentValidation") == Some(true);
         self.context.connection = self.client.id;
@@ -473,6 +478,11 @@ impl<'a> Call<'a> {
             values = command_variables(given.as_doc(), &context.with_variables(values))?;
         }
         values.encode()
+    }
+
+    /// A new reservation in the account of this request.
+    pub(crate) fn reservation(&self) -> base::Reservation {
+        self.state.settings.memory.charging(self.context.account).reservation()
     }
 
     /// The context for expressions that are evaluated in this crate instead of the router.

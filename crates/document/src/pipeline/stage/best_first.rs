@@ -5,7 +5,7 @@
 use base::Result;
 
 use super::sorter::Sorter;
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::value::Value;
@@ -29,9 +29,9 @@ impl BestFirst {
         self.sorter.add(key, row, cx)
     }
 
-    /// Ends the input. Must be called once, before [`BestFirst::next_row`].
-    pub(super) fn finish(&mut self) -> Result<()> {
-        self.sorter.finish()
+    /// See [`Sorter::finish`].
+    pub(super) fn finish(&mut self, cx: &EvalContext) -> Result<Flow> {
+        self.sorter.finish(cx)
     }
 
     /// The next row with its score.

@@ -13,7 +13,7 @@ use super::granularity::Granularity;
 use super::group::{GroupField, check_group};
 use super::sorter::Sorter;
 use super::{RowStep, Stage};
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::number::Numeric;
@@ -249,8 +249,8 @@ impl RowStep for BucketAutoStep {
         Ok(None)
     }
 
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
-        self.sorter.finish()
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        self.sorter.finish(cx)
     }
 
     fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {

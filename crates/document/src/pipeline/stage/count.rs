@@ -4,7 +4,7 @@ use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
 use super::{Stage, Step};
-use crate::batch::{Batch, Row};
+use crate::batch::{Batch, Flow, Row};
 use crate::context::{EvalContext, Variables};
 use crate::number::Numeric;
 use crate::value::Value;
@@ -44,9 +44,9 @@ impl Step for CountStep {
         cx.step(1)
     }
 
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
+    fn end_input(&mut self, _: &EvalContext) -> Result<Flow> {
         self.has_ended = true;
-        Ok(())
+        Ok(Flow::Done)
     }
 
     fn next(&mut self, _: usize, _: &EvalContext) -> Result<Option<Batch>> {

@@ -12,7 +12,7 @@ use super::best_first::BestFirst;
 use super::queue::RowQueue;
 use super::rank::ranked;
 use super::score::{Normalization, ScoreRange, to_score};
-use crate::batch::Row;
+use crate::batch::{Batch, Flow, Row};
 use crate::context::EvalContext;
 use crate::expression::Operand;
 use crate::metadata::{Metadata, MetadataField};
@@ -163,14 +163,15 @@ impl RowStep for FuseStep {
         Ok(None)
     }
 
-    fn end_input(&mut self, cx: &EvalContext) -> Result<()> {
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
         let held = cx.memory.used();
         cx.set_metadata(None);
-        while let Some(row) = self.waiting.pop(cx)? {
+        for _ in 0..Batch::ROWS_MAX {
+            let Some(row) = self.waiting.pop(cx)? else { return self.best.finish(cx) };
             self.add(row.into_tree(), cx)?;
             cx.memory.set(held)?;
         }
-        self.best.finish()
+        Ok(Flow::More)
     }
 
     fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {

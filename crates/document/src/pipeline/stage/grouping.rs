@@ -11,7 +11,7 @@ mod transfer;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use base::{Code, Error, Reservation, Result, limits};
+use base::{Code, Error, Reservation, Result};
 use bson::Bson;
 
 use self::table::GroupTable;
@@ -20,7 +20,7 @@ use super::group::{Group, GroupField, check_group};
 use super::sorter::Sorter;
 use super::step::Output;
 use super::{Part, Step};
-use crate::batch::{Batch, Row};
+use crate::batch::{Batch, Flow, Row};
 use crate::context::EvalContext;
 use crate::expression::Expression;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState};
@@ -46,7 +46,7 @@ struct Groups {
     table: Option<GroupTable>,
     /// The memory of the groups in the node's budget.
     reserved: Option<Reservation>,
-    /// Partial rows of groups that exceeded the memory limit, by the encoding of their keys.
+    /// Partial rows of groups that did not fit into memory, by the encoding of their keys.
     spilled: Option<Sorter>,
     /// The partial row after the last group that was merged from `spilled`.
     next_spilled: Option<(Vec<u8>, Row)>,
@@ -95,10 +95,7 @@ impl Groups {
     ) -> Result<T> {
         let table =
             self.table.get_or_insert_with(|| GroupTable::new(Arc::clone(&self.group), cx.collation()));
-        let mut account = |bytes| match bytes > limits::SORT_MEMORY_BYTES_MAX {
-            true => Ok(true),
-            false => cx.reserve(&mut self.reserved, bytes).map(|()| false),
-        };
+        let mut account = |bytes| cx.reserve_spillable(&mut self.reserved, bytes).map(|fits| !fits);
         let result = change(table, &mut account)?;
         if account(table.memory_bytes())? {
             self.spill(cx)?;
@@ -106,13 +103,10 @@ impl Groups {
         Ok(result)
     }
 
-    fn end_input(&mut self, cx: &EvalContext) -> Result<()> {
-        if let Some(mut sorter) = self.spilled.take() {
-            self.unload(&mut sorter, cx)?;
-            sorter.finish()?;
-            self.spilled = Some(sorter);
-        }
-        Ok(())
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        let Some(mut sorter) = self.spilled.take() else { return Ok(Flow::Done) };
+        self.unload(&mut sorter, cx)?;
+        self.spilled.insert(sorter).finish(cx)
     }
 
     /// Takes out the next group in memory. After the last one, their memory is freed.
@@ -229,9 +223,10 @@ impl Step for GroupStep {
         Ok(())
     }
 
-    fn end_input(&mut self, cx: &EvalContext) -> Result<()> {
-        self.output = Some(Output::default());
-        self.groups.end_input(cx)
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        let flow = self.groups.end_input(cx)?;
+        self.output = (flow == Flow::Done).then(Output::default);
+        Ok(flow)
     }
 
     fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>> {

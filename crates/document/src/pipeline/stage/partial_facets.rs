@@ -5,7 +5,7 @@
 use base::Result;
 
 use super::{Stage, Step};
-use crate::batch::{Batch, Row};
+use crate::batch::{Batch, Flow, Row};
 use crate::context::EvalContext;
 use crate::pipeline::accumulator::partial::invalid_partial;
 use crate::pipeline::router_stage::Facet;
@@ -14,6 +14,8 @@ use crate::value::{DocBuf, DocRef, DocWriter, Value};
 pub(super) struct PartialFacetsStep {
     /// The last step of each needs all rows, and the others hold none.
     pipelines: Vec<Vec<Box<dyn Step>>>,
+    /// The number of steps, over all pipelines, whose input has ended.
+    ended_steps: usize,
     /// The pipeline whose results come next. `None` until the input has ended.
     current: Option<usize>,
 }
@@ -34,6 +36,7 @@ impl PartialFacetsStep {
     pub(super) fn new(pipelines: &[Vec<Stage>]) -> PartialFacetsStep {
         PartialFacetsStep {
             pipelines: pipelines.iter().map(|stages| stages.iter().map(Stage::step).collect()).collect(),
+            ended_steps: 0,
             current: None,
         }
     }
@@ -53,9 +56,15 @@ impl Step for PartialFacetsStep {
         self.pipelines.iter_mut().try_for_each(|steps| feed(steps, batch.clone(), cx))
     }
 
-    fn end_input(&mut self, cx: &EvalContext) -> Result<()> {
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        for step in self.pipelines.iter_mut().flatten().skip(self.ended_steps) {
+            if step.end_input(cx)? == Flow::More {
+                return Ok(Flow::More);
+            }
+            self.ended_steps += 1;
+        }
         self.current = Some(0);
-        self.pipelines.iter_mut().flatten().try_for_each(|step| step.end_input(cx))
+        Ok(Flow::Done)
     }
 
     fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>> {

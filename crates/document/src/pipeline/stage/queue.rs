@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use base::{Code, Error, Reservation, Result, SpillFile, limits};
 
-use crate::batch::Row;
+use crate::batch::{Batch, Row};
 use crate::context::EvalContext;
 
 /// Rows in the order of their arrival. All rows are added before the first one is taken.
@@ -20,12 +20,15 @@ pub(super) struct RowQueue {
 
 impl RowQueue {
     /// Adds a row. Fails with code 292 if the rows exceed the memory limit and the context has no spill area.
-    pub(super) fn push(&mut self, stage: &str, row: Row, cx: &EvalContext) -> Result<()> {
+    pub(super) fn push(&mut self, stage: &str, mut row: Row, cx: &EvalContext) -> Result<()> {
         let bytes = row.memory_bytes();
-        if self.file.is_none() && self.memory_bytes + bytes <= limits::SORT_MEMORY_BYTES_MAX {
+        if self.file.is_none() && cx.reserve_spillable(&mut self.reserved, self.memory_bytes + bytes)? {
+            if self.rows.len() >= Batch::ROWS_MAX {
+                row.unshare();
+            }
             self.memory_bytes += bytes;
             self.rows.push_back(row);
-            return cx.reserve(&mut self.reserved, self.memory_bytes);
+            return Ok(());
         }
         let file = match &mut self.file {
             Some(file) => file,

@@ -10,7 +10,7 @@ use bson::{Bson, Document};
 
 use super::sorter::Sorter;
 use super::{Part, RowStep, Stage};
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::context::{EvalContext, Variables};
 use crate::metadata::MetadataField;
 use crate::number::arithmetic::{Numeric, Rounding};
@@ -106,8 +106,8 @@ impl RowStep for SampleStep {
         Ok(None)
     }
 
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
-        self.sorter.finish()
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        self.sorter.finish(cx)
     }
 
     fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {

@@ -7,7 +7,7 @@ use base::{Code, Error, Result};
 use super::sorter::Sorter;
 use super::step::Output;
 use super::{Stage, Step};
-use crate::batch::Batch;
+use crate::batch::{Batch, Flow};
 use crate::context::{EvalContext, Variables};
 use crate::sort::SortSpec;
 use crate::value::Value;
@@ -56,9 +56,10 @@ impl Step for SortStep {
         Ok(())
     }
 
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
-        self.output = Some(Output::default());
-        self.sorter.finish()
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        let flow = self.sorter.finish(cx)?;
+        self.output = (flow == Flow::Done).then(Output::default);
+        Ok(flow)
     }
 
     fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>> {

@@ -4,7 +4,7 @@
 
 use base::Result;
 
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::context::EvalContext;
 use crate::external_sort::{ExternalSort, SortItem, read_part, write_part};
 
@@ -52,6 +52,10 @@ impl SortItem for Entry {
         size_of::<Entry>() + self.key.len() + self.row.memory_bytes()
     }
 
+    fn unshare(&mut self) {
+        self.row.unshare();
+    }
+
     fn write(&self, record: &mut Vec<u8>) -> Result<()> {
         write_part(&self.key, record);
         record.extend_from_slice(&self.arrival.to_le_bytes());
@@ -94,9 +98,9 @@ impl Sorter {
         self.entries.spill(cx)
     }
 
-    /// Ends the input. Must be called once, before [`Sorter::next_row`].
-    pub(super) fn finish(&mut self) -> Result<()> {
-        self.entries.finish()
+    /// See [`ExternalSort::finish`].
+    pub(super) fn finish(&mut self, cx: &EvalContext) -> Result<Flow> {
+        self.entries.finish(cx)
     }
 
     /// The next row with its key.

@@ -5,7 +5,7 @@
 
 use base::{Error, Reservation, Result};
 
-use crate::batch::{Batch, Column, Row};
+use crate::batch::{Batch, Column, Flow, Row};
 use crate::context::EvalContext;
 
 /// A running stage. It must not be used after an error.
@@ -17,9 +17,10 @@ pub trait Step: Send {
     /// after the end of its input.
     fn next(&mut self, wanted: usize, cx: &EvalContext) -> Result<Option<Batch>>;
 
-    /// Ends the input. Called once, after [`Step::next`] has returned `None`.
-    fn end_input(&mut self, _cx: &EvalContext) -> Result<()> {
-        Ok(())
+    /// Ends the input, after [`Step::next`] has returned `None`. Each call does a bounded amount of work, so it is called until
+    /// it returns [`Flow::Done`]. Until then, the step has no rows.
+    fn end_input(&mut self, _cx: &EvalContext) -> Result<Flow> {
+        Ok(Flow::Done)
     }
 
     /// Whether no further input can change the result.
@@ -43,9 +44,9 @@ pub(super) trait RowStep: Send {
         Ok(None)
     }
 
-    /// Ends the input. Called once, before `next_held`.
-    fn end_input(&mut self, _cx: &EvalContext) -> Result<()> {
-        Ok(())
+    /// See [`Step::end_input`]. `next_held` follows.
+    fn end_input(&mut self, _cx: &EvalContext) -> Result<Flow> {
+        Ok(Flow::Done)
     }
 
     /// The next of the rows that it has held until the end of its input.
@@ -184,8 +185,9 @@ impl Step for RowByRow {
         Ok(batch.map(|batch| batch.with_origins(origins)))
     }
 
-    fn end_input(&mut self, cx: &EvalContext) -> Result<()> {
-        self.has_ended = true;
-        self.step.end_input(cx)
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        let flow = self.step.end_input(cx)?;
+        self.has_ended = flow == Flow::Done;
+        Ok(flow)
     }
 }

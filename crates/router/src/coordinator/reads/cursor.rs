@@ -41,6 +41,8 @@ struct Results {
     /// Rows that did not fit into the last batch.
     ready: VecDeque<Row>,
     computes: bool,
+    /// The most bytes of a batch for which the node has memory.
+    bytes_max: usize,
 }
 
 /// The reply with the first rows of a tree. Opens a cursor for the others.
@@ -49,7 +51,9 @@ pub(super) async fn first_reply(
     tree: Tree<RouterContext>,
     delivery: Delivery,
 ) -> Result<CursorReply> {
-    let mut results = Results { root: Input::new(tree), ready: VecDeque::new(), computes: delivery.computes };
+    let bytes_max = cx.reads.cluster.batch_bytes_max(!delivery.single_batch);
+    let mut results =
+        Results { root: Input::new(tree), ready: VecDeque::new(), computes: delivery.computes, bytes_max };
     let (at, mut batch) = (cx.operation.at.for_cursor(), Vec::new());
     let of_command = std::mem::replace(&mut cx.operation.at, at);
     let more = results.fill(&mut cx, &first_batch(delivery.batch_size), &mut batch).await?;
@@ -72,6 +76,7 @@ impl QueryCursor {
     ) -> Result<bool> {
         let mut cx =
             RouterContext::new(reads, cx.clone(), self.eval.clone().with_interrupt(cx.interrupt.clone()));
+        cx.operation.account = self.memory.account();
         if !matches!(self.at, ReadAt::Now) {
             cx.operation.at = self.at.clone();
         }
@@ -110,7 +115,9 @@ impl Results {
             while let Some(row) = self.ready.pop_front_if(|_| batch.len() < size.documents_max) {
                 let document = row.into_docbuf()?;
                 bytes += document.bytes().len();
-                if !batch.is_empty() && bytes + array_overhead(batch.len()) > size.bytes_max {
+                if !batch.is_empty()
+                    && bytes + array_overhead(batch.len()) > size.bytes_max.min(self.bytes_max)
+                {
                     self.ready.push_front(Row::Raw(document));
                     break;
                 }

@@ -4,20 +4,22 @@
 //! held as a whole, and a slow pipeline slows down the others. If the shards have run the beginning of each pipeline, each
 //! takes only its own rows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use bson::Bson;
 use document::batch::Batch;
-use document::pipeline::Facet;
 use document::pipeline::operator::{Flow, Input, NextBatch, Operator, Tree};
+use document::pipeline::{Facet, Row};
+use document::value::{DocWriter, Value};
 use futures::future::{try_join, try_join_all};
 use query::tree::LogicalPlan;
 use tokio::sync::mpsc;
 
-use super::context::{RouterContext, Rows, only_row};
+use super::context::{RouterContext, Rows};
 use super::open::compile;
-use super::other_collection::FoundDocuments;
+use super::other_collection::{FoundDocuments, reserve_copy};
 use super::scope::Scope;
 
 /// See the module's comment.
@@ -51,11 +53,21 @@ impl Operator<RouterContext> for Facets {
                 pipelines.push(run(cx.clone(), &self.scope, &pipeline.stages, input));
             }
             let ((), results) = try_join(feed(cx, &mut self.input, senders), try_join_all(pipelines)).await?;
-            let names = self.facet.pipelines.iter().map(|(name, _)| name.clone());
-            let results = results
-                .into_iter()
-                .map(|found| Bson::Array(found.documents.into_iter().map(Bson::Document).collect()));
-            Ok(only_row(names.zip(results).collect()))
+            let copy = reserve_copy(cx, results.iter().flat_map(|found| &found.documents))?;
+            // Of pipelines with equal names, the last one counts.
+            let names = self.facet.pipelines.iter().map(|(name, _)| name.as_str());
+            let mut by_name: BTreeMap<&str, FoundDocuments> = names.clone().zip(results).collect();
+            let mut writer = DocWriter::with_capacity(copy.used());
+            for (name, found) in names.filter_map(|name| by_name.remove_entry(name)) {
+                writer.array(
+                    name.as_bytes(),
+                    found.documents.iter().map(|document| Value::Document(document.as_doc())),
+                );
+            }
+            let row = writer
+                .finish()
+                .ok_or_else(|| Error::bad_value("The result of $facet cannot be encoded as BSON"))?;
+            Ok((Batch::from(vec![Row::Raw(row)]), Flow::Done))
         })
     }
 

@@ -9,10 +9,9 @@
 //! Always holds: each document of a part is returned once. With a sort, nothing is returned before every part has a
 //! document or has ended.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use base::limits::BATCH_BYTES_MAX;
+use base::limits::{BATCH_BYTES_MAX, SORT_MEMORY_BYTES_MAX};
 use base::{Code, Error, NodeId, Reservation, Result};
 use bytes::Bytes;
 use catalog::CollectionRecord;
@@ -23,6 +22,7 @@ use document::{DocBuf, HashRange, ShardKey};
 use query::execute::HashScope;
 use query::tree::Merge;
 
+use super::buffer::Buffer;
 use super::context::RouterContext;
 use crate::OperationContext;
 use crate::cluster::resolve::{Place, all_places, place_of};
@@ -88,9 +88,7 @@ struct Part {
     cursor: Option<(NodeId, CursorId)>,
     /// The position after which to continue without a cursor. `None` at the start.
     position: Option<Bytes>,
-    buffer: VecDeque<(Bytes, DocBuf)>,
-    /// The size of its keys and documents.
-    buffered_bytes: usize,
+    buffer: Buffer,
     is_done: bool,
 }
 
@@ -108,8 +106,7 @@ impl Part {
             is_leased: false,
             cursor: None,
             position: None,
-            buffer: VecDeque::new(),
-            buffered_bytes: 0,
+            buffer: Buffer::default(),
             is_done: false,
         }
     }
@@ -154,8 +151,7 @@ impl Part {
                 place: Some(place),
                 cursor: None,
                 position: self.position.clone(),
-                buffer: VecDeque::new(),
-                buffered_bytes: 0,
+                buffer: Buffer::default(),
                 is_done: false,
             })
         };
@@ -164,15 +160,13 @@ impl Part {
 }
 
 impl Part {
-    fn take(&mut self, node: NodeId, reply: ScanReply) {
+    fn take(&mut self, node: NodeId, reply: ScanReply) -> Result<()> {
         let ranks = reply.sort_keys.into_iter().chain(std::iter::repeat(Bytes::new()));
-        let sized = ranks
-            .zip(reply.documents)
-            .inspect(|(key, document)| self.buffered_bytes += key.len() + document.bytes().len());
-        self.buffer.extend(sized);
+        self.buffer.extend(ranks.zip(reply.documents));
         self.is_done = reply.is_done;
         self.cursor = reply.cursor.map(|cursor| (node, cursor));
         self.position = (!reply.position.is_empty()).then_some(reply.position);
+        if self.is_done { self.buffer.finish() } else { Ok(()) }
     }
 }
 
@@ -213,7 +207,7 @@ impl Gather {
             is_detached: false,
             losses: 0,
             located: None,
-            memory: client.cluster().memory.reservation(),
+            memory: client.cluster().memory_of(cx).reservation(),
         }
     }
 
@@ -274,7 +268,7 @@ impl Gather {
         wanted: usize,
         out: &mut Vec<DocBuf>,
     ) -> Result<bool> {
-        let (mut documents, mut bytes) = (0, 0);
+        let (mut documents, mut bytes, bytes_max) = (0, 0, self.batch_bytes_max());
         loop {
             if self.limit == Some(0) {
                 self.end();
@@ -288,20 +282,18 @@ impl Gather {
                     return Ok(false);
                 }
                 // Each part is asked for a whole batch. Most of it would have to wait if this batch is nearly full.
-                if documents > 0 && !self.sorted && bytes >= BATCH_BYTES_MAX / 2 {
+                if documents > 0 && !self.sorted && bytes >= bytes_max / 2 {
                     return Ok(true);
                 }
                 self.ask_parts(cx, wanted - documents).await?;
                 continue;
             };
             let part = self.parts.get_mut(position).expect("the position was found among the parts");
-            let Some((key, document)) = part.buffer.pop_front() else { continue };
-            let length = document.bytes().len();
-            if documents > 0 && bytes + length + array_overhead(out.len()) > BATCH_BYTES_MAX {
-                part.buffer.push_front((key, document));
+            let length = part.buffer.front().map_or(0, |(_, document)| document.bytes().len());
+            if documents > 0 && bytes + length + array_overhead(out.len()) > bytes_max {
                 return Ok(true);
             }
-            part.buffered_bytes -= key.len() + length;
+            let Some(document) = part.buffer.pop()? else { continue };
             if self.skip > 0 {
                 self.skip -= 1;
                 continue;
@@ -329,7 +321,7 @@ impl Gather {
             let (mut failed, mut refused) = (None, Vec::new());
             for (at, answer) in asked.into_iter().zip(answers) {
                 match answer {
-                    Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply),
+                    Ok((node, OperationReply::Scan(reply))) => self.take(at, node, reply)?,
                     Ok((_, other)) => return Err(unexpected(&other)),
                     Err(error) if is_stale(&error) && self.parts.get(at).is_some_and(Part::begins_leased) => {
                         refused.push(at)
@@ -342,6 +334,10 @@ impl Gather {
                 }
             }
             self.send_to_primaries(cx, &refused);
+            if self.must_spill()? {
+                self.client.cluster().offload(cx).await;
+                self.spill()?;
+            }
             self.count_memory()?;
             if let Some(error) = failed {
                 attempts
@@ -408,8 +404,31 @@ impl Gather {
         Ok(())
     }
 
+    /// The most bytes that are asked for or passed on at a time.
+    fn batch_bytes_max(&self) -> usize {
+        self.client.cluster().batch_bytes_max(self.scan.keep)
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.buffer.memory_bytes()).sum()
+    }
+
     fn count_memory(&self) -> Result<()> {
-        self.memory.set(self.parts.iter().map(|part| part.buffered_bytes).sum())
+        self.memory.set(self.buffered_bytes())
+    }
+
+    /// Whether the groups of incomplete parts take too much memory.
+    fn must_spill(&self) -> Result<bool> {
+        let bytes = self.buffered_bytes();
+        Ok(self.grouped
+            && self.needs_more()
+            && (bytes > SORT_MEMORY_BYTES_MAX || !self.memory.set_spillable(bytes)?))
+    }
+
+    /// Moves the groups of incomplete parts to disk, if the read may use it.
+    fn spill(&mut self) -> Result<()> {
+        let Some(area) = self.client.cluster().spill_area(&self.scan.read) else { return Ok(()) };
+        self.parts.iter_mut().filter(|part| !part.is_done).try_for_each(|part| part.buffer.spill(area))
     }
 
     /// Whether all buffers are empty and no part can have more documents.
@@ -450,7 +469,7 @@ impl Gather {
             // The documents to skip may come from any part.
             _ => wanted.saturating_add(self.skip),
         };
-        let bytes_max = (BATCH_BYTES_MAX / self.parts.len().max(1)).max(PART_BYTES_MIN) as u64;
+        let bytes_max = (self.batch_bytes_max() / self.parts.len().max(1)).max(PART_BYTES_MIN) as u64;
         ScanSize { documents_max, bytes_max }
     }
 
@@ -487,7 +506,7 @@ impl Gather {
         })
     }
 
-    fn take(&mut self, at: usize, node: NodeId, mut reply: ScanReply) {
+    fn take(&mut self, at: usize, node: NodeId, mut reply: ScanReply) -> Result<()> {
         self.has_begun |= !reply.documents.is_empty();
         let is_alone = self.parts.len() == 1;
         if let Some(part) = self.parts.get_mut(at) {
@@ -498,8 +517,9 @@ impl Gather {
                     false => self.skip = 0,
                 }
             }
-            part.take(node, reply);
+            part.take(node, reply)?;
         }
+        Ok(())
     }
 
     /// Lets a part continue elsewhere, because its cursor or its shard is lost.
@@ -509,8 +529,7 @@ impl Gather {
             part.place = None;
             if self.grouped {
                 // None of its results were used, so it starts again.
-                part.position = None;
-                (part.buffer, part.buffered_bytes) = (VecDeque::new(), 0);
+                (part.position, part.buffer) = (None, Buffer::default());
             }
         }
     }

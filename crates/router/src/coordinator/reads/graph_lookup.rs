@@ -16,7 +16,7 @@ use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
 use document::{DocBuf, DocRef, Value, key};
 
 use super::context::{RouterContext, Rows};
-use super::other_collection::{Condition, OtherCollection};
+use super::other_collection::{Condition, OtherCollection, reserve_copy};
 use super::scope::Scope;
 
 /// The memory of a document that was found besides its bytes: its handle, and its keys among those that were seen.
@@ -52,7 +52,7 @@ impl Operator<RouterContext> for GraphSearch {
             while batch.len() < wanted && !batch.is_full() {
                 let Some(row) = self.input.next(cx).await? else { return Ok((batch, Flow::Done)) };
                 let (found, _memory) = self.reachable(cx, row.as_doc()).await?;
-                batch.push(self.lookup.joined(row, &found));
+                batch.push(reserve_copy(cx, &found).map(|_copy| self.lookup.joined(row, &found))?);
             }
             Ok((batch, Flow::More))
         })

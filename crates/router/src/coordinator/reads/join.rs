@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use base::limits::{BATCH_BYTES_MAX, SORT_MEMORY_BYTES_MAX};
+use base::limits::SORT_MEMORY_BYTES_MAX;
 use base::{Reservation, Result};
 use bson::{Bson, Document};
 use document::batch::Batch;
@@ -21,7 +21,7 @@ use document::pipeline::{FieldMatch, Lookup, Row, Unwind};
 use document::{Collation, DocBuf, EvalContext, Value, Variables, key};
 
 use super::context::{RouterContext, Rows};
-use super::other_collection::{Condition, OtherCollection, TOO_MANY_DOCUMENTS};
+use super::other_collection::{Condition, OtherCollection, is_too_large, reserve_copy};
 use super::random::is_random;
 use super::scope::Scope;
 use super::unwind::{Matches, Unwinder};
@@ -99,7 +99,8 @@ impl HashJoin {
             cx.eval.step(1 + positions.len())?;
             let found = positions.iter().filter_map(|at| self.table.documents.get(*at)).cloned();
             let Some(unwinder) = &mut self.unwinder else {
-                let joined = self.lookup.joined(row, &Vec::from_iter(found));
+                let found = Vec::from_iter(found);
+                let joined = reserve_copy(cx, &found).map(|_copy| self.lookup.joined(row, &found))?;
                 cx.eval.read_document(joined.as_doc())?;
                 return Ok(Some(joined));
             };
@@ -123,12 +124,13 @@ impl HashJoin {
         cx.eval.memory.set(0)?;
         let (values, value_bytes) = self.begin_batch(&cx.eval)?;
         let must_fit = self.table.rows.len() == 1 && self.unwinder.is_none();
-        let bytes_max = if must_fit { SORT_MEMORY_BYTES_MAX } else { BATCH_BYTES_MAX };
+        let batch_bytes_max = cx.reads.cluster.batch_bytes_max(true);
+        let bytes_max = if must_fit { SORT_MEMORY_BYTES_MAX } else { batch_bytes_max };
         let memory = self.memory.get_or_insert_with(|| cx.eval.memory.clone());
         memory.set(row_bytes + value_bytes)?;
         let bytes;
         (self.table.documents, bytes) = match self.other.find(cx, &self.fields, values, bytes_max).await {
-            Err(error) if error.code == TOO_MANY_DOCUMENTS && !must_fit => {
+            Err(error) if is_too_large(&error) && !must_fit => {
                 memory.set(row_bytes)?;
                 return self.retreat(cx).await;
             }
@@ -138,7 +140,7 @@ impl HashJoin {
         if is_random(&self.lookup, &self.other.scope, &cx.reads.cluster.catalog_for(&cx.operation))? {
             self.table.rows.truncate(1);
             self.batch_rows = 1;
-        } else if bytes < BATCH_BYTES_MAX / 8 {
+        } else if bytes < batch_bytes_max / 8 {
             self.batch_rows = (self.batch_rows * 4).min(BATCH_ROWS_MAX);
         }
         if self.table.assign(&self.fields, cx.eval.collation()) {

@@ -11,7 +11,7 @@ use document::pipeline::{Lookup, Row, SubPipeline, Unwind};
 
 use super::context::{RouterContext, Rows};
 use super::open::{Query, open};
-use super::other_collection::{FoundDocuments, TOO_MANY_DOCUMENTS, too_many_documents};
+use super::other_collection::{FoundDocuments, is_too_large, reserve_copy, too_many_documents};
 use super::random::is_random;
 use super::scope::Scope;
 use super::unwind::{Matches, Unwinder};
@@ -29,9 +29,9 @@ struct Inner {
     lookup: Lookup,
     /// Whether its results may be the same for every row, and may fit into memory.
     is_cacheable: bool,
-    cached: Option<FoundDocuments>,
-    /// The memory of the matches that are being unwound.
-    unwound: Option<base::Reservation>,
+    cached: Option<Arc<FoundDocuments>>,
+    /// The matches that are being unwound, for their memory.
+    unwound: Option<Arc<FoundDocuments>>,
 }
 
 impl NestedLoopJoin {
@@ -68,10 +68,9 @@ impl Operator<RouterContext> for NestedLoopJoin {
                     let matches = self.inner.matches(cx, &row).await?;
                     unwinder.begin(row, matches);
                 } else {
-                    let metadata = row.metadata().cloned();
-                    let (found, mut row) = (self.inner.collect(cx, &row).await?, row.into_tree());
-                    self.inner.lookup.attach(&mut row, found.documents);
-                    batch.push(Row::Tree(row).with_metadata(metadata.as_ref()));
+                    let found = self.inner.collect(cx, &row).await?;
+                    let _copy = reserve_copy(cx, &found.documents)?;
+                    batch.push(self.inner.lookup.joined(row, &found.documents));
                 }
             }
             Ok((batch, Flow::More))
@@ -90,13 +89,10 @@ impl Inner {
         self.unwound = None;
         if self.is_cacheable {
             match self.collect(cx, row).await {
-                Err(error) if error.code == TOO_MANY_DOCUMENTS => self.is_cacheable = false,
+                Err(error) if is_too_large(&error) => self.is_cacheable = false,
                 found => {
-                    let FoundDocuments { documents, memory } = found?;
-                    self.unwound = Some(memory);
-                    return Ok(Matches::Known(
-                        Vec::from_iter(documents.into_iter().map(Row::Tree)).into_iter(),
-                    ));
+                    let documents = self.unwound.insert(found?).documents.iter().cloned();
+                    return Ok(Matches::Known(Vec::from_iter(documents.map(Row::Raw)).into_iter()));
                 }
             }
         }
@@ -104,11 +100,11 @@ impl Inner {
     }
 
     /// All matches of a row.
-    async fn collect(&mut self, cx: &mut RouterContext, row: &Row) -> Result<FoundDocuments> {
+    async fn collect(&mut self, cx: &mut RouterContext, row: &Row) -> Result<Arc<FoundDocuments>> {
         if let Some(cached) = &self.cached {
             // A variable that cannot be computed is an error, even if nothing uses it.
             self.define(cx, row, &mut Variables::default())?;
-            return cached.copy();
+            return Ok(Arc::clone(cached));
         }
         let (mut found, name) = (FoundDocuments::new(cx), self.lookup.from.as_deref().unwrap_or_default());
         self.stream(cx, row)
@@ -117,9 +113,8 @@ impl Inner {
             .await?;
         self.is_cacheable = self.is_cacheable
             && !is_random(&self.lookup, &self.scope, &cx.reads.cluster.catalog_for(&cx.operation))?;
-        if self.is_cacheable {
-            self.cached = Some(found.copy()?);
-        }
+        let found = Arc::new(found);
+        self.cached = self.is_cacheable.then(|| Arc::clone(&found));
         Ok(found)
     }
 

@@ -17,6 +17,7 @@ mod relation;
 
 // Leaves.
 mod gather;
+mod buffer;
 mod chunk_read;
 mod summary;
 mod cluster_catalog;
@@ -43,6 +44,7 @@ mod cursor;
 mod point;
 mod tail;
 mod explain;
+mod explain_search;
 
 use std::sync::Arc;
 
@@ -157,7 +159,7 @@ impl Reads {
 
     /// `explain`. The reply does not contain the command itself, which the caller adds.
     pub(crate) async fn explain(
-        &self,
+        self: &Arc<Self>,
         cx: &OperationContext,
         command: ExplainCommand,
         verbosity: Verbosity,

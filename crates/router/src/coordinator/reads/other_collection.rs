@@ -10,6 +10,7 @@ use base::limits::{READ_VIEW_AGE_MS_MAX, SORT_MEMORY_BYTES_MAX};
 use base::{Code, Error, MonoTime, Namespace, Reservation, Result};
 use bson::{Bson, Document, doc};
 use document::DocBuf;
+use document::batch::Batch;
 use document::filter::Filter;
 use document::pipeline::Row;
 use query::execute::Output;
@@ -30,7 +31,7 @@ use crate::shard_service::members::Members;
 use crate::shard_service::undecided::Footprint;
 
 /// The code of [`too_many_documents`].
-pub(super) const TOO_MANY_DOCUMENTS: Code = Code(4_568);
+const TOO_MANY_DOCUMENTS: Code = Code(4_568);
 /// The search for a value takes about as long as a stage for this many bytes.
 const SEARCH_BYTES: usize = 128;
 /// How long a read view for all rows waits for prepared transactions.
@@ -56,7 +57,8 @@ enum Access {
 
 /// Documents that were found for a row, and their memory.
 pub(super) struct FoundDocuments {
-    pub(super) documents: Vec<Document>,
+    /// As bytes, because trees take many times as much memory.
+    pub(super) documents: Vec<DocBuf>,
     pub(super) memory: Reservation,
 }
 
@@ -65,22 +67,38 @@ impl FoundDocuments {
         FoundDocuments { documents: Vec::new(), memory: cx.eval.memory.clone() }
     }
 
-    /// The same documents, with their own memory.
-    pub(super) fn copy(&self) -> Result<FoundDocuments> {
-        let memory = self.memory.clone();
-        memory.grow(self.memory.used())?;
-        Ok(FoundDocuments { documents: self.documents.clone(), memory })
-    }
-
-    /// Adds a document. Fails with `code` if all of them exceed the limit of a stage's memory.
+    /// Adds a document. Fails with the error of `refused` if all of them exceed the limit of a stage's memory.
     pub(super) fn add(&mut self, row: Row, refused: &(dyn Fn(usize) -> Error + Sync)) -> Result<()> {
-        self.memory.grow(row.memory_bytes())?;
+        let mut document = match row.with_metadata(None) {
+            Row::Raw(document) => document,
+            // It may be larger than a document that a client can get.
+            row => DocBuf::encode(&row.into_tree())?,
+        };
+        self.memory.grow(size_of::<Row>() + document.bytes().len())?;
         if self.memory.used() > SORT_MEMORY_BYTES_MAX {
             return Err(refused(SORT_MEMORY_BYTES_MAX));
         }
-        self.documents.push(row.into_tree());
+        if self.documents.len() >= Batch::ROWS_MAX {
+            document.unshare();
+        }
+        self.documents.push(document);
         Ok(())
     }
+}
+
+/// Reserves the memory for copying documents into a row.
+pub(super) fn reserve_copy<'d>(
+    cx: &RouterContext,
+    documents: impl IntoIterator<Item = &'d DocBuf>,
+) -> Result<Reservation> {
+    let memory = cx.eval.memory.clone();
+    memory.grow(documents.into_iter().map(|document| document.bytes().len()).sum())?;
+    Ok(memory)
+}
+
+/// Whether a search for documents has failed because they do not fit into memory.
+pub(super) fn is_too_large(error: &Error) -> bool {
+    matches!(error.code, TOO_MANY_DOCUMENTS | Code::EXCEEDED_MEMORY_LIMIT)
 }
 
 /// The error for a row with more documents than fit into memory.

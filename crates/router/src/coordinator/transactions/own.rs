@@ -38,7 +38,7 @@ impl Transactions {
         cx: &OperationContext,
         snapshot: &ReadTime,
     ) -> OperationContext {
-        own_context(cx, snapshot, WriteBuffer::new(self.cluster.memory.reservation()))
+        own_context(cx, snapshot, WriteBuffer::new(self.cluster.memory_of(cx).reservation()))
     }
 
     /// A snapshot for a transaction of a command. `None` if there is none right now, which must not make the command fail.

@@ -82,7 +82,7 @@ impl Writes {
         let mut tried = None;
         if let Some(place) = self.cluster.led(&command.namespace) {
             command.use_default_collation(&place.record);
-            sort_sources(&mut command, &place.record);
+            sort_sources(cx, &mut command, &place.record);
             let outcome = self.shards.write_here(cx, Some(&place), &command).await;
             if !has_moved(&outcome) {
                 return outcome;
@@ -267,7 +267,7 @@ impl Writes {
                 let mut write = write.clone();
                 write.use_default_collation(&record);
                 if let Operation::Write(command) = &mut write {
-                    sort_sources(command, &record);
+                    sort_sources(cx, command, &record);
                 }
                 let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
                 self.count_work(&record, &write);
@@ -365,8 +365,9 @@ fn dropped_meanwhile(namespace: &Namespace) -> Error {
 }
 
 /// Gives new measurements the form in which their time series stores them. Their shard may depend on it.
-fn sort_sources(command: &mut WriteCommand, record: &CollectionRecord) {
-    for statement in command.statements.iter_mut().take_while(|_| record.options.time_series.is_some()) {
+fn sort_sources(cx: &OperationContext, command: &mut WriteCommand, record: &CollectionRecord) {
+    let are_new = record.options.time_series.is_some() && !cx.inserts_copies;
+    for statement in command.statements.iter_mut().take_while(|_| are_new) {
         if let WriteStatement::Insert(document) = statement
             && let Some(sorted) = with_sorted_source(&record.options, document)
         {

@@ -112,7 +112,7 @@ impl OrderedInsert<'_> {
         if positions.len() > SERVING_THREAD_MAX {
             self.cluster.offload(cx).await;
         }
-        let writes = WriteBuffer::of_inserts(record, self.cluster.memory.reservation());
+        let writes = WriteBuffer::of_inserts(record, self.cluster.memory_of(cx).reservation());
         let own = own_context(cx, &ReadTime::new(self.cluster.clock.tick(), Vec::new()), writes);
         let mut reply = WriteReply::default();
         for (place, part) in &parts {

@@ -2,11 +2,13 @@
 //!
 //! Used by `insert`, and by `update` and `findAndModify` for replacement documents. The time is set before the router
 //! gets the document, so that every retry of the write stores the same time. As in MongoDB, update operators and
-//! pipelines store an empty timestamp unchanged.
+//! pipelines store an empty timestamp unchanged, and so does a time series.
 
+use base::{Code, Error, Result};
 use bytes::BytesMut;
 use document::DocBuf;
 use document::value::RawElement;
+use router::command::{WriteCommand, WriteStatement};
 
 use crate::call::Call;
 
@@ -15,10 +17,39 @@ pub(super) fn is_empty_timestamp(element: &RawElement<'_>) -> bool {
     element.tag == 0x11 && element.value == [0; 8] && element.name != b"_id"
 }
 
+/// Calls [`fill_in_time`] for the documents that a command inserts. The collection is looked up only if one needs it.
+pub(super) async fn fill_in_inserts(call: &Call<'_>, command: &mut WriteCommand) -> Result<()> {
+    let mut documents = command.statements.iter_mut().filter_map(|statement| match statement {
+        WriteStatement::Insert(document) if has_empty_timestamp(document) => Some(document),
+        _ => None,
+    });
+    let Some(first) = documents.next().filter(|_| !call.context.inserts_copies) else { return Ok(()) };
+    let is_series = match call.state.backend.collection_record(&command.namespace).await {
+        Ok(record) => record.options.time_series.is_some(),
+        // The write creates the collection, or deals with a name that is not that of one.
+        Err(Error {
+            code: Code::NAMESPACE_NOT_FOUND | Code::COMMAND_NOT_SUPPORTED_ON_VIEW | Code::NOT_IMPLEMENTED,
+            ..
+        }) => false,
+        Err(error) => return Err(error),
+    };
+    if !is_series {
+        std::iter::once(first)
+            .chain(documents)
+            .for_each(|document| *document = fill_in_time(call, document.clone()));
+    }
+    Ok(())
+}
+
+fn has_empty_timestamp(document: &DocBuf) -> bool {
+    let mut elements = document.as_raw().iter();
+    std::iter::from_fn(|| elements.next_element()).any(|element| is_empty_timestamp(&element))
+}
+
 /// Replaces the empty timestamps among the top-level fields, unless the command sets `bypassEmptyTsReplacement`, which
 /// restore tools do.
 pub(super) fn fill_in_time(call: &Call<'_>, document: DocBuf) -> DocBuf {
-    if call.fields.bool("bypassEmptyTsReplacement") == Some(true) {
+    if call.context.inserts_copies {
         return document;
     }
     let mut filled: Option<BytesMut> = None;

@@ -13,7 +13,7 @@ use protocol::reply::Reply;
 use router::command::{WriteCommand, WriteReply, WriteStatement};
 
 use super::batch::{check_batch_size, write_reply};
-use super::empty_timestamps::{fill_in_time, is_empty_timestamp};
+use super::empty_timestamps::{fill_in_inserts, is_empty_timestamp};
 use super::insert_buckets;
 use crate::call::{Call, Needs, OpCounter, Spec};
 use crate::command::rules;
@@ -52,7 +52,10 @@ fn run<'c>(call: &'c Call<'_>) -> BoxFuture<'c, Result<Reply>> {
     async move {
         let prepared = prepare(call)?;
         call.state.metrics.operations.insert.add(prepared.command.statements.len() as u64);
-        let Prepared { command, positions, refusals } = prepared;
+        let Prepared { mut command, positions, refusals, has_empty_timestamps } = prepared;
+        if has_empty_timestamps {
+            Box::pin(fill_in_inserts(call, &mut command)).await?;
+        }
         let ordered = command.ordered;
         let outcome = if command.statements.is_empty() {
             WriteReply::default()
@@ -74,6 +77,7 @@ struct Prepared {
     positions: Vec<usize>,
     /// The positions of the refused documents in the request, with their errors.
     refusals: Vec<(usize, Error)>,
+    has_empty_timestamps: bool,
 }
 
 fn prepare(call: &Call<'_>) -> Result<Prepared> {
@@ -84,10 +88,11 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
     let ordered = call.fields.bool("ordered").unwrap_or(true);
     let mut kept = Vec::with_capacity(documents.len());
     let mut positions = Vec::new();
-    let mut refusals = Vec::new();
+    let (mut refusals, mut has_empty_timestamps) = (Vec::new(), false);
     for (position, document) in documents.into_iter().enumerate() {
         match prepare_document(call, document) {
-            Ok(document) => {
+            Ok((document, summary)) => {
+                has_empty_timestamps |= summary.empty_timestamps;
                 if !refusals.is_empty() {
                     positions.push(position);
                 }
@@ -109,7 +114,7 @@ fn prepare(call: &Call<'_>) -> Result<Prepared> {
         false => positions.iter().map(|position| statement_id(&statement_ids, *position)).collect(),
     };
     let command = WriteCommand { ordered, statement_ids, ..WriteCommand::new(namespace, kept) };
-    Ok(Prepared { command, positions, refusals })
+    Ok(Prepared { command, positions, refusals, has_empty_timestamps })
 }
 
 /// The id of a statement, which defaults to its position in the request.
@@ -139,8 +144,8 @@ fn merge(
     outcome
 }
 
-/// Converts a document to the form in which it is stored. Fails with MongoDB's errors if it is not valid for storage.
-pub(super) fn prepare_document(call: &Call<'_>, document: DocBuf) -> Result<DocBuf> {
+/// Converts a document to the form in which it is stored, except for its empty timestamps. Fails with MongoDB's errors if it is not valid for storage.
+pub(super) fn prepare_document(call: &Call<'_>, document: DocBuf) -> Result<(DocBuf, FieldSummary)> {
     let bytes_len = document.bytes().len();
     if bytes_len > DOCUMENT_BYTES_MAX {
         return Err(too_large(bytes_len));
@@ -157,7 +162,7 @@ pub(super) fn prepare_document(call: &Call<'_>, document: DocBuf) -> Result<DocB
         Some(id) => with_id_first(&DocBuf::encode(&id)?, &document)?,
         None => document,
     };
-    Ok(if summary.empty_timestamps { fill_in_time(call, document) } else { document })
+    Ok((document, summary))
 }
 
 fn too_large(bytes: usize) -> Error {
@@ -167,7 +172,7 @@ fn too_large(bytes: usize) -> Error {
 }
 
 /// The properties of a document that decide whether it is stored unchanged.
-struct FieldSummary {
+pub(super) struct FieldSummary {
     /// Whether its first field is `_id`.
     id_first: bool,
     /// Whether a field other than `_id` is an empty timestamp.

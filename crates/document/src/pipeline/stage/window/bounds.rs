@@ -8,7 +8,8 @@ use std::ops::Range;
 use base::{Code, Error, Result};
 use bson::Bson;
 
-use crate::context::Variables;
+use super::inputs::{Inputs, Needed};
+use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::expression::{Expression, TimeUnit};
 use crate::number::{Number, Numeric};
@@ -53,15 +54,16 @@ impl Bounds {
         matches!(self, Bounds::Range { .. })
     }
 
-    /// The frame of the row at `index`. `previous` is the frame of the row before it, and `order` has the values of the
-    /// `sortBy` field, if the frames depend on them.
+    /// The frame of the row at `index`. `previous` is the frame of the row before it. Loads the inputs that it must look at.
     pub(super) fn frame(
         &self,
         index: usize,
-        rows: usize,
-        order: &[Bson],
+        inputs: &mut Inputs,
         previous: &Range<usize>,
+        needed: Needed,
+        cx: &EvalContext,
     ) -> Result<Range<usize>> {
+        let rows = inputs.len();
         let (start, end) = match *self {
             Bounds::Documents(lower, upper) => {
                 let at = |offset: i64| {
@@ -81,28 +83,32 @@ impl Bounds {
                 (start, end)
             }
             Bounds::Range { lower, upper, unit } => {
-                let base = order.get(index).unwrap_or(&Bson::Null);
+                inputs.load(index, needed, cx)?;
+                let base = &inputs.order(index).cloned().unwrap_or(Bson::Null);
                 check_base(base, unit)?;
+                // The first row from a position on whose value of the `sortBy` field does not pass a test.
+                let mut end_of = |mut at: usize, passes: &dyn Fn(&Bson) -> bool| loop {
+                    inputs.load(at, needed, cx)?;
+                    if !inputs.order(at).is_some_and(passes) {
+                        return Ok::<_, Error>(at);
+                    }
+                    at += 1;
+                };
                 let start = match lower {
                     Bound::Unbounded => 0,
                     Bound::Current => index,
                     Bound::Offset(offset) => {
                         let threshold = shifted(base, offset, unit)?;
-                        let below = |value: &&Bson| compare(value, &threshold).is_lt();
-                        previous.start + order.iter().skip(previous.start).take_while(below).count()
+                        end_of(previous.start, &|value| compare(value, &threshold).is_lt())?
                     }
                 };
                 let from = previous.end.max(start);
                 let end = match upper {
-                    Bound::Unbounded => {
-                        let in_range = |value: &&Bson| has_type(value, unit);
-                        from + order.iter().skip(from).take_while(in_range).count()
-                    }
+                    Bound::Unbounded => end_of(from, &|value| has_type(value, unit))?,
                     Bound::Current => index + 1,
                     Bound::Offset(offset) => {
                         let threshold = shifted(base, offset, unit)?;
-                        let not_above = |value: &&Bson| compare(value, &threshold).is_le();
-                        from + order.iter().skip(from).take_while(not_above).count()
+                        end_of(from, &|value| compare(value, &threshold).is_le())?
                     }
                 };
                 (start, end)

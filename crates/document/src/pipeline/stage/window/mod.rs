@@ -1,31 +1,31 @@
 //! `$setWindowFields`: adds fields that are computed from the rows around each row.
 //!
 //! The parser puts a `$sort` before the stage, by the partition and then by the `sortBy`. So shards sort their rows, and
-//! the router merges them. The stage holds all rows until the end of its input, on disk if they do not fit into memory.
-//! It then loads the values that the functions need of one partition after the other. `bounds` determines the frame of each row, `function` parses the
-//! functions, and `run` computes them with the states in `removable`.
+//! the router merges them. The stage holds the rows of one partition until the next begins, and `inputs` what its functions get
+//! from them. `bounds` determines the frame of each row, `function` parses the functions, and `run` computes them with the states in
+//! `removable`.
 //!
-//! Invariant: only the inputs of one partition's functions must fit into memory. Its rows can be on disk.
+//! Invariant: only the inputs within a moving frame, and the states, must fit into memory. All else can be on disk.
 
 mod bounds;
 mod function;
+mod inputs;
 mod removable;
 mod run;
 
-use base::{Code, Error, Reservation, Result, limits};
+use base::{Code, Error, Result};
 use bson::{Bson, Document};
 
 use self::bounds::{Bounds, order_value};
 use self::function::Function;
 pub use self::function::window_function_names;
-use self::run::{Inputs, Run};
+use self::run::Run;
 use super::options::Options;
 use super::queue::RowQueue;
 use super::{RowStep, Stage};
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
-use crate::memory::memory_bytes;
 use crate::path::{Part, Path, parse_field_path};
 use crate::pipeline::accumulator::{Accumulator, Input};
 use crate::projection::Projection;
@@ -162,131 +162,85 @@ fn check_partition(value: &Bson) -> Result<()> {
 
 pub(super) struct WindowStep {
     stage: WindowFields,
-    rows: RowQueue,
-    /// The first row of the next partition, with the encoding of the partition's value.
-    next: Option<(Vec<u8>, Row)>,
-    partition: Partition,
-    /// The memory of the partition in the node's budget.
-    reserved: Option<Reservation>,
+    /// The partition whose rows arrive, with the encoding of its value.
+    arriving: Option<(Vec<u8>, Partition)>,
+    /// The partition whose rows are returned.
+    complete: Option<Partition>,
 }
 
-/// The partition whose rows are returned.
-#[derive(Default)]
 struct Partition {
     rows: RowQueue,
-    /// The position of the next row.
+    /// The position of the next row to return.
     index: usize,
-    /// The values of the `sortBy` field of all rows, if a function uses them.
-    order: Vec<Bson>,
     /// The computations of the stage's fields.
     runs: Vec<Run>,
-    /// The memory of everything but the rows.
-    bytes: usize,
 }
 
 impl WindowStep {
     pub(super) fn new(stage: WindowFields) -> WindowStep {
-        let (rows, partition) = (RowQueue::default(), Partition::default());
-        WindowStep { stage, rows, next: None, partition, reserved: None }
+        WindowStep { stage, arriving: None, complete: None }
     }
 
-    /// Takes the next row from the queue.
-    fn take(&mut self, cx: &EvalContext) -> Result<Option<(Vec<u8>, Row)>> {
-        let Some(row) = self.rows.pop(cx)? else { return Ok(None) };
+    /// The encoded value of a row's partition. Rows without a value are in one partition with those where it is null.
+    fn partition_of(&self, row: &Row, cx: &EvalContext) -> Result<Vec<u8>> {
         let mut key = Vec::new();
         if let Some(expression) = &self.stage.partition_by {
-            cx.set_metadata(row.metadata());
-            let held = cx.memory.used();
             let value = expression.evaluate(row.as_doc(), cx)?.unwrap_or(Bson::Null);
             check_partition(&value)?;
-            // Rows without a value are in one partition with those where it is null.
             cx.collation().encode(&Value::from(&value), &mut key);
-            cx.release_to(held, 0)?;
         }
-        Ok(Some((key, row)))
-    }
-
-    /// Loads the next partition. Returns false if there is none.
-    fn load(&mut self, cx: &EvalContext) -> Result<bool> {
-        let first = match self.next.take() {
-            Some(first) => Some(first),
-            None => self.take(cx)?,
-        };
-        let Some((key, first)) = first else { return Ok(false) };
-        self.partition = Partition::default();
-        let mut inputs: Vec<Inputs> = self.stage.fields.iter().map(|_| Inputs::new(cx.collation())).collect();
-        let mut row = first;
-        loop {
-            let held = cx.memory.used();
-            cx.set_metadata(row.metadata());
-            for (field, inputs) in self.stage.fields.iter().zip(&mut inputs) {
-                self.partition.bytes += inputs.push(field.input(row.as_doc(), cx), cx)?;
-            }
-            if let Some(path) = &self.stage.order_by {
-                let value = order_value(row.as_doc(), path);
-                self.partition.bytes += memory_bytes(&value);
-                self.partition.order.push(value);
-            }
-            cx.release_to(held, 0)?;
-            self.partition.rows.push(STAGE, row, cx)?;
-            self.reserve(cx)?;
-            match self.take(cx)? {
-                Some((next_key, next)) if next_key == key => row = next,
-                next => {
-                    self.next = next;
-                    break;
-                }
-            }
-        }
-        self.partition.runs =
-            self.stage.fields.iter().zip(inputs).map(|(field, inputs)| Run::new(field, inputs)).collect();
-        Ok(true)
-    }
-
-    /// Counts the memory of the partition.
-    fn reserve(&mut self, cx: &EvalContext) -> Result<()> {
-        let (bytes, limit) = (self.partition.bytes, limits::SORT_MEMORY_BYTES_MAX);
-        if bytes > limit {
-            let message = format!(
-                "PlanExecutor error during aggregation :: caused by :: Exceeded memory limit in {STAGE}: a partition used \
-                 {bytes} bytes but max allowed is {limit}. Use smaller partitions"
-            );
-            return Err(Error::new(Code(5_414_201), message));
-        }
-        cx.reserve(&mut self.reserved, bytes)
+        Ok(key)
     }
 }
 
 impl RowStep for WindowStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
-        self.rows.push(STAGE, row, cx)?;
-        Ok(None)
+        let key = self.partition_of(&row, cx)?;
+        self.complete = self.arriving.take_if(|(other, _)| *other != key).map(|(_, partition)| partition);
+        let fields = &self.stage.fields;
+        let (_, partition) = self.arriving.get_or_insert_with(|| {
+            let runs = fields.iter().map(|field| Run::new(field, cx.collation())).collect();
+            (key, Partition { rows: RowQueue::default(), index: 0, runs })
+        });
+        for (field, run) in fields.iter().zip(&mut partition.runs) {
+            let order = self.stage.order_by.as_ref().filter(|_| field.uses_order());
+            run.inputs.push(
+                field.input(row.as_doc(), cx),
+                order.map(|path| order_value(row.as_doc(), path)),
+                cx,
+            )?;
+        }
+        partition.rows.push(STAGE, row, cx)?;
+        self.next_pending(cx)
     }
 
-    fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
-        let mut row = match self.partition.rows.pop(cx)? {
-            Some(row) => row,
-            None if self.load(cx)? => return self.next_held(cx),
-            None => {
-                self.partition = Partition::default();
-                self.reserved = None;
-                return Ok(None);
-            }
+    fn next_pending(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
+        let Some(partition) = &mut self.complete else { return Ok(None) };
+        let Some(mut row) = partition.rows.pop(cx)? else {
+            self.complete = None;
+            return Ok(None);
         };
         let metadata = row.metadata().cloned();
-        let Partition { index, order, runs, bytes, .. } = &mut self.partition;
-        for (field, run) in self.stage.fields.iter().zip(runs) {
+        for (field, run) in self.stage.fields.iter().zip(&mut partition.runs) {
             cx.step(1)?;
-            let value = run.value(field, *index, order, bytes)?;
+            let value = run.value(field, partition.index, cx)?;
             cx.read(&Value::from(&value))?;
             row = with_value(row, &field.path, value);
         }
-        *index += 1;
+        partition.index += 1;
         if self.stage.has_computed_partition {
             row = without_partition(row);
         }
-        self.reserve(cx)?;
         Ok(Some(row.with_metadata(metadata.as_ref())))
+    }
+
+    fn end_input(&mut self, _: &EvalContext) -> Result<Flow> {
+        self.complete = self.arriving.take().map(|(_, partition)| partition);
+        Ok(Flow::Done)
+    }
+
+    fn next_held(&mut self, cx: &EvalContext) -> Result<Option<Row>> {
+        self.next_pending(cx)
     }
 }
 

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bson::Bson;
 
+use super::inputs::Inputs;
 use crate::collation::Collation;
 use crate::expression::element_at;
+use crate::memory::memory_bytes;
 use crate::number::Numeric;
 use crate::number::summation::Summation;
 use crate::value::Value;
@@ -241,17 +243,12 @@ pub(super) struct Extreme {
 
 impl Extreme {
     /// Adds the value at `index`. Null and missing values have no effect.
-    pub(super) fn add(
-        &mut self,
-        index: usize,
-        inputs: &[Option<Bson>],
-        wanted: std::cmp::Ordering,
-        collation: &Collation,
-    ) {
+    pub(super) fn add(&mut self, index: usize, inputs: &Inputs, wanted: std::cmp::Ordering) {
         let Some(value) = present(index, inputs) else { return };
         while let Some(last) = self.candidates.back()
-            && present(*last, inputs)
-                .is_none_or(|last| collation.compare(&Value::from(value), &Value::from(last)) == wanted)
+            && present(*last, inputs).is_none_or(|last| {
+                inputs.collation.compare(&Value::from(value), &Value::from(last)) == wanted
+            })
         {
             self.candidates.pop_back();
         }
@@ -263,35 +260,37 @@ impl Extreme {
         self.candidates.pop_front_if(|first| *first <= index);
     }
 
-    pub(super) fn value(&self, inputs: &[Option<Bson>]) -> Bson {
+    pub(super) fn value(&self, inputs: &Inputs) -> Bson {
         let first = self.candidates.front().and_then(|first| present(*first, inputs));
         first.cloned().unwrap_or(Bson::Null)
     }
 }
 
-fn present(index: usize, inputs: &[Option<Bson>]) -> Option<&Bson> {
-    let value = inputs.get(index)?.as_ref()?;
-    (!matches!(value, Bson::Null | Bson::Undefined)).then_some(value)
+fn present(index: usize, inputs: &Inputs) -> Option<&Bson> {
+    inputs.get(index).filter(|value| !matches!(value, Bson::Null | Bson::Undefined))
 }
 
-/// The distinct values in a frame: by their encoding, the position of the first and the number of them.
+/// The distinct values in a frame: by their encoding, the first and the number of them.
 #[derive(Debug, Default)]
 pub(super) struct Distinct {
-    values: BTreeMap<Vec<u8>, (usize, usize)>,
+    values: BTreeMap<Vec<u8>, (Bson, usize)>,
 }
 
 impl Distinct {
-    /// Adds the value at `index`. A missing value has no effect.
-    pub(super) fn add(&mut self, index: usize, inputs: &[Option<Bson>], collation: &Collation) {
-        if let Some(value) = inputs.get(index).and_then(Option::as_ref) {
-            self.values.entry(encoded(value, collation)).or_insert((index, 0)).1 += 1;
-        }
+    /// A missing value has no effect. Returns the growth in bytes.
+    pub(super) fn add(&mut self, value: Option<&Bson>, collation: &Collation) -> usize {
+        let Some(value) = value else { return 0 };
+        let mut grown = 0;
+        let entry = self.values.entry(encoded(value, collation)).or_insert_with_key(|key| {
+            grown = key.len() + memory_bytes(value);
+            (value.clone(), 0)
+        });
+        entry.1 += 1;
+        grown
     }
 
-    /// Removes the value at `index`.
-    pub(super) fn remove(&mut self, index: usize, inputs: &[Option<Bson>], collation: &Collation) {
-        let Some(value) = inputs.get(index).and_then(Option::as_ref) else { return };
-        let key = encoded(value, collation);
+    pub(super) fn remove(&mut self, value: Option<&Bson>, collation: &Collation) {
+        let Some(key) = value.map(|value| encoded(value, collation)) else { return };
         if let Some((_, count)) = self.values.get_mut(&key) {
             *count -= 1;
             if *count == 0 {
@@ -300,9 +299,8 @@ impl Distinct {
         }
     }
 
-    pub(super) fn value(&self, inputs: &[Option<Bson>]) -> Bson {
-        let values = self.values.values().filter_map(|(first, _)| inputs.get(*first).cloned().flatten());
-        Bson::Array(values.collect())
+    pub(super) fn value(&self) -> Bson {
+        self.values.values().map(|(first, _)| first.clone()).collect()
     }
 }
 

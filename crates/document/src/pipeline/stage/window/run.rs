@@ -5,7 +5,6 @@
 //! follows it.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use base::{Code, Error, Result};
@@ -13,13 +12,13 @@ use bson::Bson;
 
 use super::WindowField;
 use super::function::Function;
+use super::inputs::{Inputs, Needed};
 use super::removable::{
     Distinct, Extreme, Ranked, RemovableCovariance, RemovableDeviation, RemovableSum, SortedNumbers,
 };
 use crate::collation::Collation;
 use crate::context::EvalContext;
 use crate::expression::{Fractions, TimeUnit};
-use crate::memory::memory_bytes;
 use crate::number::{Decimal, Numeric};
 use crate::order;
 use crate::pipeline::accumulator::{Accumulator, AccumulatorState, Input};
@@ -52,106 +51,90 @@ enum State {
     LinearFill(LinearFill),
 }
 
-/// What a function gets from all rows of a partition.
-pub(super) struct Inputs {
-    /// The values of the input expression.
-    values: Vec<Option<Bson>>,
-    /// The errors for the rows for which it failed.
-    errors: BTreeMap<usize, Error>,
-    /// The places of the values in an order, for functions that return the first or the last ones. Otherwise empty.
-    keys: Vec<Vec<u8>>,
-    /// How many values such a function returns.
-    limit: usize,
-    /// How strings compare.
-    collation: Collation,
-}
-
-impl Inputs {
-    pub(super) fn new(collation: &Collation) -> Inputs {
-        let (values, errors, keys) = (Vec::new(), BTreeMap::new(), Vec::new());
-        Inputs { values, errors, keys, limit: 0, collation: collation.clone() }
-    }
-
-    /// Adds the input of the next row. Returns its size in bytes. Fails if the evaluation was cancelled or exceeded a limit.
-    pub(super) fn push(&mut self, input: Result<Input>, cx: &EvalContext) -> Result<usize> {
-        let input = match input {
-            Ok(input) => input,
-            Err(error) => {
-                cx.steps.check()?;
-                if matches!(error.code, Code::STEP_LIMIT_EXCEEDED | Code::EXCEEDED_MEMORY_LIMIT) {
-                    return Err(error);
-                }
-                let bytes = size_of::<(usize, Error)>() + error.message.len();
-                self.errors.insert(self.values.len(), error);
-                self.values.push(None);
-                return Ok(bytes);
-            }
-        };
-        let bytes = input.value.as_ref().map_or(size_of::<Bson>(), memory_bytes) + input.key.len();
-        self.values.push(input.value);
-        self.limit = input.limit;
-        if !input.key.is_empty() {
-            // Rows without a value have no key.
-            self.keys.resize(self.values.len() - 1, Vec::new());
-            self.keys.push(input.key);
-        }
-        Ok(bytes)
-    }
-
-    /// Fails if the input expression failed for this row.
-    fn check(&self, index: usize) -> Result<()> {
-        self.errors.get(&index).map_or(Ok(()), |error| Err(error.clone()))
-    }
-
-    fn get(&self, index: usize) -> Option<&Bson> {
-        self.values.get(index)?.as_ref()
-    }
-
-    fn key(&self, index: usize) -> &[u8] {
-        self.keys.get(index).map_or(&[], Vec::as_slice)
-    }
-}
-
 /// The computation of a field for one partition.
 pub(super) struct Run {
-    inputs: Inputs,
+    pub(super) inputs: Inputs,
     frame: Range<usize>,
+    /// The most rows that a frame has had. The state's memory is counted for so many.
+    frame_rows_max: usize,
     state: State,
 }
 
 impl Run {
-    pub(super) fn new(field: &WindowField, inputs: Inputs) -> Run {
-        let state = State::new(field, &inputs.collation);
-        Run { inputs, frame: 0..0, state }
+    pub(super) fn new(field: &WindowField, collation: &Collation) -> Run {
+        Run {
+            inputs: Inputs::new(collation),
+            frame: 0..0,
+            frame_rows_max: 0,
+            state: State::new(field, collation),
+        }
     }
 
-    /// The result for the row at `index`. `order` has the values of the `sortBy` field, if the function uses them.
-    ///
-    /// Must be called for all rows in their order. Adds the growth of the state to `memory_bytes`.
-    pub(super) fn value(
-        &mut self,
-        field: &WindowField,
-        index: usize,
-        order: &[Bson],
-        memory_bytes: &mut usize,
-    ) -> Result<Bson> {
-        let frame = field.bounds.frame(index, self.inputs.values.len(), order, &self.frame)?;
+    /// The result for the row at `index`. Must be called for all rows in their order, after their inputs were added.
+    pub(super) fn value(&mut self, field: &WindowField, index: usize, cx: &EvalContext) -> Result<Bson> {
+        let needed = self.needed(field, index);
+        let frame = field.bounds.frame(index, &mut self.inputs, &self.frame, needed, cx)?;
         if frame.start >= self.frame.end && frame.start > self.frame.start {
             // No value of the old frame is in the new one.
             self.state = State::new(field, &self.inputs.collation);
             self.frame = frame.start..frame.start;
         }
         for added in self.frame.end..frame.end {
+            self.inputs.load(added, self.needed(field, index), cx)?;
             if !field.function.reads_single_rows() {
                 self.inputs.check(added)?;
             }
-            *memory_bytes += self.state.add(field, &self.inputs, order, added)?;
+            let grown = self.state.add(field, &self.inputs, added)?;
+            self.frame.end = added + 1;
+            if self.frame.len() > self.frame_rows_max && grown > 0 {
+                self.frame_rows_max = self.frame.len();
+                self.inputs.grow(grown, cx)?;
+            }
         }
         for removed in self.frame.start..frame.start {
-            self.state.remove(&self.inputs, order, removed..frame.end);
+            self.state.remove(&self.inputs, removed..frame.end);
         }
         self.frame = frame;
-        self.state.result(field, &self.inputs, order, index, &self.frame)
+        self.load_ahead(field, index, cx)?;
+        self.state.result(field, &self.inputs, index, &self.frame)
+    }
+
+    /// The rows that the result for the row at `index`, or for a later one, may read.
+    #[inline]
+    fn needed(&self, field: &WindowField, index: usize) -> Needed {
+        // Of a frame that only grows, functions read the ends at most. The state has all else.
+        let ends = self.inputs.limit.max(2);
+        let (leading, of_frame) = match field.bounds.only_grow() {
+            true => (ends, self.frame.end.saturating_sub(ends)),
+            false => (0, self.frame.start),
+        };
+        let of_row = match (&field.function, &self.state) {
+            (Function::Shift { by, .. }, _) => usize::try_from(signed(index) + by).unwrap_or(0),
+            (_, State::LinearFill(LinearFill { before: Some(before), .. })) => *before,
+            _ if field.bounds.use_order() => index,
+            _ => usize::MAX,
+        };
+        Needed { leading, from: of_frame.min(of_row) }
+    }
+
+    /// Loads the rows after its frame that a function reads.
+    fn load_ahead(&mut self, field: &WindowField, index: usize, cx: &EvalContext) -> Result<()> {
+        match field.function {
+            Function::Shift { by, .. } => {
+                let shifted = usize::try_from(signed(index) + by).unwrap_or(0);
+                self.inputs.load(shifted, self.needed(field, index), cx)
+            }
+            Function::LinearFill => {
+                // A gap ends at the next value.
+                while self.inputs.loaded() < self.inputs.len()
+                    && self.inputs.get(self.inputs.loaded() - 1).is_none_or(is_null)
+                {
+                    self.inputs.load(self.inputs.loaded(), Needed::ALL, cx)?;
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -197,7 +180,7 @@ impl State {
     }
 
     /// Adds the row at `index` to the frame. Returns the growth of the state in bytes.
-    fn add(&mut self, field: &WindowField, inputs: &Inputs, order: &[Bson], index: usize) -> Result<usize> {
+    fn add(&mut self, field: &WindowField, inputs: &Inputs, index: usize) -> Result<usize> {
         let value = inputs.get(index);
         match self {
             State::Growing { state, result } => {
@@ -213,9 +196,9 @@ impl State {
             State::Extreme(extreme) => {
                 let is_max = matches!(field.function, Function::Accumulate(Accumulator::Max));
                 let wanted = if is_max { Ordering::Greater } else { Ordering::Less };
-                extreme.add(index, &inputs.values, wanted, &inputs.collation);
+                extreme.add(index, inputs, wanted);
             }
-            State::Distinct(distinct) => distinct.add(index, &inputs.values, &inputs.collation),
+            State::Distinct(distinct) => return Ok(distinct.add(value, &inputs.collation)),
             State::Ranked(ranked) => {
                 return Ok(value.map_or(0, |_| ranked.add(index, inputs.key(index))));
             }
@@ -232,7 +215,7 @@ impl State {
             State::Covariance(covariance) => covariance.add(value.unwrap_or(&Bson::Null)),
             State::Integral(integral) => {
                 let Function::Integral(unit) = &field.function else { return Ok(0) };
-                integral.add(Point::of(order.get(index), value, *unit)?);
+                integral.add(Point::of(inputs.order(index), value, *unit)?);
             }
             State::Direct | State::Average(_) | State::Rank(_) | State::Last(_) | State::LinearFill(_) => {}
         }
@@ -240,7 +223,7 @@ impl State {
     }
 
     /// Removes the first row of the frame `old`.
-    fn remove(&mut self, inputs: &Inputs, order: &[Bson], old: Range<usize>) {
+    fn remove(&mut self, inputs: &Inputs, old: Range<usize>) {
         let value = inputs.get(old.start);
         match self {
             State::Sum(sum) => {
@@ -249,7 +232,7 @@ impl State {
                 }
             }
             State::Extreme(extreme) => extreme.remove(old.start),
-            State::Distinct(distinct) => distinct.remove(old.start, &inputs.values, &inputs.collation),
+            State::Distinct(distinct) => distinct.remove(value, &inputs.collation),
             State::Ranked(ranked) => ranked.remove(old.start, inputs.key(old.start)),
             State::Numbers(numbers) => {
                 if let Some(number) = value.and_then(number) {
@@ -263,7 +246,7 @@ impl State {
             }
             State::Covariance(covariance) => covariance.remove(value.unwrap_or(&Bson::Null)),
             State::Integral(integral) => {
-                let point = |index: usize| Point::new(order.get(index), inputs.get(index));
+                let point = |index: usize| Point::new(inputs.order(index), inputs.get(index));
                 let next = if old.len() > 1 { point(old.start + 1) } else { None };
                 integral.remove(point(old.start), next);
             }
@@ -281,20 +264,19 @@ impl State {
         &mut self,
         field: &WindowField,
         inputs: &Inputs,
-        order: &[Bson],
         index: usize,
         frame: &Range<usize>,
     ) -> Result<Bson> {
         let current = inputs.get(index);
         Ok(match self {
-            State::Direct => return direct(&field.function, inputs, order, index, frame),
+            State::Direct => return direct(&field.function, inputs, index, frame),
             State::Growing { state, result } => result.get_or_insert_with(|| state.clone().finish()).clone(),
             State::Sum(sum) => match field.function {
                 Function::Accumulate(Accumulator::Avg) => sum.mean().map_or(Bson::Null, Numeric::to_bson),
                 _ => sum.total().to_bson(),
             },
-            State::Extreme(extreme) => extreme.value(&inputs.values),
-            State::Distinct(distinct) => distinct.value(&inputs.values),
+            State::Extreme(extreme) => extreme.value(inputs),
+            State::Distinct(distinct) => distinct.value(),
             State::Ranked(ranked) => ranked_result(&field.function, ranked, inputs),
             State::Numbers(numbers) => match &field.function {
                 Function::Accumulate(Accumulator::Percentile(Fractions(fractions))) => {
@@ -317,7 +299,7 @@ impl State {
                 Average::next(average, current.and_then(number), *weight)
             }
             State::Rank(rank) => {
-                let value = |index: usize| order.get(index).map(Value::from);
+                let value = |index: usize| inputs.order(index).map(Value::from);
                 let is_tie = match (index.checked_sub(1).and_then(value), value(index)) {
                     (Some(previous), Some(current)) => inputs.collation.equal(&previous, &current),
                     _ => false,
@@ -336,7 +318,7 @@ impl State {
                 }
                 last.clone().unwrap_or(Bson::Null)
             }
-            State::LinearFill(fill) => fill.next(index, inputs, order)?,
+            State::LinearFill(fill) => fill.next(index, inputs)?,
         })
     }
 }
@@ -360,13 +342,7 @@ fn ranked_result(function: &Function, ranked: &Ranked, inputs: &Inputs) -> Bson 
 }
 
 /// The result of a function that reads only some rows of the frame.
-fn direct(
-    function: &Function,
-    inputs: &Inputs,
-    order: &[Bson],
-    index: usize,
-    frame: &Range<usize>,
-) -> Result<Bson> {
+fn direct(function: &Function, inputs: &Inputs, index: usize, frame: &Range<usize>) -> Result<Bson> {
     let at = |index: usize| inputs.get(index).cloned().unwrap_or(Bson::Null);
     let read = |index: usize| inputs.check(index).map(|()| at(index));
     let last = frame.end.saturating_sub(1);
@@ -401,16 +377,16 @@ fn direct(
         _ if frame.is_empty() => Bson::Null,
         Function::Accumulate(Accumulator::First) => read(frame.start)?,
         Function::Derivative(unit) => {
-            let time = |index: usize| order.get(index).unwrap_or(&Bson::Null);
+            let time = |index: usize| inputs.order(index).unwrap_or(&Bson::Null);
             derivative((time(frame.start), &read(frame.start)?), (time(last), &read(last)?), *unit)?
         }
         _ => read(last)?,
     })
 }
 
-/// The number of rows in memory, or the position of one, as an integer that can be negative.
+/// A number of rows, or the position of one, as an integer that can be negative.
 fn signed(rows: usize) -> i64 {
-    i64::try_from(rows).expect("a partition has fewer rows than bytes of memory")
+    i64::try_from(rows).expect("a partition has fewer than 2^63 rows")
 }
 
 fn number(value: &Bson) -> Option<Numeric> {
@@ -598,9 +574,9 @@ struct LinearFill {
 
 impl LinearFill {
     /// The value of the current row, or the one on the line between its neighbours with values.
-    fn next(&mut self, index: usize, inputs: &Inputs, order: &[Bson]) -> Result<Bson> {
+    fn next(&mut self, index: usize, inputs: &Inputs) -> Result<Bson> {
         let value = |index: usize| inputs.get(index).filter(|value| !is_null(value));
-        check_order(index, order)?;
+        check_order(index, inputs)?;
         if let Some(current) = value(index) {
             if number(current).is_none() {
                 let kind = Value::from(current).kind().name();
@@ -612,13 +588,13 @@ impl LinearFill {
         }
         let Some(before) = self.before else { return Ok(Bson::Null) };
         if self.after.is_none_or(|after| after < index) {
-            let after = (index + 1..inputs.values.len()).find(|index| value(*index).is_some());
+            let after = (index + 1..inputs.len()).find(|index| value(*index).is_some());
             // Without a value after them, no other rows need to be searched.
-            self.after = Some(after.unwrap_or(inputs.values.len()));
+            self.after = Some(after.unwrap_or(inputs.len()));
         }
-        let after = self.after.unwrap_or(inputs.values.len());
-        let point = |index: usize| Some((order.get(index)?, number(value(index)?)?));
-        let (Some((x1, y1)), Some((x2, y2)), Some(x)) = (point(before), point(after), order.get(index))
+        let after = self.after.unwrap_or(inputs.len());
+        let point = |index: usize| Some((inputs.order(index)?, number(value(index)?)?));
+        let (Some((x1, y1)), Some((x2, y2)), Some(x)) = (point(before), point(after), inputs.order(index))
         else {
             return Ok(Bson::Null);
         };
@@ -629,9 +605,9 @@ impl LinearFill {
 }
 
 /// Checks the current row's value of the `sortBy` field for `$linearFill`.
-fn check_order(index: usize, order: &[Bson]) -> Result<()> {
+fn check_order(index: usize, inputs: &Inputs) -> Result<()> {
     let null = Bson::Null;
-    let current = order.get(index).unwrap_or(&null);
+    let current = inputs.order(index).unwrap_or(&null);
     let is_date = |value: &Bson| matches!(value, Bson::DateTime(_));
     let kind = |value: &Bson| Value::from(value).kind().name();
     if !is_date(current) && number(current).is_none() {
@@ -639,7 +615,9 @@ fn check_order(index: usize, order: &[Bson]) -> Result<()> {
             format!("Value of the sortBy field must be numeric or a date, but found {}", kind(current));
         return Err(Error::type_mismatch(message));
     }
-    let Some(previous) = index.checked_sub(1).and_then(|previous| order.get(previous)) else { return Ok(()) };
+    let Some(previous) = index.checked_sub(1).and_then(|previous| inputs.order(previous)) else {
+        return Ok(());
+    };
     if order::compare(&Value::from(previous), &Value::from(current)).is_eq() {
         return Err(Error::new(Code(6_050_106), "There can be no repeated values in the sort field"));
     }

@@ -18,6 +18,7 @@ use super::SPEC;
 use super::operation::Operation;
 use crate::call::Call;
 use crate::command::writes::config_writes;
+use crate::command::writes::empty_timestamps::fill_in_inserts;
 
 /// How many collections are written at a time.
 const RUNS_AT_A_TIME: usize = 16;
@@ -150,14 +151,15 @@ impl Batch<'_, '_> {
         };
         let default = |at: usize| i32::try_from(at).unwrap_or(i32::MAX);
         let ids = positions.iter().map(|at| self.statement_ids.get(*at).copied().unwrap_or(default(*at)));
-        let command = WriteCommand {
+        let mut command = WriteCommand {
             ordered: self.ordered,
             statement_ids: ids.collect(),
             counts: true,
             ..WriteCommand::new(namespace.clone(), statements)
         };
         let backend = &self.call.state.backend;
-        let written = match config_writes::check(&SPEC, &namespace.database) {
+        let checked = config_writes::check(&SPEC, &namespace.database);
+        let written = match checked.and(fill_in_inserts(self.call, &mut command).await) {
             Ok(()) => backend.write(&self.context, command).await,
             Err(error) => Err(error),
         };

@@ -149,7 +149,7 @@ async fn cursor(call: &Call<'_>, rows: Vec<Document>) -> Result<Reply> {
     let namespace = Namespace { database: "admin".to_owned(), collection: CURSOR_COLLECTION.to_owned() };
     let mut reply = Reply::new();
     if bytes <= BATCH_BYTES_MAX && batch_size.is_none_or(|size| size >= encoded.len() as u64 && size > 0) {
-        reply.memory = call.state.settings.memory.reservation();
+        reply.memory = call.reservation();
         reply.memory.grow(bytes)?;
         reply.cursor(0, &namespace.to_string(), "firstBatch", &encoded, None, None);
         return Ok(reply);

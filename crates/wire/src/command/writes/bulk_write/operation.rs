@@ -123,7 +123,7 @@ impl Operation {
 fn inserted(call: &Call<'_>, operation: &DocBuf, fields: &Fields<'_>) -> Result<WriteStatement> {
     let document = fields.element("document").ok_or_else(|| missing_field(OWNER, "document"))?;
     let document = share(operation.bytes(), document.value);
-    prepare_document(call, document).map(WriteStatement::Insert)
+    prepare_document(call, document).map(|(document, _)| WriteStatement::Insert(document))
 }
 
 /// Fails if a field has a type that no update can have.

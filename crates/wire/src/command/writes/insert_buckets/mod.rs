@@ -55,7 +55,7 @@ async fn run(call: &Call<'_>, namespace: Namespace) -> Result<Reply> {
             break;
         }
         call.context.check(call.state.clock.monotonic())?;
-        let mut budget = Budget::new(call.state.settings.memory.reservation());
+        let mut budget = Budget::new(call.reservation());
         let checked = unpack::unpack(bucket.as_raw(), &series, &mut budget).and_then(|measurements| {
             measurements.iter().try_for_each(|measurement| call.check_stored_nesting(measurement))?;
             Ok(measurements)
@@ -94,7 +94,7 @@ impl<'c, 'a> Writer<'c, 'a> {
             namespace,
             ordered: call.fields.bool("ordered").unwrap_or(true),
             batch: Vec::new(),
-            memory: call.state.settings.memory.reservation(),
+            memory: call.reservation(),
             next_statement_id: 0,
             errors: BTreeMap::new(),
         }

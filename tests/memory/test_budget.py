@@ -1,0 +1,83 @@
+"""Nodes with 16 MiB for requests: what can spill does so, and what cannot is refused without the advice to retry."""
+
+import os
+import random
+
+import pytest
+from pymongo.errors import OperationFailure
+
+from tests.harness import Cluster, Processes
+
+SEED = int(os.environ.get("PSDB_SEED", "1"))
+ROWS = 20_000
+EXCEEDED_MEMORY_LIMIT = 146
+
+
+@pytest.fixture(scope="module")
+def texts():
+    print(f"PSDB_SEED={SEED}")
+    numbers = random.Random(SEED)
+    return [numbers.randbytes(500).hex() for _ in range(ROWS)]
+
+
+@pytest.fixture(scope="module", params=[(1, 1), (3, 12)], ids=["one shard", "twelve shards"])
+def notes(request, tmp_path_factory, texts):
+    nodes, shards = request.param
+    with Processes(tmp_path_factory.mktemp("memory")) as processes:
+        cluster = Cluster(processes, os.environ["PSDB_PROGRAM"], count=nodes, options=["--request-memory", 16 << 20])
+        with cluster[0].connect(retryReads=False) as client:
+            client.admin.command("shardCollection", "shop.notes", key={"_id": "hashed"}, numInitialChunks=shards)
+            for start in range(0, ROWS, 2000):
+                batch = [{"_id": n, "text": texts[n], "kind": 1} for n in range(start, start + 2000)]
+                client.shop.notes.insert_many(batch, ordered=False)
+            yield client.shop.notes
+            assert not any(file for node in cluster for file in (node.data / "temporary").iterdir())
+
+
+def test_a_sort_spills(notes, texts):
+    assert [row["text"] for row in notes.find().sort("text")] == sorted(texts)
+
+
+def test_a_group_of_long_keys_spills_on_the_shards_and_at_the_router(notes, texts):
+    rows = notes.aggregate([{"$group": {"_id": "$text", "n": {"$min": "$_id"}}}, {"$sort": {"n": 1}}])
+    assert [row["_id"] for row in rows] == texts
+
+
+def test_a_window_over_one_partition_spills(notes, texts):
+    output = {"rank": {"$rank": {}}, "before": {"$shift": {"output": "$text", "by": -1}}}
+    rows = notes.aggregate([{"$setWindowFields": {"sortBy": {"text": 1}, "output": output}}])
+    assert [(row["rank"], row["before"]) for row in rows] == list(enumerate([None, *sorted(texts)[:-1]], 1))
+
+
+@pytest.mark.parametrize("join", [{"localField": "kind", "foreignField": "kind"}, {"pipeline": []}])
+def test_matches_that_are_unwound_need_not_fit(notes, join):
+    stages = [{"$limit": 1}, {"$lookup": {"from": "notes", "as": "other", **join}}, {"$unwind": "$other"}, {"$count": "n"}]
+    assert list(notes.aggregate(stages)) == [{"n": ROWS}]
+
+
+MANY_CLAUSES = {"$or": [{"kind": n} for n in range(30_000)]}
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        [{"$group": {"_id": None, "all": {"$push": "$text"}}}, {"$project": {"n": {"$size": "$all"}}}],
+        [{"$limit": 1}, {"$lookup": {"from": "notes", "localField": "kind", "foreignField": "kind", "as": "other"}}],
+        [{"$facet": {"all": []}}],
+        [{"$match": MANY_CLAUSES}],
+        [{"$vectorSearch": {"index": "i", "path": "v", "queryVector": [1], "limit": 1, "exact": True, "filter": MANY_CLAUSES}}],
+    ],
+    ids=["group", "lookup", "facet", "match", "vector filter"],
+)
+def test_what_can_never_fit_is_not_told_to_retry(notes, stages):
+    with pytest.raises(OperationFailure, match="This operation needs at least") as refusal:
+        list(notes.aggregate(stages))
+    assert refusal.value.code == EXCEEDED_MEMORY_LIMIT
+
+
+def test_options_beyond_the_memory_of_the_machine_are_a_warning(tmp_path):
+    with Processes(tmp_path) as processes:
+        node = Cluster(processes, os.environ["PSDB_PROGRAM"], options=["--request-memory", 1 << 50])[0]
+        with node.connect() as client:
+            [described] = client.admin.command("psdbHealth")["nodes"]
+        assert any("MiB of memory and needs at least" in warning for warning in described["warnings"])
