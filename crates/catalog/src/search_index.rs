@@ -4,6 +4,8 @@
 //!
 //! Always holds: a vector index is stored as it was before there were other kinds, so older programs read it.
 
+use std::borrow::Cow;
+
 use base::Result;
 use bson::Document;
 use document::DocRef;
@@ -12,6 +14,9 @@ use serde::{Deserialize, Serialize};
 
 /// The option of a vector index that allows or forbids approximate results.
 pub const APPROXIMATE: &str = "approximate";
+
+/// What the id of mapped vectors has after that of their text index.
+const MAPPED_SUFFIX: &str = "/vectors";
 
 /// What a search index finds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +67,27 @@ pub struct SearchIndexRecord {
 impl SearchIndexRecord {
     /// The parsed definition of a vector index.
     pub fn vectors(&self) -> Result<VectorIndex> {
-        VectorIndex::parse(DocRef::Tree(&self.definition))
+        let definition = DocRef::Tree(&self.definition);
+        let mapped =
+            if self.id.ends_with(MAPPED_SUFFIX) { VectorIndex::of_mappings(definition)? } else { None };
+        mapped.map_or_else(|| VectorIndex::parse(definition), Ok)
+    }
+
+    /// The vector index that comes with a text index whose mappings have vectors. It is never stored or listed.
+    pub fn mapped_vectors(&self) -> Option<SearchIndexRecord> {
+        let has_vectors = !self.kind.is_vector()
+            && matches!(VectorIndex::of_mappings(DocRef::Tree(&self.definition)), Ok(Some(_)));
+        has_vectors.then(|| SearchIndexRecord {
+            id: format!("{}{MAPPED_SUFFIX}", self.id),
+            kind: SearchIndexKind::Vector,
+            ..self.clone()
+        })
+    }
+
+    /// All that replicas build for it: the index itself, and then its [mapped vectors](SearchIndexRecord::mapped_vectors).
+    pub fn parts(&self) -> impl Iterator<Item = Cow<'_, SearchIndexRecord>> {
+        let mapped = std::iter::once_with(|| self.mapped_vectors()).flatten();
+        std::iter::once(Cow::Borrowed(self)).chain(mapped.map(Cow::Owned))
     }
 
     /// The option [`APPROXIMATE`], or else false if a field asks for MongoDB's exhaustive search. `None` if the cluster's parameter decides.

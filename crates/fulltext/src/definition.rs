@@ -274,10 +274,17 @@ impl Parser {
                     types.document = Some(self.mapping(&options, level, path)?);
                 }
                 "embeddedDocuments" => types.embedded = Some(self.embedded(&options, level, path)?),
-                "knnVector" | "vector" => {
+                // `document::vector` reads these. They have segments of their own.
+                "knnVector" | "vector"
+                    if level != Level(0) || seen.is_superset(&["knnVector", "vector"].into()) =>
+                {
                     return Err(given.invalid(format_args!(
-                        "cannot be {name}: create an index of the type vectorSearch"
+                        "cannot be {name} in embeddedDocuments, or beside another vector"
                     )));
+                }
+                "knnVector" => options.allow(&["type", "dimensions", "similarity"])?,
+                "vector" => {
+                    options.allow(&["type", "numDimensions", "similarity", "quantization", "hnswOptions"])?
                 }
                 _ => {
                     self.add_value_type(given.choice(&TYPES.map(|name| (name, name)))?, &options, &mut types)?

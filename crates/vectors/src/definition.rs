@@ -58,8 +58,9 @@ impl Definition {
             .iter()
             .map(|segment| Directory::open(segment.file()))
             .collect::<Result<Vec<_>>>()?;
-        let condition = Condition::new(search.filter().root(), &self.filters, cx);
         let (mut selections, memory) = (Vec::new(), cx.memory.clone());
+        memory.grow(Condition::memory_bytes(search.filter().root()))?;
+        let condition = Condition::new(search.filter().root(), &self.filters, cx);
         for (segment, directory) in snapshot.segments().iter().zip(&directories) {
             memory.grow(segment.rows() as usize / 8)?;
             selections.extend(Selection::new(segment, directory, id, &condition, cx)?);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use base::Reservation;
 use bytes::Bytes;
+use document::batch::Batch;
 use document::filter::Filter;
 use document::{DocBuf, EvalContext};
 use segments::{Result, Segment, Snapshot};
@@ -167,7 +168,7 @@ impl<'a> Ranking<'a> {
         if self.last_hit().is_some_and(|(score, last_key)| pending.score_max <= score && key > last_key) {
             return Ok(());
         }
-        let document = self.snapshot.document(pending.segment, &key)?;
+        let mut document = self.snapshot.document(pending.segment, &key)?;
         if !self.filter.matches(document.as_doc(), self.cx)? {
             return Ok(());
         }
@@ -175,6 +176,9 @@ impl<'a> Ranking<'a> {
         let bytes = |key: &[u8], document: &DocBuf| HIT_BYTES + key.len() + document.bytes().len();
         self.memory.grow(bytes(&key, &document))?;
         self.fetches += 1;
+        if self.hits.len() >= Batch::ROWS_MAX {
+            document.unshare();
+        }
         self.hits.insert((Reverse(Ordered::new(score)), key, self.fetches), document);
         if self.hits.len() > self.limit
             && let Some(((_, key, _), document)) = self.hits.pop_last()

@@ -38,6 +38,18 @@ enum Verdict<'a> {
 }
 
 impl<'a> Condition<'a> {
+    /// The most memory that [`Condition::new`] takes for a node.
+    pub(crate) fn memory_bytes(node: &Node) -> usize {
+        let own = 2 * size_of::<Condition<'_>>();
+        own + match node {
+            Node::And(nodes) | Node::Nor(nodes) | Node::Or(nodes) => {
+                nodes.iter().map(Condition::memory_bytes).sum()
+            }
+            Node::Field { predicate, .. } => tests_bytes(predicate),
+            _ => 0,
+        }
+    }
+
     pub(crate) fn new(node: &'a Node, fields: &[Path], cx: &EvalContext) -> Condition<'a> {
         let each = |nodes: &'a [Node]| nodes.iter().map(|node| Condition::new(node, fields, cx));
         let none = |nodes| Condition::All(each(nodes).map(Condition::negated).collect());
@@ -102,6 +114,22 @@ impl<'a> Condition<'a> {
             Condition::Not(inner) => *inner,
             other => Condition::Not(Box::new(other)),
         }
+    }
+}
+
+/// The most memory of the tests of a predicate. Each has two keys.
+fn tests_bytes(predicate: &Predicate) -> usize {
+    let test = |value: &Bson| {
+        size_of::<Test<'_>>() + 2 * (16 + value.as_str().map_or(0, |text| text.len().min(KEY_BYTES_MAX)))
+    };
+    match predicate {
+        Predicate::Eq(value) | Predicate::Ne(value) => test(value),
+        Predicate::Gt(value) | Predicate::Gte(value) | Predicate::Lt(value) | Predicate::Lte(value) => {
+            2 * test(value)
+        }
+        Predicate::In(list) => list.values().iter().map(test).sum(),
+        Predicate::Not(inner) => inner.iter().map(tests_bytes).sum(),
+        _ => test(&Bson::Null),
     }
 }
 

@@ -39,6 +39,11 @@ impl Catalog {
             if is_text || index.definition.contains_key(APPROXIMATE) {
                 self.check_search_segments()?;
             }
+            if index.mapped_vectors().is_some() && !self.has(Feature::MappedVectors) {
+                let message =
+                    "vectors in mappings need all nodes to run this release: upgrade the others first";
+                return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+            }
             if is_text && record.options.time_series.is_some() {
                 return refused(format!(
                     "{namespace} is a time series, which cannot have an index of the type \"search\""

@@ -1,4 +1,5 @@
-//! The definition of a search index of the type `vectorSearch`: which fields have vectors, and how they are compared.
+//! The definition of a search index of the type `vectorSearch`: which fields have vectors, and how they are compared. The mappings
+//! of an index of the type `search` can say the same.
 //!
 //! Options that tune the indexes of MongoDB are accepted, and change nothing.
 
@@ -15,11 +16,13 @@ use crate::value::{DocRef, Value};
 pub(super) const DIMENSIONS_MAX: i64 = 8192;
 
 /// A parsed definition.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct VectorIndex {
     fields: Vec<VectorField>,
     /// The fields that the filter of a search can use.
     filters: Vec<String>,
+    /// The paths of dynamic mappings, each with its dot. A filter can use the fields in them too, but must read documents for that.
+    dynamic_prefixes: Vec<String>,
     /// Whether a search can ask for the stored fields only. It gets the whole documents then, too.
     stores_source: bool,
 }
@@ -39,7 +42,7 @@ impl VectorIndex {
     /// Reads a definition: `{fields: [{type: "vector", path, numDimensions, similarity}, {type: "filter", path}]}`. Fails with
     /// `UnknownError` (8), or with `CommandFailed` (125) for the option `nestedRoot`, which is not supported.
     pub fn parse(definition: DocRef<'_>) -> Result<VectorIndex> {
-        let mut index = VectorIndex { fields: Vec::new(), filters: Vec::new(), stores_source: false };
+        let mut index = VectorIndex::default();
         for (name, value) in definition.iter() {
             match (name, value) {
                 ("fields", Value::Array(_)) | ("numPartitions", _) => {}
@@ -83,19 +86,51 @@ impl VectorIndex {
         }
         match text("type")? {
             "filter" => self.filters.push(path.to_owned()),
-            "vector" => {
-                let name = text("similarity")?;
-                let similarity = Similarity::parse(name).ok_or_else(|| {
-                    refused(format!("\"similarity\" must be cosine, dotProduct or euclidean, not {name}"))
-                })?;
-                let dimensions = dimensions(field.get("numDimensions"))?;
-                self.fields.push(VectorField { path: Path::parse(path), dimensions, similarity });
-            }
+            "vector" => self.fields.push(VectorField::parse(path, field, "numDimensions")?),
             other => {
                 let message = format!(
                     "fields of the type \"{other}\" are not supported: use \"vector\" and \"filter\""
                 );
                 return Err(refused(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// The vectors in the definition of a text index, which `fulltext` checks otherwise. `None` if it has none. Fails like
+    /// [`VectorIndex::parse`].
+    pub fn of_mappings(definition: DocRef<'_>) -> Result<Option<VectorIndex>> {
+        let stores_source = !matches!(definition.get("storedSource"), None | Some(Value::Boolean(false)));
+        let mut index = VectorIndex { stores_source, ..VectorIndex::default() };
+        if let Some(Value::Document(mappings)) = definition.get("mappings") {
+            index.add_mapping("", mappings)?;
+        }
+        Ok(Some(index).filter(|index| !index.fields.is_empty()))
+    }
+
+    fn add_mapping(&mut self, prefix: &str, mapping: DocRef<'_>) -> Result<()> {
+        if matches!(mapping.get("dynamic"), Some(Value::Boolean(true) | Value::Document(_))) {
+            self.dynamic_prefixes.push(prefix.to_owned());
+        }
+        let Some(Value::Document(fields)) = mapping.get("fields") else { return Ok(()) };
+        for (name, types) in fields.iter() {
+            let path = format!("{prefix}{name}");
+            for options in elements_of(Some(types)).chain([types]).filter_map(|options| options.as_document())
+            {
+                let text = |name| options.get(name).and_then(|value| value.as_str());
+                match text("type").unwrap_or_default() {
+                    "document" => self.add_mapping(&format!("{path}."), options)?,
+                    "knnVector" => self.fields.push(VectorField::parse(&path, options, "dimensions")?),
+                    "vector" => self.fields.push(VectorField::parse(&path, options, "numDimensions")?),
+                    // A filter compares strings as they are.
+                    "token" if text("normalizer").is_some_and(|normalizer| normalizer != "none") => {}
+                    "boolean" | "date" | "number" | "objectId" | "token" | "uuid"
+                        if !self.filters.contains(&path) =>
+                    {
+                        self.filters.push(path.clone());
+                    }
+                    _ => {}
+                }
             }
         }
         Ok(())
@@ -125,6 +160,7 @@ impl VectorIndex {
     /// Whether a filter can use the field.
     pub(super) fn filters_by(&self, path: &str) -> bool {
         self.filters.iter().any(|known| known == path)
+            || self.dynamic_prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 
     /// Whether a search can ask for the stored fields only.
@@ -133,9 +169,20 @@ impl VectorIndex {
     }
 }
 
-fn dimensions(value: Option<Value<'_>>) -> Result<usize> {
-    let number = value.as_ref().and_then(Number::of).and_then(Number::integer);
-    let within = number.filter(|number| (1..=DIMENSIONS_MAX).contains(number));
-    let found = within.and_then(|number| usize::try_from(number).ok());
-    found.ok_or_else(|| refused(format!("\"numDimensions\" must be within bounds [1, {DIMENSIONS_MAX}]")))
+impl VectorField {
+    /// `dimensions_name` is the option with the number of dimensions.
+    fn parse(path: &str, options: DocRef<'_>, dimensions_name: &str) -> Result<VectorField> {
+        let name = options.get("similarity").and_then(|name| name.as_str());
+        let name = name.ok_or_else(|| refused("\"fields.similarity\" is required, and must be a string"))?;
+        let similarity = Similarity::parse(name).ok_or_else(|| {
+            refused(format!("\"similarity\" must be cosine, dotProduct or euclidean, not {name}"))
+        })?;
+        let number = options.get(dimensions_name).as_ref().and_then(Number::of).and_then(Number::integer);
+        let within = number.filter(|number| (1..=DIMENSIONS_MAX).contains(number));
+        let dimensions = within.and_then(|number| usize::try_from(number).ok());
+        let dimensions = dimensions.ok_or_else(|| {
+            refused(format!("\"{dimensions_name}\" must be within bounds [1, {DIMENSIONS_MAX}]"))
+        })?;
+        Ok(VectorField { path: Path::parse(path), dimensions, similarity })
+    }
 }

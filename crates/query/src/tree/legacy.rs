@@ -83,7 +83,7 @@ fn divide(pipeline: Pipeline) -> Divided {
     let filter = match rest.pop_front_if(|stage| matches!(stage, Stage::Match(_))) {
         Some(Stage::Match(filter)) => filter,
         _ => match rest.front() {
-            Some(Stage::PartialVectorSearch(search)) => search.filter().clone(),
+            Some(Stage::PartialVectorSearch(search)) => Filter::clone(search.filter()),
             _ => Filter::everything(),
         },
     };

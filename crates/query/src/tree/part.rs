@@ -120,7 +120,7 @@ impl ShardStages {
                 request.sort = (!self.is_blocking()).then(|| Arc::new(SortSpec::by_distance()));
             }
             Some(Stage::PartialVectorSearch(search)) => {
-                request.filter = Arc::new(search.filter().clone());
+                request.filter = Arc::clone(search.filter());
                 if let Some(wanted) = search.wanted().filter(|_| search.limit() <= SORTED_VECTORS_MAX) {
                     request.sort = Some(Arc::new(SortSpec::by_vector_score()));
                     (request.limit, request.similar) = (Some(search.limit()), Some(Arc::new(wanted)));

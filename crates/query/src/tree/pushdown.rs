@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::Result;
 use bson::{Bson, Document, doc};
-use document::filter::is_by_distance;
+use document::filter::{Filter, is_by_distance};
 use document::metadata::MetadataField;
 use document::pipeline::accumulator::Accumulator;
 use document::pipeline::{Facet, Pipeline, RouterStage, Stage, needed_fields};
@@ -26,7 +26,7 @@ pub(super) fn filter_into_read(plan: &mut LogicalPlan<'_>, _: &Variables) -> Res
     exchange.read.filter = first.filter_text()?;
     let filter = match &first.stage {
         Stage::GeoNear(stage) => stage.filter(),
-        Stage::VectorSearch(search) => search.filter().clone(),
+        Stage::VectorSearch(search) => Filter::clone(search.filter()),
         _ => match exchange.read.filter.is_some().then(|| plan.nodes.remove(0)) {
             Some(Node { stage: Stage::Match(filter), .. }) => filter,
             _ => return Ok(()),

@@ -125,7 +125,8 @@ impl Cluster {
         let hashes = record
             .search_indexes
             .iter()
-            .filter_map(|index| self.search.definition(&catalog, record.id, index).ok());
+            .flat_map(SearchIndexRecord::parts)
+            .filter_map(|index| self.search.definition(&catalog, record.id, &index).ok());
         hashes
             .map(|(hash, _)| self.search.segments.index(replica.keyspace(), hash).status())
             .any(|status| !status.is_ready && status.failure.is_none())

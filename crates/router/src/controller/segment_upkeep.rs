@@ -65,8 +65,8 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
     for record in indexed.iter().filter_map(|id| catalog.collection(*id)) {
         let shards = Vec::from_iter(indexed_shards(record));
         // Searches and `$listSearchIndexes` report a definition that cannot be parsed.
-        for (hash, definition) in
-            record.search_indexes.iter().filter_map(|index| search.definition(catalog, record.id, index).ok())
+        let parts = record.search_indexes.iter().flat_map(catalog::SearchIndexRecord::parts);
+        for (hash, definition) in parts.filter_map(|index| search.definition(catalog, record.id, &index).ok())
         {
             wanted.extend(shards.iter().map(|shard| (*shard, hash)));
             for replica in shards.iter().filter_map(|shard| cluster.host.shard(*shard)) {

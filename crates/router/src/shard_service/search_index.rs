@@ -2,6 +2,7 @@
 //!
 //! Always holds: a search gets its view as any other read does, and segments that fit this view. So it is as fresh as a `find`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,7 +112,7 @@ impl ShardService {
         if index_in(&catalog, place, command).is_err() {
             catalog = self.cluster.catalog_now().await?;
         }
-        let index = index_in(&catalog, place, command)?;
+        let index = &index_in(&catalog, place, command)?;
         let is_light = match &command.work {
             SearchWork::Statistics(query) | SearchWork::Page(query, _) => {
                 index.kind == SearchIndexKind::Text
@@ -229,9 +230,10 @@ fn index_in<'c>(
     catalog: &'c Catalog,
     place: &Place,
     command: &SearchCommand,
-) -> Result<&'c SearchIndexRecord> {
+) -> Result<Cow<'c, SearchIndexRecord>> {
+    let indexes = catalog.collection(place.record.id).into_iter().flat_map(|record| &record.search_indexes);
     let mut indexes =
-        catalog.collection(place.record.id).into_iter().flat_map(|record| &record.search_indexes);
+        indexes.filter(|index| command.index.starts_with(&index.id)).flat_map(SearchIndexRecord::parts);
     indexes.find(|index| index.id == command.index && index.version == command.version).ok_or_else(|| {
         let message =
             format!("a search index of {} was dropped or changed during the search", place.record.namespace);

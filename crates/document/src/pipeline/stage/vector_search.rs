@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use base::{Code, Error, Result};
-use bson::{Bson, Document, doc};
+use bson::{Bson, doc};
 
 use super::best_first::BestFirst;
 use super::{Part, RowStep, Stage};
-use crate::batch::Row;
+use crate::batch::{Flow, Row};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::filter::Filter;
@@ -19,7 +19,7 @@ use crate::metadata::{Metadata, MetadataField};
 use crate::number::Number;
 use crate::path::Path;
 use crate::pipeline::accumulator::partial::invalid_partial;
-use crate::value::{DocRef, Value};
+use crate::value::{DocBuf, DocRef, DocWriter, Value};
 use crate::vector::{QueryVector, Similarity, VectorIndex, WantedVector, refused};
 
 /// The greatest `numCandidates`.
@@ -35,9 +35,9 @@ pub struct VectorSearch {
     query: QueryVector,
     limit: u64,
     candidates: Option<u32>,
-    filter: Filter,
-    /// `filter` and `parentFilter` as the client wrote them.
-    written_filters: Vec<Document>,
+    filter: Arc<Filter>,
+    /// The `$and` of `filter` and `parentFilter` as the client wrote them.
+    written_filter: Option<DocBuf>,
     wants_stored_source: bool,
     is_for_explain: bool,
     /// How the vectors are compared. Only the router sets it.
@@ -57,12 +57,13 @@ impl VectorSearch {
         })?;
         // MongoDB checks these first, and its search process the others.
         let limit = options.get("limit").map(|limit| positive(&limit)).transpose()?;
-        let written_filters = [filter_of(options, "filter")?, filter_of(options, "parentFilter")?];
-        let written_filters: Vec<Document> = written_filters.into_iter().flatten().collect();
-        let all = doc! { "$and": written_filters.clone() };
-        let filter = match written_filters.is_empty() {
-            true => Filter::everything(),
-            false => Filter::parse(DocRef::Tree(&all), vars)?,
+        let written_filter =
+            conjunction(&[filter_of(options, "filter")?, filter_of(options, "parentFilter")?])?;
+        // The shards get another copy.
+        vars.hold(written_filter.as_ref().map_or(0, |written| 2 * written.bytes().len()))?;
+        let filter = match &written_filter {
+            None => Filter::everything(),
+            Some(written) => Filter::parse(written.as_doc(), vars)?,
         };
         filter.check_needs_no_index()?;
         let index = text(options, "index")?;
@@ -81,8 +82,8 @@ impl VectorSearch {
             query,
             limit: limit.unsigned_abs(),
             candidates,
-            filter,
-            written_filters,
+            filter: Arc::new(filter),
+            written_filter,
             wants_stored_source: flag(options, "returnStoredSource")?,
             is_for_explain: given(options, "explainOptions").is_some(),
             similarity: given(options, "similarity").and_then(|name| Similarity::parse(name.as_str()?)),
@@ -110,13 +111,13 @@ impl VectorSearch {
     }
 
     /// The condition that the documents satisfy.
-    pub fn filter(&self) -> &Filter {
+    pub fn filter(&self) -> &Arc<Filter> {
         &self.filter
     }
 
     /// The stage for the shards, which do not know the search index. Fails with `UnknownError` (8) if the index does not
     /// have what the stage needs.
-    pub fn resolve(&self, index: &VectorIndex) -> Result<Document> {
+    pub fn resolve(&self, index: &VectorIndex) -> Result<DocBuf> {
         let field = index.field(&self.path)?;
         self.query.check(field)?;
         if self.wants_stored_source && !index.stores_source() {
@@ -125,24 +126,35 @@ impl VectorSearch {
         if self.is_for_explain {
             return Err(refused("\"explainOptions\" is only allowed in explain"));
         }
-        let filters = self.written_filters.iter().map(|filter| index.checked_filter(filter));
-        let filters: Vec<Document> = filters.collect::<Result<_>>()?;
-        let mut stage = doc! {
-            "index": &self.index,
-            "path": &self.path,
-            "queryVector": self.query.to_bson(),
-            "limit": self.limit.cast_signed(),
-            "similarity": field.similarity.name(),
-        };
-        match self.candidates {
-            Some(candidates) => stage.insert("numCandidates", i64::from(candidates)),
-            None => stage.insert("exact", true),
-        };
-        if !filters.is_empty() {
-            stage.insert("filter", doc! { "$and": filters });
-        }
-        Ok(doc! { "$vectorSearch": stage })
+        let (mut stage, mut outcome) = (DocWriter::with_capacity(256), Ok(()));
+        stage.nested(b"$vectorSearch", false, |stage| {
+            stage.field("index", &Value::String(&self.index));
+            stage.field("path", &Value::String(&self.path));
+            stage.field("queryVector", &Value::from(&self.query.to_bson()));
+            stage.field("limit", &Value::Int64(self.limit.cast_signed()));
+            stage.field("similarity", &Value::String(field.similarity.name()));
+            match self.candidates {
+                Some(candidates) => stage.field("numCandidates", &Value::Int64(candidates.into())),
+                None => stage.field("exact", &Value::Boolean(true)),
+            }
+            if let Some(written) = &self.written_filter {
+                stage.nested(b"filter", false, |filter| {
+                    outcome = index.write_filter(filter, written.as_doc())
+                });
+            }
+        });
+        outcome.and_then(|()| stage.finish().ok_or_else(|| refused("the stage cannot be encoded as BSON")))
     }
+}
+
+/// The `$and` of the filters that are given. `None` if there are none.
+fn conjunction(filters: &[Option<DocRef<'_>>]) -> Result<Option<DocBuf>> {
+    if filters.iter().all(Option::is_none) {
+        return Ok(None);
+    }
+    let mut all = DocWriter::with_capacity(128);
+    all.array(b"$and", filters.iter().flatten().map(|filter| Value::Document(*filter)));
+    all.finish().map(Some).ok_or_else(|| refused("\"filter\" has a value of a type that cannot be compared"))
 }
 
 /// The value of an option. `None` for null.
@@ -237,11 +249,11 @@ fn check_other_options(options: DocRef<'_>) -> Result<()> {
     }
 }
 
-fn filter_of(options: DocRef<'_>, name: &str) -> Result<Option<Document>> {
+fn filter_of<'a>(options: DocRef<'a>, name: &str) -> Result<Option<DocRef<'a>>> {
     match options.get(name) {
         None => Ok(None),
         Some(Value::Null) if name == "parentFilter" => Ok(None),
-        Some(Value::Document(filter)) => Ok(Some(filter.to_document())),
+        Some(Value::Document(filter)) => Ok(Some(filter)),
         Some(Value::Array(_)) => Err(wrong_type(name, "a document")),
         Some(other) => {
             let message =
@@ -292,8 +304,8 @@ impl RowStep for VectorSearchStep {
         Ok(None)
     }
 
-    fn end_input(&mut self, _: &EvalContext) -> Result<()> {
-        self.best.finish()
+    fn end_input(&mut self, cx: &EvalContext) -> Result<Flow> {
+        self.best.finish(cx)
     }
 
     fn next_held(&mut self, _: &EvalContext) -> Result<Option<Row>> {

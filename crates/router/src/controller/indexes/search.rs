@@ -70,7 +70,10 @@ impl Indexes {
 fn check_definition(kind: SearchIndexKind, definition: &Document) -> Result<()> {
     match kind {
         SearchIndexKind::Vector => VectorIndex::parse(DocRef::Tree(definition)).map(drop),
-        SearchIndexKind::Text => fulltext::Definition::parse(DocRef::Tree(definition)).map(drop),
+        SearchIndexKind::Text => {
+            fulltext::Definition::parse(DocRef::Tree(definition))?;
+            VectorIndex::of_mappings(DocRef::Tree(definition)).map(drop)
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use query::tree::LogicalPlan;
 
+use super::explain_search::Searches;
 use super::merge::on_fields;
 use super::relation::{Relation, resolve_view, rest_of, stages_of};
 use super::{Reads, legacy};
@@ -25,16 +26,19 @@ use crate::shard_client::{Asked, unexpected};
 
 /// A read of a view is explained as the aggregation that it stands for.
 pub(super) fn explain<'a>(
-    reads: &'a Reads,
+    reads: &'a Arc<Reads>,
     cx: &'a OperationContext,
     command: ExplainCommand,
     verbosity: Verbosity,
 ) -> BoxFuture<'a, Result<Document>> {
     Box::pin(async move {
-        if let ExplainCommand::Aggregate(aggregate) = &command
-            && let Some(explained) = explain_without_shards(reads, aggregate).await?
-        {
-            return Ok(explained);
+        let mut searches = Searches::default();
+        if let ExplainCommand::Aggregate(aggregate) = &command {
+            let explained = explain_without_shards(reads, aggregate).await?;
+            searches = Searches::of(reads, cx, aggregate).await?;
+            if let Some(explained) = explained {
+                return searches.complete(reads, cx, aggregate, verbosity, explained).await;
+            }
         }
         let command = legacy::explainable(reads.cluster.version(), command);
         let operation = Operation::Explain(command.clone(), verbosity);
@@ -44,7 +48,7 @@ pub(super) fn explain<'a>(
                 if let Some(index) = reads.advisor.suggest_index(cx, &command, &explanation).await {
                     explanation.insert("suggestedIndex", index);
                 }
-                Ok(explanation)
+                Ok(searches.added_to(explanation))
             }
             Ok(other) => Err(unexpected(&other)),
             Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW => {

@@ -47,7 +47,7 @@ pub(super) struct IndexShards {
     id: String,
     version: i64,
     /// A condition of all hits, which may spare some shards.
-    pub(super) filter: Option<Filter>,
+    pub(super) filter: Option<Arc<Filter>>,
 }
 
 impl IndexShards {

@@ -8,6 +8,8 @@ use base::versions::Feature;
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
 use catalog::{CollectionRecord, SearchIndexKind};
+use document::Value;
+use document::memory::decoded_bytes;
 use document::pipeline::operator::{Apply, NextBatch, Operator, Tree, Values};
 use document::pipeline::{
     Fusion, Pipeline, RouterStage, Row, SEARCH_META, SearchStage, Source, Stage, mentions_search_meta,
@@ -269,7 +271,8 @@ impl Opening<'_> {
                 return self.on_rows(rows);
             }
             if let Some([first, ..]) = self.query.pipeline.as_deref_mut() {
-                *first = resolved.into();
+                self.cx.eval.hold(decoded_bytes(&Value::Document(resolved.as_doc())))?;
+                *first = resolved.to_document().into();
             }
             return self.on_collection(&record).await;
         }

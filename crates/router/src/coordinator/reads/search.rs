@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base::versions::Feature;
 use base::{Code, Error, Result};
 use bson::Document;
-use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};
+use catalog::{Catalog, CollectionRecord, SearchIndexKind, SearchIndexRecord};
 use document::pipeline::operator::{Apply, Tree, Values};
 use document::pipeline::{Fusion, Row, SearchStage, Stage, VectorSearch};
 use document::{DocBuf, DocRef};
@@ -41,17 +41,18 @@ pub(super) async fn find_index(
         // This node's copy of the catalog may be older than the index.
         None => in_catalog(&*reads.cluster.catalog_now().await?),
     };
-    match index {
-        Some(index) if index.kind != kind => {
-            let message = format!(
-                "the search index '{name}' has the type {}, and this stage needs the type {}",
-                index.kind.name(),
-                kind.name()
-            );
-            Err(Error::new(Code(8), message))
-        }
-        index => Ok(index),
+    let Some(index) = index else { return Ok(None) };
+    if index.kind == kind {
+        return Ok(Some(index));
     }
+    index.mapped_vectors().map(Some).ok_or_else(|| {
+        let message = format!(
+            "the search index '{name}' has the type {}, and this stage needs the type {}",
+            index.kind.name(),
+            kind.name()
+        );
+        Error::new(Code(8), message)
+    })
 }
 
 /// Whether a search that has not returned anything should begin again, because it has used an outdated definition.
@@ -68,7 +69,7 @@ pub(super) async fn is_outdated(
             .await?
             .collection(record.id)
             .and_then(|record| record.search_index(&index.name))
-            != Some(index))
+            .is_none_or(|current| current.parts().all(|part| *part != *index)))
 }
 
 /// The rows of a `$search` or `$searchMeta`, and the value of `$$SEARCH_META` if it is wanted. `later` are the stages after it.
@@ -151,26 +152,36 @@ fn expected_hits(stages: &[Stage]) -> u64 {
     skipped.saturating_add(USUAL_HITS)
 }
 
+/// Whether a vector search reads its index, once that is built. Otherwise it scans.
+pub(super) fn uses_segments(
+    catalog: &Catalog,
+    record: &CollectionRecord,
+    has_hint: bool,
+    is_exact: bool,
+    limit: u64,
+) -> bool {
+    catalog.has(Feature::SearchSegments)
+        && !catalog.uses_buckets(&record.options)
+        && !has_hint
+        && (!is_exact || limit <= EXACT_LIMIT_MAX)
+}
+
 /// The rows of a `$vectorSearch`, of which `resolved` is the text for the shards. `None` if it needs a scan.
 pub(super) async fn vector_rows(
     cx: &RouterContext,
     query: &Query,
     (record, index): (&Arc<CollectionRecord>, &SearchIndexRecord),
-    (search, resolved): (&VectorSearch, &Document),
+    (search, resolved): (&VectorSearch, &DocBuf),
 ) -> Result<Option<Tree<RouterContext>>> {
     let catalog = cx.reads.cluster.catalog_copy();
     let is_exact = search.candidates().is_none() || !catalog.is_approximate(index);
-    if !catalog.has(Feature::SearchSegments)
-        || catalog.uses_buckets(&record.options)
-        || query.read.hint.is_some()
-        || is_exact && search.limit() > EXACT_LIMIT_MAX
-    {
+    if !uses_segments(&catalog, record, query.read.hint.is_some(), is_exact, search.limit()) {
         return Ok(None);
     }
     let mut shards = IndexShards::new(record, index);
-    shards.filter = Some(search.filter().clone());
+    shards.filter = Some(Arc::clone(search.filter()));
     let query = SearchQuery {
-        stage: DocBuf::encode(resolved)?,
+        stage: resolved.clone(),
         read: query.read.clone(),
         synonyms: Synonyms::default(),
         statistics: None,
