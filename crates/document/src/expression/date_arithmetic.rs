@@ -1,6 +1,7 @@
 //! `$dateAdd $dateSubtract $dateDiff $dateTrunc`.
 //!
-//! Days and longer units follow the local calendar, so a day can have 23 or 25 hours. Shorter units are exact.
+//! Days and longer units follow the local calendar, so a day can have 23 or 25 hours. Shorter units are exact, so their bins do not
+//! move when the clock changes.
 
 use base::{Code, Error, Result};
 use bson::{Bson, DateTime};
@@ -133,10 +134,11 @@ fn shift<'a>(call: &Call<'a>, sign: i64) -> Outcome<'a> {
 /// Returns `None` when the result is out of range.
 fn add_units(start: i64, unit: TimeUnit, amount: i64, timezone: &TimeZone) -> Option<i64> {
     match unit {
+        _ if amount == 0 => Some(start),
         TimeUnit::Millis(millis) => start.checked_add(amount.checked_mul(millis)?),
         TimeUnit::Days(days) => {
             let shifted = amount.checked_mul(days)?.checked_mul(DAY_MS)?;
-            Some(timezone.moment(timezone.local_ms(start).checked_add(shifted)?))
+            Some(timezone.moment_from(start, timezone.local_ms(start).checked_add(shifted)?))
         }
         TimeUnit::Months(months) => {
             let civil = timezone.civil(start);
@@ -144,7 +146,7 @@ fn add_units(start: i64, unit: TimeUnit, amount: i64, timezone: &TimeZone) -> Op
             let total = total.checked_add(amount.checked_mul(months)?)?;
             let (year, month) = (total.div_euclid(12), total.rem_euclid(12) + 1);
             let day = civil.day.min(timezone::days_in_month(year, month));
-            Some(timezone.moment(Civil { year, month, day, ..civil }.local_ms()?))
+            Some(timezone.moment_from(start, Civil { year, month, day, ..civil }.local_ms()?))
         }
     }
 }
@@ -187,10 +189,10 @@ pub(crate) fn diff<'a>(call: &Call<'a>) -> Outcome<'a> {
             let index = |civil: Civil| (civil.days() + 4 - first_weekday).div_euclid(7);
             index(end_civil) - index(start_civil)
         }
-        TimeUnit::Millis(millis) if millis > MINUTE_MS => {
-            // Hours start on the local clock, whose offset may include a fraction of an hour.
-            let offset = timezone.offset_ms(start);
-            end.saturating_add(offset).div_euclid(millis) - start.saturating_add(offset).div_euclid(millis)
+        TimeUnit::Millis(millis) if millis >= MINUTE_MS => {
+            // They begin on the local clock. The whole units by which it was set in between have not passed.
+            let index = |time: i64| timezone.local_ms(time).div_euclid(millis);
+            index(end) - index(start) - (timezone.offset_ms(end) - timezone.offset_ms(start)) / millis
         }
         TimeUnit::Millis(millis) => end
             .div_euclid(millis)
@@ -241,7 +243,7 @@ fn truncate(millis: i64, unit: TimeUnit, bin: i64, first_weekday: i64, timezone:
             let civil = timezone.civil(millis);
             let index = below((civil.year - 2000) * 12 + civil.month - 1, bin.checked_mul(months)?)?;
             let days = timezone::days_of_date(2000, index.checked_add(1)?, 1)?;
-            Some(timezone.moment(days.checked_mul(DAY_MS)?))
+            Some(timezone.moment_from(timezone.bins_start(), days.checked_mul(DAY_MS)?))
         }
         TimeUnit::Days(days) => {
             let start = if days == 7 {
@@ -251,15 +253,13 @@ fn truncate(millis: i64, unit: TimeUnit, bin: i64, first_weekday: i64, timezone:
             };
             let today = timezone.civil(millis).days();
             let index = below(today - start, bin.checked_mul(days)?)?;
-            Some(timezone.moment((start.checked_add(index)?).checked_mul(DAY_MS)?))
+            Some(
+                timezone.moment_from(timezone.bins_start(), (start.checked_add(index)?).checked_mul(DAY_MS)?),
+            )
         }
         TimeUnit::Millis(unit_ms) => {
-            let offset = timezone.offset_ms(millis);
-            let start = reference * DAY_MS;
-            let local = millis.checked_add(offset)?;
-            start
-                .checked_add(below(local.checked_sub(start)?, bin.checked_mul(unit_ms)?)?)?
-                .checked_sub(offset)
+            let start = timezone.bins_start();
+            start.checked_add(below(millis.checked_sub(start)?, bin.checked_mul(unit_ms)?)?)
         }
     }
 }

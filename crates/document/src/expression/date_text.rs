@@ -9,19 +9,31 @@ use super::date_format::{MONTHS, Parts, Reader};
 use super::timezone::{HOUR_MS, MINUTE_MS, SECOND_MS, TimeZone};
 
 const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-/// The time zones of RFC 822, in hours from UTC. The time zone database has only some of them.
-const ABBREVIATIONS: [(&str, i64); 11] = [
-    ("Z", 0),
-    ("UTC", 0),
-    ("GMT", 0),
-    ("EST", -5),
-    ("EDT", -4),
-    ("CST", -6),
-    ("CDT", -5),
-    ("MST", -7),
-    ("MDT", -6),
-    ("PST", -8),
-    ("PDT", -7),
+/// Abbreviations of offsets, with their minutes from UTC. One that is also the name of a region, like `CET`, has no summer time here.
+const ABBREVIATIONS: [(i64, &[&str]); 23] = [
+    (-600, &["HST"]),
+    (-540, &["AKST"]),
+    (-480, &["PST", "AKDT"]),
+    (-420, &["MST", "PDT"]),
+    (-360, &["CST", "MDT"]),
+    (-300, &["EST", "CDT"]),
+    (-240, &["AST", "EDT"]),
+    (-210, &["NST"]),
+    (-180, &["ADT"]),
+    (0, &["Z", "UTC", "GMT", "WET"]),
+    (60, &["CET", "MET", "WEST", "BST", "WAT"]),
+    (120, &["CEST", "MEST", "EET", "SAST", "CAT"]),
+    (180, &["EEST", "MSK", "EAT"]),
+    (300, &["PKT"]),
+    (420, &["WIB"]),
+    (480, &["AWST", "HKT"]),
+    (540, &["JST"]),
+    (570, &["ACST"]),
+    (600, &["AEST"]),
+    (630, &["ACDT"]),
+    (660, &["AEDT"]),
+    (720, &["NZST"]),
+    (780, &["NZDT"]),
 ];
 /// Letters of a short name.
 const SHORT: usize = 3;
@@ -118,9 +130,10 @@ impl Found {
         if name(word, &WEEKDAYS).is_some() {
             return Some(());
         }
-        match ABBREVIATIONS.iter().find(|(zone, _)| word.eq_ignore_ascii_case(zone)) {
-            Some((_, 0)) if rest.starts_with(['+', '-']) => self.offset(reader),
-            Some((_, hours)) => set(&mut self.parts.offset_ms, hours * HOUR_MS),
+        match ABBREVIATIONS.iter().find(|(_, names)| names.iter().any(|name| word.eq_ignore_ascii_case(name)))
+        {
+            Some((0, _)) if rest.starts_with(['+', '-']) => self.offset(reader),
+            Some((minutes, _)) => set(&mut self.parts.offset_ms, minutes * MINUTE_MS),
             None => set(&mut self.named_zone, TimeZone::parse(word).ok()?),
         }
     }

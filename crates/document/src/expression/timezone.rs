@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use base::{Code, Error, Result};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::{self, TimeZoneDatabase};
+use jiff::tz::{self, AmbiguousOffset, TimeZoneDatabase};
 
 use super::{Operand, is_nullish, kind_name};
 
@@ -23,6 +23,8 @@ pub(crate) const HOUR_MS: i64 = 60 * MINUTE_MS;
 pub(crate) const DAY_MS: i64 = 24 * HOUR_MS;
 /// The calendar, and with it the rules of a region, repeats after 400 years.
 const CALENDAR_MS: i64 = 146_097 * DAY_MS;
+/// 2000-01-01 in UTC.
+const BINS_START_MS: i64 = 10_957 * DAY_MS;
 /// The tz database covers the times before 9999-12-30.
 const DATABASE_END_MS: i64 = 253_402_128_000 * SECOND_MS;
 
@@ -90,13 +92,13 @@ impl TimeZone {
     pub(crate) fn offset_ms(&self, millis: i64) -> i64 {
         match self {
             TimeZone::Fixed(offset) => *offset,
-            TimeZone::Named(zone) => {
-                let seconds = (millis - beyond_database(millis)).div_euclid(SECOND_MS);
-                let clamped = seconds.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
-                let moment = Timestamp::from_second(clamped).unwrap_or(Timestamp::UNIX_EPOCH);
-                i64::from(zone.to_offset(moment).seconds()) * SECOND_MS
-            }
+            TimeZone::Named(zone) => i64::from(zone.to_offset(timestamp(millis)).seconds()) * SECOND_MS,
         }
+    }
+
+    /// The time from which `$dateTrunc` counts its bins: the beginning of the year 2000 on the local clock.
+    pub(crate) fn bins_start(&self) -> i64 {
+        BINS_START_MS - self.offset_ms(BINS_START_MS)
     }
 
     /// The offsets from `first` to `last`, each after the time at which it begins. `None` if they change more often than allowed.
@@ -121,20 +123,29 @@ impl TimeZone {
         Civil::of_local(self.local_ms(millis))
     }
 
-    /// The time when the local clock shows `local_ms`. Where the clock skips it, the time after the gap; where it
-    /// occurs twice, the earlier one.
+    /// The time when the local clock shows `local_ms`. See [`TimeZone::moment_from`]: MongoDB begins at the epoch.
     pub(crate) fn moment(&self, local_ms: i64) -> i64 {
-        match self {
-            TimeZone::Fixed(offset) => local_ms.saturating_sub(*offset),
-            TimeZone::Named(zone) => {
-                let beyond = beyond_database(local_ms);
-                let known = civil_of_jiff(local_ms - beyond)
-                    .and_then(|civil| zone.to_ambiguous_timestamp(civil).compatible().ok());
-                match known {
-                    Some(moment) => moment.as_second() * SECOND_MS + local_ms.rem_euclid(SECOND_MS) + beyond,
-                    None => local_ms.saturating_sub(self.offset_ms(local_ms)),
-                }
+        self.moment_from(0, local_ms)
+    }
+
+    /// The time when the local clock shows `local_ms`, for a computation that begins at the time `start`. Where the clock skips it, the
+    /// time after the gap. Where it occurs twice because summer time ends, the one in summer time if `start` is in summer time.
+    pub(crate) fn moment_from(&self, start: i64, local_ms: i64) -> i64 {
+        let TimeZone::Named(zone) = self else { return local_ms.saturating_sub(self.offset_ms(local_ms)) };
+        let is_summer = |millis| zone.to_offset_info(timestamp(millis)).dst().is_dst();
+        let moment = |offset: tz::Offset| local_ms.saturating_sub(i64::from(offset.seconds()) * SECOND_MS);
+        let civil = civil_of_jiff(local_ms - beyond_database(local_ms));
+        match civil.map(|civil| zone.to_ambiguous_timestamp(civil).offset()) {
+            Some(AmbiguousOffset::Unambiguous { offset } | AmbiguousOffset::Gap { before: offset, .. }) => {
+                moment(offset)
             }
+            Some(AmbiguousOffset::Fold { before, after })
+                if is_summer(moment(before)) && !is_summer(moment(after)) =>
+            {
+                moment(if is_summer(start) { before } else { after })
+            }
+            // At other changes, MongoDB takes the later one east of Greenwich, and the earlier one west of it.
+            _ => local_ms.saturating_sub(self.offset_ms(local_ms)),
         }
     }
 }
@@ -199,6 +210,13 @@ impl Civil {
         let first = days_of_date(year, 1, 1).unwrap_or(0);
         (year, (thursday - first) / 7 + 1)
     }
+}
+
+/// A time that the tz database covers, and at which every region has the offset of this one.
+fn timestamp(millis: i64) -> Timestamp {
+    let seconds = (millis - beyond_database(millis)).div_euclid(SECOND_MS);
+    let clamped = seconds.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
+    Timestamp::from_second(clamped).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// How far to move a time back so that the tz database covers it: by whole repetitions of the calendar.

@@ -16,8 +16,6 @@ use crate::number::Number;
 
 /// About 4,000 years.
 const MILLIS_MAX: i64 = 1 << 47;
-/// 2000-01-01, from which `$dateTrunc` counts its bins.
-const BINS_START_MS: i64 = 10_957 * DAY_MS;
 
 pub(super) fn kernel<'a>(call: &ColumnCall<'_, 'a>) -> Option<Column<'a>> {
     let dates = call.columns.first().filter(|dates| dates.has(tag::DATE))?;
@@ -113,8 +111,9 @@ fn shift(call: &ColumnCall<'_, '_>, millis: &[i64], sign: i64) -> Option<Vec<i64
 
 fn truncate(call: &ColumnCall<'_, '_>, millis: &[i64]) -> Option<Vec<i64>> {
     let length = length(call).filter(|length| *length > 0)? as f64;
-    Some(simd::zip(millis, &local(millis, &zone(call, 3)?), move |millis, local| {
-        let since = to_double(local.wrapping_sub(BINS_START_MS));
+    let start = zone(call, 3)?.bins_start();
+    Some(simd::map(millis, move |millis| {
+        let since = to_double(millis.wrapping_sub(start));
         millis.wrapping_sub(to_integer(since - (since / length).floor() * length))
     }))
 }
@@ -125,8 +124,17 @@ fn units(call: &ColumnCall<'_, '_>, dates: &Column<'_>) -> Option<Vec<i64>> {
     Some(match (unit(call, 2)?, &zone) {
         (TimeUnit::Months(length), _) => quotients(&months(&local(&millis, &zone)), length),
         (TimeUnit::Days(1), _) => quotients(&local(&millis, &zone), DAY_MS),
-        (TimeUnit::Millis(length @ ..=MINUTE_MS), _) => quotients(&millis, length),
+        (TimeUnit::Millis(length @ ..MINUTE_MS), _) => quotients(&millis, length),
         (TimeUnit::Millis(length), TimeZone::Fixed(_)) => quotients(&local(&millis, &zone), length),
+        // If all offsets are whole units, these begin as in UTC.
+        (TimeUnit::Millis(length), _)
+            if local(&millis, &zone)
+                .iter()
+                .zip(millis.iter())
+                .all(|(local, millis)| (local - millis) % length == 0) =>
+        {
+            quotients(&millis, length)
+        }
         _ => return None,
     })
 }
