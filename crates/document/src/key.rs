@@ -112,6 +112,25 @@ pub fn decode<'b>(bytes: &[u8], descending: bool, kind: Kind, buffer: &'b mut Ve
     })
 }
 
+/// The integer that has this ascending encoding, also if no double equals it. `None` if there is none, or if it is negative.
+pub fn decode_natural(bytes: &[u8]) -> Option<i64> {
+    let (double, rest) = bytes.strip_prefix(&[rank::NUMBER])?.split_first_chunk::<8>()?;
+    let double = f64::from_bits(u64::from_be_bytes(*double).checked_sub(1 << 63)?);
+    let [INEXACT, high, low, pairs @ .., END] = rest else {
+        return (rest == [EXACT] && (double as i64) as f64 == double).then_some(double as i64);
+    };
+    let digits = i32::from(u16::from_be_bytes([*high, *low])) - EXPONENT_BIAS + 1;
+    let number = pairs.iter().try_fold(0_u128, |number, pair| {
+        number.checked_mul(100)?.checked_add(u128::from(pair.checked_sub(1)?))
+    })?;
+    // The last pair may be padded with a zero, and pairs of zeros are left out.
+    let number = match digits - 2 * i32::try_from(pairs.len()).ok()? {
+        -1 if number % 10 == 0 => number / 10,
+        zeros => number.checked_mul(10_u128.checked_pow(u32::try_from(zeros).ok()?)?)?,
+    };
+    i64::try_from(number).ok()
+}
+
 /// The length of the first of several encoded values, in bytes. `descending` says how it was encoded. `None` when the
 /// bytes are not a valid encoding.
 pub fn encoded_len(bytes: &[u8], descending: bool) -> Option<usize> {

@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use bson::Bson;
 use document::Collation;
-use document::filter::{Filter, Predicate};
+use document::filter::Filter;
 use document::sort::SortSpec;
 use document::vector::WantedVector;
+
+use crate::bounds::Bounds;
 
 /// A read that needs only the first documents of its sort.
 #[derive(Clone, Copy)]
@@ -30,12 +32,12 @@ pub struct TopK<'r> {
 /// The strategy of a top-k search.
 #[derive(Clone, Debug)]
 pub enum Search {
-    /// Scans ever larger areas of the index, until no document outside can be among the first.
+    /// Reads the entries of ever larger areas, and fetches their documents by ascending lower bounds of their distances.
     Widening {
         /// The field of the key whose bounds grow.
         field: usize,
-        /// Begins the search.
-        start: fn() -> Box<dyn Areas>,
+        /// Its bounds, and what an entry tells about the distance.
+        areas: Arc<dyn Areas>,
     },
     /// Reads the entries, and fetches their documents by descending upper bounds of their scores.
     BestFirst {
@@ -46,20 +48,26 @@ pub enum Search {
     },
 }
 
-/// The areas of a widening search. Each contains the earlier ones.
-pub trait Areas: Send + Sync {
-    /// The next area. `None` if the read needs no further document.
-    ///
-    /// `matched` documents were found so far. `last` is the sort key of the last one to return, if they are enough.
-    fn next(&mut self, read: TopK<'_>, matched: u64, last: Option<&[u8]>) -> Option<Area>;
+/// The areas of a widening search: those around a point, by their radius. The sort is by the distance from that point.
+pub trait Areas: Debug + Send + Sync {
+    /// The radius of the first area. Above zero.
+    fn first_radius(&self) -> f64;
+
+    /// An area with at least this radius, which probably has `expected` documents within that. `has_many` says whether a document
+    /// may have several entries.
+    fn area(&self, radius: f64, expected: u64, has_many: bool) -> Area;
+
+    /// A bound from the encoded field of an entry. No document is nearer than the lowest bound of its entries. `None` if the entry
+    /// is not that of the nearest location of a match.
+    fn least_distance(&self, field: &[u8]) -> Option<f64>;
 }
 
-/// A part of the entries within the bounds of a filter.
-pub enum Area {
-    /// Those that remain if this predicate replaces the filter's one with the same operator.
-    Within(Predicate),
-    /// All of them.
-    Whole,
+/// A part of an index.
+pub struct Area {
+    /// The values of the field.
+    pub bounds: Bounds,
+    /// It has the entry with the nearest location of each match up to this distance. Infinite for the last area.
+    pub radius: f64,
 }
 
 /// Upper bounds of scores. No document scores more than the sum of the bounds of its entries.

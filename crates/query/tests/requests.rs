@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, CollectionId, Epoch, ReshardId, SessionId, Timestamp};
 use bson::{Bson, bson, doc};
 use document::filter::Filter;
@@ -199,6 +200,39 @@ fn validation_finds_missing_and_stray_entries_and_damaged_documents() {
     let all = report.errors.join("\n");
     for expected in ["has no entry", "without a document", "wrong checksum", "the counters show 2"] {
         assert!(all.contains(expected), "{expected}: {all}");
+    }
+}
+
+#[test]
+fn odd_locations_are_indexed_only_when_all_nodes_can_remove_their_entries() {
+    let point = doc! { "type": "Point", "coordinates": [1, 2] };
+    for (kind, usual, odd) in [
+        ("2d", bson!([{ "x": 1, "y": 2 }, []]), bson!({ "home": [1, 2] })),
+        ("2d", bson!({ "x": 1, "y": 2 }), bson!([[1, 2], {}])),
+        (
+            "2dsphere",
+            bson!(&point),
+            bson!({ "type": "GeometryCollection", "geometries": [&point], "crs": 5 }),
+        ),
+    ] {
+        let (mut shard, key, since) = (Shard::new(), doc! { "at": kind }, Feature::OddLocations.since());
+        let insert = |shard: &mut Shard, id: i32, at: &Bson| {
+            let results = shard.write(request(vec![insert_op(&doc! { "_id": id, "at": at })]));
+            results[0].outcome.as_ref().err().map(|error| error.code)
+        };
+        shard.cluster_version = since.previous();
+        assert_eq!(insert(&mut shard, 1, &odd), None);
+        assert_eq!(
+            shard.create_index(&key, false).map_err(|error| error.code),
+            Err(Code::CANNOT_BUILD_INDEX_KEYS)
+        );
+        shard.cluster_version = since;
+        shard.create_index(&key, false).expect("all nodes know the location");
+        assert_eq!(insert(&mut shard, 2, &odd), None);
+        shard.cluster_version = since.previous();
+        assert_eq!(insert(&mut shard, 3, &odd), Some(Code::CANNOT_BUILD_INDEX_KEYS));
+        assert_eq!(insert(&mut shard, 3, &usual), None);
+        assert_eq!(shard.validate().errors, Vec::<String>::new());
     }
 }
 

@@ -38,6 +38,7 @@ pub(crate) struct Shard {
     applied: LogIndex,
     clock: u32,
     next_index: IndexId,
+    pub(crate) cluster_version: base::versions::ClusterVersion,
 }
 
 /// The result of evaluating a command.
@@ -77,7 +78,14 @@ impl Shard {
         store.apply(NAME, &state.initial_batch(), LogIndex(1)).expect("applies");
         let evaluator =
             Evaluator::load(&store.view(NAME).expect("the keyspace exists")).expect("has a state");
-        Shard { store: Arc::new(store), evaluator, applied: LogIndex(1), clock: 0, next_index: IndexId(1) }
+        Shard {
+            store: Arc::new(store),
+            evaluator,
+            applied: LogIndex(1),
+            clock: 0,
+            next_index: IndexId(1),
+            cluster_version: base::versions::SUPPORTED.max,
+        }
     }
 
     pub(crate) fn view(&self) -> Arc<dyn View> {
@@ -107,7 +115,7 @@ impl Shard {
             moves_documents: false,
             apart_on: None,
             allows_rich_entries: true,
-            cluster_version: base::versions::SUPPORTED.max,
+            cluster_version: self.cluster_version,
         };
         let view = self.view();
         let (mut entry, mut replies) = (KvBatch::default(), Vec::new());

@@ -24,7 +24,9 @@ const LEVEL_MAX: u32 = 28;
 /// The number of small squares along a side of a face.
 const SIDE: u32 = 1 << LEVEL_MAX;
 /// How far a cell reaches beyond its border, as a part of half a face: more than `super::SAME_PLACE`.
-const MARGIN: f64 = 4e-9;
+pub(super) const MARGIN: f64 = 4e-9;
+/// No point of a face has a lower coordinate along its axis: a little less than 1/√3.
+const ALONG_FACE_MIN: f64 = 0.577;
 /// The number of cells from which on an area is not divided further.
 const COVER_CELLS: usize = 20;
 
@@ -57,6 +59,13 @@ impl Cell {
         Cell::new(0, LEVEL_MAX, scaled(x), scaled(y))
     }
 
+    /// The cell with an id. `None` if there is none.
+    pub fn with_id(id: i64) -> Option<Cell> {
+        let zeros = id.trailing_zeros();
+        ((1..6 << (2 * LEVEL_MAX + 1)).contains(&id) && zeros <= 2 * LEVEL_MAX && zeros.is_multiple_of(2))
+            .then_some(Cell(id))
+    }
+
     /// The id.
     pub fn id(self) -> i64 {
         self.0
@@ -68,7 +77,7 @@ impl Cell {
     }
 
     /// The ids of all cells inside this one, and of itself.
-    fn descendants(self) -> RangeInclusive<i64> {
+    pub fn descendants(self) -> RangeInclusive<i64> {
         let end = self.0 & -self.0;
         self.0 - (end - 1)..=self.0 + (end - 1)
     }
@@ -101,19 +110,13 @@ impl Cell {
         [column, column + size, row, row + size].map(|side| f64::from(side) / f64::from(SIDE))
     }
 
-    /// Whether it may have a point of a circle on the sphere. Much faster than the test of its region.
-    pub(super) fn may_touch(self, center: Vector, radius: f64) -> bool {
+    /// Its middle on the sphere, and an angle from there within which all of its points lie. Much faster than its region.
+    pub(super) fn circle(self) -> (Vector, f64) {
         let ((face, ..), [left, right, bottom, top]) = (self.place(), self.sides());
         let middle =
             unproject(face, plane_of_side(left.midpoint(right)), plane_of_side(bottom.midpoint(top)));
         // No line across a cell is longer than the angle of its side, so no point is farther from the middle than two halves of it.
-        let reach = radius + (right - left) * 2.0 * FRAC_PI_4 + 4.0 * MARGIN;
-        let chord = [middle.x - center.x, middle.y - center.y, middle.z - center.z]
-            .iter()
-            .map(|d| d * d)
-            .sum::<f64>()
-            .sqrt();
-        reach >= std::f64::consts::PI || chord <= 2.0 * (reach / 2.0).sin()
+        (middle, (right - left) * 2.0 * FRAC_PI_4 + 4.0 * MARGIN)
     }
 
     /// The part of the sphere that it stands for, a little enlarged.
@@ -145,6 +148,41 @@ impl Cover {
     /// The cells that an area of the plane touches.
     pub(super) fn on_plane(touches: impl FnMut(Cell) -> Result<bool>) -> Result<Cover> {
         Cover::divide(vec![Cell::new(0, 0, 0, 0)], touches)
+    }
+
+    /// The cells of boxes around a circle on the sphere, one on each face that it reaches. A side of a box has up to `span` cells.
+    pub(super) fn around_circle(Vector { x, y, z }: Vector, radius: f64, span: u32) -> Cover {
+        let (radius, mut cover) = (radius + 4.0 * MARGIN, Cover::default());
+        let frames = [[x, y, z], [y, z, x], [z, x, y]].into_iter();
+        for (face, [along, u, v]) in (0..).zip(frames.flat_map(|frame| [frame, frame.map(|part| -part)])) {
+            // The columns of a face are longitudes around one axis, and its rows around another.
+            let sides = |across: f64| {
+                let (middle, half) = (across.atan2(along), half_longitudes(radius, across.hypot(along)));
+                let sides = [middle - half, middle + half].map(|angle| (angle / FRAC_PI_4 + 1.0) / 2.0);
+                (middle.abs() - half <= FRAC_PI_4).then_some(sides)
+            };
+            if along + radius >= ALONG_FACE_MIN
+                && let (Some(columns), Some(rows)) = (sides(u), sides(v))
+            {
+                cover.add(Cover::of_box(face, columns, rows, span));
+            }
+        }
+        cover
+    }
+
+    /// The smallest cells of one size that cover a box on a face, with up to `span` along a side. The sides are given as parts of
+    /// those of the face.
+    pub(super) fn of_box(face: u32, columns: [f64; 2], rows: [f64; 2], span: u32) -> Cover {
+        let (columns, rows) = (columns.map(scaled), rows.map(scaled));
+        let fits =
+            |shift: &u32| [columns, rows].iter().all(|[low, high]| (high >> shift) < (low >> shift) + span);
+        let shift = (0..LEVEL_MAX).find(fits).unwrap_or(LEVEL_MAX);
+        let starts = |[low, high]: [u32; 2]| (low >> shift..=high >> shift).map(move |place| place << shift);
+        let cells = starts(columns)
+            .flat_map(|column| starts(rows).map(move |row| Cell::new(face, LEVEL_MAX - shift, column, row)));
+        let mut cells: Vec<Cell> = cells.collect();
+        cells.sort_unstable();
+        Cover { cells }
     }
 
     /// Divides the largest cell while there are few.
@@ -182,7 +220,7 @@ impl Cover {
         self.cells.dedup();
     }
 
-    /// The cells, without repetition.
+    /// The cells, in the order of their ids and without repetition.
     pub fn cells(&self) -> &[Cell] {
         &self.cells
     }
@@ -197,6 +235,12 @@ impl Cover {
         let inside = self.cells.iter().map(|cell| cell.descendants());
         inside.chain(around.into_iter().map(|cell| cell.0..=cell.0)).collect()
     }
+}
+
+/// How far the longitudes of a circle differ from that of its center, which is at this distance from the axis. Infinite if it may have all.
+pub(super) fn half_longitudes(radius: f64, from_axis: f64) -> f64 {
+    // Near a quarter turn, the sine would hide the margin of the radius.
+    if radius < 1.5 && radius.sin() < from_axis { (radius.sin() / from_axis).asin() } else { f64::INFINITY }
 }
 
 /// Puts a zero before each bit.

@@ -8,7 +8,7 @@
 use base::{Code, Error, Result, StepCounter};
 
 use super::cell::{Cell, Cover};
-use super::parse::{self, Surplus};
+use super::parse;
 use super::sphere::Vector;
 use super::{GeoCondition, Geometry, Near, Part, Position};
 use crate::display::show_value;
@@ -18,6 +18,8 @@ use crate::value::Value;
 const NO_LOCATION: Code = Code(16_755);
 /// A value in the field of a `2d` index that is no point.
 const NO_POINT: Code = Code(13_026);
+/// A point of a `2d` index with only one coordinate.
+const ONE_COORDINATE: Code = Code(13_068);
 /// A point outside of the square of a `2d` index.
 const OUTSIDE: Code = Code(13_027);
 
@@ -36,7 +38,7 @@ pub enum Grid {
 }
 
 impl Grid {
-    /// The cells of a location in a document. Fails with MongoDB's codes if the value is none: 16755, 13026 or 13027.
+    /// The cells of a location in a document. Fails with MongoDB's codes if the value is none: 16755, 13026, 13027 or 13068.
     pub fn cells_of(&self, location: &Value<'_>) -> Result<Cover> {
         match *self {
             Grid::Sphere => {
@@ -47,9 +49,7 @@ impl Grid {
                 cover_of_parts(geometry.parts.iter(), &steps)
             }
             Grid::Plane { min, max } => {
-                let position = parse::legacy_point(location, Surplus::Ignored).map_err(|error| {
-                    Error::new(NO_POINT, format!("geo values have to be numbers: {}", error.message))
-                })?;
+                let (position, _) = parse::leading_numbers(location).ok_or_else(|| no_point(location))?;
                 let allowed = min..=max;
                 if !allowed.contains(&position.x) || !allowed.contains(&position.y) {
                     let message =
@@ -78,6 +78,16 @@ impl Grid {
             Grid::Plane { min, max } => near.bounds_in_plane().map(|bounds| cover_of_box(bounds, min, max)),
         }
     }
+}
+
+fn no_point(location: &Value<'_>) -> Error {
+    let has_one = match location {
+        Value::Array(array) => array.len() == 1,
+        other => other.as_document().is_some_and(|document| document.iter().count() == 1),
+    };
+    let message =
+        format!("A point of a 2d index must begin with two numbers, but got {}", show_value(location));
+    Error::new(if has_one { ONE_COORDINATE } else { NO_POINT }, message)
 }
 
 fn no_location(location: &Value<'_>, reason: &Error) -> Error {

@@ -3,7 +3,7 @@
 //! `parse` reads GeoJSON objects and legacy coordinates (`[x, y]`) into a [`Geometry`]. `shape` has the areas of
 //! `$geoWithin`, and `near` the distances of `$near`, `$nearSphere` and `$geoNear`. `sphere` and `region` are the
 //! underlying geometry of points, edges and polygons on the sphere. `cell` divides the sphere and the plane into squares,
-//! and `grid` finds those of locations and conditions, for indexes.
+//! and `grid` finds those of locations and conditions, for indexes. `surroundings` has the cells around the point of a search by distance.
 //!
 //! GeoJSON objects lie on the sphere, with geodesic edges. Legacy coordinates lie in the plane. A legacy point counts as a
 //! point on the sphere if its coordinates are a longitude and a latitude, and a GeoJSON point also counts as a point in
@@ -21,6 +21,7 @@ mod parse;
 mod region;
 mod shape;
 mod sphere;
+mod surroundings;
 
 use base::{Result, StepCounter};
 use smallvec::SmallVec;
@@ -31,6 +32,7 @@ pub use location::Location;
 pub(crate) use near::is_near;
 pub use near::{Near, Nearest};
 pub use shape::GeoCondition;
+pub use surroundings::Surroundings;
 
 use crate::value::Value;
 use region::{Region, distance_to_edges, line_edges};

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use base::{Code, Error, Result};
 
-use super::cell::Cover;
+use super::cell::{Cell, Cover};
 use super::grid::Grid;
 use super::parse::{self, Surplus};
 use super::sphere::Vector;
@@ -22,15 +22,15 @@ use crate::value::{DocRef, Value};
 /// A point, and how far from it locations may be.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Near {
-    center: Center,
+    pub(super) center: Center,
     /// The least distance. Not negative.
-    min: f64,
+    pub(super) min: f64,
     /// The greatest distance. Infinite if there is none.
-    max: f64,
+    pub(super) max: f64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Center {
+pub(super) enum Center {
     /// A point in the plane.
     Plane(Position),
     /// A point on the sphere. Distances are in meters from a GeoJSON point, and in radians from others.
@@ -109,32 +109,16 @@ impl Near {
         }
     }
 
-    /// The same search, but no farther than this distance.
-    #[must_use]
-    pub fn within(&self, distance: f64) -> Near {
-        Near { max: self.max.min(distance), ..*self }
-    }
-
-    /// A distance that no location exceeds. In the plane, it is that of the default bounds of an index.
-    pub fn farthest(&self) -> f64 {
-        match self.center {
-            Center::Plane(_) => 360.0,
-            Center::Sphere { is_geojson: true, .. } => PI * EARTH_RADIUS_M,
-            Center::Sphere { .. } => PI,
-        }
-    }
-
-    /// The same, or the greatest distance that is allowed.
-    pub fn reach(&self) -> f64 {
-        self.farthest().min(self.max)
-    }
-
     /// The cells of the sphere that a matching location touches. `None` if they are not limited.
     pub(super) fn cover_on_sphere(&self) -> Option<Cover> {
         let Center::Sphere { point, is_geojson } = self.center else { return None };
         // Distances are rounded. The cells are enlarged by more than that.
         let radius = if is_geojson { self.max / EARTH_RADIUS_M } else { self.max };
-        if radius >= PI { None } else { Cover::on_sphere(|cell| Ok(cell.may_touch(point, radius))).ok() }
+        let may_touch = |cell: Cell| {
+            let (middle, reach) = cell.circle();
+            Ok(point.angle(middle) <= radius + reach)
+        };
+        if radius >= PI { None } else { Cover::on_sphere(may_touch).ok() }
     }
 
     /// Two corners of a box in the plane around all matching points. `None` if there is none.

@@ -102,7 +102,7 @@ fn is_legacy(value: &Value<'_>) -> bool {
 }
 
 /// The two numbers with which an array or a document begins, and whether more values follow.
-fn leading_numbers(value: &Value<'_>) -> Option<(Position, bool)> {
+pub(super) fn leading_numbers(value: &Value<'_>) -> Option<(Position, bool)> {
     fn read<'a>(mut values: impl Iterator<Item = Value<'a>>) -> Option<(Position, bool)> {
         let position = Position { x: number(&values.next()?)?, y: number(&values.next()?)? };
         Some((position, values.next().is_some()))
@@ -148,7 +148,9 @@ fn geojson(document: DocRef<'_>, steps: &StepCounter) -> Result<GeoJson> {
     let Some(Value::String(kind)) = document.get("type") else {
         return Err(Error::bad_value("A GeoJSON object needs a type, which must be a string"));
     };
-    let is_strict = coordinate_system(document)? == CoordinateSystem::StrictWinding;
+    // As in MongoDB, only the members of a collection have a reference system.
+    let is_strict =
+        kind != "GeometryCollection" && coordinate_system(document)? == CoordinateSystem::StrictWinding;
     if is_strict && kind != "Polygon" {
         return Err(strict_winding());
     }

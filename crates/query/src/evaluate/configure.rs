@@ -101,6 +101,7 @@ fn apply(state: &mut ShardState, count: Count, change: &ConfigChange) -> base::R
 
 pub(super) fn backfill(
     state: &ShardState,
+    cx: &WriteContext,
     derived: &Derived<'_>,
     reader: &dyn Reader,
     namespace: &Namespace,
@@ -122,6 +123,7 @@ pub(super) fn backfill(
         // `prepareUnique` only refuses new duplicates.
         unique: index.spec.options.unique.then_some(derived.new_keys),
         locks: derived.locks,
+        version: Some(cx.cluster_version),
     };
     let mut scratch = Scratch::new(reader, true);
     match split(fill_all(&maintainer, &mut scratch, index, document_keys))? {

@@ -7,6 +7,7 @@
 use std::sync::LazyLock;
 
 use base::limits::KEY_BYTES_MAX;
+use base::versions::{ClusterVersion, Feature};
 use base::{Code, Error, Namespace, Timestamp};
 use bson::{Bson, Document};
 use catalog::{IndexSpec, IndexState, KeyKind};
@@ -38,6 +39,8 @@ pub(super) struct Maintainer<'a> {
     pub(super) unique: Option<&'a NewKeys<'a>>,
     /// What prepared transactions keep others from writing.
     pub(super) locks: &'a Locks,
+    /// That of the cluster, whose nodes must all be able to index the documents. `None` if an index has accepted them before.
+    pub(super) version: Option<ClusterVersion>,
 }
 
 impl Maintainer<'_> {
@@ -156,8 +159,21 @@ impl Maintainer<'_> {
     ) -> base::Result<IndexKeys> {
         match self.unique.is_none() && index.state == IndexState::Ready {
             true => index::keys(&index.spec, document.as_doc()),
-            false => allowance.keys(&index.spec, document),
+            false => self.checked_keys(allowance, index, document),
         }
+    }
+
+    fn checked_keys(
+        &self,
+        allowance: &mut Allowance,
+        index: &ShardIndex,
+        document: &DocBuf,
+    ) -> base::Result<IndexKeys> {
+        let keys = allowance.keys(&index.spec, document)?;
+        if self.version.is_some_and(|version| !version.has(Feature::OddLocations)) {
+            index.spec.refuse_odd_locations(document.as_doc())?;
+        }
+        Ok(keys)
     }
 
     /// Removes a document.
@@ -199,7 +215,7 @@ impl Maintainer<'_> {
         if self.state.has_buckets() {
             return self.fill_measurement(scratch, index, document_key, document).map(|()| 0);
         }
-        let mut keys = Allowance::new(document_key).keys(&index.spec, document)?;
+        let mut keys = self.checked_keys(&mut Allowance::new(document_key), index, document)?;
         let mut missing = SmallVec::new();
         for fields in keys.keys.drain(..) {
             let entry_key = encoding::index_entry_key(index.spec.id, &fields, document_key);

@@ -512,7 +512,7 @@ fn evaluate(
             build::add_entries(state, &records.watches, derived, reader, piece)
         }
         ShardCommand::Backfill { namespace, index, document_keys } => {
-            configure::backfill(state, derived, reader, namespace, *index, document_keys)
+            configure::backfill(state, cx, derived, reader, namespace, *index, document_keys)
         }
         ShardCommand::PurgeIndex { index, limit } => configure::purge(state, cx, reader, *index, *limit),
         ShardCommand::ExpireSessions { until } => retry::expire(state, reader, *until),

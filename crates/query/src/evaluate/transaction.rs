@@ -341,6 +341,7 @@ impl Shard<'_> {
             commit: self.cx.commit_timestamp,
             unique: Some(self.new_keys),
             locks: self.locks,
+            version: Some(self.cx.cluster_version),
         };
         if self.was_executed(command)? {
             // The coordinator then sends the statements without a transaction, and gets their recorded outcomes.
@@ -579,7 +580,7 @@ fn put_prepared(
 ) -> std::result::Result<(), Stop> {
     let namespace = Namespace::new("a", "b").expect("the names are valid");
     put(
-        &Maintainer { state, namespace: &namespace, commit, unique: None, locks: &NO_LOCKS },
+        &Maintainer { state, namespace: &namespace, commit, unique: None, locks: &NO_LOCKS, version: None },
         scratch,
         changes,
     )

@@ -78,6 +78,7 @@ pub(super) fn evaluate(
             commit: cx.commit_timestamp,
             unique: Some(derived.new_keys),
             locks: derived.locks,
+            version: Some(cx.cluster_version),
         },
         eval,
         prepared: request.prepared.as_ref(),

@@ -249,8 +249,8 @@ impl Source {
     }
 
     /// Continues a scan that has ended with further ranges.
-    pub(super) fn extend(&mut self, access: &Arc<IndexAccess>, ranges: &[KeyRange]) {
-        push_legs(0, access, ranges, &mut self.legs);
+    pub(super) fn extend(&mut self, access: &Arc<IndexAccess>) {
+        push_legs(0, access, &access.ranges, &mut self.legs);
     }
 
     /// Ends the part of the scan whose documents follow the last one in the order of the sort.

@@ -150,7 +150,8 @@ impl RunBuilder {
                 let too_large = || base::Error::bad_value("the keys are too large for a run");
                 (bytes <= DOCUMENT_KEYS_BYTES_MAX).then_some(()).ok_or_else(too_large)
             });
-            let Ok(keys) = keys else {
+            // The backfill of single documents knows whether the cluster accepts them.
+            let Ok(keys) = self.spec.refuse_odd_locations(DocRef::Raw(document)).and(keys) else {
                 self.left_out_bytes += size_of::<Bytes>() + pair.key.len();
                 self.left_out.push(Bytes::copy_from_slice(pair.key));
                 continue;

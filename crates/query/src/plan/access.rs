@@ -117,6 +117,18 @@ impl IndexAccess {
         if index.has_cut_keys { access.with_cut_keys() } else { access }
     }
 
+    /// The same scan with other bounds of one field.
+    pub(super) fn with_bounds(&self, field: usize, replaced: Bounds) -> IndexAccess {
+        let mut bounds = self.bounds.clone();
+        bounds[field] = replaced;
+        let fields: Vec<_> =
+            self.index.spec.key.iter().map(|(_, kind)| kind.direction()).zip(&bounds).collect();
+        let (ranges, kept) = key_ranges(key_prefix(self.index.spec.id), &fields);
+        let checks = field_checks(&fields, kept);
+        let access = IndexAccess { bounds, ranges, checks, ..self.clone() };
+        if self.index.has_cut_keys { access.with_cut_keys() } else { access }
+    }
+
     /// The scan of an index whose entries may have only the first bytes of their fields. It relies on no more than these.
     #[cold]
     fn with_cut_keys(self) -> IndexAccess {

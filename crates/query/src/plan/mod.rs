@@ -22,6 +22,7 @@ mod series;
 mod shortcut;
 mod suggestion;
 mod unusable;
+mod widening;
 
 use std::sync::{Arc, LazyLock};
 
@@ -44,10 +45,11 @@ pub(crate) use coverage::implies_partial_filter;
 pub(crate) use entries::{EntryOrder, Jumps};
 pub(crate) use estimate::{ENTRIES_MAX, ENTRIES_PER_FETCH, cheapest_within};
 pub use indexing::bounds::{Bounds, Interval};
-pub(crate) use search::{Ranking, Widening};
+pub(crate) use search::Ranking;
 pub use series::{Axis, SeriesPlan};
 pub use suggestion::IndexableFields;
 pub(crate) use unusable::unusable;
+pub(crate) use widening::{Wanted, Widening};
 
 use crate::encoding;
 use crate::failure::Failure;

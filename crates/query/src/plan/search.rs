@@ -3,17 +3,15 @@
 //! The kind of an index offers a strategy (`indexing::search`), and this module turns it into ranges of keys. Always holds: the result
 //! has the scores and distances of the documents themselves, so it is that of a scan.
 
-use std::mem::discriminant;
 use std::sync::Arc;
 
 use base::Result;
 use indexing::Required;
 use indexing::bounds::Bounds;
 use indexing::conditions::Conditions;
-use indexing::search::{Area, Areas, Search, TopK};
-use storage::KeyRange;
+use indexing::search::{Search, TopK};
 
-use super::{Access, Candidates, IndexAccess, Plan, first_field_ranges, readable};
+use super::{Access, Candidates, IndexAccess, Plan, Widening, first_field_ranges, readable};
 use crate::read::ReadRequest;
 use crate::state::{ShardIndex, ShardState};
 
@@ -63,7 +61,8 @@ fn ranked_scan(chosen: &Access, state: &ShardState, request: &ReadRequest) -> Op
             if scan.gap.is_some() || scan.point_fields() < *field {
                 return None;
             }
-            scan.repeats = true;
+            // The bound of a document is that of its nearest entry.
+            scan.repeats = false;
         }
         Search::BestFirst { prefix, .. } => {
             // The bound of a document needs all its entries.
@@ -96,37 +95,14 @@ pub(crate) enum Ranking {
 impl Ranking {
     /// `None` if the scan is no search.
     #[inline]
-    pub(crate) fn of(access: &IndexAccess, request: &ReadRequest) -> Option<Ranking> {
+    pub(crate) fn of(access: &Arc<IndexAccess>, request: &ReadRequest) -> Option<Ranking> {
         Some(match access.search.as_ref()? {
-            Search::Widening { start, .. } => Ranking::Widening(Widening(start())),
+            Search::Widening { field, areas } => {
+                Ranking::Widening(Widening::new(access, *field, areas, request.context.memory.clone()))
+            }
             Search::BestFirst { scores, .. } => {
                 Ranking::BestFirst(Candidates::new(Arc::clone(scores), request.context.memory.clone()))
             }
         })
-    }
-}
-
-/// The progress of a widening search.
-pub(crate) struct Widening(Box<dyn Areas>);
-
-impl Widening {
-    /// The keys of the area that [`Areas::next`] gives.
-    pub(crate) fn next(
-        &mut self,
-        access: &IndexAccess,
-        request: &ReadRequest,
-        matched: u64,
-        last: Option<&[u8]>,
-    ) -> Result<Option<Vec<KeyRange>>> {
-        let Some(area) = self.0.next(top_k(request), matched, last) else { return Ok(None) };
-        request.context.steps.check()?;
-        let Area::Within(narrower) = &area else { return Ok(Some(access.ranges.clone())) };
-        let mut conditions = Conditions::of(&request.filter);
-        for condition in &mut conditions.all {
-            if discriminant(condition.predicate) == discriminant(narrower) {
-                condition.predicate = narrower;
-            }
-        }
-        Ok(Some(IndexAccess::new(&access.index, &conditions, None).ranges))
     }
 }

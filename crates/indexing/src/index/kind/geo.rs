@@ -3,15 +3,17 @@
 //! A condition on locations is covered with cells, whose ids are its bounds. `$near` requires such an index, and a read of the nearest
 //! documents scans it in `rings`. Always holds: the bounds contain a cell of each matching location.
 
+mod legacy;
 mod rings;
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
 
 use base::{Code, Error, Result};
 use bson::{Bson, Document};
 use document::filter::Predicate;
-use document::geo::{self, Grid, Near};
+use document::geo::{self, Grid, Near, Surroundings};
 use document::key_values::Others;
 use document::path::{self, Leaf, Path};
 use document::sort::SortSpec;
@@ -124,13 +126,7 @@ impl IndexKind for Geo {
     }
 
     fn part_bounds(&self, index: &IndexSpec, (path, kind): &KeyField, conditions: &Conditions<'_>) -> Bounds {
-        let interval =
-            |ids: &RangeInclusive<i64>| Interval::closed(Bson::Int64(*ids.start()), Bson::Int64(*ids.end()));
-        let covers = conditions.on_path(path).filter_map(|predicate| predicate.cover(grid(index, *kind)));
-        let bounds =
-            covers.map(|cover| Bounds::from_intervals(cover.id_ranges().iter().map(interval).collect()));
-        // Each condition may be about another location of the document, so only one of them counts.
-        bounds.min_by_key(Bounds::looseness).unwrap_or_else(Bounds::full)
+        narrowest(grid(index, *kind), conditions.on_path(path)).unwrap_or_else(Bounds::full)
     }
 
     fn implies_parts(&self, path: &str, conditions: &Conditions<'_>) -> bool {
@@ -156,10 +152,25 @@ impl IndexKind for Geo {
     fn search(&self, index: &IndexSpec, read: TopK<'_>, _: bool) -> Option<Search> {
         let (path, near) = read.filter.near().filter(|_| read.sort == Some(&SortSpec::by_distance()))?;
         let path = path.to_string();
-        fitting_grid(index, &path, near)?;
+        let grid = fitting_grid(index, &path, near)?;
         let field = index.key.iter().position(|(field, _)| *field == path)?;
-        Some(Search::Widening { field, start: || Box::new(Rings::default()) })
+        let conditions = Conditions::of(read.filter);
+        let others = conditions.on_path(&path).filter(|predicate| matches!(predicate, Predicate::Geo(_)));
+        let rings = Rings { around: Surroundings::new(near, grid)?, grid, allowed: narrowest(grid, others) };
+        Some(Search::Widening { field, areas: Arc::new(rings) })
     }
+}
+
+/// The cells that one of the conditions allows. Each may be about another location of the document, so they cannot be combined.
+fn narrowest<'p>(grid: Grid, conditions: impl Iterator<Item = &'p Predicate>) -> Option<Bounds> {
+    let covers = conditions.filter_map(|predicate| predicate.cover(grid));
+    covers.map(|cover| bounds_of(&cover.id_ranges())).min_by_key(Bounds::looseness)
+}
+
+fn bounds_of(ids: &[RangeInclusive<i64>]) -> Bounds {
+    let interval =
+        |ids: &RangeInclusive<i64>| Interval::closed(Bson::Int64(*ids.start()), Bson::Int64(*ids.end()));
+    Bounds::from_intervals(ids.iter().map(interval).collect())
 }
 
 fn grid(index: &IndexSpec, kind: KeyKind) -> Grid {
@@ -195,39 +206,64 @@ fn square(source: DocRef<'_>) -> Result<Option<PlaneSquare>> {
     }
 }
 
-/// The ids of the cells that the locations at `path` touch. Null, an empty document and an empty array are no locations.
+/// The ids of the cells that the locations at `path` touch.
 fn cells(grid: Grid, document: DocRef<'_>, path: &str) -> Result<BTreeSet<i64>> {
-    let (mut ids, mut outcome) = (BTreeSet::new(), Ok(()));
-    // The callback ends the walk at the first error, so the walk's own result says nothing more.
-    let _ = path::walk(document, Path::parse(path).parts(), Leaf::Whole, None, &mut |value, _| {
-        outcome = value.map_or(Ok(()), |value| add_cells(grid, &value, &mut ids));
-        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    });
-    outcome.map(|()| ids)
+    let mut ids = BTreeSet::new();
+    visit_values(document, path, &mut |value| add_cells(grid, value, &mut ids))?;
+    Ok(ids)
 }
 
+/// Calls `visit` for each value at `path`, until it fails.
+fn visit_values(
+    document: DocRef<'_>,
+    path: &str,
+    visit: &mut dyn FnMut(&Value<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut outcome = Ok(());
+    // The callback ends the walk at the first error, so the walk's own result says nothing more.
+    let _ = path::walk(document, Path::parse(path).parts(), Leaf::Whole, None, &mut |value, _| {
+        outcome = value.map_or(Ok(()), |value| visit(&value));
+        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    outcome
+}
+
+/// Null, an empty document and an empty array are no locations. In the plane, an array or a document that does not begin with a number
+/// has several points.
 fn add_cells(grid: Grid, value: &Value<'_>, ids: &mut BTreeSet<i64>) -> Result<()> {
-    let mut add = |location: &Value<'_>| {
-        ids.extend(grid.cells_of(location)?.cells().iter().map(|cell| cell.id()));
-        Ok(())
+    let mut add = |location: &Value<'_>| match location {
+        Value::Array(array) if array.is_empty() => Ok(()),
+        Value::Document(document) if document.is_empty() => Ok(()),
+        Value::Array(_) | Value::Document(_) => add_location(grid, location, ids),
+        _ if grid == Grid::Sphere => add_location(grid, location, ids),
+        _ => Err(Error::new(
+            NO_POINT_IN_ARRAY,
+            "location object expected, location array not in correct format",
+        )),
     };
-    let is_point = |first: Option<Value<'_>>| first.is_none_or(|first| first.is_number());
     match (grid, value) {
         (_, Value::Null | Value::Undefined) => Ok(()),
-        (_, Value::Array(array)) if array.is_empty() => Ok(()),
-        (_, Value::Document(document)) if document.is_empty() => Ok(()),
-        (Grid::Sphere, location) => add(location),
-        (Grid::Plane { .. }, Value::Array(array)) if !is_point(array.get(0)) => {
-            array.iter().try_for_each(|element| match element {
-                Value::Array(point) if point.is_empty() => Ok(()),
-                Value::Array(_) | Value::Document(_) => add(&element),
-                _ => Err(Error::new(
-                    NO_POINT_IN_ARRAY,
-                    "location object expected, location array not in correct format",
-                )),
-            })
+        (Grid::Sphere, _) => add(value),
+        (_, Value::Array(points)) if has_points(value) => points.iter().try_for_each(|point| add(&point)),
+        (_, Value::Document(points)) if has_points(value) => {
+            points.iter().try_for_each(|(_, point)| add(&point))
         }
-        (Grid::Plane { .. }, Value::Array(_) | Value::Document(_)) => add(value),
-        (Grid::Plane { .. }, _) => Ok(()),
+        (_, Value::Array(_) | Value::Document(_)) => add(value),
+        _ => Ok(()),
     }
+}
+
+fn add_location(grid: Grid, location: &Value<'_>, ids: &mut BTreeSet<i64>) -> Result<()> {
+    ids.extend(grid.cells_of(location)?.cells().iter().map(|cell| cell.id()));
+    Ok(())
+}
+
+/// Whether a `2d` index takes a value as several points.
+fn has_points(value: &Value<'_>) -> bool {
+    let first = match value {
+        Value::Array(array) => array.get(0),
+        Value::Document(document) => document.iter().next().map(|(_, first)| first),
+        _ => None,
+    };
+    first.is_some_and(|first| !first.is_number())
 }

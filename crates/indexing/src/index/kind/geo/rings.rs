@@ -1,64 +1,72 @@
 //! Searches for the nearest documents, if only some of them are needed: the scan begins around the point and widens.
 //!
-//! A search by distance without a greatest distance would otherwise visit all locations. The index is scanned in rings. Each is as
-//! wide as the density of the earlier ones suggests. The executor stops when it has enough documents within a ring. Always holds: a
-//! document that the rings up to a radius have not found is farther away than that.
+//! A search by distance without a greatest distance would otherwise visit all locations. An entry has the cell of its location, a few
+//! centimetres wide for a point, so it tells the distance without a fetch. An entry costs far less than a seek, so an area is a few
+//! large cells. Always holds: a match that an area does not have is farther away than its radius.
 
-use document::filter::Predicate;
-use document::geo::Near;
-use document::metadata::{Metadata, MetadataField};
-use document::sort::SortSpec;
+use std::ops::RangeInclusive;
 
-use crate::search::{Area, Areas, TopK};
+use document::geo::{Cell, Grid, Surroundings};
+use document::key;
+
+use super::bounds_of;
+use crate::bounds::Bounds;
+use crate::search::{Area, Areas};
 
 /// The first radius, as a part of the greatest distance. On the earth, it is 76 metres.
 const FIRST_RADIUS: f64 = 1.0 / 262_144.0;
-/// The first radius of a search with a near limit is at least this part of the limit.
-const FIRST_OF_LIMITED: f64 = 1.0 / 16.0;
-/// The radius of a ring, relative to that of the one inside: at least, and at most.
-const GROWTH: (f64, f64) = (1.5, 8.0);
+/// The more documents an area has, the smaller are its cells. They take more seeks, but have fewer entries outside of the circle.
+const FEW_DOCUMENTS: u64 = 32;
 
-/// The progress of a search.
-#[derive(Debug, Default)]
+/// See the module's comment.
+#[derive(Debug)]
 pub(super) struct Rings {
-    /// All documents up to this distance were found.
-    radius: Option<f64>,
-    has_all: bool,
+    pub(super) around: Surroundings,
+    pub(super) grid: Grid,
+    /// The cells that another condition on the same field allows.
+    pub(super) allowed: Option<Bounds>,
 }
 
 impl Areas for Rings {
-    fn next(&mut self, read: TopK<'_>, matched: u64, last: Option<&[u8]>) -> Option<Area> {
-        let (_, near) = read.filter.near().filter(|_| !self.has_all)?;
-        let mut radius = match self.radius {
-            None => first_radius(near),
-            Some(radius) => {
-                if last.is_some_and(|last| sort_key(radius, read).is_ok_and(|key| *last <= *key)) {
-                    return None;
-                }
-                // The cells of a ring have about twice the area of its circle.
-                let needed = read.needed as f64;
-                radius * (3.0 * needed / (matched as f64 + 0.5)).sqrt().clamp(GROWTH.0, GROWTH.1)
-            }
+    fn first_radius(&self) -> f64 {
+        (self.around.limits.0 + self.around.diameter() * FIRST_RADIUS).max(f64::MIN_POSITIVE)
+    }
+
+    fn area(&self, radius: f64, expected: u64, has_many: bool) -> Area {
+        let (_, max) = self.around.limits;
+        let is_last = radius >= max.min(self.around.diameter());
+        let span = match expected {
+            0 => 2,
+            1..=FEW_DOCUMENTS => 3,
+            _ => 4,
         };
-        while radius > 0.0 && radius < near.reach() && !near.allows(radius) {
-            radius *= GROWTH.0;
+        let cover = self.around.cover(if is_last { max } else { radius }, span);
+        // Only shapes have cells around those of the cover, and a shape has several unless it fits into a smallest one.
+        let bounds = match has_many && self.grid == Grid::Sphere {
+            true => bounds_of(&cover.id_ranges()),
+            false => bounds_of(&joined(cover.cells())),
+        };
+        // Of several locations, the nearest need not be the one that meets the other condition.
+        let allowed = self.allowed.as_ref().filter(|_| !has_many);
+        Area {
+            bounds: allowed.into_iter().fold(bounds, |bounds, allowed| bounds.intersect(allowed)),
+            radius: if is_last { f64::INFINITY } else { radius },
         }
-        (self.radius, self.has_all) = (Some(radius), radius >= near.reach() || radius <= 0.0);
-        Some(if self.has_all {
-            Area::Whole
-        } else {
-            Area::Within(Predicate::Near(Box::new(near.within(radius))))
-        })
+    }
+
+    fn least_distance(&self, field: &[u8]) -> Option<f64> {
+        self.around.least_distance(Cell::with_id(key::decode_natural(field)?)?)
     }
 }
 
-fn first_radius(near: &Near) -> f64 {
-    (near.farthest() * FIRST_RADIUS).min(near.reach() * FIRST_OF_LIMITED)
-}
-
-/// The sort key of a document at this distance.
-fn sort_key(distance: f64, read: TopK<'_>) -> base::Result<Vec<u8>> {
-    let (metadata, empty) =
-        (Metadata::default().with(MetadataField::GeoNearDistance, distance), bson::Document::new());
-    SortSpec::by_distance().key_with(document::DocRef::Tree(&empty), Some(&metadata), read.collation)
+/// The ids within these cells. Neighbours have one id between them, and become one range.
+fn joined(cells: &[Cell]) -> Vec<RangeInclusive<i64>> {
+    let mut ranges: Vec<RangeInclusive<i64>> = Vec::with_capacity(cells.len());
+    for next in cells.iter().map(|cell| cell.descendants()) {
+        match ranges.last_mut().filter(|last| last.end() + 2 == *next.start()) {
+            Some(last) => *last = *last.start()..=*next.end(),
+            None => ranges.push(next),
+        }
+    }
+    ranges
 }
