@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bson::{Bson, Document};
 
-use crate::value::DocRef;
+use crate::value::{DocRef, Value};
 
 /// A kind of metadata: an argument of `$meta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum MetadataField {
     GeoNearDistance,
     /// `geoNearPoint`: the location in the document that the distance was computed from.
     GeoNearPoint,
-    /// `indexKey`: the key by which an index found the document, as a document.
+    /// `indexKey`: the key by which an index found the document, as a document. Only the projection of a find has it.
     IndexKey,
     /// `recordId`: the position of the document in its collection. PSDB has none, so it is always missing.
     RecordId,
@@ -67,6 +67,27 @@ impl MetadataField {
     /// The field that `$meta` calls `name`.
     pub fn find(name: &str) -> Option<MetadataField> {
         NAMES.iter().find(|(known, _)| *known == name).map(|(_, field)| *field)
+    }
+
+    /// Whether the text of a projection or a stage reads this field with `$meta`.
+    pub fn is_read_in(self, text: DocRef<'_>) -> bool {
+        is_read(&Value::Document(text), Some(self))
+    }
+
+    /// The same for any field.
+    pub fn any_is_read_in(text: DocRef<'_>) -> bool {
+        is_read(&Value::Document(text), None)
+    }
+}
+
+fn is_read(text: &Value<'_>, wanted: Option<MetadataField>) -> bool {
+    match text {
+        Value::Document(fields) => fields.iter().any(|(name, value)| match name {
+            "$meta" => wanted.is_none() || value.as_str().and_then(MetadataField::find) == wanted,
+            _ => is_read(&value, wanted),
+        }),
+        Value::Array(elements) => elements.iter().any(|element| is_read(&element, wanted)),
+        _ => false,
     }
 }
 

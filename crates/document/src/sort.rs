@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::top::{is_among_first, ranks};
 use crate::collation::Collation;
+use crate::context::EvalContext;
 use crate::display::show_value;
 use crate::key_values::{self, Others};
 use crate::metadata::{Metadata, MetadataField};
@@ -141,6 +142,20 @@ impl SortSpec {
     /// The document's sort key under a collation. Fails like [`SortSpec::key_with`].
     pub fn key_by(&self, doc: DocRef<'_>, collation: &Collation) -> Result<Vec<u8>> {
         self.key_with(doc, None, collation)
+    }
+
+    /// The sort key of the document whose metadata the context has. Fails like [`SortSpec::key_with`].
+    pub(crate) fn key_in(&self, doc: DocRef<'_>, cx: &EvalContext) -> Result<Vec<u8>> {
+        self.key_with(doc, cx.metadata().as_deref(), cx.collation())
+    }
+
+    /// The values by which a document sorts, for `{$meta: "sortKey"}`.
+    pub fn values(&self, doc: DocRef<'_>, metadata: Option<&Metadata>, collation: &Collation) -> Vec<Bson> {
+        let value = |(path, direction): &(Path, SortDirection)| match metadata_at(path) {
+            Some(field) => metadata.and_then(|metadata| metadata.get(field)).cloned().unwrap_or(Bson::Null),
+            None => sort_value(doc, path, *direction, collation).0.to_bson(),
+        };
+        self.keys.iter().map(value).collect()
     }
 
     /// As [`SortSpec::key_by`], for a document with metadata. Fails with `BadValue` (2) if two fields have different arrays

@@ -269,7 +269,15 @@ impl ReadRequest {
 
     /// Declares that the reader applies this projection, or else needs only these fields.
     pub fn need_only(&mut self, projection: Option<&Projection>, later: NeededFields) {
-        self.fields = fields_of_read((&self.filter, self.sort.as_deref()), projection, later);
+        // The key of an index is computed from all of its fields.
+        let reads_index_key = projection.is_some_and(|parsed| self.projects(parsed, MetadataField::IndexKey));
+        self.fields = fields_of_read((&self.filter, self.sort.as_deref()), projection, later)
+            .filter(|_| !reads_index_key);
+    }
+
+    /// Whether its projection, which the caller has parsed, reads this metadata.
+    pub(crate) fn projects(&self, parsed: &Projection, field: MetadataField) -> bool {
+        parsed.computes() && self.projection.as_ref().is_some_and(|text| field.is_read_in(text.as_doc()))
     }
 
     /// How strings compare.

@@ -5,6 +5,7 @@ use bson::Bson;
 
 use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome};
+use crate::filter::not_available;
 use crate::metadata::MetadataField;
 use crate::value::Value;
 
@@ -28,13 +29,9 @@ pub(crate) fn meta<'a>(call: &Call<'a>) -> Outcome<'a> {
     if let Some(found) = metadata.as_ref().and_then(|metadata| metadata.get(field)) {
         return Ok(Some(Operand::Borrowed(Value::from(found)).keep(call.context())?.into()));
     }
-    let what = match field {
-        MetadataField::TextScore => "text score",
-        MetadataField::GeoNearDistance => "$geoNear distance",
-        MetadataField::GeoNearPoint => "$geoNear point",
-        MetadataField::Score => "score",
-        MetadataField::ScoreDetails => "scoreDetails",
-        _ => return Ok(None),
-    };
-    Err(Error::new(Code(40218), format!("query requires {what} metadata, but it is not available")))
+    use MetadataField::{GeoNearDistance, GeoNearPoint, Score, ScoreDetails, TextScore};
+    match field {
+        TextScore | GeoNearDistance | GeoNearPoint | Score | ScoreDetails => Err(not_available(field)),
+        _ => Ok(None),
+    }
 }

@@ -96,12 +96,12 @@ impl Filter {
 
     /// Fails if a sort needs metadata that matching documents do not have, with 40218.
     pub fn check_sort(&self, sort: &SortSpec) -> Result<()> {
-        let missing = sort.metadata().find_map(|field| match field {
-            MetadataField::TextScore if self.text().is_none() => Some("text score"),
-            MetadataField::GeoNearDistance if self.near().is_none() => Some("$geoNear distance"),
-            _ => None,
+        let missing = sort.metadata().find(|field| match field {
+            MetadataField::TextScore => self.text().is_none(),
+            MetadataField::GeoNearDistance => self.near().is_none(),
+            _ => false,
         });
-        missing.map_or(Ok(()), |what| Err(not_available(what)))
+        missing.map_or(Ok(()), |field| Err(not_available(field)))
     }
 
     /// Fails if the filter has operators that need an index, which only filters of whole collections can use: with 5626500
@@ -119,7 +119,14 @@ impl Filter {
 }
 
 /// The error for metadata that documents do not have.
-pub(crate) fn not_available(what: &str) -> Error {
+pub(crate) fn not_available(field: MetadataField) -> Error {
+    let what = match field {
+        MetadataField::TextScore => "text score",
+        MetadataField::GeoNearDistance => "$geoNear distance",
+        MetadataField::GeoNearPoint => "$geoNear point",
+        MetadataField::ScoreDetails => "scoreDetails",
+        _ => "score",
+    };
     Error::new(Code(40_218), format!("query requires {what} metadata, but it is not available"))
 }
 

@@ -127,6 +127,20 @@ pub fn accumulator_names() -> impl Iterator<Item = &'static str> {
 }
 
 impl Accumulator {
+    /// Whether its result shows the positions of its rows.
+    pub(crate) fn takes_positions(&self) -> bool {
+        use Accumulator::{ConcatArrays, First, FirstN, Last, LastN, MergeObjects, Push};
+        matches!(self, ConcatArrays | First | FirstN(_) | Last | LastN(_) | MergeObjects | Push)
+    }
+
+    /// The order in which it takes the rows, if it has one of its own.
+    pub(crate) fn sort(&self) -> Option<&SortSpec> {
+        match self {
+            Accumulator::Top { sort, .. } | Accumulator::Bottom { sort, .. } => Some(sort),
+            _ => None,
+        }
+    }
+
     /// Whether the number of values that it keeps depends on the key of the group.
     pub(crate) fn reads_key(&self) -> bool {
         use Accumulator::{Bottom, FirstN, LastN, MaxN, MinN, Top};

@@ -35,8 +35,9 @@ pub use router_stage::{
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
 use crate::context::Variables;
-use crate::filter::{Filter, not_available};
+use crate::filter::not_available;
 use crate::metadata::MetadataField;
+use crate::sort::SortSpec;
 use crate::value::{DocRef, Value};
 
 /// A parsed pipeline.
@@ -60,11 +61,22 @@ impl Pipeline {
     ///
     /// Errors are MongoDB's, for example 40324 for an unknown stage.
     pub fn parse(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
+        let pipeline = Pipeline::parse_continuation(stages, vars)?;
+        pipeline.check_metadata().map(|()| pipeline)
+    }
+
+    /// The same for stages that may follow others and sort by their metadata: those in a `$facet`, or those on a view.
+    pub fn parse_continuation(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         vars.folding.parse(|| {
             let pipeline = Pipeline::parse_unchecked(stages, vars)?;
             router_stage::check_positions(&pipeline.stages)?;
             Ok(pipeline)
         })
+    }
+
+    /// Fails with 40218 if a stage sorts by metadata that no earlier one gives.
+    pub fn check_metadata(&self) -> Result<()> {
+        missing_metadata(&self.stages)?.first().map_or(Ok(()), |field| Err(not_available(*field)))
     }
 
     /// Parses one stage of a pipeline that was checked as a whole. Returns the stages that it stands for.
@@ -74,7 +86,7 @@ impl Pipeline {
         Ok(parsed)
     }
 
-    /// Like [`Pipeline::parse`], without checking that stages are at positions where they are allowed.
+    /// Like [`Pipeline::parse_continuation`], without checking that stages are at positions where they are allowed.
     pub(crate) fn parse_unchecked(stages: &[Bson], vars: &Variables) -> Result<Pipeline> {
         if stages.len() > limits::PIPELINE_STAGES_MAX {
             let message =
@@ -95,7 +107,6 @@ impl Pipeline {
             stage::parse(name, &argument, vars, &mut parsed)?;
             origins.resize(parsed.len(), origin);
         }
-        check_sorts(&parsed)?;
         Ok(Pipeline { stages: parsed, origins })
     }
 
@@ -129,33 +140,42 @@ fn name_and_argument(stage: DocRef<'_>) -> Result<(&str, Value<'_>)> {
     }
 }
 
-/// Fails if a sort needs metadata that its rows do not have. They get it from the first stage or a `$score`, and keep it as long as each
-/// row is made of one.
-fn check_sorts(stages: &[Stage]) -> Result<()> {
-    let found = match stages.first() {
-        Some(Stage::Match(filter)) => filter.clone(),
-        Some(Stage::GeoNear(stage)) => stage.filter(),
-        _ => Filter::everything(),
+/// The metadata by which the stages sort, and which none of them gives. Fails with 40218 if they sort by a `score` that a group has dropped.
+fn missing_metadata(stages: &[Stage]) -> Result<Vec<MetadataField>> {
+    use MetadataField::{GeoNearDistance, Score, TextScore};
+    let mut given: Vec<MetadataField> = match stages.first() {
+        Some(Stage::Match(filter)) if filter.text().is_some() => vec![TextScore, Score],
+        Some(Stage::Match(filter)) if filter.near().is_some() => vec![GeoNearDistance],
+        Some(Stage::GeoNear(_)) => vec![GeoNearDistance],
+        Some(
+            Stage::VectorSearch(_)
+            | Stage::Router(RouterStage::Fusion(_) | RouterStage::Source(Source::Search(_))),
+        ) => vec![Score],
+        _ => Vec::new(),
     };
-    let mut has_score = found.text().is_some()
-        || matches!(
-            stages.first(),
-            Some(
-                Stage::VectorSearch(_)
-                    | Stage::Router(RouterStage::Fusion(_) | RouterStage::Source(Source::Search(_)))
-            )
-        );
-    let keeps_rows = |stage: &&Stage| !matches!(stage, Stage::Group(_) | Stage::Count(_));
-    let kept = stages.iter().take_while(keeps_rows).count();
-    for (position, stage) in stages.iter().enumerate() {
-        has_score = (has_score && keeps_rows(&stage)) || matches!(stage, Stage::Score(_));
-        if let Stage::Sort { spec, .. } = stage {
-            let filter = if position < kept { &found } else { &Filter::everything() };
-            filter.check_sort(spec)?;
-            if !has_score && spec.metadata().any(|field| field == MetadataField::Score) {
-                return Err(not_available("score"));
+    let (mut missing, mut is_grouped) = (Vec::new(), false);
+    for stage in stages {
+        let of_facets = match stage {
+            Stage::Router(RouterStage::Facet(facet)) => &facet.missing_metadata[..],
+            _ => &[],
+        };
+        for field in stage.sorts().flat_map(SortSpec::metadata).chain(of_facets.iter().copied()) {
+            match field {
+                _ if given.contains(&field) => {}
+                Score if is_grouped => return Err(not_available(Score)),
+                TextScore | GeoNearDistance | Score => missing.push(field),
+                _ => {}
             }
         }
+        match stage {
+            Stage::Score(_) => given.push(Score),
+            // As in MongoDB 8.0, groups may be sorted by the other metadata, which is null for all of them.
+            Stage::Group(_) | Stage::Count(_) => {
+                given.retain(|field| *field != Score);
+                is_grouped = true;
+            }
+            _ => {}
+        }
     }
-    Ok(())
+    Ok(missing)
 }

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use super::accumulator::Accumulator;
 use super::{Pipeline, RouterStage, Stage};
 use crate::context::Variables;
 use crate::expression::Expression;
@@ -48,25 +47,20 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
         }
         Stage::Count(_) => none(),
         Stage::Match(filter) => Some(later?.into_iter().chain(filter.top_level_fields()?).collect()),
-        Stage::Sort { spec, .. } => with_sort(later, spec),
+        Stage::Sort { spec, .. } | Stage::SortKey(spec) => with_sort(later, spec),
         Stage::Unwind(unwind) => with_path(later, &unwind.path),
         Stage::Project(projection) | Stage::AddFields(projection) => of_projection(projection, later),
         Stage::Group(group) | Stage::PartialGroup(group) => {
-            group.fields.iter().fold(with_expression(none(), &group.id), |fields, field| {
-                match &field.accumulator {
-                    Accumulator::Top { sort, .. } | Accumulator::Bottom { sort, .. } => {
-                        with_sort(with_expression(fields, &field.argument), sort)
-                    }
-                    _ => with_expression(fields, &field.argument),
-                }
-            })
+            let arguments = group.fields.iter().map(|field| &field.argument);
+            stage.sorts().fold(arguments.fold(with_expression(none(), &group.id), with_expression), with_sort)
         }
         Stage::PartialFacets(pipelines) => pipelines
             .iter()
             .try_fold(BTreeSet::new(), |all, stages| Some(&all | &needed_fields(stages.iter(), variables)?)),
-        Stage::SetWindowFields(stage) => {
-            let (expressions, paths) = stage.inputs();
-            expressions.into_iter().fold(paths.into_iter().fold(later, with_path), with_expression)
+        Stage::SetWindowFields(windows) => {
+            let (expressions, paths) = windows.inputs();
+            let fields = stage.sorts().fold(paths.into_iter().fold(later, with_path), with_sort);
+            expressions.into_iter().fold(fields, with_expression)
         }
         Stage::Score(score) => with_expression(later, &score.expression),
         Stage::ReplaceRoot(root) => with_expression(none(), &root.expression),
@@ -81,7 +75,7 @@ fn needs(stage: &Stage, later: NeededFields, variables: &Variables) -> NeededFie
                 // A copy, which counts the memory of the parsed stages only while they exist.
                 let variables = &variables.clone();
                 all.extend(needed_fields(
-                    Pipeline::parse(&inner.stages, variables).ok()?.stages.iter(),
+                    Pipeline::parse_continuation(&inner.stages, variables).ok()?.stages.iter(),
                     variables,
                 )?);
                 Some(all)

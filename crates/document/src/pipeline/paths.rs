@@ -94,7 +94,7 @@ fn needs(
             group.id.add_needs(None, &mut paths)?;
             for field in &group.fields {
                 field.argument.add_needs(None, &mut paths)?;
-                if let Accumulator::Top { sort, .. } | Accumulator::Bottom { sort, .. } = &field.accumulator {
+                if let Some(sort) = field.accumulator.sort() {
                     add_sort(&mut paths, sort)?;
                 }
             }

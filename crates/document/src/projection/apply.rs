@@ -17,7 +17,7 @@ const COMPUTED_BYTES_MAX: usize = 8 * DOCUMENT_BYTES_MAX;
 /// The projected document.
 pub(super) fn transform(fields: &Fields, mode: Mode, doc: DocRef<'_>, cx: &EvalContext) -> Result<Document> {
     cx.read_document(doc)?;
-    let mut out = project(fields, mode, doc);
+    let mut out = project(fields, mode, doc, true);
     if fields.computes {
         Computation { root: doc, cx, in_array: false, bytes: 0 }.fields(fields, &mut out)?;
     }
@@ -33,13 +33,14 @@ pub(super) fn stays(node: Option<&FieldAction>, mode: Mode) -> bool {
     }
 }
 
-fn project(fields: &Fields, mode: Mode, doc: DocRef<'_>) -> Document {
+/// `slices` is false below an array in an array, which `$slice` does not reach in MongoDB.
+fn project(fields: &Fields, mode: Mode, doc: DocRef<'_>, slices: bool) -> Document {
     let mut out = Document::new();
     for (name, value) in doc.iter() {
         let projected = match fields.get(name) {
-            Some(FieldAction::Fields(inner)) => project_value(inner, mode, &value),
+            Some(FieldAction::Fields(inner)) => project_value(inner, mode, &value, slices),
             Some(FieldAction::Slice(slice)) => match value {
-                Value::Array(array) => Some(Bson::Array(slice.apply(array))),
+                Value::Array(array) if slices => Some(Bson::Array(slice.apply(array))),
                 other => Some(other.to_bson()),
             },
             // Where other fields stay, a computed one replaces an existing one in its place.
@@ -56,18 +57,21 @@ fn project(fields: &Fields, mode: Mode, doc: DocRef<'_>) -> Document {
 }
 
 /// Returns `None` when the value is excluded.
-fn project_value(fields: &Fields, mode: Mode, value: &Value<'_>) -> Option<Bson> {
+fn project_value(fields: &Fields, mode: Mode, value: &Value<'_>, slices: bool) -> Option<Bson> {
     match value {
-        Value::Document(doc) => Some(Bson::Document(project(fields, mode, *doc))),
-        Value::Array(array) => Some(project_array(fields, mode, *array)),
+        Value::Document(doc) => Some(Bson::Document(project(fields, mode, *doc, slices))),
+        Value::Array(array) => Some(project_array(fields, mode, *array, slices)),
         scalar => (mode == Mode::Exclusion).then(|| scalar.to_bson()),
     }
 }
 
-fn project_array(fields: &Fields, mode: Mode, array: ArrayRef<'_>) -> Bson {
+fn project_array(fields: &Fields, mode: Mode, array: ArrayRef<'_>, slices: bool) -> Bson {
     // Every element gets the computed fields, so those that are not documents must stay.
     let placeholder = || fields.computes.then_some(Bson::Null);
-    let project = |element: Value<'_>| project_value(fields, mode, &element).or_else(placeholder);
+    let project = |element: Value<'_>| {
+        let slices = slices && !matches!(element, Value::Array(_));
+        project_value(fields, mode, &element, slices).or_else(placeholder)
+    };
     Bson::Array(array.iter().filter_map(project).collect())
 }
 

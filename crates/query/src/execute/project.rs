@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base::Result;
 use document::batch::Batch;
 use document::filter::Filter;
+use document::metadata::{Metadata, MetadataField};
 use document::pipeline::Row;
 use document::pipeline::operator::{Context, Flow, Input, NextBatch, Operator, Tree};
 use document::projection::Projection;
@@ -88,19 +89,38 @@ pub(super) struct Project {
     filter: Arc<Filter>,
     /// The fields of a projection that only includes whole top-level fields. A document of an index entry often has no others.
     whole_fields: Option<Vec<String>>,
+    /// Whether the projection reads `{$meta: "sortKey"}`, and `{$meta: "indexKey"}`.
+    reads_keys: (bool, bool),
 }
 
 impl Project {
     pub(super) fn tree(input: Tree<ShardContext>, request: &ReadRequest, shown: Shown) -> Tree<ShardContext> {
         let filter = Arc::clone(&request.filter).for_recheck();
         let whole_fields = whole_fields(request, &shown);
+        let reads = |field| shown.projection.as_ref().is_some_and(|parsed| request.projects(parsed, field));
+        let reads_keys = (reads(MetadataField::SortKey), reads(MetadataField::IndexKey));
         Box::new(Project {
             input: Input::new(input),
             rows: KeyedRows::default(),
             shown,
             filter,
             whole_fields,
+            reads_keys,
         })
+    }
+
+    /// The metadata of a row, with the keys that the projection reads.
+    fn metadata(&self, row: &Row, key: &[u8], cx: &ShardContext) -> Arc<Metadata> {
+        let mut metadata = row.metadata().map(|metadata| Metadata::clone(metadata)).unwrap_or_default();
+        if let Some(sort) = cx.request.sort.as_ref().filter(|_| self.reads_keys.0) {
+            let values = sort.values(row.as_doc(), Some(&metadata), cx.request.collation());
+            metadata = metadata.with(MetadataField::SortKey, values);
+        }
+        let index_key = self.reads_keys.1.then(|| index_key(&cx.plan.access, key, row.as_doc()));
+        if let Some(index_key) = index_key.filter(|index_key| !index_key.is_empty()) {
+            metadata = metadata.with(MetadataField::IndexKey, index_key);
+        }
+        Arc::new(metadata)
     }
 
     #[inline]
@@ -116,7 +136,8 @@ impl Project {
         let shown = match &self.shown.projection {
             _ if self.shown.index_key => DocBuf::encode(&index_key(&cx.plan.access, key, document))?,
             Some(projection) => {
-                eval.set_metadata(row.metadata());
+                let with_keys = (self.reads_keys != (false, false)).then(|| self.metadata(row, key, cx));
+                eval.set_metadata(with_keys.as_ref().or(row.metadata()));
                 let details = if projection.is_positional() {
                     self.filter.matches_positional(document, eval)?
                 } else {

@@ -26,12 +26,13 @@ pub use part::{ShardStages, StageSpec};
 type Rule = fn(&mut LogicalPlan<'_>, &Variables) -> Result<()>;
 
 /// The rules, in the order in which they are applied.
-const RULES: [Rule; 14] = [
+const RULES: [Rule; 15] = [
     reorder::filter_early,
     reorder::keep_last_sort,
     reorder::limit_early,
     reorder::sort_early,
     reorder::bound_sorts,
+    reorder::keep_sort_keys,
     pushdown::filter_into_read,
     pushdown::sort_into_read,
     pushdown::limit_into_read,

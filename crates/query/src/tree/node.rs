@@ -2,8 +2,9 @@
 
 use base::Result;
 use bson::{Bson, Document, doc};
-use document::DocBuf;
+use document::metadata::MetadataField;
 use document::pipeline::{Pipeline, Stage};
+use document::{DocBuf, DocRef};
 
 use super::part::{Role, StageSpec};
 
@@ -69,20 +70,15 @@ impl Node<'_> {
 
     /// Whether the stage may read the metadata of its rows.
     pub(super) fn may_read_metadata(&self) -> bool {
-        fn mentions(document: &Document) -> bool {
-            document.iter().any(|(name, value)| name == "$meta" || is_in(value))
-        }
-        fn is_in(value: &Bson) -> bool {
-            match value {
-                Bson::Document(document) => mentions(document),
-                Bson::Array(elements) => elements.iter().any(is_in),
-                _ => false,
-            }
-        }
+        matches!(self.text, Text::None) || self.has_text(MetadataField::any_is_read_in)
+    }
+
+    /// Whether the test holds for the text of the stage, or for one of its filters.
+    pub(super) fn has_text(&self, test: fn(DocRef<'_>) -> bool) -> bool {
         match &self.text {
-            Text::None => true,
-            Text::Stage { given, .. } => mentions(given),
-            Text::Filters(filters) => filters.iter().any(|filter| mentions(filter)),
+            Text::None => false,
+            Text::Stage { given, .. } => test(DocRef::Tree(given)),
+            Text::Filters(filters) => filters.iter().any(|filter| test(DocRef::Tree(filter))),
         }
     }
 }

@@ -7,7 +7,7 @@ use bson::{Bson, Document, doc};
 use document::filter::is_by_distance;
 use document::metadata::MetadataField;
 use document::pipeline::accumulator::Accumulator;
-use document::pipeline::{Facet, Pipeline, RouterStage, Stage, needed_fields};
+use document::pipeline::{Facet, Pipeline, RouterStage, Stage, depends_on_order, needed_fields};
 use document::{DocBuf, Variables};
 
 use super::logical::{Exchange, LogicalPlan, Merge, Summary};
@@ -96,16 +96,14 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     let Some(shared) = nodes.get(local).filter(|_| !exchange.is_cut() && exchange.read.sort.is_none()) else {
         return Ok(());
     };
-    // The order of a search breaks ties, and its metadata does not reach the router.
-    let needs_search = || {
-        exchange.merge != Merge::Any
-            || (exchange.is_search() && nodes[local..].iter().any(Node::may_read_metadata))
-    };
+    if needs_search(exchange, &nodes[local..]) {
+        return Ok(());
+    }
     let in_role = |role| shared.spec(role).map(|spec| spec.map(|spec| vec![spec]));
     let (shared, merging) = match (&shared.stage, shared.stage.halves()) {
         (Stage::Group(_), Some((_, merging))) if *packs_groups => (in_role(Role::Packed)?, merging),
         (_, Some((_, merging))) => (in_role(Role::Partial)?, merging),
-        (sort @ Stage::Sort { limit: Some(limit @ ..=TOP_ROWS_MAX), .. }, _) if !needs_search() => {
+        (sort @ Stage::Sort { limit: Some(limit @ ..=TOP_ROWS_MAX), .. }, _) => {
             (in_role(Role::Top(*limit))?, vec![sort.clone()])
         }
         (Stage::Router(RouterStage::Facet(facet)), _) if *packs_groups && !exchange.is_search() => (
@@ -126,6 +124,23 @@ pub(super) fn split_blocking_stage(plan: &mut LogicalPlan<'_>, variables: &Varia
     exchange.merge = Merge::Complete;
     nodes.splice(..=local, merging.into_iter().map(|stage| Node { stage, text: Text::None }));
     Ok(())
+}
+
+/// Whether the first of these stages, if it were shared, would lose the order or the metadata of a search that they need. A shard reads
+/// in any order for its share, and sends no metadata with it.
+fn needs_search(exchange: &Exchange, stages: &[Node<'_>]) -> bool {
+    let is_ordered = exchange.merge != Merge::Any;
+    let reads_metadata = || exchange.is_search() && stages.iter().any(Node::may_read_metadata);
+    match stages.first().map(|first| &first.stage) {
+        // Shards of version 14 ignore metadata in the `sortBy` of an accumulator.
+        Some(stage @ Stage::Group(_)) => {
+            (is_ordered && depends_on_order(std::slice::from_ref(stage)))
+                || stage.sorts().any(|sort| sort.metadata().next().is_some())
+        }
+        Some(Stage::Sample(_)) => reads_metadata(),
+        Some(Stage::Sort { .. }) => is_ordered || reads_metadata(),
+        _ => false,
+    }
 }
 
 /// The shards' part of a `$facet`. `None` unless they can share the work of each pipeline.
@@ -152,8 +167,8 @@ impl<'t> LogicalPlan<'t> {
         is_shared: bool,
         variables: &Variables,
     ) -> Result<(Vec<StageSpec>, LogicalPlan<'t>)> {
-        let plan =
-            LogicalPlan::new(None, given, Pipeline::parse(given, variables)?, None).optimized(variables)?;
+        let plan = LogicalPlan::new(None, given, Pipeline::parse_continuation(given, variables)?, None)
+            .optimized(variables)?;
         let mut plan = LogicalPlan {
             exchange: is_shared.then(|| Exchange::new(Box::default())),
             packs_groups: true,

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use base::Result;
 use bson::{Bson, Document};
 use document::filter::Filter;
+use document::metadata::MetadataField;
 use document::pipeline::{RouterStage, Stage};
+use document::sort::SortSpec;
 use document::{DocRef, Variables};
 
 use super::logical::LogicalPlan;
@@ -29,6 +31,11 @@ pub(super) fn filter_early(plan: &mut LogicalPlan<'_>, variables: &Variables) ->
             arranged.push(node);
             continue;
         };
+        // Rows get their metadata after the filter of the read.
+        if node.may_read_metadata() {
+            arranged.push(node);
+            continue;
+        }
         let passed = match filter.top_level_fields().filter(|_| !arranged.is_empty()) {
             Some(fields) => arranged.iter().rev().take_while(|before| leaves(&before.stage, &fields)).count(),
             None => 0,
@@ -169,6 +176,22 @@ pub(super) fn bound_sorts(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<(
         if let [Node { stage: Stage::Sort { limit, .. }, .. }, later @ ..] = &mut nodes[position..] {
             *limit = rows_needed(later).map(|(rows, _)| rows).or(*limit);
         }
+    }
+    Ok(())
+}
+
+/// Gives rows the values by which they were sorted, if a later stage reads `{$meta: "sortKey"}`.
+pub(super) fn keep_sort_keys(plan: &mut LogicalPlan<'_>, _: &Variables) -> Result<()> {
+    let nodes = &mut plan.nodes;
+    let reads_key = |node: &Node<'_>| node.has_text(|text| MetadataField::SortKey.is_read_in(text));
+    for position in (0..nodes.iter().rposition(reads_key).unwrap_or(0)).rev() {
+        let spec = match &nodes[position].stage {
+            Stage::Sort { spec, .. } => spec.clone(),
+            Stage::GeoNear(_) => SortSpec::by_distance(),
+            _ => continue,
+        };
+        let cuts = rows_needed(&nodes[position + 1..]).map_or(0, |(_, stages)| stages);
+        nodes.insert(position + 1 + cuts, Node { stage: Stage::SortKey(spec), text: Text::None });
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ impl Accumulator {
     }
 
     /// What the accumulator gets from a document, given the value of its argument. `group` is the key of the document's
-    /// group, on which the number of values (`n`) may depend.
+    /// group, on which the number of values (`n`) may depend. After the call of `document`, the context has its metadata.
     pub(crate) fn input<'d>(
         &self,
         value: Option<Bson>,
@@ -79,7 +79,7 @@ impl Accumulator {
                 Ok(Input {
                     value: Some(value.unwrap_or(Bson::Null)),
                     limit,
-                    key: sort.key_by(document(), cx.collation())?,
+                    key: sort.key_in(document(), cx)?,
                 })
             }
             _ => Ok(value.into()),

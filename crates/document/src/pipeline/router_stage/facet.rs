@@ -7,6 +7,7 @@ use bson::{Bson, Document};
 use super::{RouterStage, SubPipeline};
 use crate::context::Variables;
 use crate::filter::not_available;
+use crate::metadata::MetadataField;
 use crate::path::check_field_name;
 use crate::pipeline::Stage;
 use crate::value::Value;
@@ -18,6 +19,8 @@ pub struct Facet {
     pub pipelines: Vec<(String, SubPipeline)>,
     /// Whether its input are the results of [`Stage::PartialFacets`].
     pub is_merging: bool,
+    /// The metadata of its input by which its pipelines sort.
+    pub missing_metadata: Vec<MetadataField>,
 }
 
 pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<Stage>) -> Result<()> {
@@ -25,7 +28,7 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
         .as_document()
         .filter(|document| !document.is_empty())
         .ok_or_else(|| Error::new(Code(40_169), "the $facet specification must be a non-empty object"))?;
-    let mut pipelines = Vec::new();
+    let (mut pipelines, mut missing_metadata) = (Vec::new(), Vec::new());
     for (name, value) in document.iter() {
         if pipelines.len() == FACETS_MAX {
             return Err(Error::bad_value(format!("A $facet stage may have at most {FACETS_MAX} pipelines.")));
@@ -46,9 +49,11 @@ pub(crate) fn parse(argument: &Value<'_>, variables: &Variables, out: &mut Vec<S
             );
             return Err(Error::new(Code(40_171), message));
         }
-        pipelines.push((name.to_owned(), SubPipeline::parse(&value, None, variables, refused)?));
+        let (pipeline, parsed) = SubPipeline::parse_continuation(&value, None, variables, refused)?;
+        missing_metadata.extend(crate::pipeline::missing_metadata(&parsed.stages)?);
+        pipelines.push((name.to_owned(), pipeline));
     }
-    out.push(Stage::Router(RouterStage::Facet(Facet { pipelines, is_merging: false })));
+    out.push(Stage::Router(RouterStage::Facet(Facet { pipelines, is_merging: false, missing_metadata })));
     Ok(())
 }
 
@@ -57,7 +62,7 @@ fn refused(stage: &Stage) -> Option<Error> {
     if let Stage::Match(filter) = stage
         && filter.text().is_some()
     {
-        return Some(not_available("text score"));
+        return Some(not_available(MetadataField::TextScore));
     }
     let is_refused = match stage {
         Stage::Router(RouterStage::Source(_) | RouterStage::Facet(_) | RouterStage::Fusion(_)) => true,

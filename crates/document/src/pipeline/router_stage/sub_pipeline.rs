@@ -32,6 +32,17 @@ impl SubPipeline {
         variables: &Variables,
         refused: impl Fn(&Stage) -> Option<Error>,
     ) -> Result<SubPipeline> {
+        let (pipeline, parsed) = SubPipeline::parse_continuation(value, target, variables, refused)?;
+        parsed.check_metadata().map(|()| pipeline)
+    }
+
+    /// The same as [`Pipeline::parse_continuation`] does it. Also returns the parsed stages.
+    pub(super) fn parse_continuation(
+        value: &Value<'_>,
+        target: Option<PipelineTarget<'_>>,
+        variables: &Variables,
+        refused: impl Fn(&Stage) -> Option<Error>,
+    ) -> Result<(SubPipeline, Pipeline)> {
         let not_stages = || Error::type_mismatch("'pipeline' option must be specified as an array of stages");
         let Bson::Array(stages) = variables.copy(value)? else { return Err(not_stages()) };
         if !stages.iter().all(|stage| matches!(stage, Bson::Document(_))) {
@@ -51,7 +62,7 @@ impl SubPipeline {
             return Err(error);
         }
         super::check_positions(&parsed.stages)?;
-        Ok(SubPipeline { stages })
+        Ok((SubPipeline { stages }, parsed))
     }
 
     /// Whether the first stage finds or creates the rows, so that no filter can come before it.

@@ -1,7 +1,7 @@
 //! `$bucketAuto`: sorts all rows by an expression, and divides them into buckets of about the same size.
 //!
 //! Invariants: rows with equal values are in one bucket. The lower boundary of a bucket is in it; the upper one is not,
-//! except in the last bucket.
+//! except in the last bucket. Accumulators like `$first` and `$push` get the rows of a bucket in the order of the input.
 
 use std::cmp::Ordering;
 
@@ -28,7 +28,7 @@ pub struct BucketAuto {
     group_by: Expression,
     /// The number of buckets, if there are enough values.
     buckets: u64,
-    fields: Vec<GroupField>,
+    pub(super) fields: Vec<GroupField>,
     granularity: Option<Granularity>,
 }
 
@@ -114,6 +114,8 @@ pub(super) struct BucketAutoStep {
 /// A row with the value by which it was sorted.
 struct SortedRow {
     value: Bson,
+    /// Its position in the input, as a sort key.
+    arrival: Vec<u8>,
     row: Row,
 }
 
@@ -122,6 +124,8 @@ struct Bucket {
     min: Bson,
     max: Bson,
     states: Vec<AccumulatorState>,
+    /// Its rows by their arrival, if an accumulator depends on that order.
+    rows: Option<Sorter>,
 }
 
 impl BucketAutoStep {
@@ -148,24 +152,32 @@ impl BucketAutoStep {
     }
 
     fn next_sorted(&mut self, cx: &EvalContext) -> Result<Option<SortedRow>> {
-        let Some((_, row)) = self.sorter.next_row()? else { return Ok(None) };
+        let Some((mut key, row)) = self.sorter.next_row()? else { return Ok(None) };
         let held = cx.memory.used();
         cx.set_metadata(row.metadata());
         let value = self.value_of(&row, cx)?;
         cx.release_to(held, 0)?;
-        Ok(Some(SortedRow { value, row }))
+        let arrival = key.split_off(key.len().saturating_sub(size_of::<u64>()));
+        Ok(Some(SortedRow { value, arrival, row }))
     }
 
     fn add(&mut self, bucket: &mut Bucket, sorted: SortedRow, cx: &EvalContext) -> Result<()> {
+        bucket.max = sorted.value;
+        match &mut bucket.rows {
+            Some(rows) => rows.add(sorted.arrival, sorted.row, cx),
+            None => self.accumulate(bucket, &sorted.row, cx),
+        }
+    }
+
+    fn accumulate(&mut self, bucket: &mut Bucket, row: &Row, cx: &EvalContext) -> Result<()> {
         let held = cx.memory.used();
-        cx.set_metadata(sorted.row.metadata());
+        cx.set_metadata(row.metadata());
         for (field, state) in self.stage.fields.iter().zip(&mut bucket.states) {
-            let document = sorted.row.as_doc();
+            let document = row.as_doc();
             let value = field.argument.evaluate(document, cx)?;
             self.memory_bytes +=
                 state.add(field.accumulator.input(value, &|| document, &Bson::Null, cx)?)?;
         }
-        bucket.max = sorted.value;
         cx.release_to(held, 0)?;
         check_group("$bucketAuto", self.memory_bytes)?;
         cx.reserve(&mut self.reserved, self.memory_bytes)
@@ -217,7 +229,8 @@ impl BucketAutoStep {
             (None, _) => first.value.clone(),
         };
         let states = self.stage.fields.iter().map(|field| field.accumulator.start(cx.collation())).collect();
-        let mut bucket = Bucket { min, max: Bson::Null, states };
+        let by_arrival = self.stage.fields.iter().any(|field| field.accumulator.takes_positions());
+        let mut bucket = Bucket { min, max: Bson::Null, states, rows: by_arrival.then(|| Sorter::new(None)) };
         self.memory_bytes = 0;
         self.add(&mut bucket, first, cx)?;
         self.returned += 1;
@@ -229,6 +242,12 @@ impl BucketAutoStep {
             left = left.saturating_sub(1);
         }
         self.close(&mut bucket, cx)?;
+        if let Some(mut rows) = bucket.rows.take() {
+            rows.finish()?;
+            while let Some((_, row)) = rows.next_row()? {
+                self.accumulate(&mut bucket, &row, cx)?;
+            }
+        }
         self.last_max = Some(bucket.max.clone());
         Ok(Some(bucket))
     }
@@ -244,6 +263,7 @@ impl RowStep for BucketAutoStep {
     fn push(&mut self, row: Row, cx: &EvalContext) -> Result<Option<Row>> {
         let mut key = Vec::new();
         cx.collation().encode(&Value::from(&self.value_of(&row, cx)?), &mut key);
+        key.extend(self.rows.to_be_bytes());
         self.rows += 1;
         self.sorter.add(key, row, cx)?;
         Ok(None)

@@ -3,8 +3,10 @@
 //! It is always the first stage. The find executor has its filter and its order, and attaches the distance to each row
 //! ([`GeoNear::filter`]). What is left for the stage is to write the distance and the location into the document.
 
+use std::collections::BTreeSet;
+
 use base::{Code, Error, Result};
-use bson::Bson;
+use bson::{Bson, bson};
 
 use super::{RowStep, Stage};
 use crate::batch::{Row, set_path};
@@ -58,7 +60,8 @@ impl GeoNear {
             Value::Array(_) => return Err(no_point()),
             _ => return Err(Error::new(NO_DOCUMENT, "the $geoNear argument must be an object")),
         };
-        let point = constant(&options.get("near").ok_or_else(no_point)?, vars, 5_860_402)?;
+        let point = constant(&options.get("near").ok_or_else(no_point)?, vars, 5_860_402)?
+            .unwrap_or_else(|| bson!([0, 0]));
         if !matches!(point, Bson::Document(_) | Bson::Array(_)) {
             let message = "$geoNear requires near argument to be a GeoJSON object or a legacy point(array)";
             return Err(Error::new(Code(5_860_401), message));
@@ -68,14 +71,23 @@ impl GeoNear {
         let (mut min, mut max, mut multiplier) = (0.0, f64::INFINITY, 1.0);
         for (name, value) in options.iter() {
             match name {
-                "near" => {}
+                // MongoDB has returned each document once since version 2.6.
+                "near" | "uniqueDocs" => {}
+                "collation" => return Err(removed(name, 40_227, "give the command a collation")),
+                "start" => return Err(removed(name, 50_856, "use 'minDistance'")),
+                "num" => return Err(removed(name, 50_857, "use a $limit stage")),
+                "limit" => return Err(removed(name, 50_858, "use a $limit stage")),
                 "distanceField" => distance_field = Some(output_field(name, &value, 16_606)?),
                 "includeLocs" => location_field = Some(output_field(name, &value, 16_607)?),
                 "key" => key = Some(key_field(&value)?),
                 "query" => query = parse_query(&value, vars)?,
                 "spherical" => is_spherical = Operand::Borrowed(value).is_true(),
-                "minDistance" => min = distance(name, &constant(&value, vars, 7_555_701)?)?,
-                "maxDistance" => max = distance(name, &constant(&value, vars, 7_555_702)?)?,
+                "minDistance" => {
+                    min = distance(name, &constant(&value, vars, 7_555_701)?.unwrap_or(min.into()))?
+                }
+                "maxDistance" => {
+                    max = distance(name, &constant(&value, vars, 7_555_702)?.unwrap_or(max.into()))?
+                }
                 "distanceMultiplier" => multiplier = distance(name, &value.to_bson())?,
                 _ => return Err(Error::bad_value(format!("Unknown argument to $geoNear: {name}"))),
             }
@@ -124,11 +136,22 @@ impl GeoNear {
     }
 }
 
-/// The value of a constant expression. `code` is that of the error for others.
-fn constant(value: &Value<'_>, vars: &Variables, code: i32) -> Result<Bson> {
+fn removed(option: &str, code: i32, advice: &str) -> Error {
+    Error::new(Code(code), format!("$geoNear no longer has the option '{option}': {advice}"))
+}
+
+/// The value of a constant expression. `code` is that of the error for others. `None` if it depends on the `let` of a `$lookup`,
+/// whose pipeline is only checked.
+fn constant(value: &Value<'_>, vars: &Variables, code: i32) -> Result<Option<Bson>> {
     let not_constant = || Error::new(Code(code), "$geoNear requires a constant expression");
     let expression = Expression::parse(value, vars)?;
-    expression.required_constant(vars)?.cloned().ok_or_else(not_constant)
+    // A variable that is only declared is parsed as a field.
+    let is_declared = |path: &Path| vars.contains(path.first()) && vars.get(path.first()).is_none();
+    let is_of_variables = |paths: BTreeSet<Path>| !paths.is_empty() && paths.iter().all(is_declared);
+    match expression.required_constant(vars)? {
+        None if expression.field_paths().is_some_and(is_of_variables) => Ok(None),
+        constant => constant.cloned().map(Some).ok_or_else(not_constant),
+    }
 }
 
 fn output_field(name: &str, value: &Value<'_>, code: i32) -> Result<Path> {

@@ -30,6 +30,7 @@ mod set;
 mod skip;
 mod sort;
 mod sort_by_count;
+mod sort_key;
 mod sorter;
 mod step;
 mod unset;
@@ -85,6 +86,8 @@ pub enum Stage {
         /// How many rows the following stages need, if they limit it.
         limit: Option<u64>,
     },
+    /// Gives sorted rows their keys as metadata. Only a plan creates it.
+    SortKey(SortSpec),
     /// `$limit`
     Limit(u64),
     /// `$skip`
@@ -254,6 +257,7 @@ impl Stage {
             | Stage::MergeGroups(_)
             | Stage::PartialFacets(_)
             | Stage::Sort { .. }
+            | Stage::SortKey(_)
             | Stage::Limit(_)
             | Stage::Skip(_)
             | Stage::Count(_)
@@ -285,6 +289,19 @@ impl Stage {
         )
     }
 
+    /// The orders in which the stage, or one of its accumulators or functions, compares rows.
+    pub fn sorts(&self) -> impl Iterator<Item = &SortSpec> {
+        let (own, fields, windows): (_, &[GroupField], _) = match self {
+            Stage::Sort { spec, .. } => (Some(spec), &[], None),
+            Stage::Group(group) | Stage::PartialGroup(group) => (None, &group.fields, None),
+            Stage::BucketAuto(stage) => (None, &stage.fields, None),
+            Stage::SetWindowFields(stage) => (None, &[], Some(stage)),
+            _ => (None, &[], None),
+        };
+        let of_fields = fields.iter().filter_map(|field| field.accumulator.sort());
+        own.into_iter().chain(of_fields).chain(windows.into_iter().flat_map(WindowFields::sorts))
+    }
+
     /// Whether the stage writes its rows to a collection.
     pub(crate) fn writes(&self) -> bool {
         matches!(self, Stage::Router(stage) if stage.writes())
@@ -313,6 +330,7 @@ impl Stage {
             Stage::MergeGroups(_) => "merging $group",
             Stage::PartialFacets(_) => "partial $facet",
             Stage::Sort { .. } => "$sort",
+            Stage::SortKey(_) => "keys of a $sort",
             Stage::Limit(_) => "$limit",
             Stage::Skip(_) => "$skip",
             Stage::Unwind(_) => "$unwind",
@@ -352,6 +370,7 @@ impl Stage {
             Stage::MergeGroups(group) => Box::new(GroupStep::new(group.clone(), Part::Router)),
             Stage::PartialFacets(pipelines) => Box::new(partial_facets::PartialFacetsStep::new(pipelines)),
             Stage::Sort { spec, limit } => Box::new(sort::SortStep::new(spec.clone(), *limit)),
+            Stage::SortKey(spec) => RowByRow::boxed(sort_key::SortKeyStep(spec.clone())),
             Stage::Limit(count) => Box::new(limit::LimitStep::new(*count)),
             Stage::Skip(count) => Box::new(skip::SkipStep::new(*count)),
             Stage::Unwind(unwind) => Box::new(unwind::UnwindStep::new(unwind.clone())),

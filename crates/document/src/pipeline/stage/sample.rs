@@ -115,7 +115,8 @@ impl RowStep for SampleStep {
         let rank = rank.first_chunk().copied().map_or(0, u64::from_be_bytes);
         if self.part != Part::Shard {
             let metadata = row.metadata().map(|metadata| (**metadata).clone()).unwrap_or_default();
-            let metadata = metadata.with(MetadataField::RandomValue, rank as f64 / u64::MAX as f64);
+            // A sort by it is descending, and must keep the order.
+            let metadata = metadata.with(MetadataField::RandomValue, !rank as f64 / u64::MAX as f64);
             return Ok(Some(row.with_metadata(Some(&Arc::new(metadata)))));
         }
         let mut ranked = Document::new();

@@ -93,7 +93,7 @@ impl Query {
         let mut parsed = self
             .pipeline
             .as_ref()
-            .map(|given| Pipeline::parse(given, variables))
+            .map(|given| Pipeline::parse_continuation(given, variables))
             .transpose()?
             .unwrap_or_default();
         if let Some(input) = self.fusion_input {
@@ -146,6 +146,7 @@ impl Opening<'_> {
             self.parsed.stages.first()
             && text_search(&self.parsed).is_none()
         {
+            self.parsed.check_metadata()?;
             return self.on_first_stage().boxed().await;
         }
         let relation = match (relation, self.query.collection()) {
@@ -155,6 +156,10 @@ impl Opening<'_> {
             }
             (None, None) => Relation::Missing,
         };
+        // The stages of a view may give it.
+        if !matches!(relation, Relation::View) {
+            self.parsed.check_metadata()?;
+        }
         if matches!(relation, Relation::View | Relation::Catalog) {
             self.cx.reads.cluster.offload(&self.cx.operation).await;
         }

@@ -180,6 +180,10 @@ fn parse_range(
     let zero = Numeric::Int32(0);
     check_ascending(offset(lower, zero).map(Numeric::number), offset(upper, zero).map(Numeric::number))?;
     match sort_by.map(|spec| spec.keys.as_slice()) {
+        Some([_]) if sort_by.is_some_and(|spec| spec.metadata().next().is_some()) => Err(Error::new(
+            Code(8_947_400),
+            "Range-based bounds require a sortBy of a field, not of metadata",
+        )),
         Some([(_, SortDirection::Ascending)]) => Ok(Bounds::Range { lower, upper, unit }),
         Some([(_, SortDirection::Descending)]) => {
             Err(Error::new(Code(8_947_401), "Range-based bounds require an ascending sortBy"))

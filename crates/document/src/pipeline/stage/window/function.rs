@@ -23,8 +23,6 @@ pub(super) enum Function {
         /// Whether the rows are a sample.
         sample: bool,
     },
-    /// `$denseRank`
-    DenseRank,
     /// `$derivative`: the change between the ends of the frame, for each unit of time.
     Derivative(Option<TimeUnit>),
     /// `$documentNumber`
@@ -37,8 +35,13 @@ pub(super) enum Function {
     LinearFill,
     /// `$locf`
     Locf,
-    /// `$rank`
-    Rank,
+    /// `$rank` and `$denseRank`. Rows with equal sort keys have the same rank.
+    Rank {
+        /// The `sortBy` of the stage.
+        sort: SortSpec,
+        /// Whether the next rank follows without a gap.
+        is_dense: bool,
+    },
     /// `$shift`: the value of another row.
     Shift {
         /// The distance of that row.
@@ -73,7 +76,7 @@ enum Form {
         sample: bool,
     },
     /// `{$function: {}}`
-    Position(fn() -> Function),
+    Position(fn(SortSpec) -> Function),
     /// `{$function: {input: .., unit: ..}, window: ..}`
     Change,
     ExpMovingAvg,
@@ -93,9 +96,9 @@ static FUNCTIONS: &[(&str, Form)] = &[
     ("$count", Form::Accumulator),
     ("$covariancePop", Form::Covariance { sample: false }),
     ("$covarianceSamp", Form::Covariance { sample: true }),
-    ("$denseRank", Form::Position(|| Function::DenseRank)),
+    ("$denseRank", Form::Position(|sort| Function::Rank { sort, is_dense: true })),
     ("$derivative", Form::Change),
-    ("$documentNumber", Form::Position(|| Function::DocumentNumber)),
+    ("$documentNumber", Form::Position(|_| Function::DocumentNumber)),
     ("$expMovingAvg", Form::ExpMovingAvg),
     ("$first", Form::Accumulator),
     ("$firstN", Form::Accumulator),
@@ -111,7 +114,7 @@ static FUNCTIONS: &[(&str, Form)] = &[
     ("$minN", Form::Accumulator),
     ("$percentile", Form::Accumulator),
     ("$push", Form::Accumulator),
-    ("$rank", Form::Position(|| Function::Rank)),
+    ("$rank", Form::Position(|sort| Function::Rank { sort, is_dense: false })),
     ("$setUnion", Form::Accumulator),
     ("$shift", Form::Shift),
     ("$stdDevPop", Form::Accumulator),
@@ -201,7 +204,9 @@ pub(super) fn parse(field: &str, value: &Value<'_>, scope: Scope<'_>) -> Result<
             refuse_window()?;
             parse_shift(&argument, scope)
         }
-        Form::Position(function) => parse_position(name, function(), document, scope),
+        Form::Position(function) => {
+            parse_position(name, function(scope.sort_by.cloned().unwrap_or_default()), document, scope)
+        }
     }
 }
 
@@ -242,6 +247,9 @@ fn parse_change(
     let refuse = |message: String| Err(Error::failed_to_parse(message));
     match scope.sort_by.map(|spec| spec.keys.len()) {
         None => return refuse(format!("{name} requires a sortBy")),
+        Some(1) if scope.sort_by.is_some_and(|spec| spec.metadata().next().is_some()) => {
+            return refuse(format!("{name} requires a sortBy of a field, not of metadata"));
+        }
         Some(1) => {}
         Some(_) => return refuse(format!("{name} requires a non-compound sortBy")),
     }

@@ -27,7 +27,7 @@ use crate::context::{EvalContext, Variables};
 use crate::expression::Expression;
 use crate::memory::memory_bytes;
 use crate::path::{Part, Path, parse_field_path};
-use crate::pipeline::accumulator::{Accumulator, Input};
+use crate::pipeline::accumulator::Input;
 use crate::projection::Projection;
 use crate::sort::{SortDirection, SortSpec};
 use crate::value::{DocRef, Value};
@@ -49,17 +49,18 @@ pub struct WindowFields {
 }
 
 impl WindowFields {
-    /// The expressions that it evaluates, and the paths that it reads or writes.
+    /// The orders by which its functions compare rows.
+    pub(super) fn sorts(&self) -> impl Iterator<Item = &SortSpec> {
+        self.fields.iter().filter_map(|field| match &field.function {
+            Function::Accumulate(accumulator) => accumulator.sort(),
+            Function::Rank { sort, .. } => Some(sort),
+            _ => None,
+        })
+    }
+
+    /// The expressions that it evaluates, and the other paths that it reads or writes.
     pub(crate) fn inputs(&self) -> (Vec<&Expression>, Vec<&Path>) {
-        let mut paths: Vec<&Path> =
-            self.order_by.iter().chain(self.fields.iter().map(|field| &field.path)).collect();
-        for field in &self.fields {
-            if let Function::Accumulate(Accumulator::Top { sort, .. } | Accumulator::Bottom { sort, .. }) =
-                &field.function
-            {
-                paths.extend(sort.keys.iter().map(|(path, _)| path));
-            }
-        }
+        let paths = self.order_by.iter().chain(self.fields.iter().map(|field| &field.path)).collect();
         (self.partition_by.iter().chain(self.fields.iter().map(|field| &field.input)).collect(), paths)
     }
 }
@@ -80,19 +81,14 @@ impl WindowField {
         let value = self.input.evaluate(document, cx)?;
         match &self.function {
             Function::Accumulate(accumulator) => accumulator.input(value, &|| document, &Bson::Null, cx),
+            Function::Rank { sort, .. } => Ok(Input { key: sort.key_in(document, cx)?, ..value.into() }),
             _ => Ok(value.into()),
         }
     }
 
     fn uses_order(&self) -> bool {
-        let by_function = matches!(
-            self.function,
-            Function::Rank
-                | Function::DenseRank
-                | Function::Derivative(_)
-                | Function::Integral(_)
-                | Function::LinearFill
-        );
+        let by_function =
+            matches!(self.function, Function::Derivative(_) | Function::Integral(_) | Function::LinearFill);
         by_function || self.bounds.use_order()
     }
 }

@@ -58,7 +58,7 @@ pub(super) struct Inputs {
     values: Vec<Option<Bson>>,
     /// The errors for the rows for which it failed.
     errors: BTreeMap<usize, Error>,
-    /// The places of the values in an order, for functions that return the first or the last ones. Otherwise empty.
+    /// The places of the values in an order, for ranks and functions that return the first or the last ones. Otherwise empty.
     keys: Vec<Vec<u8>>,
     /// How many values such a function returns.
     limit: usize,
@@ -162,7 +162,7 @@ impl State {
             Function::Covariance { .. } => return State::Covariance(Box::default()),
             Function::Integral(_) => return State::Integral(Integral::default()),
             Function::ExpMovingAvg(_) => return State::Average(None),
-            Function::Rank | Function::DenseRank => return State::Rank(0),
+            Function::Rank { .. } => return State::Rank(0),
             Function::Locf => return State::Last(None),
             Function::LinearFill => return State::LinearFill(LinearFill::default()),
             Function::DocumentNumber | Function::Derivative(_) | Function::Shift { .. } => {
@@ -317,14 +317,9 @@ impl State {
                 Average::next(average, current.and_then(number), *weight)
             }
             State::Rank(rank) => {
-                let value = |index: usize| order.get(index).map(Value::from);
-                let is_tie = match (index.checked_sub(1).and_then(value), value(index)) {
-                    (Some(previous), Some(current)) => inputs.collation.equal(&previous, &current),
-                    _ => false,
-                };
-                if !is_tie {
+                if index == 0 || inputs.key(index - 1) != inputs.key(index) {
                     *rank = match field.function {
-                        Function::DenseRank => *rank + 1,
+                        Function::Rank { is_dense: true, .. } => *rank + 1,
                         _ => signed(index) + 1,
                     };
                 }
