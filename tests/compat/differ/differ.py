@@ -1,6 +1,7 @@
 """Sends the same random commands to PSDB and to a reference server, and compares their answers.
 
     differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 [--cases 1000] [--seed 1] [--shards 12]
+    differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 --suite orders|dates|places
     differ.py --coverage docs/COMPATIBILITY.md
 
 The reference is a MongoDB 8.0 server with `--setParameter internalQueryFrameworkControl=forceClassicEngine`, because its other
@@ -9,7 +10,7 @@ engine has error codes of its own.
 Each group of cases has new documents and indexes. A difference is reduced to the smallest case that still differs, and printed as
 a script for mongosh; others of its kind are only counted. Make it a goldenscript with the right answer. Differences with a reason
 are in `explained.json`, and only counted. The exit code is 1 if there is another one. `--coverage` needs no server: it checks that
-the generator knows every operator and index type that the document lists as supported.
+the generator knows every operator and index type that the document lists as supported, and that `orders` has every pair of stages.
 """
 
 import argparse
@@ -27,6 +28,7 @@ import time
 from pymongo import MongoClient
 
 import expressions
+import orders
 import pipelines
 import statements
 from cases import CASES_PER_GROUP, Generator
@@ -35,6 +37,7 @@ from pipelines import OTHER
 from servers import (COLLECTION, GENERATED, Server, equal, kind, sort_arrays, without_field_order, without_seconds, without_zeros,
                      writes)
 from shrink import shrink
+from suites import SUITES
 
 # What an entry of `explained.json` can name as the only difference, and the function that removes it from an answer.
 WITHOUT = {"order of fields": without_field_order, "order of documents": sort_arrays,
@@ -46,13 +49,14 @@ class Comparison:
     """Both servers. Each process has one."""
 
     def __init__(self, options, database):
-        self.servers = Server(options.uri, database, options.shards), Server(options.reference, database)
+        self.servers = Server(options.uri, database, options.shards), Server(options.reference, database, is_reference=True)
+        self.generate = SUITES[options.suite][0]
         self.prepared = None
         self.explained = [known for path in options.explained for known in json.loads(pathlib.Path(path).read_text())]
 
     def run(self, seed, number):
-        """Compares a group of cases. Returns the differences, as small as possible."""
-        group, commands = Generator(f"{seed}.{number}").group()
+        """Compares a group of cases. Returns their number, and the differences, as small as possible."""
+        group, commands = self.generate(seed, number)
         for server in self.servers:
             server.renew()
         found, stale, self.prepared = [], True, None
@@ -75,7 +79,7 @@ class Comparison:
                 # The order of the documents in a collection is defined only after it was filled again.
                 stale = "pipeline" in command or inserts(group.documents, documents)
                 group = group._replace(documents=documents, other=other)
-        return found
+        return len(commands), found
 
     def prepare(self, case):
         """Replaces the documents and indexes on both servers, unless they are there already."""
@@ -188,14 +192,16 @@ def missing(path):
     supported = {name for line in re.findall(r"^Supported: (.*)", text, re.M) for name in re.findall(r"`(\$[^`]*)`", line)}
     index_types = re.search(r"## Index types\s+Supported: (.*?)\. ", text, re.S)[1].replace("`", "")
     found = {name for part in re.split(r"[,;]|\band\b", index_types) if (name := part.replace("indexes", "").strip())}
-    return sorted(supported - known) + sorted(found - statements.INDEX_TYPES)
+    stages = re.findall(r"`(\$[^`]*)`", re.search(r"^Supported: .*`\$bucketAuto`.*", text, re.M)[0])
+    return sorted(supported - known) + sorted(found - statements.INDEX_TYPES) + orders.uncovered(stages)
 
 
 def parse_arguments():
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--uri", default="mongodb://localhost:27017")
     arguments.add_argument("--reference")
-    arguments.add_argument("--cases", type=int, default=1000)
+    arguments.add_argument("--suite", choices=SUITES, default="general")
+    arguments.add_argument("--cases", type=int, default=1000, help="of the general suite; the others run all of their combinations")
     arguments.add_argument("--seed", type=int, default=1)
     arguments.add_argument("--group", type=int, help="run only the group of cases with this number")
     arguments.add_argument("--processes", type=int, default=6)
@@ -210,12 +216,12 @@ def compare(options):
     """Runs the groups in several processes, and prints each kind of difference once. Returns the number of kinds."""
     for uri in (options.uri, options.reference):
         MongoClient(uri, serverSelectionTimeoutMS=5000).admin.command("ping")
-    groups = [options.group] if options.group is not None else range(-(-options.cases // CASES_PER_GROUP))
+    groups = [options.group] if options.group is not None else range(SUITES[options.suite][1] or -(-options.cases // CASES_PER_GROUP))
     found, explained, ran, start = collections.Counter(), collections.Counter(), 0, time.monotonic()
     with multiprocessing.Pool(options.processes, connect, (options,)) as pool:
         try:
-            for differences in pool.imap_unordered(functools.partial(run, options.seed), groups):
-                ran += CASES_PER_GROUP
+            for count, differences in pool.imap_unordered(functools.partial(run, options.seed), groups):
+                ran += count
                 for difference in differences:
                     if difference.reason:
                         explained[difference.reason] += 1

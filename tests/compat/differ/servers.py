@@ -7,6 +7,7 @@ parts of an answer that MongoDB leaves undefined, such as the order of groups, a
 import datetime
 import decimal
 import math
+import time
 
 from bson import CodecOptions, DatetimeConversion, Decimal128, ObjectId, Timestamp
 from pymongo import MongoClient
@@ -19,6 +20,10 @@ WRITES = ("update", "delete", "findAndModify")
 # The relative difference of two floating-point results that counts as equal: libraries round functions differently.
 PRECISION = 1e-12
 GENERATED = "generated"
+# The comment of a command whose documents and arrays all have a defined order.
+EXACT = "in this order"
+# The field of a command with the pipeline that the reference runs instead, because it lacks a stage.
+MODEL = "model"
 DECIMAL_CONTEXT = decimal.Context(prec=34)
 CODEC = CodecOptions(tz_aware=True, datetime_conversion=DatetimeConversion.DATETIME_AUTO, unicode_decode_error_handler="replace")
 
@@ -26,9 +31,10 @@ CODEC = CodecOptions(tz_aware=True, datetime_conversion=DatetimeConversion.DATET
 class Server:
     """A connection, with a database of its own. Each process has one."""
 
-    def __init__(self, uri, database, shards=None):
+    def __init__(self, uri, database, shards=None, is_reference=False):
         self.client = MongoClient(uri, serverSelectionTimeoutMS=5000, socketTimeoutMS=120000, maxPoolSize=1)
         self.database, self.shards = self.client.get_database(database, CODEC), shards
+        self.is_reference = is_reference
         self.renew()
 
     def renew(self):
@@ -52,12 +58,24 @@ class Server:
         failed = []
         for index in case.indexes:
             try:
-                self.database.command("createIndexes", COLLECTION, indexes=[index])
+                if "definition" in index:
+                    self.create_search_index(index)
+                else:
+                    self.database.command("createIndexes", COLLECTION, indexes=[index])
             except PyMongoError as error:
                 failed.append(error_of(error))
         # Indexes that could not be built have to be tried again.
         self.indexes = [*case.indexes, *failed]
         return failed
+
+    def create_search_index(self, index):
+        """Waits until it is ready. The reference has none."""
+        collection = self.database[COLLECTION]
+        if self.is_reference or list(collection.list_search_indexes(index["name"])):
+            return
+        self.database.command("createSearchIndexes", COLLECTION, indexes=[index])
+        while next(collection.list_search_indexes(index["name"]))["status"] not in ("READY", "FAILED"):
+            time.sleep(0.05)
 
     def fill(self, case):
         """Replaces the documents. Returns whether the indexes allow all of them."""
@@ -70,6 +88,10 @@ class Server:
 
     def answer(self, command):
         """The answer in a form that can be compared."""
+        if MODEL in command:
+            command = dict(command)
+            model = command.pop(MODEL)
+            command |= {"pipeline": model} if self.is_reference else {}
         try:
             reply = self.database.command(command, codec_options=CODEC)
         except PyMongoError as error:
@@ -105,7 +127,7 @@ def writes(command):
 def in_order(command, documents):
     if "find" in command:
         return documents if command.get("sort") or "$near" in repr(command) else sorted(documents, key=repr)
-    return documents if is_ordered(command["pipeline"]) else sort_arrays(documents)
+    return documents if command.get("comment") == EXACT or is_ordered(command["pipeline"]) else sort_arrays(documents)
 
 
 def sort_arrays(value):

@@ -8,6 +8,7 @@ import time
 from bson import json_util
 
 from pipelines import is_defined
+from servers import EXACT
 
 SECONDS_MAX = 30
 
@@ -19,7 +20,7 @@ def shrink(case, differs):
         again = False
         for smaller in smaller_cases(case):
             text = json_util.dumps(smaller)
-            if text in seen or not is_defined(smaller.command):
+            if text in seen or not (smaller.command == case.command or is_defined(smaller.command)):
                 continue
             seen.add(text)
             if differs(smaller):
@@ -35,6 +36,10 @@ def smaller_cases(case):
     for field in ("indexes", "other", "documents"):
         if getattr(case, field):
             yield case._replace(**{field: []})
+    if case.command.get("comment") == EXACT:
+        # Its result may lose its order with any part of the command, or of a document.
+        yield from (case._replace(documents=smaller) for smaller in smaller_lists(case.documents))
+        return
     for command in smaller_values(case.command, is_command=True):
         yield case._replace(command=command)
     for field in ("indexes", "other", "documents"):
