@@ -110,6 +110,8 @@ pub enum Feature {
     WorkloadSurveys,
     /// The mappings of a text index can have vectors.
     MappedVectors,
+    /// Geospatial indexes accept all values that those of MongoDB accept.
+    OddLocations,
 }
 
 impl Feature {
@@ -151,7 +153,7 @@ impl Feature {
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
             Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
-            Feature::MappedVectors => 15,
+            Feature::MappedVectors | Feature::OddLocations => 15,
         })
     }
 }
