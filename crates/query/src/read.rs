@@ -123,6 +123,8 @@ pub struct ReadRequest {
     pub after: Position,
     /// Only documents in all of these scopes are returned.
     pub scopes: Vec<HashScope>,
+    /// Whether the filter is that of a `$geoNear`, and not a `$near`. A time series allows only the former.
+    pub is_geo_near: bool,
     /// What the reader does with the documents.
     pub demand: Demand,
     /// The only top-level fields that the filter, the sort and the reader need. The documents of the read may lack the others.
@@ -260,6 +262,7 @@ impl ReadRequest {
             projection: None,
             after: Position::start(),
             scopes: Vec::new(),
+            is_geo_near: false,
             demand: Demand::Documents,
             fields: None,
             similar: None,

@@ -74,3 +74,21 @@ def test_health_says_that_expiry_is_switched_off(db):
     finally:
         admin.command("setParameter", ttlMonitorEnabled=True)
     assert not any("expire" in problem["what"] for problem in admin.command("psdbHealth")["problems"])
+
+
+@pytest.mark.parametrize("key", ["place", "host.place"])
+def test_geo_near_sorts_packed_and_loose_measurements(db, key):
+    series = db.create_collection("loads", timeseries={"timeField": "at", "metaField": "host"})
+
+    def insert(numbers):
+        places = ((n, {"type": "Point", "coordinates": [n // 5, 0]}) for n in numbers)
+        series.insert_many({"_id": n, "at": datetime.datetime(2026, 1, 1), "place": at, "host": {"place": at}} for n, at in places)
+
+    insert(range(5, 40))
+    await_buckets(series)
+    insert([0])
+    stage = {"$geoNear": {"near": {"type": "Point", "coordinates": [-1, 0]}, "key": key, "distanceField": "m", "maxDistance": 400_000}}
+    for _ in range(2):
+        assert [row["_id"] // 5 for row in series.aggregate([stage])] == [0] + 5 * [1] + 5 * [2]
+        assert [row["_id"] for row in series.aggregate([stage, {"$limit": 1}])] == [0]
+        series.create_index([(key, "2dsphere")])

@@ -17,8 +17,11 @@ use crate::state::{ShardIndex, ShardState};
 
 /// Fails if the filter has a search that the indexes do not support, and with 5626500 for `$near` in a time series.
 pub(super) fn check_required(state: &ShardState, request: &ReadRequest) -> Result<()> {
-    if state.options.time_series.is_some() {
-        request.filter.check_needs_no_index()?;
+    match state.options.time_series {
+        // It sorts the matches of a scan.
+        Some(_) if request.is_geo_near => return Ok(()),
+        Some(_) => request.filter.check_needs_no_index()?,
+        None => {}
     }
     let indexes = readable(state);
     let hidden = state.indexes.iter().map(|index| &index.spec).filter(|spec| spec.options.hidden);

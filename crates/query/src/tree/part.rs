@@ -116,7 +116,7 @@ impl ShardStages {
     pub fn direct(&self, request: &mut ReadRequest) {
         match self.stages.first() {
             Some(Stage::GeoNear(stage)) => {
-                request.filter = Arc::new(stage.filter());
+                (request.filter, request.is_geo_near) = (Arc::new(stage.filter()), true);
                 request.sort = (!self.is_blocking()).then(|| Arc::new(SortSpec::by_distance()));
             }
             Some(Stage::PartialVectorSearch(search)) => {
