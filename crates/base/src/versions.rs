@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(14));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(15));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +108,8 @@ pub enum Feature {
     PackedGroups,
     /// Nodes list their errors, the waits for transactions, and unused indexes.
     WorkloadSurveys,
+    /// Text indexes have their second revision of terms, and nodes report the documents that these have only in part.
+    RevisedSearchTerms,
 }
 
 impl Feature {
@@ -149,6 +151,7 @@ impl Feature {
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
             Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
+            Feature::RevisedSearchTerms => 15,
         })
     }
 }
