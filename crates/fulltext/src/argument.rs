@@ -9,6 +9,9 @@ use base::{Code, Error, Result};
 use document::number::Number;
 use document::{DocRef, Value};
 
+/// The memory of a parsed value besides its text.
+const VALUE_BYTES: usize = 64;
+
 /// A value, and where the client has written it.
 #[derive(Clone)]
 pub(crate) struct Argument<'a> {
@@ -26,6 +29,18 @@ pub(crate) fn invalid(name: &str, problem: impl Display) -> Error {
 
 pub(crate) fn unindexed(name: &str, path: &str, needed: &str) -> Error {
     invalid(name, format_args!("cannot be used: Path '{path}' needs to be indexed as {needed}"))
+}
+
+fn parsed_bytes(value: &Value<'_>) -> usize {
+    VALUE_BYTES
+        + match value {
+            Value::Document(fields) => {
+                fields.iter().map(|(name, value)| name.len() + parsed_bytes(&value)).sum()
+            }
+            Value::Array(elements) => elements.iter().map(|element| parsed_bytes(&element)).sum(),
+            Value::String(text) => text.len(),
+            _ => 0,
+        }
 }
 
 impl<'a> Argument<'a> {
@@ -92,19 +107,30 @@ impl<'a> Argument<'a> {
 
     /// The elements of an array, or else the value itself.
     pub(crate) fn list(&self, lengths: RangeInclusive<usize>) -> Result<Vec<Argument<'a>>> {
-        let element = |(number, value)| Argument { value, name: format!("{}[{number}]", self.name) };
-        let list = match self.value {
-            Value::Array(array) => array.iter().take(lengths.end() + 1).enumerate().map(element).collect(),
-            _ => vec![self.clone()],
-        };
-        if !lengths.contains(&list.len()) {
+        self.elements(lengths).map(Iterator::collect)
+    }
+
+    /// The same, one by one.
+    pub(crate) fn elements(
+        &self,
+        lengths: RangeInclusive<usize>,
+    ) -> Result<impl Iterator<Item = Argument<'a>>> {
+        let array = self.value.as_array();
+        if !lengths.contains(&array.map_or(1, |array| array.iter().take(lengths.end() + 1).count())) {
             return Err(self.invalid(format_args!(
                 "must have {} to {} elements",
                 lengths.start(),
                 lengths.end()
             )));
         }
-        Ok(list)
+        let element = |(number, value)| Argument { value, name: format!("{}[{number}]", self.name) };
+        let elements = array.into_iter().flat_map(|array| array.iter()).enumerate().map(element);
+        Ok(elements.chain(array.is_none().then(|| self.clone())))
+    }
+
+    /// About the memory of what is parsed from it.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        parsed_bytes(&self.value)
     }
 
     pub(crate) fn optional_list(&self, name: &str, length_max: usize) -> Result<Vec<Argument<'a>>> {

@@ -1,42 +1,44 @@
 //! Makes a segment: walks through each document along the mappings, and passes the terms of its values to the inverter.
 //!
-//! Invariant: no content of a document is a reason to fail. A value that does not fit the types of its field is not indexed.
+//! Invariant: no content of a document is a reason to fail. A value that does not fit the types of its field is not indexed, but
+//! the field exists.
+
+use std::cell::Cell;
 
 use base::{Code, StepCounter};
-use document::{ArrayRef, DocRef, Value};
+use document::{DocRef, Value};
 use segments::{Builder, Failure, Kind, Output, Result};
 
+use crate::analysis::first_chars;
 use crate::definition::Definition;
-use crate::field::{Content, FieldName, Level, PATH_BYTES_MAX, descend};
+use crate::field::{Content, FieldName, Level, Limit, PATH_BYTES_MAX, descend};
 use crate::inverter::{Inverter, ValueWriter};
 use crate::mapping::{Detail, GeoType, Mapping, Types};
-use crate::reader::VECTOR_LENGTH_MIN;
-use crate::runs::{Runs, SegmentSize};
-use crate::{geo, scalar};
+use crate::revision::Revision;
+use crate::runs::Runs;
+use crate::{geo, legacy, omissions, scalar};
 
 /// The rows of one level at which a segment ends.
 const ROWS_MAX: u32 = 1 << 20;
 /// Shapes are written at once. This keeps the offsets in a segment far below 32 bits.
 const SHAPE_BYTES_MAX: u64 = 256 << 20;
-/// The work for checking and covering the shapes of one document.
-const SHAPE_STEPS_MAX: u64 = 200_000_000;
 
 impl Kind for Definition {
     fn reads(&self, field: &str) -> bool {
         self.scope(Level::ROOT).mapping.field(field).is_some()
     }
 
-    fn builder(&self) -> Box<dyn Builder + '_> {
-        self.builder_of_size(SegmentSize::DEFAULT)
+    fn revision(&self) -> u32 {
+        self.revision as u32
     }
-}
 
-impl Definition {
-    /// Like [`Kind::builder`], with other limits.
-    pub fn builder_of_size(&self, size: SegmentSize) -> Box<dyn Builder + '_> {
+    fn needs_new_row(&self, document: DocRef<'_>) -> bool {
+        legacy::needs_new_row(self, document)
+    }
+
+    fn builder(&self) -> Box<dyn Builder + '_> {
         Box::new(SegmentBuilder {
             definition: self,
-            size,
             runs: Runs::new(self.levels()),
             inverter: Inverter::new(self.levels()),
             level: Level::ROOT,
@@ -44,13 +46,13 @@ impl Definition {
             name: FieldName::default(),
             shape_bytes: 0,
             shape_steps: StepCounter::default(),
+            exceeded: Vec::new(),
         })
     }
 }
 
 struct SegmentBuilder<'a> {
     definition: &'a Definition,
-    size: SegmentSize,
     runs: Runs,
     inverter: Inverter,
     /// Where the current value is.
@@ -59,6 +61,8 @@ struct SegmentBuilder<'a> {
     name: FieldName,
     shape_bytes: u64,
     shape_steps: StepCounter,
+    /// The limits that the current document has exceeded.
+    exceeded: Vec<Limit>,
 }
 
 impl Builder for SegmentBuilder<'_> {
@@ -67,14 +71,20 @@ impl Builder for SegmentBuilder<'_> {
             self.runs
                 .add(std::mem::replace(&mut self.inverter, Inverter::new(self.definition.levels())), out)?;
         }
-        self.shape_steps.set_limit(Some(SHAPE_STEPS_MAX));
+        self.shape_steps.set_limit(Some(geo::DOCUMENT_STEPS_MAX));
+        self.exceeded.clear();
+        if !self.is_legacy() {
+            omissions::of_whole(self.definition, document)
+                .iter()
+                .for_each(|name| self.inverter.note_omission(name));
+        }
         self.row(Level::ROOT, document, out)?;
         self.shape_bytes = out.position();
         Ok(())
     }
 
     fn is_full(&self) -> bool {
-        self.has_full_run() && self.runs.count() + 1 >= self.size.runs_max
+        self.has_full_run() && self.runs.count() + 1 >= self.definition.size.runs_max
             || self.runs.rows.iter().zip(&self.inverter.rows).any(|(earlier, own)| earlier + own >= ROWS_MAX)
             || self.shape_bytes >= SHAPE_BYTES_MAX
     }
@@ -86,7 +96,11 @@ impl Builder for SegmentBuilder<'_> {
 
 impl<'a> SegmentBuilder<'a> {
     fn has_full_run(&self) -> bool {
-        self.inverter.memory_bytes() >= self.size.run_bytes
+        self.inverter.memory_bytes() >= self.definition.size.run_bytes
+    }
+
+    fn is_legacy(&self) -> bool {
+        self.definition.revision == Revision::First
     }
 
     fn row(&mut self, level: Level, document: DocRef<'_>, out: &mut Output) -> Result<()> {
@@ -98,16 +112,7 @@ impl<'a> SegmentBuilder<'a> {
     }
 
     fn mapped(&mut self, document: DocRef<'_>, mapping: &'a Mapping, out: &mut Output) -> Result<()> {
-        // A name with dots must not write to the fields of a static mapping, which have other options.
-        let is_shadowed = |name: &str| {
-            name.is_empty()
-                || name.split_once('.').is_some_and(|(first, _)| mapping.fields.contains_key(first))
-        };
-        self.fields(
-            document,
-            &|name| mapping.field(name).filter(|_| mapping.fields.is_empty() || !is_shadowed(name)),
-            out,
-        )
+        self.fields(document, &|name| mapping.stored_field(name), out)
     }
 
     fn fields(
@@ -119,39 +124,48 @@ impl<'a> SegmentBuilder<'a> {
         for (name, value) in document.iter() {
             let Some(types) = types(name) else { continue };
             let length = descend(&mut self.path, name);
-            if self.path.len() <= PATH_BYTES_MAX {
-                self.value(value, types, out)?;
+            if self.path.len() > PATH_BYTES_MAX {
+                self.note(Limit::PathBytes);
+            } else if !self.value(value, types, out)? && !self.is_legacy() {
+                self.mark_presence();
             }
             self.path.truncate(length);
         }
         Ok(())
     }
 
-    fn value(&mut self, value: Value<'_>, types: &'a Types, out: &mut Output) -> Result<()> {
+    /// Returns whether a field of the path has the row now.
+    fn value(&mut self, value: Value<'_>, types: &'a Types, out: &mut Output) -> Result<bool> {
         match value {
-            Value::Array(array) if types.is_dynamic && types.number.is_some() && is_vector(array) => {
-                self.omit(Content::Scalars)
+            Value::Array(array) if self.is_legacy() && legacy::omits(array, types) => {
+                self.omit(Content::Scalars);
+                Ok(true)
             }
-            Value::Array(array) => array.iter().try_for_each(|element| self.value(element, types, out))?,
-            Value::Document(document) => self.document(document, types, out)?,
+            Value::Array(array) => array
+                .iter()
+                .try_fold(false, |has_row, element| Ok(self.value(element, types, out)? | has_row)),
+            Value::Document(document) => self.document(document, types, out),
             Value::String(text) => {
                 out.check()?;
                 self.string(text, types);
+                Ok(types.takes(text))
             }
-            _ => self.add_terms(Content::Scalars, types.scalar(&value).as_slice()),
+            _ => Ok(self.add_terms(Content::Scalars, types.scalar(&value).as_slice())),
         }
-        Ok(())
     }
 
-    fn document(&mut self, document: DocRef<'_>, types: &'a Types, out: &mut Output) -> Result<()> {
+    fn document(&mut self, document: DocRef<'_>, types: &'a Types, out: &mut Output) -> Result<bool> {
+        let mut has_row = types.embedded.is_some();
         if let Some(geo) = types.geo {
             out.check()?;
-            match geo::terms(document, geo == GeoType::Shapes, &self.shape_steps, out) {
+            let (with_shapes, revision) = (geo == GeoType::Shapes, self.definition.revision);
+            has_row |= match geo::terms(document, with_shapes, revision, &self.shape_steps, out) {
                 Err(Failure::Error(error)) if error.code == Code::STEP_LIMIT_EXCEEDED => {
-                    self.omit(Content::Locations)
+                    self.omit(Content::Locations);
+                    true
                 }
                 terms => self.add_terms(Content::Locations, &terms?),
-            }
+            };
         }
         if let Some(level) = types.embedded {
             self.name.set(self.level, &self.path, Content::Children);
@@ -162,35 +176,49 @@ impl<'a> SegmentBuilder<'a> {
         match &types.document {
             Some(mapping) => self.mapped(document, mapping, out)?,
             None if types.is_dynamic => self.fields(document, &|_| Some(types), out)?,
-            None => return Ok(()),
+            None => return Ok(has_row),
         }
         self.mark_presence();
-        Ok(())
+        Ok(true)
     }
 
     fn string(&mut self, text: &str, types: &Types) {
-        let mut lacks_tokens = false;
+        let (mut lacks_tokens, is_cut, revision) = (false, Cell::new(false), self.definition.revision);
         for (multi, string) in types.strings.iter().filter(|(_, string)| string.indexes(text)) {
             if let Some(mut writer) = self.writer(Content::Text(multi), string.detail, string.has_norms) {
-                let positions = string
-                    .analyzer
-                    .analyze(text, &mut |token| writer.add(token.text.as_bytes(), token.position));
+                let positions = string.analyzer.analyze_noting(text, &is_cut, &mut |token| {
+                    writer.add(token.text.as_bytes(), token.position)
+                });
                 lacks_tokens |= !writer.end_text(positions);
             }
         }
         if let Some((autocomplete, _)) = &types.autocomplete
             && let Some(mut writer) = self.writer(Content::Autocomplete, Detail::Frequencies, true)
         {
-            let positions =
-                autocomplete.analyze(text, &mut |token| writer.add(token.text.as_bytes(), token.position));
+            let positions = autocomplete.analyze(text, revision, &is_cut, &mut |token| {
+                writer.add(token.text.as_bytes(), token.position)
+            });
             lacks_tokens |= !writer.end_text(positions);
         }
         if lacks_tokens {
             self.mark_presence();
         }
+        if is_cut.get() {
+            self.note(Limit::Tokens);
+        }
         self.add_terms(Content::Scalars, types.scalar(&Value::String(text)).as_slice());
         if types.has_string_facet {
             self.add_terms(Content::Facet, scalar::term(&Value::String(text)).as_slice());
+        }
+    }
+
+    /// Records the first path at which the document exceeds a limit.
+    #[cold]
+    fn note(&mut self, limit: Limit) {
+        if !self.is_legacy() && !self.exceeded.contains(&limit) {
+            self.exceeded.push(limit);
+            self.name.set(self.level, first_chars(&self.path, PATH_BYTES_MAX), Content::Beyond(limit));
+            self.inverter.note_omission(&self.name);
         }
     }
 
@@ -199,12 +227,14 @@ impl<'a> SegmentBuilder<'a> {
         self.inverter.value(&self.name, detail, has_norms)
     }
 
-    fn add_terms(&mut self, content: Content<'_>, terms: &[Vec<u8>]) {
+    /// Returns whether there are any.
+    fn add_terms(&mut self, content: Content<'_>, terms: &[Vec<u8>]) -> bool {
         if !terms.is_empty()
             && let Some(mut writer) = self.writer(content, Detail::Rows, false)
         {
             terms.iter().for_each(|term| writer.add(term, 0));
         }
+        !terms.is_empty()
     }
 
     fn mark_presence(&mut self) {
@@ -218,12 +248,4 @@ impl<'a> SegmentBuilder<'a> {
             writer.omit();
         }
     }
-}
-
-/// Whether an array looks like an embedding. Its numbers would take many times the space of the document's text.
-fn is_vector(array: ArrayRef<'_>) -> bool {
-    let doubles = array.iter().try_fold(0, |doubles, element| {
-        element.is_number().then(|| doubles + usize::from(matches!(element, Value::Double(_))))
-    });
-    doubles.is_some_and(|doubles| doubles >= VECTOR_LENGTH_MIN)
 }

@@ -13,6 +13,8 @@ use crate::analysis::{Analyzer, Analyzers, Autocomplete, GramKind, Grams};
 use crate::argument::Argument;
 use crate::field::{Level, check_path, descend};
 use crate::mapping::{Detail, GeoType, Mapping, Normalizer, NumberType, Similarity, StringType, Types};
+use crate::revision::Revision;
+use crate::segment_size::SegmentSize;
 use crate::stored_source::StoredSource;
 
 const TYPES: [&str; 14] = [
@@ -43,6 +45,8 @@ pub struct Definition {
     scopes: Vec<Scope>,
     pub(crate) stored_source: Option<StoredSource>,
     pub(crate) synonyms: BTreeMap<String, SynonymMapping>,
+    pub(crate) revision: Revision,
+    pub(crate) size: SegmentSize,
 }
 
 /// The documents, or the embedded documents of one path.
@@ -87,7 +91,15 @@ impl Definition {
                 .map_or(Ok(None), |option| StoredSource::parse(&option))?,
             synonyms: parser.synonyms(&root)?,
             scopes: parser.scopes,
+            revision: Revision::Second,
+            size: SegmentSize::DEFAULT,
         })
+    }
+
+    /// The same, with segments of this revision and this size.
+    #[must_use]
+    pub fn building(self, revision: Revision, size: SegmentSize) -> Definition {
+        Definition { revision, size, ..self }
     }
 
     /// The collection that has the synonyms of a mapping, in the database of the index.
@@ -111,6 +123,11 @@ impl Definition {
         } else {
             path.strip_prefix(&scope.path)?.strip_prefix('.')?
         })
+    }
+
+    /// The types of a path in each level that maps it.
+    pub(crate) fn types_anywhere(&self, path: &str) -> impl Iterator<Item = (Level, &Types)> {
+        (0..self.scopes.len() as u8).map(Level).filter_map(|level| Some((level, self.types(level, path)?)))
     }
 
     /// The embedded documents of a path, at any depth below a level.

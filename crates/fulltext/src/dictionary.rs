@@ -26,7 +26,7 @@ impl FieldNumber {
     pub(crate) const BYTES: usize = 3;
     /// Its terms are the names of the fields. Their postings have the rows with that field, and its lengths as frequencies.
     pub(crate) const DIRECTORY: FieldNumber = FieldNumber(0);
-    /// Its terms are the names of fields that lack values of some rows. The empty name stands for all fields.
+    /// Its terms are the names of fields that lack values of some rows (`omissions`). The empty name stands for all fields.
     pub(crate) const OMISSIONS: FieldNumber = FieldNumber(1);
 
     /// The field whose name has this ordinal.
@@ -160,12 +160,16 @@ impl Summary {
                 &mut bytes,
             )?;
             let summary = Summary::decode(&bytes, levels).ok_or_else(|| damage(file))?;
-            let memory = size_of::<Summary>()
-                + summary.keys.capacity()
-                + size_of_val(&summary.heads[..])
-                + summary.pages.capacity() * size_of::<PageSummary>();
+            let memory = summary.memory_bytes();
             Ok((summary, memory))
         })
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Summary>()
+            + self.keys.capacity()
+            + size_of_val(&self.heads[..])
+            + self.pages.capacity() * size_of::<PageSummary>()
     }
 
     fn decode(mut bytes: &[u8], levels: usize) -> Option<Summary> {
@@ -227,6 +231,11 @@ enum Place {
 }
 
 impl Entry {
+    /// That of its postings.
+    pub(crate) fn memory_bytes(&self, with_positions: bool) -> usize {
+        size_of::<Postings<'_>>() + self.list_bytes + if with_positions { self.position_bytes } else { 0 }
+    }
+
     pub(crate) fn postings<'a>(&self, file: &'a SegmentFile, with_positions: bool) -> Result<Postings<'a>> {
         let read = |start: usize, bytes: usize| match &self.place {
             Place::Inline(inline) => Ok(inline.slice(start..start + bytes)),

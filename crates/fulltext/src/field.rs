@@ -42,6 +42,18 @@ pub(crate) enum Content<'a> {
     Children,
     /// No terms. It has the rows for `exists` that no other field has.
     Presence,
+    /// No field. It only names an omission.
+    Beyond(Limit),
+}
+
+/// A limit that a document can exceed, besides the allowance of its memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limit {
+    PathBytes,
+    /// The length or the number of the tokens of one string.
+    Tokens,
+    FacetStrings,
+    TextFields,
 }
 
 /// The level, the path, a NUL and the content.
@@ -65,6 +77,10 @@ impl FieldName {
             Content::Locations => ("l", ""),
             Content::Children => ("c", ""),
             Content::Presence => ("p", ""),
+            Content::Beyond(Limit::PathBytes) => ("P", ""),
+            Content::Beyond(Limit::Tokens) => ("T", ""),
+            Content::Beyond(Limit::FacetStrings) => ("F", ""),
+            Content::Beyond(Limit::TextFields) => ("W", ""),
         };
         self.0.clear();
         self.0.push(level.0.into());
@@ -74,6 +90,14 @@ impl FieldName {
     /// The path in a stored name, if the field has tokens of the main analyzer.
     pub(crate) fn text_path(name: &[u8]) -> Option<&str> {
         str::from_utf8(name.get(1..)?.strip_suffix(b"\0t")?).ok()
+    }
+
+    pub(crate) fn from_stored(name: &[u8]) -> FieldName {
+        FieldName(String::from_utf8_lossy(name).into_owned())
+    }
+
+    pub(crate) fn has(&self, content: Content<'_>) -> bool {
+        *self == FieldName::new(self.level(), self.path(), content)
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {

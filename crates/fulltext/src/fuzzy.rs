@@ -84,6 +84,11 @@ impl Levenshtein {
         }
     }
 
+    /// Each state has a transition for each byte.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.dfa.num_states() * size_of::<[u32; 256]>()
+    }
+
     /// For an accepted term.
     pub(crate) fn expansion(&self, term: &[u8]) -> Expansion {
         let edits = self.dfa.eval(&term[self.prefix.len()..]).to_u8();

@@ -19,6 +19,8 @@ const B: f32 = 0.75;
 const AVERAGE_LENGTH: f32 = 87.0;
 /// Further hits in a field are not marked. It bounds the memory, whatever the options are.
 const MAX_HITS: usize = 100_000;
+/// Between the values of a field, as in the index.
+const POSITION_GAP: i64 = 100;
 
 /// The limits for each field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,44 +67,71 @@ impl Passage<'_> {
 /// Emits the tokens of a text as the index has them.
 pub type Analyze<'a> = &'a dyn Fn(&str, &mut dyn FnMut(Token<'_>)) -> u32;
 
-/// The best passages in the strings of a field, in the order of the text.
-pub fn passages<'a>(
-    values: &[&'a str],
-    options: &Options,
-    analyze: Analyze<'_>,
-    is_hit: &dyn Fn(&str) -> bool,
-) -> Vec<Passage<'a>> {
-    let (mut candidates, mut examined, mut hits_left) = (Vec::new(), 0, MAX_HITS);
-    for value in values {
-        let Some(chars_left @ 1..) = options.max_chars_to_examine.checked_sub(examined) else { break };
-        let text = first_chars(value, chars_left);
-        let mut hits = Vec::new();
-        analyze(text, &mut |token| {
-            let range = token.start..token.end;
-            if hits.len() < hits_left
-                && is_hit(token.text)
-                && text.get(range.clone()).is_some_and(|hit| !hit.is_empty())
-            {
-                hits.push(Occurrence { range, term: token.text.to_owned() });
-            }
-        });
-        hits_left -= hits.len();
-        add_candidates(text, examined, hits, &mut candidates);
-        // The values count as one text with separators.
-        examined += text.chars().count() + 1;
-    }
-    let totals = frequencies(candidates.iter().flat_map(|candidate| &candidate.hits));
-    let mut best: Vec<_> =
-        candidates.iter().map(|candidate| (candidate.score(examined - 1, &totals), candidate)).collect();
-    best.sort_by(|(a, _), (b, _)| b.total_cmp(a));
-    best.truncate(options.max_passages);
-    best.sort_by_key(|(_, candidate)| candidate.chars_before);
-    best.into_iter().map(|(score, candidate)| Passage { score, parts: candidate.parts() }).collect()
+/// The hits in the strings of one field.
+pub struct Field<'a> {
+    /// The examined part of each value with hits, and the characters before it.
+    texts: Vec<(&'a str, usize)>,
+    chars: usize,
+    /// By ascending positions.
+    pub hits: Vec<Occurrence>,
 }
 
-struct Occurrence {
+/// A token that is a hit.
+pub struct Occurrence {
+    /// Its term.
+    pub term: String,
+    /// Its position in the whole field.
+    pub position: i64,
+    /// The index of its text.
+    text: usize,
     range: Range<usize>,
-    term: String,
+}
+
+impl<'a> Field<'a> {
+    /// Finds the tokens whose terms are hits.
+    pub fn scan(
+        values: &[&'a str],
+        options: &Options,
+        analyze: Analyze<'_>,
+        is_hit: &dyn Fn(&str) -> bool,
+    ) -> Field<'a> {
+        let (mut texts, mut hits, mut examined, mut start) = (Vec::new(), Vec::new(), 0, 0);
+        for value in values {
+            let Some(chars_left @ 1..) = options.max_chars_to_examine.checked_sub(examined) else { break };
+            let (text, before) = (first_chars(value, chars_left), hits.len());
+            let positions = analyze(text, &mut |token| {
+                let range = token.start..token.end;
+                if hits.len() < MAX_HITS
+                    && is_hit(token.text)
+                    && text.get(range.clone()).is_some_and(|hit| !hit.is_empty())
+                {
+                    let position = start + i64::from(token.position);
+                    hits.push(Occurrence { term: token.text.to_owned(), position, text: texts.len(), range });
+                }
+            });
+            texts.extend((hits.len() > before).then_some((text, examined)));
+            // The values count as one text with separators.
+            examined += text.chars().count() + 1;
+            start += i64::from(positions) + POSITION_GAP;
+        }
+        Field { texts, chars: examined.saturating_sub(1), hits }
+    }
+
+    /// The best passages, in the order of the text.
+    pub fn passages(self, options: &Options) -> Vec<Passage<'a>> {
+        let (mut candidates, mut hits) = (Vec::new(), self.hits.into_iter().peekable());
+        for (number, (text, chars_before)) in self.texts.into_iter().enumerate() {
+            let own = std::iter::from_fn(|| hits.next_if(|hit| hit.text == number)).collect();
+            add_candidates(text, chars_before, own, &mut candidates);
+        }
+        let totals = frequencies(candidates.iter().flat_map(|candidate| &candidate.hits));
+        let mut best: Vec<_> =
+            candidates.iter().map(|candidate| (candidate.score(self.chars, &totals), candidate)).collect();
+        best.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+        best.truncate(options.max_passages);
+        best.sort_by_key(|(_, candidate)| candidate.chars_before);
+        best.into_iter().map(|(score, candidate)| Passage { score, parts: candidate.parts() }).collect()
+    }
 }
 
 struct Candidate<'a> {
@@ -128,9 +157,9 @@ fn add_candidates<'a>(
     // Unicode ends a sentence at each line break, which would cut wrapped text into lines.
     for (at, sentence) in text.replace(['\n', '\r'], " ").split_sentence_bound_indices() {
         let end = at + sentence.len();
-        while let Some(Occurrence { range, term }) = hits.next_if(|hit| hit.range.start < end) {
-            hits_end = hits_end.max(range.end);
-            inside.push(Occurrence { range: range.start - start..range.end - start, term });
+        while let Some(hit) = hits.next_if(|hit| hit.range.start < end) {
+            hits_end = hits_end.max(hit.range.end);
+            inside.push(Occurrence { range: hit.range.start - start..hit.range.end - start, ..hit });
         }
         if hits_end > end {
             continue;
@@ -195,14 +224,15 @@ mod tests {
     fn marked(values: &[&str], options: Options, analyze: Analyze<'_>, terms: &[&str]) -> Vec<String> {
         let mark =
             |part: &Part<'_>| if part.is_hit { format!("[{}]", part.value) } else { part.value.to_owned() };
-        let found = passages(values, &options, analyze, &|term| terms.contains(&term));
+        let found = Field::scan(values, &options, analyze, &|term| terms.contains(&term)).passages(&options);
         found.iter().map(|passage| passage.parts.iter().map(mark).collect()).collect()
     }
 
     #[test]
     fn a_passage_has_the_score_and_the_form_of_mongodb() {
         let text = "Bananas are usually sold in bunches of five or six.";
-        let found = passages(&[text], &Options::default(), &standard, &|term| term == "bananas");
+        let found = Field::scan(&[text], &Options::default(), &standard, &|term| term == "bananas")
+            .passages(&Options::default());
         assert!((found[0].score - 1.284_19).abs() < 1e-5);
         let texts =
             [doc! { "value": "Bananas", "type": "hit" }, doc! { "value": &text[7..], "type": "text" }];
@@ -228,7 +258,8 @@ mod tests {
     fn overlapping_hits_are_merged_across_sentences() {
         let grams = Grams { kind: GramKind::Edge, min: 2, max: 9 };
         let field = Autocomplete { analyzer: Analyzer::standard(), grams, folds_diacritics: true };
-        let analyze: Analyze<'_> = &|text, emit| field.analyze(text, emit);
+        let analyze: Analyze<'_> =
+            &|text, emit| field.analyze(text, crate::Revision::Second, &Default::default(), emit);
         let found = marked(&["To St. Louis now. Go."], Options::default(), analyze, &["st", "lo", "st lo"]);
         assert_eq!(found, ["To [St. Louis] now. "]);
     }

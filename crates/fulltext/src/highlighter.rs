@@ -1,29 +1,35 @@
 //! The option `highlight`: chooses the strings of a document, and the terms that are hits in each.
 //!
-//! Invariant: a term is a hit only in the field in which the search has sought it.
+//! As in MongoDB, what a search seeks in one string field is a hit in all that are highlighted. The n-grams of `autocomplete` are hits only in
+//! their own field.
+//!
+//! Invariant: the highlights of a document have a bounded size, so no document makes a search fail by them.
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use base::Result;
 use bson::Document;
 use document::{DocRef, EvalContext, Value};
 
-use crate::analysis::Token;
+use crate::analysis::first_chars;
 use crate::argument::{Argument, unindexed};
 use crate::definition::Definition;
-use crate::field::{Content, FieldName, Level, fits, visit_strings};
-use crate::highlight::{Options, passages};
+use crate::field::{Content, FieldName, fits, visit_strings};
+use crate::highlight::{Options, Passage};
 use crate::plan::{Plan, Tokens};
 use crate::query::TextPath;
+use crate::sought::Sought;
+
+/// For the highlights of one document. Each part of a passage counts with `PART_BYTES` more.
+const BYTES_MAX: usize = 4 << 20;
+const PART_BYTES: usize = 200;
 
 #[derive(Debug)]
 pub(crate) struct Highlighter {
     paths: Vec<TextPath>,
     options: Options,
 }
-
-type Analyze<'a> = dyn Fn(&str, &mut dyn FnMut(Token<'_>)) -> u32 + 'a;
 
 impl Highlighter {
     pub(crate) fn parse(options: &Argument<'_>, definition: &Definition) -> Result<Highlighter> {
@@ -32,9 +38,7 @@ impl Highlighter {
         let paths = TextPath::parse_list(&option)?;
         for path in &paths {
             let TextPath::Exact { path, multi } = path else { continue };
-            let mut types =
-                (0..definition.levels()).filter_map(|level| definition.types(Level(level as u8), path));
-            if !types.any(|types| {
+            if !definition.types_anywhere(path).any(|(_, types)| {
                 types.string(multi).is_some_and(|string| string.can_highlight)
                     || multi.is_empty() && types.autocomplete.is_some()
             }) {
@@ -51,10 +55,13 @@ impl Highlighter {
         Ok(Highlighter { paths, options })
     }
 
-    fn wants(&self, path: &str, multi: &str) -> bool {
+    /// Without `multi`, with any analyzer.
+    fn wants(&self, path: &str, multi: Option<&str>) -> bool {
         self.paths.iter().any(|wanted| match wanted {
-            TextPath::Exact { path: wanted, multi: analyzer } => wanted == path && analyzer == multi,
-            TextPath::Wildcard(pattern) => multi.is_empty() && fits(pattern, path),
+            TextPath::Exact { path: wanted, multi: analyzer } => {
+                wanted == path && multi.is_none_or(|multi| analyzer == multi)
+            }
+            TextPath::Wildcard(pattern) => multi.is_none_or(str::is_empty) && fits(pattern, path),
         })
     }
 
@@ -66,78 +73,82 @@ impl Highlighter {
         document: DocRef<'_>,
         cx: &EvalContext,
     ) -> Result<Vec<Document>> {
-        let (mut sought, mut strings) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
-        for (field, tokens) in plan.sought() {
-            sought.entry(field).or_default().push(tokens);
-            strings.insert(field.path(), (field.level(), Vec::new()));
-        }
+        let mut by_field = BTreeMap::<_, Vec<&Tokens>>::new();
+        plan.sought().into_iter().for_each(|(field, tokens)| by_field.entry(field).or_default().push(tokens));
+        let is_text = |field: &FieldName| !field.has(Content::Autocomplete) && !field.has(Content::Scalars);
+        let words = Sought::new(
+            by_field.iter().filter(|(field, _)| is_text(field)).flat_map(|(_, tokens)| tokens).copied(),
+            cx,
+        )?;
+        let levels = BTreeMap::from_iter(by_field.keys().map(|field| (field.path(), field.level())));
+        let (mut strings, memory) = (BTreeMap::<_, Vec<_>>::new(), cx.memory.clone());
         cx.read_document(document)?;
         visit_strings(Value::Document(document), &mut String::new(), &mut |path, text| {
-            if let Some((_, values)) = strings.get_mut(path) {
-                values.push(text);
+            cx.step(self.paths.len())?;
+            if self.wants(path, None) {
+                memory.grow(
+                    2 * size_of_val(&text)
+                        + if strings.contains_key(path) { 0 } else { PART_BYTES + path.len() },
+                )?;
+                strings.entry(path.to_owned()).or_default().push(text);
             }
             Ok(())
         })?;
-        let mut highlights = Vec::new();
-        for (path, (level, values)) in strings {
-            let Some(types) = definition.types(level, path) else { continue };
-            let find =
-                |content, analyze: &Analyze<'_>| match sought.get(&FieldName::new(level, path, content)) {
-                    Some(tokens) => self.passages(path, &values, tokens, analyze, cx),
-                    None => Ok(Vec::new()),
-                };
-            let before = highlights.len();
-            for (multi, string) in
-                types.strings.iter().filter(|(multi, string)| string.can_highlight && self.wants(path, multi))
-            {
-                highlights
-                    .extend(find(Content::Text(multi), &|text, emit| string.analyzer.analyze(text, emit))?);
+        let (mut highlights, mut room) = (Vec::new(), BYTES_MAX);
+        for (path, values) in &strings {
+            let is_searched = |level| levels.get(path.as_str()).is_none_or(|searched| *searched == level);
+            let Some((level, types)) =
+                definition.types_anywhere(path).find(|(level, _)| room > 0 && is_searched(*level))
+            else {
+                continue;
+            };
+            let sought = |content| by_field.get(&FieldName::new(level, path, content));
+            let mut found = Vec::new();
+            let wanted = || {
+                types
+                    .strings
+                    .iter()
+                    .filter(|(multi, string)| string.can_highlight && self.wants(path, Some(multi)))
+            };
+            for (_, string) in wanted() {
+                found
+                    .extend(words.passages(values, &self.options, &|text, emit| {
+                        string.analyzer.analyze(text, emit)
+                    })?);
             }
-            if let Some((autocomplete, _)) =
-                types.autocomplete.as_ref().filter(|_| highlights.len() == before && self.wants(path, ""))
+            // Words that were sought in other fields must not hide what was completed in this one.
+            if let (Some((autocomplete, _)), Some(grams)) =
+                (&types.autocomplete, sought(Content::Autocomplete))
+                && self.wants(path, Some(""))
+                && (found.is_empty() || wanted().all(|(multi, _)| sought(Content::Text(multi)).is_none()))
             {
-                highlights
-                    .extend(find(Content::Autocomplete, &|text, emit| autocomplete.analyze(text, emit))?);
+                let completed = Sought::new(grams.iter().copied(), cx)?.passages(
+                    values,
+                    &self.options,
+                    &|text, emit| autocomplete.analyze(text, definition.revision, &Cell::new(false), emit),
+                )?;
+                found = if completed.is_empty() { found } else { completed };
             }
+            highlights.extend(
+                found
+                    .into_iter()
+                    .filter_map(|passage| Some(fitted(passage, path, &mut room)?.to_document(path))),
+            );
         }
         Ok(highlights)
     }
+}
 
-    fn passages(
-        &self,
-        path: &str,
-        values: &[&str],
-        sought: &[&Tokens],
-        analyze: &Analyze<'_>,
-        cx: &EvalContext,
-    ) -> Result<Vec<Document>> {
-        let (mut terms, mut ranges, mut automata) = (BTreeSet::new(), Vec::new(), Vec::new());
-        for tokens in sought {
-            match tokens {
-                Tokens::Term(term, _) => terms.extend([term.as_str()]),
-                Tokens::Phrase { words, .. } => {
-                    terms.extend(words.iter().flat_map(|word| &word.terms).map(String::as_str))
-                }
-                Tokens::Between(range) => ranges.push(&range.start[..]..&range.end[..]),
-                Tokens::Pattern { pattern, .. } => automata.push(RefCell::new(pattern.automaton())),
-            }
+/// As much of a passage as there is room for.
+fn fitted<'a>(mut passage: Passage<'a>, path: &str, room: &mut usize) -> Option<Passage<'a>> {
+    *room = room.saturating_sub(PART_BYTES + path.len());
+    passage.parts.retain_mut(|part| {
+        let bytes = PART_BYTES + part.value.len();
+        if bytes > *room {
+            part.value = first_chars(part.value, *room / size_of::<char>());
         }
-        let memory = cx.memory.clone();
-        let test = |term: &str| {
-            cx.step(1 + ranges.len() + automata.len())?;
-            let is_listed =
-                terms.contains(term) || ranges.iter().any(|range| range.contains(&term.as_bytes()));
-            automata.iter().try_fold(is_listed, |is_hit, automaton| {
-                Ok(is_hit || automaton.borrow_mut().matches(term, &memory)?)
-            })
-        };
-        let failure = OnceCell::<base::Error>::new();
-        let is_hit = |term: &str| {
-            failure.get().is_none() && test(term).map_err(|error| failure.set(error)).unwrap_or(false)
-        };
-        let found = passages(values, &self.options, analyze, &is_hit);
-        failure
-            .into_inner()
-            .map_or_else(|| Ok(found.iter().map(|passage| passage.to_document(path)).collect()), Err)
-    }
+        *room = room.saturating_sub(bytes);
+        !part.value.is_empty()
+    });
+    (!passage.parts.is_empty()).then_some(passage)
 }

@@ -1,7 +1,6 @@
 //! Collects the postings of a segment in memory, with tantivy's hash table and arena, and writes them in the order of their terms.
 //!
-//! Each document has an allowance of memory. A field that exceeds it is recorded as an omission, and cannot be searched while the
-//! document lives.
+//! Each document has an allowance of memory. A field that exceeds it keeps the terms that it has, and is recorded as an omission.
 //!
 //! Invariant: what a document is charged does not depend on the other documents, so all replicas omit the same.
 
@@ -167,6 +166,12 @@ impl Inverter {
         self.value(name, Detail::Rows, false).map(ValueWriter::mark).is_some() || self.omissions > omissions
     }
 
+    /// Records that the current document exceeds a limit.
+    #[cold]
+    pub(crate) fn note_omission(&mut self, name: &FieldName) {
+        self.record(FieldNumber::OMISSIONS, name.as_bytes(), self.rows[0], None);
+    }
+
     /// Returns the row after that of the term's previous occurrence, or zero.
     #[inline]
     fn record(&mut self, field: FieldNumber, term: &[u8], row: u32, position: Option<u32>) -> u32 {
@@ -311,7 +316,7 @@ impl ValueWriter<'_> {
         } else {
             self.field().name.clone()
         };
-        self.inverter.record(FieldNumber::OMISSIONS, name.as_bytes(), document, None);
+        self.inverter.note_omission(&name);
         // The field still exists.
         self.count(true, false);
     }

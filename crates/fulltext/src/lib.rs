@@ -6,8 +6,10 @@
 //! Always holds:
 //! - Hits, scores and totals depend only on the documents of the collection, not on shards, segments, pages or pruning.
 //! - A search that exceeds a limit or meets damage fails. It never answers in part.
+//! - A document that exceeds a limit fails no search. It is indexed in part, and listed in the [`Omissions`].
 
 // From text to tokens.
+mod revision;
 pub mod analysis;
 pub mod highlight;
 
@@ -17,6 +19,7 @@ mod field;
 mod scalar;
 mod mapping;
 mod stored_source;
+mod segment_size;
 mod definition;
 
 // The contents of a segment.
@@ -25,10 +28,12 @@ mod bm25;
 mod postings;
 mod dictionary;
 mod reader;
+mod omissions;
 mod column;
 mod geo;
 mod inverter;
 mod runs;
+mod legacy;
 mod builder;
 
 // Queries.
@@ -54,17 +59,20 @@ mod matcher;
 mod order;
 mod top;
 mod totals;
+mod sought;
 mod highlighter;
 mod search;
 
 pub use definition::Definition;
 pub use light::{is_light_index, is_light_search};
-pub use runs::SegmentSize;
+pub use omissions::{Omission, Omissions};
+pub use revision::Revision;
 pub use search::{Found, Page, Search};
+pub use segment_size::SegmentSize;
 pub use statistics::Statistics;
 pub use synonyms::Synonyms;
 pub use top::Hit;
 pub use totals::Totals;
 
-/// Changes whenever the bytes of a segment would, also through an analyzer. Replicas then build their segments again.
+/// Changes when older segments cannot be read any more. Replicas then discard them, and searches wait. Other terms need only a [`Revision`].
 pub const FORMAT: u32 = 1;

@@ -89,6 +89,14 @@ impl Mapping {
         self.fields.get(name).or(self.dynamic.as_deref())
     }
 
+    /// The types of a document's field. A name with dots must not write to the fields of a static mapping, which have other options.
+    pub(crate) fn stored_field(&self, name: &str) -> Option<&Types> {
+        let is_shadowed = || {
+            name.is_empty() || name.split_once('.').is_some_and(|(first, _)| self.fields.contains_key(first))
+        };
+        self.field(name).filter(|_| self.fields.is_empty() || !is_shadowed())
+    }
+
     pub(crate) fn path(&self, path: &str) -> Option<&Types> {
         let Some((name, rest)) = path.split_once('.') else { return self.field(path) };
         match self.fields.get(name) {
@@ -101,6 +109,20 @@ impl Mapping {
 impl Types {
     pub(crate) fn string(&self, multi: &str) -> Option<&StringType> {
         self.strings.iter().find(|(name, _)| name == multi).map(|(_, string)| string)
+    }
+
+    /// The term by which a facet counts a string.
+    pub(crate) fn facet_term(&self, text: &str) -> Option<Vec<u8>> {
+        let value = Value::String(text);
+        if self.has_string_facet { scalar::term(&value) } else { self.scalar(&value) }
+    }
+
+    /// Whether any of the types indexes a string.
+    pub(crate) fn takes(&self, text: &str) -> bool {
+        self.strings.iter().any(|(_, string)| string.indexes(text))
+            || self.autocomplete.is_some()
+            || self.token.is_some()
+            || self.has_string_facet
     }
 
     pub(crate) fn has_scalars(&self) -> bool {

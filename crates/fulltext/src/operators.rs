@@ -1,10 +1,11 @@
 //! Parses the operators of a search, and checks them against the definition of the index.
 //!
-//! Invariant: the number of clauses and their depth are limited, so everything that walks a query can be recursive.
+//! Invariant: the number of clauses and their depth are limited, so everything that walks a query can be recursive. Each operator
+//! is checked against the limits, and counted in the budget, before anything of it is copied.
 
 use std::sync::Arc;
 
-use base::{Result, StepCounter};
+use base::{Reservation, Result, StepCounter};
 use document::Value;
 
 use crate::argument::{Argument, unindexed};
@@ -18,6 +19,7 @@ use crate::query::{
     Aggregate, CLAUSES_MAX, Compound, Condition, DEPTH_MAX, Mode, Query, TextPath, TextQuery,
 };
 use crate::score::Score;
+use crate::words::TEXT_BYTES_MAX;
 use crate::{query_string, scalar};
 
 pub(crate) const OPERATORS: [&str; 16] = [
@@ -49,6 +51,8 @@ pub(crate) struct OperatorParser<'a> {
     depth: usize,
     clauses: usize,
     value_bytes: usize,
+    text_bytes: usize,
+    memory: &'a Reservation,
     steps: StepCounter,
 }
 
@@ -115,10 +119,19 @@ impl Target<'_> {
 }
 
 impl<'a> OperatorParser<'a> {
-    pub(crate) fn new(definition: &'a Definition) -> OperatorParser<'a> {
+    pub(crate) fn new(definition: &'a Definition, memory: &'a Reservation) -> OperatorParser<'a> {
         let steps = StepCounter::default();
         steps.set_limit(Some(geo::PARSE_STEPS_MAX));
-        OperatorParser { definition, level: Level::ROOT, depth: 0, clauses: 0, value_bytes: 0, steps }
+        OperatorParser {
+            definition,
+            level: Level::ROOT,
+            depth: 0,
+            clauses: 0,
+            value_bytes: 0,
+            text_bytes: 0,
+            memory,
+            steps,
+        }
     }
 
     /// A document with one operator.
@@ -133,10 +146,15 @@ impl<'a> OperatorParser<'a> {
 
     pub(crate) fn operator(&mut self, name: &str, options: &Argument<'a>) -> Result<Query> {
         self.count(options, 1)?;
+        self.count_texts(options)?;
+        // The clauses of the first two count for themselves, and the values of the others in `hold`.
+        if !matches!(name, "compound" | "embeddedDocument" | "in" | "moreLikeThis") {
+            self.memory.grow(options.parsed_bytes())?;
+        }
         let query = match name {
             "embeddedDocument" => return self.embedded(options),
             "compound" => self.compound(options),
-            "queryString" => query_string::parse(options, &mut self.clauses),
+            "queryString" => query_string::parse(options, self.definition, self.level, &mut self.clauses),
             "moreLikeThis" => self.like(options),
             "equals" | "in" => self.values(options, name == "in"),
             "near" => self.near(options),
@@ -164,6 +182,19 @@ impl<'a> OperatorParser<'a> {
         Ok(())
     }
 
+    fn count_texts(&mut self, options: &Argument<'_>) -> Result<()> {
+        let Some(query) = options.get("query") else { return Ok(()) };
+        let texts = query.value.as_array().into_iter().flat_map(|texts| texts.iter().take(CLAUSES_MAX));
+        self.text_bytes +=
+            texts.chain([query.value]).filter_map(|text| text.as_str()).map(str::len).sum::<usize>();
+        if self.text_bytes > TEXT_BYTES_MAX {
+            return Err(query.invalid(format_args!(
+                "exceeds the limit of {TEXT_BYTES_MAX} bytes for the texts of a search"
+            )));
+        }
+        Ok(())
+    }
+
     fn hold(&mut self, value: &Argument<'_>, bytes: usize) -> Result<()> {
         self.value_bytes += size_of::<Vec<u8>>() + bytes;
         if self.value_bytes > VALUE_BYTES_MAX {
@@ -171,12 +202,16 @@ impl<'a> OperatorParser<'a> {
                 "exceeds the limit of {VALUE_BYTES_MAX} bytes for the values of a search"
             )));
         }
-        Ok(())
+        // A list grows by doubling, and each value is an allocation.
+        self.memory.grow(3 * size_of::<Vec<u8>>() + bytes)
     }
 
     fn scored(&self, query: Query, score: Option<Argument<'_>>) -> Result<Query> {
         Ok(match score {
-            Some(score) => query.scored(Score::parse(&score, self.definition, self.level)?),
+            Some(score) => {
+                self.memory.grow(score.parsed_bytes())?;
+                query.scored(Score::parse(&score, self.definition, self.level)?)
+            }
             None => query,
         })
     }
@@ -301,8 +336,9 @@ impl<'a> OperatorParser<'a> {
         let mut texts = Vec::new();
         for like in options.require("like")?.list(1..=CLAUSES_MAX)? {
             visit_strings(Value::Document(like.document()?), &mut String::new(), &mut |path, text| {
+                self.hold(&like, path.len() + text.len())?;
                 texts.push((path.to_owned(), text.to_owned()));
-                self.hold(&like, path.len() + text.len())
+                Ok(())
             })?;
         }
         Ok(Query::Like(texts))
@@ -311,13 +347,16 @@ impl<'a> OperatorParser<'a> {
     fn values(&mut self, options: &Argument<'a>, takes_list: bool) -> Result<Query> {
         options.allow(&["path", "value", "score"])?;
         let value = options.require("value")?;
-        let values = if takes_list { value.list(0..=VALUES_MAX)? } else { vec![value] };
         self.each_path(options, &|parser, target| {
             let mut terms = Vec::new();
-            for value in &values {
-                let term = target.term(value)?;
-                parser.hold(value, term.len())?;
-                terms.push(term);
+            let mut add = |value: Argument<'_>| {
+                let term = target.term(&value)?;
+                parser.hold(&value, term.len()).map(|()| terms.push(term))
+            };
+            if takes_list {
+                value.elements(0..=VALUES_MAX)?.try_for_each(add)?
+            } else {
+                add(value.clone())?
             }
             terms.sort_unstable();
             terms.dedup();

@@ -15,12 +15,14 @@ use crate::argument::invalid;
 use crate::automaton::Automaton;
 
 const PATTERN_BYTES_MAX: usize = 1000;
+/// Parsing takes about a hundred times as much memory.
+const TRANSLATED_BYTES_MAX: usize = 64 << 10;
 const NESTING_MAX: u32 = 50;
 const NFA_BYTES_MAX: usize = 1 << 20;
 const DFA_BYTES_MAX: usize = 4 << 20;
 const INTERVAL_NUMBERS_MAX: u32 = 1000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Syntax {
     Wildcard,
     Regex,
@@ -32,24 +34,34 @@ pub(crate) struct Pattern {
     option: String,
 }
 
-impl Pattern {
-    pub(crate) fn new(syntax: Syntax, text: &str, option: &str) -> Result<Pattern> {
-        if text.len() > PATTERN_BYTES_MAX {
-            return Err(invalid(
-                option,
-                format_args!("has a pattern of more than {PATTERN_BYTES_MAX} bytes"),
-            ));
+/// Spells literal characters as the terms of a field have them.
+pub(crate) type Normalize<'a> = &'a dyn Fn(&str) -> String;
+
+/// A pattern in the syntax of `regex_automata`. `option` has it.
+pub(crate) fn translate(
+    syntax: Syntax,
+    text: &str,
+    normalize: Normalize<'_>,
+    option: &str,
+) -> Result<String> {
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(invalid(option, format_args!("has a pattern of more than {PATTERN_BYTES_MAX} bytes")));
+    }
+    let translated = match syntax {
+        Syntax::Wildcard => translate_wildcard(text, normalize),
+        Syntax::Regex => {
+            translate_regex(text, normalize).map_err(|problem| malformed(text, problem, option))?
         }
-        let malformed = |problem: &str| {
-            invalid(option, format_args!("has the regular expression /{text}/, which {problem}"))
-        };
-        let translated = match syntax {
-            Syntax::Wildcard => translate_wildcard(text),
-            Syntax::Regex => translate_regex(text).map_err(malformed)?,
-        };
+    };
+    if translated.len() > TRANSLATED_BYTES_MAX { Err(too_complex(option)) } else { Ok(translated) }
+}
+
+impl Pattern {
+    /// Compiles the translation of `text`.
+    pub(crate) fn new(translated: &str, text: &str, option: &str) -> Result<Pattern> {
         let syntax = syntax::Config::new().dot_matches_new_line(true).nest_limit(NESTING_MAX);
-        let tree = syntax::parse_with(&translated, &syntax)
-            .map_err(|_| malformed("is malformed or too deeply nested"))?;
+        let tree = syntax::parse_with(translated, &syntax)
+            .map_err(|_| malformed(text, "is malformed or too deeply nested", option))?;
         let limits = thompson::Config::new()
             .nfa_size_limit(Some(NFA_BYTES_MAX))
             .which_captures(thompson::WhichCaptures::None);
@@ -70,9 +82,15 @@ impl Pattern {
         self.dfa.get_nfa().memory_usage()
     }
 
-    pub(crate) fn automaton(&self) -> PatternAutomaton<'_> {
-        PatternAutomaton { pattern: self, cache: self.dfa.create_cache() }
+    /// Charges `memory` for what it needs to begin.
+    pub(crate) fn automaton(&self, memory: &Reservation) -> Result<PatternAutomaton<'_>> {
+        let cache = self.dfa.create_cache();
+        memory.grow(cache.memory_usage()).map(|()| PatternAutomaton { pattern: self, cache })
     }
+}
+
+fn malformed(text: &str, problem: &str, option: &str) -> Error {
+    invalid(option, format_args!("has the regular expression /{text}/, which {problem}"))
 }
 
 fn too_complex(option: &str) -> Error {
@@ -137,23 +155,39 @@ fn literal(character: char) -> String {
     character.escape_unicode().to_string()
 }
 
-fn translate_wildcard(text: &str) -> String {
-    let (mut out, mut rest) = (String::new(), text.chars());
+fn literals(text: &str, normalize: Normalize<'_>) -> String {
+    normalize(text).chars().map(literal).collect()
+}
+
+/// One item, also if the character becomes several or none.
+fn item(character: char, normalize: Normalize<'_>) -> String {
+    format!("(?:{})", literals(&character.to_string(), normalize))
+}
+
+/// A member of a class, which can only be one character.
+fn member(character: char, normalize: Normalize<'_>) -> String {
+    literal(normalize(&character.to_string()).parse().unwrap_or(character))
+}
+
+fn translate_wildcard(text: &str, normalize: Normalize<'_>) -> String {
+    let (mut out, mut plain, mut rest) = (String::new(), String::new(), text.chars());
     while let Some(character) = rest.next() {
         match character {
-            '*' => out += ".*",
-            '?' => out += ".",
-            '\\' => out += &literal(rest.next().unwrap_or('\\')),
-            _ => out += &literal(character),
+            '*' | '?' => {
+                out += &literals(&std::mem::take(&mut plain), normalize);
+                out += if character == '*' { ".*" } else { "." };
+            }
+            '\\' => plain.push(rest.next().unwrap_or('\\')),
+            _ => plain.push(character),
         }
     }
-    out
+    out + &literals(&plain, normalize)
 }
 
 /// The error completes a sentence about the expression.
 type Translation = Result<String, &'static str>;
 
-fn translate_regex(text: &str) -> Translation {
+fn translate_regex(text: &str, normalize: Normalize<'_>) -> Translation {
     let (mut out, mut rest) = (String::new(), text.chars());
     while let Some(character) = rest.next() {
         match character {
@@ -164,15 +198,15 @@ fn translate_regex(text: &str) -> Translation {
             '@' => out += "(?:.*)",
             '#' => out += "[a&&b]",
             '{' => out.extend(["{", until(&mut rest, '}')?, "}"]),
-            '"' => out.extend(["(?:", &String::from_iter(until(&mut rest, '"')?.chars().map(literal)), ")"]),
+            '"' => out.extend(["(?:", &literals(until(&mut rest, '"')?, normalize), ")"]),
             '<' => {
                 out += &interval(until(&mut rest, '>')?)
                     .ok_or("needs an interval such as <1-20>, of at most 1000 numbers")?
             }
-            '[' => out += &class(&mut rest)?,
-            '\\' => out += &escape(&mut rest)?,
+            '[' => out += &class(&mut rest, normalize)?,
+            '\\' => out += &escape(&mut rest, &|escaped| item(escaped, normalize))?,
             '&' | '~' => return Err("has an intersection (&) or a complement (~); PSDB supports neither"),
-            _ => out += &literal(character),
+            _ => out += &item(character, normalize),
         }
     }
     Ok(out)
@@ -184,18 +218,18 @@ fn until<'a>(rest: &mut Chars<'a>, end: char) -> Result<&'a str, &'static str> {
     Ok(inside)
 }
 
-fn escape(rest: &mut Chars<'_>) -> Translation {
+fn escape(rest: &mut Chars<'_>, plain: &dyn Fn(char) -> String) -> Translation {
     let character = rest.next().ok_or("ends with a backslash")?;
     let name = match character.to_ascii_lowercase() {
         'd' => "digit",
         's' => "space",
         'w' => "word",
-        _ => return Ok(literal(character)),
+        _ => return Ok(plain(character)),
     };
     Ok(format!("[[:{}{name}:]]", if character.is_ascii_uppercase() { "^" } else { "" }))
 }
 
-fn class(rest: &mut Chars<'_>) -> Translation {
+fn class(rest: &mut Chars<'_>, normalize: Normalize<'_>) -> Translation {
     let mut out = "[".to_owned();
     loop {
         let is_first = out == "[" || out == "[^";
@@ -203,8 +237,8 @@ fn class(rest: &mut Chars<'_>) -> Translation {
             '^' if out == "[" => out.push('^'),
             ']' if !is_first => return Ok(out + "]"),
             '-' if out.ends_with('}') => out.push('-'),
-            '\\' => out += &escape(rest)?,
-            other => out += &literal(other),
+            '\\' => out += &escape(rest, &|escaped| member(escaped, normalize))?,
+            other => out += &member(other, normalize),
         }
     }
 }

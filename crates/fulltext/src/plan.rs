@@ -19,6 +19,8 @@ pub(crate) enum Plan<'q> {
     Compound(Compound<Plan<'q>>),
     Scored(Box<Plan<'q>>, &'q Score),
     Embedded(Box<Plan<'q>>, Level, Aggregate),
+    /// An optional clause that the planner has added to rank exact matches first. It is not highlighted.
+    Bonus(Box<Plan<'q>>),
 }
 
 /// What is sought in one field.
@@ -36,6 +38,25 @@ impl<'q> Plan<'q> {
 
     pub(crate) fn all(required: Vec<Plan<'q>>) -> Plan<'q> {
         Plan::compound(Compound { required, ..Compound::default() })
+    }
+
+    /// The same matches. Those that `bonus` has too get its score on top.
+    pub(crate) fn with_bonus(self, bonus: Plan<'q>) -> Plan<'q> {
+        let optional = vec![Plan::Bonus(bonus.into())];
+        Plan::compound(Compound { required: vec![self], optional, ..Compound::default() })
+    }
+
+    /// Lets none of its alternative terms and phrases weigh more than this.
+    pub(crate) fn limit_weights(&mut self, weight_max: f32) {
+        match self {
+            Plan::Tokens(_, Tokens::Term(_, bm25) | Tokens::Phrase { bm25, .. }) => {
+                bm25.weight = bm25.weight.min(weight_max)
+            }
+            Plan::Compound(clauses) => {
+                clauses.optional.iter_mut().for_each(|clause| clause.limit_weights(weight_max))
+            }
+            _ => {}
+        }
     }
 
     /// The result has a minimum of optional clauses only if it has no required ones.
@@ -82,7 +103,7 @@ impl<'q> Plan<'q> {
             Plan::Scored(_, Score::Constant(constant)) => *constant,
             Plan::Scored(inner, Score::Boost(factor)) => inner.weight() * factor,
             Plan::Scored(_, Score::Function(..)) => f64::INFINITY,
-            Plan::Embedded(inner, ..) => inner.weight(),
+            Plan::Embedded(inner, ..) | Plan::Bonus(inner) => inner.weight(),
         }
     }
 
@@ -90,7 +111,7 @@ impl<'q> Plan<'q> {
     pub(crate) fn sought(&self) -> Vec<(&FieldName, &Tokens)> {
         match self {
             Plan::Tokens(field, tokens) => vec![(field, tokens)],
-            Plan::Condition(_) => Vec::new(),
+            Plan::Condition(_) | Plan::Bonus(_) => Vec::new(),
             Plan::Compound(clauses) => {
                 clauses.required.iter().chain(&clauses.optional).flat_map(Plan::sought).collect()
             }

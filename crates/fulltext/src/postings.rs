@@ -243,10 +243,6 @@ impl<'a> Postings<'a> {
         self.rows
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Postings<'_>>() + self.bytes.len() + self.positions.len()
-    }
-
     #[inline]
     fn skip(&self, number: usize) -> Option<&[u8; SKIP_BYTES]> {
         self.bytes.as_chunks().0.get(number).filter(|_| number < self.skips)

@@ -54,6 +54,8 @@ pub(crate) enum Mode {
     Words {
         needs_all: bool,
     },
+    /// The text is one term. It is normalized, but not analyzed.
+    Term,
     Phrase {
         slop: u32,
     },

@@ -1,27 +1,47 @@
 //! The language of `queryString`, which is that of Lucene's classic query parser.
 //!
 //! `AND` binds more tightly than `OR`, and clauses without an operator are joined by `OR`. `NOT` and `-` exclude documents from
-//! their group, and `+` makes a clause required in it.
+//! their group, and `+` makes a clause required in it. A clause without terms, such as a stop word, is left out. Its query is `None` here.
 
 use std::ops::Bound;
 
 use base::{Error, Result};
 
 use crate::argument::Argument;
-use crate::field::{check_path, parse_path};
+use crate::definition::Definition;
+use crate::field::{Level, check_path, parse_path};
 use crate::fuzzy::Fuzzy;
+use crate::mapping::StringType;
 use crate::pattern::Syntax;
 use crate::query::{CLAUSES_MAX, Compound, Condition, DEPTH_MAX, Mode, Query, TextPath, TextQuery};
 use crate::score::Score;
 
+const OPERATORS: [&str; 5] = ["AND", "OR", "&&", "||", "NOT"];
+const SIGNS: [char; 3] = ['+', '-', '!'];
+
 /// `clauses` counts those of the whole search.
-pub(crate) fn parse(options: &Argument<'_>, clauses: &mut usize) -> Result<Query> {
+pub(crate) fn parse(
+    options: &Argument<'_>,
+    definition: &Definition,
+    level: Level,
+    clauses: &mut usize,
+) -> Result<Query> {
     options.allow(&["defaultPath", "query", "score"])?;
     let query = options.require("query")?;
-    let mut parser =
-        QueryStringParser { operator: &options.name, rest: query.string()?, option: &query, clauses };
+    let mut parser = QueryStringParser {
+        operator: &options.name,
+        rest: query.string()?,
+        option: &query,
+        definition,
+        level,
+        clauses,
+    };
     let parsed = parser.group(parse_path(&options.require("defaultPath")?)?, 0)?;
-    if parser.rest.is_empty() { Ok(parsed) } else { Err(parser.expected("no closing parenthesis")) }
+    if parser.rest.is_empty() {
+        Ok(parsed.unwrap_or(Query::any(Vec::new())))
+    } else {
+        Err(parser.expected("no closing parenthesis"))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +55,8 @@ struct QueryStringParser<'a> {
     operator: &'a str,
     option: &'a Argument<'a>,
     rest: &'a str,
+    definition: &'a Definition,
+    level: Level,
     clauses: &'a mut usize,
 }
 
@@ -66,22 +88,33 @@ impl<'a> QueryStringParser<'a> {
         if self.take(symbol) { Ok(()) } else { Err(self.expected(symbol)) }
     }
 
-    fn group(&mut self, path: &str, depth: usize) -> Result<Query> {
-        let mut group = Compound::default();
+    fn string_type(&self, path: &str) -> Option<&'a StringType> {
+        self.definition.types(self.level, path)?.string("")
+    }
+
+    fn group(&mut self, path: &str, depth: usize) -> Result<Option<Query>> {
+        let is_keyword = self.string_type(path).is_some_and(|string| string.search_analyzer.is_keyword());
+        let (mut clauses, mut follows_or, mut after_run) = (Vec::new(), false, usize::MAX);
         loop {
-            let (occurrence, clause) = self.conjunction(path, depth)?;
-            match occurrence {
-                Occurrence::Optional => group.optional.push(clause),
-                Occurrence::Required => group.required.push(clause),
-                Occurrence::Excluded => group.excluded.push(clause),
+            // In a keyword field, a run of words may be one term.
+            if is_keyword && !follows_or && self.rest.len() <= after_run {
+                let (words, rest) = plain_words(self.rest);
+                if words.len() > 1 {
+                    after_run = rest.len();
+                    let whole =
+                        self.text(path, unescape(&words.join(" ")), Mode::Words { needs_all: false }, None);
+                    clauses.push((Occurrence::Optional, whole));
+                }
             }
-            if !self.take("OR") && !self.take("||") && (self.rest.is_empty() || self.rest.starts_with(')')) {
-                return Ok(Query::compound(group));
+            clauses.push(self.conjunction(path, depth)?);
+            follows_or = self.take("OR") || self.take("||");
+            if !follows_or && (self.rest.is_empty() || self.rest.starts_with(')')) {
+                return Ok(combine(clauses));
             }
         }
     }
 
-    fn conjunction(&mut self, path: &str, depth: usize) -> Result<(Occurrence, Query)> {
+    fn conjunction(&mut self, path: &str, depth: usize) -> Result<(Occurrence, Option<Query>)> {
         let mut clauses = vec![self.clause(path, depth)?];
         while self.take("AND") || self.take("&&") {
             clauses.push(self.clause(path, depth)?);
@@ -89,18 +122,15 @@ impl<'a> QueryStringParser<'a> {
         if clauses.len() == 1 {
             return Ok(clauses.remove(0));
         }
-        let mut all = Compound::default();
-        for (occurrence, clause) in clauses {
-            if occurrence == Occurrence::Excluded {
-                all.excluded.push(clause)
-            } else {
-                all.required.push(clause)
-            }
+        for (occurrence, _) in
+            clauses.iter_mut().filter(|(occurrence, _)| *occurrence == Occurrence::Optional)
+        {
+            *occurrence = Occurrence::Required;
         }
-        Ok((Occurrence::Optional, Query::compound(all)))
+        Ok((Occurrence::Optional, combine(clauses)))
     }
 
-    fn clause(&mut self, default_path: &str, depth: usize) -> Result<(Occurrence, Query)> {
+    fn clause(&mut self, default_path: &str, depth: usize) -> Result<(Occurrence, Option<Query>)> {
         *self.clauses += 1;
         if *self.clauses > CLAUSES_MAX || depth > DEPTH_MAX {
             return Err(self.option.invalid(format_args!(
@@ -113,12 +143,15 @@ impl<'a> QueryStringParser<'a> {
             ("!", Occurrence::Excluded),
             ("+", Occurrence::Required),
         ];
+        self.rest = self.rest.trim_start();
+        // A sign before a space is a word, as in "Berlin - Paris".
+        let is_word = self.rest.strip_prefix(SIGNS).is_some_and(|rest| rest.starts_with(char::is_whitespace));
         let occurrence = signs
             .into_iter()
-            .find(|(sign, _)| self.take(sign))
+            .find(|(sign, _)| !is_word && self.take(sign))
             .map_or(Occurrence::Optional, |(_, occurrence)| occurrence);
         let query = if self.take("*:*") {
-            Query::Condition(Condition::All)
+            Some(Query::Condition(Condition::All))
         } else {
             let start = self.rest;
             let mut path = unescape(self.until(ends_word));
@@ -136,10 +169,10 @@ impl<'a> QueryStringParser<'a> {
             .ok()
             .filter(|factor| *factor >= 0.0)
             .ok_or_else(|| self.expected("a boost"))?;
-        Ok((occurrence, query.scored(Score::boost(factor))))
+        Ok((occurrence, query.map(|query| query.scored(Score::boost(factor)))))
     }
 
-    fn operand(&mut self, path: &str, depth: usize) -> Result<Query> {
+    fn operand(&mut self, path: &str, depth: usize) -> Result<Option<Query>> {
         if self.take("(") {
             let group = self.group(path, depth + 1)?;
             return self.close(")").map(|()| group);
@@ -147,7 +180,7 @@ impl<'a> QueryStringParser<'a> {
         let pattern = |text: &str, syntax| (text.to_owned(), Mode::Pattern { syntax, allows_analyzed: true });
         let mut fuzzy = None;
         let (text, mode) = if self.take("\"") {
-            (self.quoted()?, Mode::Phrase { slop: self.distance(0)? })
+            (self.quoted()?, Mode::Phrase { slop: self.distance(0.0)?.unwrap_or(0.0) as u32 })
         } else if self.take("/") {
             let regex = self.until(|character| character == '/');
             self.close("/").map(|()| pattern(regex, Syntax::Regex))?
@@ -155,17 +188,37 @@ impl<'a> QueryStringParser<'a> {
             (String::new(), self.range()?)
         } else {
             let word = self.word()?;
-            if find_unescaped(word, |character| matches!(character, '*' | '?')).is_some() {
+            let distance = self.distance(Fuzzy::DEFAULT.edits as f32)?;
+            if has_wildcard(word) {
                 pattern(word, Syntax::Wildcard)
-            } else {
-                let edits = self.distance(Fuzzy::DEFAULT.edits)?.min(Fuzzy::DEFAULT.edits);
+            } else if let Some(distance) = distance {
+                let word = unescape(word);
+                // A fraction is the least similarity.
+                let is_fraction = 0.0 < distance && distance < 1.0;
+                let edits = if is_fraction {
+                    (1.0 - f64::from(distance)) * word.chars().count() as f64
+                } else {
+                    distance.into()
+                };
+                let edits = Fuzzy::DEFAULT.edits.min(edits as u32);
                 fuzzy = (edits > 0).then_some(Fuzzy { edits, ..Fuzzy::DEFAULT });
+                (word, Mode::Term)
+            } else {
                 (unescape(word), Mode::Words { needs_all: false })
             }
         };
+        Ok(self.text(path, text, mode, fuzzy))
+    }
+
+    fn text(&self, path: &str, text: String, mode: Mode, fuzzy: Option<Fuzzy>) -> Option<Query> {
+        if let (Mode::Words { .. } | Mode::Phrase { .. }, Some(string)) = (&mode, self.string_type(path)) {
+            let mut has_terms = false;
+            string.search_analyzer.analyze(&text, &mut |_| has_terms = true);
+            has_terms.then_some(())?;
+        }
         let path =
             if path.contains('*') { TextPath::Wildcard(path.to_owned()) } else { TextPath::exact(path) };
-        Ok(Query::Text(TextQuery {
+        Some(Query::Text(TextQuery {
             operator: self.operator.to_owned(),
             paths: vec![path],
             texts: vec![text],
@@ -178,7 +231,7 @@ impl<'a> QueryStringParser<'a> {
     fn word(&mut self) -> Result<&'a str> {
         let start = self.rest;
         let word = self.until(ends_word);
-        if ["", "AND", "OR", "NOT", "&&", "||"].contains(&word) {
+        if word.is_empty() || OPERATORS.contains(&word) {
             self.rest = start;
             return Err(self.expected("a term"));
         }
@@ -190,13 +243,11 @@ impl<'a> QueryStringParser<'a> {
         self.close("\"").map(|()| unescape(text))
     }
 
-    /// The number after a `~`, and zero without one.
-    fn distance(&mut self, default: u32) -> Result<u32> {
-        match self.take("~").then(|| self.until(ends_word)) {
-            None => Ok(0),
-            Some("") => Ok(default),
-            Some(number) => number.parse().map_err(|_| self.expected("an integer after ~")),
-        }
+    /// The number after a `~`, if there is a `~`.
+    fn distance(&mut self, default: f32) -> Result<Option<f32>> {
+        let parse = |text: &str| if text.is_empty() { Some(default) } else { text.parse().ok() };
+        let given = self.take("~").then(|| parse(self.until(ends_word)).filter(|number| *number >= 0.0));
+        given.map(|number| number.ok_or_else(|| self.expected("a number after ~"))).transpose()
     }
 
     fn range(&mut self) -> Result<Mode> {
@@ -216,11 +267,58 @@ impl<'a> QueryStringParser<'a> {
 
     fn limit(&mut self) -> Result<Option<String>> {
         if self.take("\"") {
-            self.quoted().map(Some)
-        } else {
-            Ok(Some(self.word()?).filter(|word| *word != "*").map(unescape))
+            return self.quoted().map(Some);
+        }
+        match self.until(|character| character.is_whitespace() || "]}".contains(character)) {
+            "" => Err(self.expected("a term")),
+            "*" => Ok(None),
+            limit => Ok(Some(unescape(limit))),
         }
     }
+}
+
+fn combine(clauses: Vec<(Occurrence, Option<Query>)>) -> Option<Query> {
+    let only_excludes = clauses.iter().all(|(occurrence, _)| *occurrence == Occurrence::Excluded);
+    let (mut group, mut is_empty) = (Compound::default(), true);
+    for (occurrence, clause) in clauses {
+        is_empty &= clause.is_none();
+        match occurrence {
+            Occurrence::Optional => group.optional.extend(clause),
+            Occurrence::Required => group.required.extend(clause),
+            Occurrence::Excluded => group.excluded.extend(clause),
+        }
+    }
+    (!is_empty).then(|| if only_excludes { Query::compound(group) } else { Query::Compound(group) })
+}
+
+/// The first words that have no operator before, in or after them, and the text that follows.
+fn plain_words(mut text: &str) -> (Vec<&str>, &str) {
+    fn split(text: &str) -> (&str, &str) {
+        let text = text.trim_start();
+        text.split_at(find_unescaped(text, ends_word).unwrap_or(text.len()))
+    }
+    let mut words = Vec::new();
+    while words.len() < CLAUSES_MAX {
+        let (word, rest) = split(text);
+        let next = split(rest).0;
+        if word.is_empty()
+            || OPERATORS.contains(&word)
+            || word.starts_with(SIGNS)
+            || word.starts_with('/')
+            || has_wildcard(word)
+            || rest.trim_start().starts_with([':', '^', '~'])
+            || next != "NOT" && OPERATORS.contains(&next)
+        {
+            break;
+        }
+        words.push(word);
+        text = rest;
+    }
+    (words, text)
+}
+
+fn has_wildcard(word: &str) -> bool {
+    find_unescaped(word, |character| matches!(character, '*' | '?')).is_some()
 }
 
 fn ends_word(character: char) -> bool {

@@ -1,15 +1,13 @@
 //! One segment during one search: its fields, terms, live rows and embedded documents.
 //!
-//! Invariants: counts leave out dead rows, so they do not depend on how documents are spread over segments. A field that lacks
-//! values of a live document cannot be opened.
+//! Invariant: counts leave out dead rows, so they do not depend on how documents are spread over segments.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use base::{Code, Error, Reservation};
-use document::display::show_value;
-use document::{EvalContext, Value, key};
-use segments::{Bitmap, Result, Segment, SegmentFile, Snapshot};
+use base::Reservation;
+use document::{EvalContext, key};
+use segments::{Bitmap, Result, Segment, SegmentFile};
 
 use crate::definition::Definition;
 use crate::dictionary::{Entry, FieldNumber, Summary, Terms};
@@ -17,16 +15,13 @@ use crate::field::{Content, FieldName, Level};
 use crate::postings::{Counts, Postings};
 use crate::scalar::TermRange;
 
-/// Dynamic mappings omit arrays of numbers with so many doubles.
-pub(crate) const VECTOR_LENGTH_MIN: usize = 128;
 /// The live rows of shorter lists are counted for each search.
 const CACHED_ROWS_MIN: u64 = 1024;
 
 pub(crate) type TermVisitor<'v> = dyn FnMut(&[u8], &Terms<'_>) -> Result<()> + 'v;
 
 pub(crate) struct Reader<'a> {
-    definition: &'a Definition,
-    snapshot: &'a Snapshot,
+    pub(crate) definition: &'a Definition,
     pub(crate) segment: &'a Segment,
     pub(crate) cx: &'a EvalContext,
     /// What the search holds of this segment.
@@ -41,7 +36,6 @@ pub(crate) struct Ancestors(pub(crate) Vec<u32>);
 impl<'a> Reader<'a> {
     pub(crate) fn new(
         definition: &'a Definition,
-        snapshot: &'a Snapshot,
         segment: &'a Segment,
         cx: &'a EvalContext,
     ) -> Result<Reader<'a>> {
@@ -49,17 +43,16 @@ impl<'a> Reader<'a> {
         if summary.rows.first() != Some(&segment.rows()) {
             return Err(segment.file().damage("it has a wrong number of rows"));
         }
-        let reader = Reader {
-            definition,
-            snapshot,
-            segment,
-            cx,
-            memory: cx.memory.clone(),
-            summary,
-            live_hash: OnceCell::new(),
-        };
-        reader.check_complete(&FieldName::default())?;
-        Ok(reader)
+        Ok(Reader { definition, segment, cx, memory: cx.memory.clone(), summary, live_hash: OnceCell::new() })
+    }
+
+    /// What it keeps in memory, even if the cache gives that up.
+    pub(crate) fn pinned_bytes(&self) -> usize {
+        self.summary.memory_bytes()
+    }
+
+    pub(crate) fn has_omissions(&self) -> bool {
+        self.summary.has_omissions
     }
 
     pub(crate) fn file(&self) -> &'a SegmentFile {
@@ -102,7 +95,6 @@ impl<'a> Reader<'a> {
 
     /// The rows that have a field, and its lengths.
     pub(crate) fn field_entry(&self, name: &FieldName) -> Result<Option<Entry>> {
-        self.check_complete(name)?;
         self.entry(FieldNumber::DIRECTORY, name.as_bytes())
     }
 
@@ -110,35 +102,10 @@ impl<'a> Reader<'a> {
         Ok(self.field_entry(name)?.map(|entry| FieldNumber::of_ordinal(entry.ordinal)))
     }
 
-    fn check_complete(&self, name: &FieldName) -> Result<()> {
-        if !self.summary.has_omissions {
-            return Ok(());
-        }
-        let Some(entry) = self.entry(FieldNumber::OMISSIONS, name.as_bytes())? else { return Ok(()) };
-        let mut first = None;
-        self.for_each_row(Level::ROOT, &entry, |row, _| {
-            first = first.or(self.segment.live().contains(row).then_some(row))
-        })?;
-        let Some(row) = first else { return Ok(()) };
-        let document = self.snapshot.document(self.segment, &self.segment.key(row)?)?;
-        let id = show_value(&document.as_doc().get("_id").unwrap_or(Value::Null));
-        let message = match name.path() {
-            "" => format!(
-                "The document with _id {id} has too many fields for a search index; change it, or use static mappings"
-            ),
-            path => format!(
-                "\"{path}\" cannot be searched, because it is not fully indexed for the document with _id {id}. Either that has too many \
-                 terms (change it, or set ignoreAbove), or an array of {VECTOR_LENGTH_MIN} or more doubles (map the field as number)"
-            ),
-        };
-        Err(Error::new(Code::OPERATION_FAILED, message).into())
-    }
-
     /// A list that is kept while the segment is searched.
     pub(crate) fn postings(&self, entry: &Entry, with_positions: bool) -> Result<Postings<'a>> {
-        let postings = entry.postings(self.file(), with_positions)?;
-        self.memory.grow(postings.memory_bytes())?;
-        Ok(postings)
+        self.memory.grow(entry.memory_bytes(with_positions))?;
+        entry.postings(self.file(), with_positions)
     }
 
     /// Visits the rows of a term with their frequencies, also dead ones. All are rows of the level.

@@ -12,20 +12,6 @@ use crate::field::Level;
 use crate::inverter::Inverter;
 use crate::postings::PostingsWriter;
 
-/// The limits of a new segment. They are no part of the format.
-#[derive(Clone, Copy, Debug)]
-pub struct SegmentSize {
-    /// The memory at which an inverter is full.
-    pub run_bytes: usize,
-    /// The most runs. A merge of segments repeats their work, and a crash loses it.
-    pub runs_max: usize,
-}
-
-impl SegmentSize {
-    /// That of a node.
-    pub const DEFAULT: SegmentSize = SegmentSize { run_bytes: 40 << 20, runs_max: 6 };
-}
-
 /// The runs of one segment, in the order of their rows.
 pub(crate) struct Runs {
     list: Vec<Run>,

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use base::{Code, Error};
+use base::{Code, Error, Reservation};
 use bson::{Document, doc};
 use document::display::show_value;
 use document::metadata::{Metadata, MetadataField};
 use document::{DocBuf, DocRef, EvalContext, Value};
-use segments::{Failure, Result, Snapshot};
+use segments::{Failure, Result, Segment, Snapshot};
 
 use crate::argument::{Argument, invalid};
 use crate::definition::Definition;
@@ -20,9 +20,11 @@ use crate::highlighter::Highlighter;
 use crate::matcher::{self, WINDOW_ROWS};
 use crate::operators::{OPERATORS, OperatorParser};
 use crate::order::Order;
+use crate::plan::Plan;
 use crate::planner::Planner;
 use crate::query::{Condition, Query, TextQuery};
 use crate::reader::Reader;
+use crate::revision::Revision;
 use crate::statistics::{Statistics, Survey};
 use crate::synonyms::Synonyms;
 use crate::top::{Hit, TopHits};
@@ -42,6 +44,8 @@ const OPTIONS: [&str; 9] = [
 ];
 /// Nothing is pruned until there are enough hits, so windows begin small.
 const FIRST_WINDOW_ROWS: u32 = 256;
+/// Segments are surveyed together until their readers pin so much memory.
+const SURVEY_BYTES_MAX: usize = 8 << 20;
 
 /// A parsed search. Its methods need the definition with which it was parsed.
 #[derive(Debug)]
@@ -55,6 +59,8 @@ pub struct Search {
     returns_stored_source: bool,
     /// The texts that use each synonym mapping.
     synonym_texts: BTreeMap<String, Vec<Vec<Word>>>,
+    /// That of all the above.
+    _memory: Reservation,
 }
 
 /// Which hits a shard returns.
@@ -79,10 +85,14 @@ pub struct Found {
 
 impl Search {
     /// Parses the argument of the stage. An error names the field.
-    pub fn parse(definition: &Definition, stage: DocRef<'_>) -> base::Result<Search> {
-        let stage = Argument::root(stage);
+    pub fn parse(definition: &Definition, stage: DocRef<'_>, cx: &EvalContext) -> base::Result<Search> {
+        let (stage, memory) = (Argument::root(stage), cx.memory.clone());
         stage.allow(&[&OPERATORS[..], &["facet"], &OPTIONS].concat())?;
-        let (query, facets) = parse_query(definition, &stage)?;
+        let (query, facets) = parse_query(definition, &stage, &memory)?;
+        memory.grow(
+            OPTIONS.iter().filter_map(|name| stage.get(name)).map(|option| option.parsed_bytes()).sum(),
+        )?;
+        check_terms(definition, &query, cx)?;
         stage.flag_or("concurrent", false)?;
         if stage.flag_or("scoreDetails", false)? {
             return Err(invalid("scoreDetails", "is not supported by PSDB"));
@@ -98,10 +108,11 @@ impl Search {
                 .get("highlight")
                 .map(|options| Highlighter::parse(&options, definition))
                 .transpose()?,
-            synonym_texts: synonym_texts(definition, &query)?,
+            synonym_texts: synonym_texts(definition, &query, &memory)?,
             query,
             facets,
             returns_stored_source,
+            _memory: memory,
         })
     }
 
@@ -148,14 +159,24 @@ impl Search {
         snapshot: &Snapshot,
         cx: &EvalContext,
     ) -> Result<Statistics> {
-        let readers = snapshot
-            .segments()
-            .iter()
-            .map(|segment| Reader::new(definition, snapshot, segment, cx))
-            .collect::<Result<Vec<_>>>()?;
-        let mut survey = Survey::new(&readers);
-        Planner::new(definition, synonyms, &mut survey, cx).plan(&self.query)?;
-        Ok(survey.finish())
+        let (mut segments, mut all) = (snapshot.segments().iter().peekable(), None::<Statistics>);
+        loop {
+            let (mut readers, mut bytes) = (Vec::new(), 0);
+            while let Some(segment) = segments.next_if(|_| bytes < SURVEY_BYTES_MAX) {
+                let reader = Reader::new(definition, segment, cx)?;
+                bytes += reader.pinned_bytes();
+                readers.push(reader);
+            }
+            let mut survey = Survey::new(&readers, &cx.memory);
+            Planner::new(definition, synonyms, &mut survey, oldest(snapshot.segments()), cx)
+                .plan(&self.query)?;
+            let mut statistics = survey.finish();
+            all.into_iter().for_each(|earlier| statistics.merge(earlier));
+            if segments.peek().is_none() {
+                return Ok(statistics);
+            }
+            all = Some(statistics);
+        }
     }
 
     /// Searches one shard, with the statistics of all.
@@ -168,7 +189,8 @@ impl Search {
         page: Page<'_>,
         cx: &EvalContext,
     ) -> Result<Found> {
-        let mut planner = Planner::new(definition, synonyms, &mut statistics, cx);
+        let mut planner =
+            Planner::new(definition, synonyms, &mut statistics, oldest(snapshot.segments()), cx);
         let plan = planner.plan(&self.query)?;
         let mut top = (page.limit > 0).then(|| {
             TopHits::new(&self.order, snapshot.segments(), page.after, page.limit, cx.memory.clone())
@@ -178,7 +200,7 @@ impl Search {
         for (number, segment) in
             snapshot.segments().iter().enumerate().filter(|_| page.limit > 0 || page.wants_totals)
         {
-            let reader = Reader::new(definition, snapshot, segment, cx)?;
+            let reader = Reader::new(definition, segment, cx)?;
             let Some(mut matcher) = matcher::open(&reader, &plan)? else { continue };
             let mut counters = self
                 .facets
@@ -224,7 +246,7 @@ impl Search {
         &self,
         definition: &Definition,
         synonyms: &Synonyms,
-        mut statistics: &Statistics,
+        statistics: &Statistics,
         document: DocBuf,
         rank: &[u8],
         score: f32,
@@ -234,26 +256,57 @@ impl Search {
             .with(MetadataField::SearchScore, f64::from(score))
             .with(MetadataField::SearchSequenceToken, self.order.token(rank));
         if let Some(highlighter) = &self.highlighter {
-            let plan = Planner::new(definition, synonyms, &mut statistics, cx).plan(&self.query).map_err(
-                |failure| match failure {
-                    Failure::Error(error) => error,
-                    other => Error::new(Code::INTERNAL_ERROR, other.to_string()),
-                },
-            )?;
+            let plan = plan_without_segments(definition, synonyms, statistics, &self.query, cx)?;
             metadata = metadata.with(
                 MetadataField::SearchHighlights,
                 highlighter.highlights(definition, &plan, document.as_doc(), cx)?,
             );
         }
         match definition.stored_source.as_ref().filter(|_| self.returns_stored_source) {
-            Some(stored) => Ok((stored.project(document)?, metadata)),
+            Some(stored) => Ok((stored.project(document), metadata)),
             None => Ok((document, metadata)),
         }
     }
 }
 
-fn parse_query(definition: &Definition, stage: &Argument<'_>) -> base::Result<(Query, Vec<Facet>)> {
-    let mut parser = OperatorParser::new(definition);
+fn oldest(segments: &[Segment]) -> Revision {
+    segments.iter().map(Revision::of).min().unwrap_or(Revision::Second)
+}
+
+fn plan_without_segments<'q>(
+    definition: &Definition,
+    synonyms: &Synonyms,
+    mut statistics: &Statistics,
+    query: &'q Query,
+    cx: &EvalContext,
+) -> base::Result<Plan<'q>> {
+    let plan = Planner::new(definition, synonyms, &mut statistics, Revision::Second, cx).plan(query);
+    plan.map_err(|failure| match failure {
+        Failure::Error(error) => error,
+        other => Error::new(Code::INTERNAL_ERROR, other.to_string()),
+    })
+}
+
+/// Refuses a query that has too many terms for any collection, before a shard looks up or expands the first.
+fn check_terms(definition: &Definition, query: &Query, cx: &EvalContext) -> base::Result<()> {
+    let text_bytes = |leaf: &&Query| match leaf {
+        Query::Text(TextQuery { paths, texts, .. }) => {
+            paths.len() * texts.iter().map(String::len).sum::<usize>()
+        }
+        _ => 0,
+    };
+    if query.leaves().iter().map(text_bytes).sum::<usize>() > TERMS_MAX {
+        plan_without_segments(definition, &Synonyms::default(), &Statistics::default(), query, cx)?;
+    }
+    Ok(())
+}
+
+fn parse_query(
+    definition: &Definition,
+    stage: &Argument<'_>,
+    memory: &Reservation,
+) -> base::Result<(Query, Vec<Facet>)> {
+    let mut parser = OperatorParser::new(definition, memory);
     let (name, options) = stage.one_of(&[&OPERATORS[..], &["facet"]].concat())?;
     if name != "facet" {
         return Ok((parser.operator(name, &options)?, Vec::new()));
@@ -262,7 +315,7 @@ fn parse_query(definition: &Definition, stage: &Argument<'_>) -> base::Result<(Q
     let query = options
         .get("operator")
         .map_or(Ok(Query::Condition(Condition::All)), |operator| parser.clause(&operator))?;
-    Ok((query, Facet::parse_all(&options.require("facets")?, definition)?))
+    Ok((query, Facet::parse_all(&options.require("facets")?, definition, memory)?))
 }
 
 fn parse_count(options: &Argument<'_>) -> base::Result<&'static str> {
@@ -271,7 +324,11 @@ fn parse_count(options: &Argument<'_>) -> base::Result<&'static str> {
     options.optional_choice("type", &["lowerBound", "total"].map(|name| (name, name)))
 }
 
-fn synonym_texts(definition: &Definition, query: &Query) -> base::Result<BTreeMap<String, Vec<Vec<Word>>>> {
+fn synonym_texts(
+    definition: &Definition,
+    query: &Query,
+    memory: &Reservation,
+) -> base::Result<BTreeMap<String, Vec<Vec<Word>>>> {
     let (mut all, mut terms) = (BTreeMap::<_, Vec<_>>::new(), 0);
     for leaf in query.leaves() {
         let Query::Text(TextQuery { operator, texts, synonyms: Some(name), .. }) = leaf else { continue };
@@ -281,6 +338,7 @@ fn synonym_texts(definition: &Definition, query: &Query) -> base::Result<BTreeMa
             if terms > TERMS_MAX {
                 return Err(too_many_terms(operator));
             }
+            memory.grow(text.len() + 4 * size_of_val(&words[..]))?;
             all.entry(name.clone()).or_default().push(words);
         }
     }

@@ -3,24 +3,32 @@
 //! Each shard plans the search against its segments, and records the answers that the planner got. Their sum answers the same
 //! questions for the collection.
 //!
-//! Invariant: the merged answers depend only on the live documents, not on their shards or segments.
+//! Invariant: the merged answers depend only on the live documents, not on their shards or segments. The one exception is a document
+//! with too many fields: its shard reports a field of a wildcard path only if another document there has it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use base::Reservation;
 use minicbor::{Decode, Encode};
 use segments::Result;
 
+use crate::argument::invalid;
 use crate::automaton::intersect;
-use crate::dictionary::FieldNumber;
+use crate::dictionary::{Entry, FieldNumber};
 use crate::field::{FieldName, Level, fits};
 use crate::fuzzy::{Expansion, Fuzzy, Levenshtein};
+use crate::omissions::OmittedRows;
 use crate::postings::Counts;
 use crate::reader::Reader;
 use crate::trie;
-use crate::words::{TERMS_MAX, too_many_terms};
 
-const AUTOMATA_MAX: usize = 8;
+/// For the fuzzy words that are kept for the next field.
+const AUTOMATA_BYTES_MAX: usize = 4 << 20;
+/// For the fields of one wildcard path.
+const PATHS_MAX: usize = 65_536;
+/// The memory of a path in a set, besides its text.
+const PATH_BYTES: usize = 64;
 
 /// The counts and expansions that one search needs. With equal statistics, a document has the same score everywhere.
 #[derive(Clone, Debug, Default, Encode, Decode)]
@@ -108,7 +116,9 @@ pub(crate) struct Survey<'a> {
     fields: BTreeMap<FieldName, SurveyedField<'a>>,
     /// Each word is sought in many fields.
     automata: BTreeMap<(String, Fuzzy), Rc<Levenshtein>>,
+    automata_memory: Reservation,
     paths: BTreeMap<String, BTreeSet<String>>,
+    path_memory: Reservation,
 }
 
 #[derive(Default)]
@@ -118,11 +128,20 @@ struct SurveyedField<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub(crate) fn new(readers: &'a [Reader<'a>]) -> Survey<'a> {
-        Survey { readers, automata: BTreeMap::new(), fields: BTreeMap::new(), paths: BTreeMap::new() }
+    pub(crate) fn new(readers: &'a [Reader<'a>], memory: &Reservation) -> Survey<'a> {
+        let (automata, fields, paths) = Default::default();
+        Survey {
+            readers,
+            fields,
+            automata,
+            automata_memory: memory.clone(),
+            paths,
+            path_memory: memory.clone(),
+        }
     }
 
-    pub(crate) fn finish(self) -> Statistics {
+    pub(crate) fn finish(mut self) -> Statistics {
+        self.fields.values_mut().for_each(|field| field.statistics.terms.retain(|_, rows| *rows > 0));
         Statistics {
             fields: self.fields.into_iter().map(|(name, field)| (name, field.statistics)).collect(),
             paths: self.paths,
@@ -143,20 +162,50 @@ impl<'a> Survey<'a> {
     }
 }
 
+/// Whether a live document has a field. Those with too many fields do not count, or one of them would slow or fail all wildcard paths.
+fn is_in_use(
+    reader: &Reader<'_>,
+    level: Level,
+    field: &Entry,
+    omitted: Option<&OmittedRows>,
+) -> Result<bool> {
+    let Some(omitted) = omitted else {
+        return Ok(reader.live_counts(level, field)?.rows > 0);
+    };
+    let (ancestors, mut is_used) =
+        ((level != Level::ROOT).then(|| reader.ancestors(level, Level::ROOT)).transpose()?, false);
+    reader.for_each_row(level, field, |row, _| {
+        let row = ancestors.as_ref().map_or(row, |ancestors| ancestors.0[row as usize]);
+        is_used |= reader.segment.live().contains(row) && !omitted.wide.contains(row);
+    })?;
+    Ok(is_used)
+}
+
 impl Corpus for Survey<'_> {
     fn paths(&mut self, level: Level, pattern: &str) -> Result<BTreeSet<String>> {
         let paths = self.paths.entry(level.prefix(pattern)).or_default();
         for reader in self.readers {
+            let omitted =
+                reader.has_omissions().then(|| OmittedRows::of(reader.definition, reader.segment, reader.cx));
+            let omitted = omitted.transpose()?.filter(|omitted| !omitted.wide.words().is_empty());
             reader.scan_fields(
                 &level.prefix(pattern.split('*').next().unwrap_or_default()),
                 &mut |name, terms| {
                     if let Some(path) = FieldName::text_path(name)
                         .filter(|path| fits(pattern, path) && !paths.contains(*path))
-                        && reader.live_counts(level, &terms.entry()?)?.rows > 0
+                        && is_in_use(reader, level, &terms.entry()?, omitted.as_deref())?
                     {
+                        self.path_memory.grow(2 * (PATH_BYTES + path.len()))?;
                         paths.insert(path.to_owned());
                     }
-                    if paths.len() > TERMS_MAX { Err(too_many_terms("path.wildcard").into()) } else { Ok(()) }
+                    if paths.len() > PATHS_MAX {
+                        return Err(invalid(
+                            "path.wildcard",
+                            format_args!("exceeds the limit of {PATHS_MAX} fields"),
+                        )
+                        .into());
+                    }
+                    Ok(())
                 },
             )?;
         }
@@ -182,16 +231,19 @@ impl Corpus for Survey<'_> {
     }
 
     fn expand(&mut self, name: &FieldName, word: &str, fuzzy: Fuzzy) -> Result<BTreeSet<Expansion>> {
-        if self.automata.len() >= AUTOMATA_MAX {
-            self.automata.clear();
+        let key = (word.to_owned(), fuzzy);
+        if !self.automata.contains_key(&key) {
+            if self.automata_memory.used() > AUTOMATA_BYTES_MAX {
+                self.automata.clear();
+                self.automata_memory.set(0)?;
+            }
+            let automaton = Levenshtein::new(word, fuzzy);
+            self.automata_memory.grow(automaton.memory_bytes())?;
+            self.automata.insert(key.clone(), automaton.into());
         }
-        let automaton = Rc::clone(
-            self.automata
-                .entry((word.to_owned(), fuzzy))
-                .or_insert_with(|| Levenshtein::new(word, fuzzy).into()),
-        );
+        let automaton = Rc::clone(&self.automata[&key]);
         let field = self.field(name)?;
-        let best = field.statistics.expansions.entry((word.to_owned(), fuzzy)).or_default();
+        let best = field.statistics.expansions.entry(key).or_default();
         for (reader, number) in &field.segments {
             let mut consider = |term: &[u8]| {
                 let expansion = automaton.expansion(term);

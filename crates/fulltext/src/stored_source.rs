@@ -3,13 +3,17 @@
 //! Nothing is stored twice, because the documents are in the same process. Invariant: `_id` is always returned.
 
 use base::Result;
-use bson::{Bson, Document};
-use document::{DocBuf, DocRef, Value};
+use document::value::{ElementNames, RawElement};
+use document::{DocBuf, DocWriter, RawDoc, Value};
 
 use crate::argument::Argument;
 use crate::field::parse_path;
 
 const PATHS_MAX: usize = 1024;
+const CAPACITY_MAX: usize = 1024;
+/// The tags of BSON.
+const DOCUMENT: u8 = 3;
+const ARRAY: u8 = 4;
 
 #[derive(Clone, Debug)]
 pub(crate) struct StoredSource {
@@ -36,34 +40,47 @@ impl StoredSource {
         Ok(Some(StoredSource { includes, paths }))
     }
 
-    pub(crate) fn project(&self, document: DocBuf) -> Result<DocBuf> {
+    /// It copies bytes, because a tree of a large document takes many times its size.
+    pub(crate) fn project(&self, document: DocBuf) -> DocBuf {
         if self.paths.is_empty() {
-            return Ok(document);
+            return document;
         }
-        DocBuf::encode(
-            &self.fields(document.as_doc(), &Vec::from_iter(self.paths.iter().map(String::as_str))),
-        )
+        let mut out = DocWriter::with_capacity(document.bytes().len().min(CAPACITY_MAX));
+        self.fields(document.bytes(), &Vec::from_iter(self.paths.iter().map(String::as_bytes)), &mut out);
+        out.finish().expect("a part of a document is a document")
     }
 
-    fn fields(&self, document: DocRef<'_>, paths: &[&str]) -> Document {
-        let field = |(name, value): (&str, Value<'_>)| {
-            if paths.contains(&name) {
-                return self.includes.then(|| (name.to_owned(), value.to_bson()));
+    fn fields(&self, document: &[u8], paths: &[&[u8]], out: &mut DocWriter) {
+        for field in elements(document) {
+            if !paths.contains(&field.name) {
+                let below = paths.iter().filter_map(|path| path.strip_prefix(field.name)?.strip_prefix(b"."));
+                self.element(&field, &Vec::from_iter(below), out);
+            } else if self.includes {
+                out.element(&field);
             }
-            let below =
-                Vec::from_iter(paths.iter().filter_map(|path| path.strip_prefix(name)?.strip_prefix('.')));
-            Some((name.to_owned(), self.value(value, &below)?))
-        };
-        document.iter().filter_map(field).collect()
-    }
-
-    fn value(&self, value: Value<'_>, paths: &[&str]) -> Option<Bson> {
-        match value {
-            Value::Document(document) if !paths.is_empty() => Some(self.fields(document, paths).into()),
-            Value::Array(array) if !paths.is_empty() => {
-                Some(array.iter().filter_map(|element| self.value(element, paths)).collect())
-            }
-            _ => (!self.includes).then(|| value.to_bson()),
         }
     }
+
+    fn element(&self, element: &RawElement<'_>, paths: &[&[u8]], out: &mut DocWriter) {
+        match element.tag {
+            DOCUMENT if !paths.is_empty() => {
+                out.nested(element.name, false, |out| self.fields(element.value, paths, out))
+            }
+            ARRAY if !paths.is_empty() => out.nested(element.name, true, |out| {
+                let mut names = ElementNames::default();
+                for inner in elements(element.value)
+                    .filter(|inner| !self.includes || matches!(inner.tag, DOCUMENT | ARRAY))
+                {
+                    self.element(&RawElement { name: names.next_name(), ..inner }, paths, out);
+                }
+            }),
+            _ if self.includes => {}
+            _ => out.element(element),
+        }
+    }
+}
+
+fn elements(document: &[u8]) -> impl Iterator<Item = RawElement<'_>> {
+    let mut fields = RawDoc::new(document).iter();
+    std::iter::from_fn(move || fields.next_element())
 }

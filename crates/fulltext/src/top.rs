@@ -1,7 +1,7 @@
 //! Collects the first hits of a page from all segments, and says which score a row needs to be one of them.
 //!
 //! Ties are broken by the keys of the documents. Within a segment, rows have that order. Between segments, all ties are kept until the
-//! end, so that keys are read only for the last candidates.
+//! end, so that keys are read only for the last candidates. Only very many ties are broken earlier.
 //!
 //! Invariant: a row is dropped only if `limit` others are known to come before it.
 
@@ -19,6 +19,8 @@ use crate::score::limited;
 
 /// Below half a step of an `f32`, and far above the rounding of the sums that bound scores.
 const MARGIN: f64 = 1e-8;
+/// Each segment can add `limit` ties. Beyond twice that and so many more, they are broken at once.
+const SPARE_TIES_MAX: usize = 4096;
 
 /// A document that a search has found.
 #[derive(Clone, Debug)]
@@ -168,7 +170,25 @@ impl<'a> TopHits<'a> {
             self.settled
                 .truncate(self.settled.partition_point(|candidate| candidate.sort_key <= last.sort_key));
         }
+        if self.settled.len() > self.limit.saturating_mul(2).saturating_add(SPARE_TIES_MAX) {
+            self.break_ties()?;
+        }
         Ok(self.memory.set(self.settled.iter().map(Candidate::memory_bytes).sum())?)
+    }
+
+    /// Leaves `limit` of the settled candidates.
+    fn break_ties(&mut self) -> Result<()> {
+        let last = &self.settled[self.limit - 1].sort_key;
+        let first_tie = self.settled.partition_point(|candidate| candidate.sort_key < *last);
+        let mut ties = Vec::new();
+        for candidate in self.settled.split_off(first_tie) {
+            let key = self.segments[candidate.segment].key(candidate.row.unsigned_abs() as u32)?;
+            self.memory.grow(size_of::<Vec<u8>>() + key.len())?;
+            ties.push((self.order.directed(&key), candidate));
+        }
+        ties.sort_unstable();
+        self.settled.extend(ties.into_iter().take(self.limit - first_tie).map(|(_, candidate)| candidate));
+        Ok(())
     }
 
     pub(crate) fn finish(self) -> Result<Vec<Hit>> {

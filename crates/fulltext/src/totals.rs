@@ -10,19 +10,22 @@ use base::{Reservation, Result};
 use bson::{Bson, Document, doc};
 use minicbor::{Decode, Encode};
 
+use crate::analysis::MAX_TOKEN_BYTES;
 use crate::argument::{Argument, invalid, unindexed};
 use crate::column::Column;
 use crate::definition::Definition;
 use crate::field::{Content, FieldName, Level, parse_path};
 use crate::matcher::Match;
+use crate::omissions::{FACET_BYTES_MAX, FACET_STRING_BYTES};
 use crate::reader::Reader;
 use crate::scalar;
 
 const FACETS_MAX: usize = 100;
 const BUCKETS_MAX: u32 = 1000;
-/// For the distinct strings of all facets in one shard, each with `STRING_BYTES` more.
+/// For the distinct strings of all facets in one shard, each with `FACET_STRING_BYTES` more.
 const STRINGS_BYTES_MAX: usize = 16 << 20;
-const STRING_BYTES: usize = 64;
+/// So many strings are within the limit of their document, however long they are.
+const FEW_STRINGS: usize = FACET_BYTES_MAX / (FACET_STRING_BYTES + MAX_TOKEN_BYTES);
 
 /// What a search counts in all its matches.
 #[derive(Clone, Debug, Default, Encode, Decode)]
@@ -79,14 +82,22 @@ enum Buckets {
 }
 
 impl Facet {
-    pub(crate) fn parse_all(facets: &Argument<'_>, definition: &Definition) -> Result<Vec<Facet>> {
+    pub(crate) fn parse_all(
+        facets: &Argument<'_>,
+        definition: &Definition,
+        memory: &Reservation,
+    ) -> Result<Vec<Facet>> {
         if !(1..=FACETS_MAX).contains(&facets.document()?.iter().count()) {
             return Err(facets.invalid(format_args!("must have 1 to {FACETS_MAX} facets")));
         }
         facets
             .fields()?
             .enumerate()
-            .map(|(number, (name, options))| Facet::parse(number, name, &options, definition))
+            .map(|(number, (name, options))| {
+                let facet = Facet::parse(number, name, &options, definition)?;
+                // Each boundary is kept as a term and as a value.
+                memory.grow(name.len() + 3 * options.parsed_bytes()).map(|()| facet)
+            })
             .collect()
     }
 
@@ -203,9 +214,11 @@ pub(crate) struct FacetCounter<'a> {
 impl FacetCounter<'_> {
     pub(crate) fn add(&mut self, matches: &[Match]) {
         for found in matches {
-            for &ordinal in
-                self.column.ordinals(found.row).iter().filter(|ordinal| self.of_type.contains(ordinal))
-            {
+            let mut ordinals = self.column.ordinals(found.row);
+            if ordinals.len() > FEW_STRINGS && self.boundaries.is_empty() {
+                ordinals = within_limit(&self.column, ordinals, &self.of_type);
+            }
+            for &ordinal in ordinals.iter().filter(|ordinal| self.of_type.contains(ordinal)) {
                 let bucket = match self.boundaries.len() {
                     0 => ordinal as usize,
                     all => self
@@ -233,7 +246,7 @@ impl FacetCounter<'_> {
                 Bucket::String(String::from_utf8_lossy(text).into_owned()),
                 tally.rows.into(),
             ) {
-                memory.grow(STRING_BYTES + text.len())?;
+                memory.grow(FACET_STRING_BYTES + text.len())?;
             }
             if memory.used() > STRINGS_BYTES_MAX {
                 return Err(invalid(
@@ -244,4 +257,16 @@ impl FacetCounter<'_> {
         }
         Ok(())
     }
+}
+
+/// The first values of a row, as far as its strings are within the limit of one document.
+#[cold]
+fn within_limit<'a>(column: &Column, ordinals: &'a [u32], strings: &Range<u32>) -> &'a [u32] {
+    let mut bytes = 0;
+    let fitting = ordinals.iter().take_while(|ordinal| {
+        bytes +=
+            if strings.contains(ordinal) { FACET_STRING_BYTES + column.term(**ordinal).len() } else { 0 };
+        bytes <= FACET_BYTES_MAX
+    });
+    &ordinals[..fitting.count()]
 }

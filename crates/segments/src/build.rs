@@ -9,7 +9,7 @@ use base::Interrupt;
 use bytes::Bytes;
 use document::DocBuf;
 use storage::{Cursor, Store, View};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::file::Files;
 use crate::keys::KeyWriter;
@@ -115,12 +115,16 @@ impl Job<'_> {
     /// A segment of the next documents. `None` if there are none.
     pub(crate) async fn next_segment(&self, lane: Lane, source: &mut Source<'_>) -> Result<Option<Segment>> {
         let Some(first) = source()? else { return Ok(None) };
-        let (_turn, bytes_max) = match lane {
-            Lane::Small => (None, u64::MAX),
-            Lane::Medium => (self.node.medium.acquire().await.ok(), MEDIUM_BYTES_MAX),
-            Lane::Large => (self.node.large.acquire().await.ok(), u64::MAX),
-        };
-        self.write(first, source, bytes_max).map(Some)
+        let _turn = self.turn(lane).await;
+        self.write(first, source, if lane == Lane::Medium { MEDIUM_BYTES_MAX } else { u64::MAX }).map(Some)
+    }
+
+    pub(crate) async fn turn(&self, lane: Lane) -> Option<SemaphorePermit<'_>> {
+        match lane {
+            Lane::Small => None,
+            Lane::Medium => self.node.medium.acquire().await.ok(),
+            Lane::Large => self.node.large.acquire().await.ok(),
+        }
     }
 
     /// The same segment in a file.
@@ -144,7 +148,8 @@ impl Job<'_> {
             next = if is_full || input_bytes >= bytes_max { None } else { source()? };
         }
         builder.finish(&mut out)?;
-        let facts = Facts { rows: keys.rows, kind_bytes: out.position(), input_bytes, is_full };
+        let revision = Some(self.kind.revision()).filter(|revision| *revision > 0);
+        let facts = Facts { rows: keys.rows, kind_bytes: out.position(), input_bytes, is_full, revision };
         keys.finish(&mut out)?;
         Ok(Segment::new(out.finish(self.needs_files || is_full)?, facts, Bitmap::full(facts.rows)))
     }

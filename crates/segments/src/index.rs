@@ -24,6 +24,10 @@ const FEW_KEYS_BYTES: usize = 1024;
 /// Beyond this, readers too write files. So memory stays bounded when the background work cannot keep up.
 const RESIDENT_BYTES_MAX: u64 = 8 << 20;
 
+fn has_few(changes: Vec<Bytes>) -> bool {
+    changes.iter().map(Bytes::len).sum::<usize>() <= FEW_KEYS_BYTES
+}
+
 /// See the module's comment.
 pub struct Index {
     pub(crate) node: Arc<Node>,
@@ -126,6 +130,17 @@ impl Index {
         }
     }
 
+    /// Its latest segments. They may lack the writes of the last seconds, so they serve only reports.
+    pub fn latest_segments(&self) -> Arc<[Segment]> {
+        Arc::clone(&self.state.lock().segments)
+    }
+
+    /// Whether the snapshot for a view takes little work, and no wait for others.
+    pub fn is_nearly_current(&self, view: &Arc<dyn View>) -> Result<bool> {
+        let state = self.state.lock().clone();
+        Ok(self.changes(&state, view.applied_index()?).is_some_and(has_few))
+    }
+
     /// The snapshot for a view, if that takes no work.
     pub fn current(&self, view: &Arc<dyn View>) -> Result<Option<Snapshot>> {
         let state = self.state.lock().clone();
@@ -152,7 +167,6 @@ impl Index {
             return Ok(self.snapshot_of(state.segments, view));
         }
         let mut state = self.state.lock().clone();
-        let has_few = |changes: Vec<Bytes>| changes.iter().map(Bytes::len).sum::<usize>() <= FEW_KEYS_BYTES;
         let mut writer = self.writer.try_lock().ok();
         if writer.is_none() && !self.changes(&state, applied).is_some_and(has_few) {
             writer = Some(self.writer.lock().await);

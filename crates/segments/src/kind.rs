@@ -29,6 +29,16 @@ pub trait Kind: Send + Sync {
         false
     }
 
+    /// Rises when a release indexes some documents differently. Segments of an earlier revision serve until they are revised.
+    fn revision(&self) -> u32 {
+        0
+    }
+
+    /// Whether the row of a document in a segment of an earlier revision lacks something.
+    fn needs_new_row(&self, _document: DocRef<'_>) -> bool {
+        true
+    }
+
     /// Begins a segment. Many get only one document, so this must be cheap.
     fn builder(&self) -> Box<dyn Builder + '_>;
 }

@@ -15,7 +15,7 @@ const BUILD_BYTES_MAX: u64 = 256 << 20;
 pub(crate) struct Loan {
     lender: Weak<dyn Store>,
     /// The size of the store's cache.
-    shared_bytes: u64,
+    pub(crate) shared_bytes: u64,
     needs: Mutex<Needs>,
 }
 

@@ -1,6 +1,6 @@
-//! The background work of an index: it catches up with the store, saves its state, and merges segments.
+//! The background work of an index: it catches up with the store, saves its state, and merges and revises segments.
 //!
-//! Invariant: an index has at most one task that catches up, and one that merges. A merge keeps no reader waiting.
+//! Invariant: an index has at most one task that catches up, and one that merges or revises. The latter keeps no reader waiting.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -53,7 +53,9 @@ impl Index {
         schedule.pause = schedule.pause.saturating_sub(1);
         let is_idle = schedule.quiet >= IDLE_AFTER;
         let merging = Arc::clone(&self.merging).try_lock_owned().ok();
-        let merging = merging.filter(|_| !merge_inputs(&state.segments, is_idle).is_empty());
+        let merging = merging.filter(|_| {
+            !merge_inputs(&state.segments, is_idle).is_empty() || outdated(&state, kind.as_ref()).is_some()
+        });
         let is_due = merging.is_some()
             || state.sound_at().is_none()
             || is_filling
@@ -91,32 +93,66 @@ impl Index {
             return Ok(());
         };
         let (job, from) = (self.job(kind, &view, &Interrupt::default()), self.state.lock().clone());
-        let inputs = merge_inputs(&self.derive(&job, &from, Vec::new(), true).await?.segments, task.is_idle);
+        let state = self.derive(&job, &from, Vec::new(), true).await?;
+        let (inputs, outdated) = (merge_inputs(&state.segments, task.is_idle), outdated(&state, kind));
         self.save()?;
-        drop((from, writer, task.catching_up));
-        match task.merging {
-            Some(_merging) if !inputs.is_empty() => self.merge(&job, inputs).await,
+        drop((from, state, writer, task.catching_up));
+        match (task.merging, outdated) {
+            (Some(_merging), _) if !inputs.is_empty() => {
+                self.replace(&inputs, index_again(&job, &inputs).await?).await
+            }
+            (Some(_merging), Some(outdated)) => {
+                let outputs = revise(&job, &outdated).await?;
+                self.replace(&[outdated], outputs).await
+            }
             _ => Ok(()),
         }
     }
 
-    async fn merge(&self, job: &Job<'_>, inputs: Vec<Segment>) -> Result<()> {
-        let lane = if inputs.iter().map(Segment::live_bytes).sum::<u64>() < MEDIUM_BYTES_MAX / 2 {
-            Lane::Medium
-        } else {
-            Lane::Large
-        };
-        let mut rows = SortedRows::new(&inputs)?;
-        let outputs =
-            job.segments_of(lane, &mut || Ok(rows.next_until(None)?.map(|row| (row.key, None)))).await?;
+    async fn replace(&self, inputs: &[Segment], outputs: Vec<Segment>) -> Result<()> {
         let _writer = self.writer.lock().await;
         let State { applied, segments } = self.state.lock().clone();
         let mut draft = Draft::new(segments.to_vec());
-        draft.replace(&inputs, outputs)?;
+        draft.replace(inputs, outputs)?;
         *self.state.lock() = State { applied, segments: draft.segments() };
         // Otherwise the next task saves it, and the manifest keeps its applied index until then.
         if segments.iter().any(Segment::is_resident) { Ok(()) } else { self.save() }
     }
+}
+
+fn outdated(state: &State, kind: &dyn Kind) -> Option<Segment> {
+    state.segments.iter().find(|segment| segment.revision() < kind.revision()).cloned()
+}
+
+fn lane_for(inputs: &[Segment]) -> Lane {
+    let bytes: u64 = inputs.iter().map(Segment::live_bytes).sum();
+    if bytes < MEDIUM_BYTES_MAX / 2 { Lane::Medium } else { Lane::Large }
+}
+
+/// New segments with the live documents of these.
+async fn index_again(job: &Job<'_>, inputs: &[Segment]) -> Result<Vec<Segment>> {
+    let mut rows = SortedRows::new(inputs)?;
+    job.segments_of(lane_for(inputs), &mut || Ok(rows.next_until(None)?.map(|row| (row.key, None)))).await
+}
+
+/// What replaces a segment of an earlier revision: itself with the rows that stay the same, and new segments with the others.
+async fn revise(job: &Job<'_>, outdated: &Segment) -> Result<Vec<Segment>> {
+    let (mut kept, mut changed) = (outdated.clone(), outdated.clone());
+    {
+        let input = std::slice::from_ref(outdated);
+        let _turn = job.turn(lane_for(input)).await;
+        let (mut rows, mut cursor) = (SortedRows::new(input)?, Arc::clone(job.view).cursor());
+        while let Some(row) = rows.next_until(None)? {
+            match job.fetch(cursor.as_mut(), &row.key)? {
+                Some(document) if !job.kind.needs_new_row(document.as_doc()) => changed.kill(row.number),
+                _ => kept.kill(row.number),
+            }
+        }
+    }
+    kept.facts.revision = Some(job.kind.revision());
+    let mut outputs = index_again(job, &[changed]).await?;
+    outputs.push(kept);
+    Ok(outputs)
 }
 
 /// Makes a failure of a panic, so that the status shows it and the next attempt waits.

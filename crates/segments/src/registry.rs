@@ -102,6 +102,11 @@ impl Segments {
         self.indexes.read().values().filter(|index| index.definition.is_some()).cloned().collect()
     }
 
+    /// See [`Options::cache_bytes`].
+    pub fn cache_bytes(&self) -> u64 {
+        self.node.files.cache.loan.shared_bytes
+    }
+
     /// Whether the disk has room for background work.
     pub fn has_disk_space(&self) -> bool {
         self.node.files.folder.as_ref().is_none_or(|folder| folder.budget.check(Purpose::Background).is_ok())

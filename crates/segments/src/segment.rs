@@ -38,6 +38,9 @@ pub(crate) struct Facts {
     /// Whether its builder could take no more.
     #[n(3)]
     pub(crate) is_full: bool,
+    /// That of its kind, unless it is zero.
+    #[n(4)]
+    pub(crate) revision: Option<u32>,
 }
 
 impl Segment {
@@ -66,6 +69,11 @@ impl Segment {
     /// What its builder has written.
     pub fn file(&self) -> &SegmentFile {
         &self.file
+    }
+
+    /// Its live rows are as this [revision](crate::Kind::revision) of its kind makes them.
+    pub fn revision(&self) -> u32 {
+        self.facts.revision.unwrap_or(0)
     }
 
     /// The key of a row's document. Keys have the order of `_id`.

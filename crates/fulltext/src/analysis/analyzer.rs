@@ -1,5 +1,6 @@
 //! An analyzer as a chain of steps, and the built-in chains.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use document::text::Language;
@@ -72,41 +73,56 @@ impl Analyzer {
 
     /// Emits the tokens of a text, and returns the number of positions used.
     pub fn analyze(&self, text: &str, emit: &mut dyn FnMut(Token<'_>)) -> u32 {
-        self.run(&self.0.char_filters, &self.0.filters, text, emit)
+        self.analyze_noting(text, &Cell::new(false), emit)
     }
 
-    fn run(&self, char_filters: &[CharFilter], filters: &[TokenFilter], text: &str, emit: Sink<'_>) -> u32 {
+    /// The same. It sets `is_cut` if the text has too long a token, or too many.
+    pub(crate) fn analyze_noting(
+        &self,
+        text: &str,
+        is_cut: &Cell<bool>,
+        emit: &mut dyn FnMut(Token<'_>),
+    ) -> u32 {
+        self.run(&self.0.char_filters, &self.0.filters, text, is_cut, emit)
+    }
+
+    fn run(
+        &self,
+        char_filters: &[CharFilter],
+        filters: &[TokenFilter],
+        text: &str,
+        is_cut: &Cell<bool>,
+        emit: Sink<'_>,
+    ) -> u32 {
         if let Some((last, before)) = filters.split_last() {
-            last.apply(&|sink| self.run(char_filters, before, text, sink), Quota::of(text), emit)
+            last.apply(
+                &|sink| self.run(char_filters, before, text, is_cut, sink),
+                Quota::of(text, is_cut),
+                emit,
+            )
         } else if let Some((first, after)) = char_filters.split_first() {
             let edited = first.apply(text);
-            self.run(after, &[], &edited.text, &mut |token| {
+            self.run(after, &[], &edited.text, is_cut, &mut |token| {
                 let origin = edited.origin(token.start..token.end);
                 emit(Token { start: origin.start, end: origin.end, ..token });
             })
         } else {
-            self.0.tokenizer.tokenize(text, emit)
+            self.0.tokenizer.tokenize(text, Quota::of(text, is_cut), emit)
         }
     }
 
-    /// Spells a wildcard pattern as the index spells its terms: applies only the filters that convert characters.
-    pub fn normalize(&self, pattern: &str) -> String {
-        const SYNTAX: [char; 3] = ['*', '?', '\\'];
-        let mut out = String::new();
-        for piece in pattern.split_inclusive(SYNTAX) {
-            let (literal, syntax) = piece.split_at(piece.trim_end_matches(SYNTAX).len());
-            let mut text = literal.to_owned();
-            for filter in &self.0.char_filters {
-                if !matches!(filter, CharFilter::HtmlStrip { .. }) {
-                    text = filter.apply(&text).text;
-                }
+    /// Spells a part of a word as the index spells its terms: applies only the filters that convert characters.
+    pub fn normalize(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for filter in &self.0.char_filters {
+            if !matches!(filter, CharFilter::HtmlStrip { .. }) {
+                text = filter.apply(&text).text;
             }
-            for respell in self.0.filters.iter().filter_map(TokenFilter::normalization) {
-                respell(&std::mem::take(&mut text), &mut text);
-            }
-            out.extend([&text, syntax]);
         }
-        out
+        for respell in self.0.filters.iter().filter_map(TokenFilter::normalization) {
+            respell(&std::mem::take(&mut text), &mut text);
+        }
+        text
     }
 }
 

@@ -59,7 +59,7 @@ impl TokenFilter {
     }
 
     /// Returns the number of positions used.
-    pub(super) fn apply(&self, source: Source<'_>, mut quota: Quota, emit: Sink<'_>) -> u32 {
+    pub(super) fn apply(&self, source: Source<'_>, mut quota: Quota<'_>, emit: Sink<'_>) -> u32 {
         match self {
             TokenFilter::Lowercase => {
                 let mut buffer = String::new();
@@ -166,7 +166,7 @@ fn replace(word: &str, pattern: &Regex, replacement: &str, max_matches: usize, o
 }
 
 /// Joins consecutive tokens with spaces. A shingle has the position of its first token.
-fn shingles(source: Source<'_>, sizes: &RangeInclusive<usize>, mut quota: Quota, emit: Sink<'_>) -> u32 {
+fn shingles(source: Source<'_>, sizes: &RangeInclusive<usize>, mut quota: Quota<'_>, emit: Sink<'_>) -> u32 {
     type Window = VecDeque<(String, Token<'static>)>;
     let mut advance = |window: &mut Window| {
         let (mut text, first) = window.pop_front()?;

@@ -35,7 +35,7 @@ impl Grams {
         self,
         text: &str,
         word: Range<usize>,
-        quota: &mut Quota,
+        quota: &mut Quota<'_>,
         visit: &mut dyn FnMut(Range<usize>),
     ) {
         let too_short = self.min.saturating_sub(1);

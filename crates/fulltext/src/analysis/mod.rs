@@ -3,7 +3,7 @@
 //! As in Lucene, a text passes through character filters, a tokenizer and token filters. Each step passes its tokens to a callback,
 //! and borrows their text from the input or from one buffer that it reuses.
 //!
-//! Invariant: stored segments depend on these tokens. A change of them needs a new format of segments.
+//! Invariant: stored segments depend on these tokens. A change of them needs a new [`crate::Revision`].
 
 mod token;
 mod characters;

@@ -6,6 +6,7 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::Revision;
 
 #[path = "../../../document/tests/support/seed.rs"]
 mod seed;
@@ -41,7 +42,8 @@ fn autocomplete(kind: GramKind, min: usize, max: usize) -> Autocomplete {
 
 fn grams(field: &Autocomplete, text: &str) -> Vec<String> {
     let mut terms = Vec::new();
-    field.analyze(text, &mut |token| terms.push(token.text.to_owned()));
+    field
+        .analyze(text, Revision::Second, &Default::default(), &mut |token| terms.push(token.text.to_owned()));
     terms
 }
 
@@ -185,7 +187,11 @@ fn autocomplete_runs_across_words() {
         ["he", "the", "ox", "fox", "e fox"]
     );
     assert_eq!(grams(&autocomplete(GramKind::All, 3, 3), "the fox"), ["the", "e f", "fox"]);
-    assert_eq!(autocomplete(GramKind::Edge, 2, 4).query_words("Élephant ea"), ["elep", "ea"]);
+    assert_eq!(grams(&autocomplete(GramKind::Edge, 4, 4), "a b c"), ["a", "a b", "b", "b c", "c"]);
+    assert_eq!(
+        autocomplete(GramKind::Edge, 2, 4).query_words("Élephant ea", Revision::Second),
+        ["elep", "ea"]
+    );
 }
 
 fn texts() -> impl Strategy<Value = String> {
@@ -224,7 +230,7 @@ proptest! {
             let field = autocomplete(kind, 1, max);
             let terms = grams(&field, &words.join(" "));
             for query in words.windows(3) {
-                prop_assert!(field.query_phrase(&query.join(" ")).is_some_and(|term| terms.contains(&term)));
+                prop_assert!(field.query_phrase(&query.join(" "), Revision::Second).is_some_and(|term| terms.contains(&term)));
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Tokens, and how the steps of an analyzer pass them on.
 
+use std::cell::Cell;
+
 /// The length of the longest term, as in Lucene. Longer tokens are left out.
 pub const MAX_TOKEN_BYTES: usize = 32_766;
 
@@ -34,17 +36,24 @@ pub(super) type Source<'s> = &'s dyn Fn(Sink<'_>) -> u32;
 
 /// How many more tokens a step may make. Without it, a chain of n-gram filters would take exponential time.
 #[derive(Clone, Copy)]
-pub(super) struct Quota(usize);
+pub(super) struct Quota<'a> {
+    left: usize,
+    /// Set when a token is lost to a limit.
+    pub(super) is_cut: &'a Cell<bool>,
+}
 
-impl Quota {
-    pub(super) fn of(text: &str) -> Quota {
-        Quota(MAX_EXTRA_TOKENS + text.len())
+impl<'a> Quota<'a> {
+    pub(super) fn of(text: &str, is_cut: &'a Cell<bool>) -> Quota<'a> {
+        Quota { left: MAX_EXTRA_TOKENS + text.len(), is_cut }
     }
 
     /// Counts a token, and returns whether it is allowed.
     pub(super) fn take(&mut self) -> bool {
-        let is_allowed = self.0 > 0;
-        self.0 = self.0.saturating_sub(1);
-        is_allowed
+        let Some(left) = self.left.checked_sub(1) else {
+            self.is_cut.set(true);
+            return false;
+        };
+        self.left = left;
+        true
     }
 }

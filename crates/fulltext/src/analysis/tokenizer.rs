@@ -47,7 +47,7 @@ pub(super) enum Tokenizer {
 
 impl Tokenizer {
     /// Returns the number of positions used.
-    pub(super) fn tokenize(&self, text: &str, emit: Sink<'_>) -> u32 {
+    pub(super) fn tokenize(&self, text: &str, mut quota: Quota<'_>, emit: Sink<'_>) -> u32 {
         let max_length = match *self {
             Tokenizer::Standard { max_length }
             | Tokenizer::UrlEmail { max_length }
@@ -59,12 +59,14 @@ impl Tokenizer {
             }
             _ => usize::MAX,
         };
-        let mut position = 0;
+        let (mut position, is_cut) = (0, quota.is_cut);
         let mut visit = |Range { mut start, end }: Range<usize>| {
             while start < end {
                 let word = first_chars(&text[start..end], max_length);
                 if word.len() <= MAX_TOKEN_BYTES {
                     emit(Token { text: word, position, start, end: start + word.len() });
+                } else {
+                    is_cut.set(true);
                 }
                 position += 1;
                 start += word.len();
@@ -84,7 +86,7 @@ impl Tokenizer {
             Tokenizer::Whitespace { .. } => split(text, is_breaking_space, &mut visit),
             Tokenizer::Letters => split(text, |c| !is_letter(c), &mut visit),
             Tokenizer::Keyword => visit(0..text.len()),
-            Tokenizer::Grams(grams) => grams.each(text, 0..text.len(), &mut Quota::of(text), &mut visit),
+            Tokenizer::Grams(grams) => grams.each(text, 0..text.len(), &mut quota, &mut visit),
             Tokenizer::Split(pattern) => pattern.split(text).for_each(|span| visit(span.range())),
             Tokenizer::Capture { pattern, group } => {
                 let spans = pattern.captures_iter(text).filter_map(|found| found.get_group(*group));

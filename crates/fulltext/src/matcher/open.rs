@@ -24,6 +24,8 @@ use crate::score::Score;
 
 /// Reading the postings of a term costs about as much as testing so many rows of a column.
 const ROWS_PER_TERM: u32 = 64;
+/// With more values for each row, a column takes too much memory to be made for a range.
+const COLUMN_VALUES_PER_ROW_MAX: u64 = 8;
 
 type Opened<'a> = Result<Option<BoxedMatcher<'a>>>;
 
@@ -50,6 +52,7 @@ impl<'a> Opener<'a> {
             Plan::Scored(inner, score) => self
                 .plan(inner)?
                 .map_or(Ok(None), |inner| boxed(ScoredMatcher::open(self.reader, inner, score)?)),
+            Plan::Bonus(inner) => self.plan(inner),
             Plan::Embedded(inner, level, aggregate) => self.embedded(inner, *level, *aggregate),
         }
     }
@@ -95,7 +98,9 @@ impl<'a> Opener<'a> {
             }
             Tokens::Between(range) => self.between(field, range),
             Tokens::Pattern { prefix, pattern } => self.set(&|rows| {
-                intersect(self.reader, field, prefix, &mut pattern.automaton(), None, &mut |_, terms| {
+                let memory = self.reader.memory.clone();
+                let mut automaton = pattern.automaton(&memory)?;
+                intersect(self.reader, field, prefix, &mut automaton, None, &mut |_, terms| {
                     rows.add(&terms.entry()?)
                 })
             }),
@@ -161,7 +166,10 @@ impl<'a> Opener<'a> {
             .terms(field, &range.end)?
             .ordinal()
             .saturating_sub(self.reader.terms(field, &range.start)?.ordinal());
-        if values <= self.reader.rows(self.level) / ROWS_PER_TERM {
+        let rows = self.reader.rows(self.level);
+        let has_long_arrays =
+            |entry: Entry| entry.counts.occurrences > u64::from(rows) * COLUMN_VALUES_PER_ROW_MAX;
+        if values <= rows / ROWS_PER_TERM || self.reader.field_entry(name)?.is_some_and(has_long_arrays) {
             return self.between(field, range);
         }
         let column = Column::open(self.reader, name)?;

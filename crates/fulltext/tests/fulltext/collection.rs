@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use base::cbor;
 use bson::Document;
-use document::EvalContext;
 use document::metadata::{Metadata, MetadataField};
-use fulltext::{Definition, Page, Search, Statistics, Synonyms, Totals};
+use document::{DocBuf, EvalContext};
+use fulltext::{Definition, Omissions, Page, Search, Statistics, Synonyms, Totals};
 use segments::Result;
 
 use crate::replica::Replica;
@@ -38,7 +38,11 @@ pub(crate) fn id_of(document: &Document) -> i32 {
 
 impl Collection {
     pub(crate) fn new(definition: &Document, shards: usize) -> Result<Collection> {
-        let definition = Arc::new(Definition::parse(definition.into())?);
+        Collection::of(Definition::parse(definition.into())?, shards)
+    }
+
+    pub(crate) fn of(definition: Definition, shards: usize) -> Result<Collection> {
+        let definition = Arc::new(definition);
         Ok(Collection {
             shards: (0..shards).map(|_| Replica::new(definition.clone())).collect(),
             definition,
@@ -63,8 +67,17 @@ impl Collection {
         self.shards[id as usize % self.shards.len()].delete(id);
     }
 
+    pub(crate) fn omissions(&self) -> Result<Omissions> {
+        let mut all = Omissions::default();
+        for shard in &self.shards {
+            let fetch = |key: &[u8]| Ok(shard.view().get(key)?.map(DocBuf::from_validated));
+            all.merge(&self.definition.omissions(shard.snapshot().segments(), &fetch, &self.cx)?);
+        }
+        Ok(all)
+    }
+
     fn prepare(&self, stage: &Document) -> Result<(Search, Synonyms, Statistics)> {
-        let search = Search::parse(&self.definition, stage.into())?;
+        let search = Search::parse(&self.definition, stage.into(), &self.cx)?;
         let (mut synonyms, mut statistics) = (Synonyms::default(), Statistics::default());
         for mapping in search.synonym_mappings() {
             for source in &self.synonyms {

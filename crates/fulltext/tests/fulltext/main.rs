@@ -12,5 +12,6 @@ mod plain;
 
 mod limits;
 mod model;
+mod revisions;
 mod runs;
 mod scripts;

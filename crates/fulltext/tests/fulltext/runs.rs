@@ -4,29 +4,17 @@ use std::sync::Arc;
 
 use bson::{Document, doc};
 use fastrand::Rng;
-use fulltext::{Definition, SegmentSize};
-use segments::{Builder, Kind, Result};
+use fulltext::{Definition, Revision, SegmentSize};
+use segments::Result;
 
 use crate::plain::Item;
 use crate::replica::Replica;
-
-struct Limited(Definition, SegmentSize);
-
-impl Kind for Limited {
-    fn reads(&self, field: &str) -> bool {
-        self.0.reads(field)
-    }
-
-    fn builder(&self) -> Box<dyn Builder + '_> {
-        self.0.builder_of_size(self.1)
-    }
-}
 
 /// The bytes of each segment.
 fn segments(documents: &[Document], size: SegmentSize) -> Result<Vec<Vec<u8>>> {
     let fields = doc! { "children": { "type": "embeddedDocuments", "dynamic": true }, "place": { "type": "geo", "indexShapes": true } };
     let definition = Definition::parse((&doc! { "mappings": { "dynamic": true, "fields": fields } }).into())?;
-    let replica = Replica::new(Arc::new(Limited(definition, size)));
+    let replica = Replica::new(Arc::new(definition.building(Revision::Second, size)));
     replica.put(documents.iter().cloned());
     let snapshot = replica.snapshot();
     let files = snapshot.segments().iter().map(|segment| segment.file());
@@ -39,7 +27,7 @@ fn merged_runs_have_the_bytes_of_one_run() -> Result<()> {
     let documents = Vec::from_iter((0..1500).map(|id| {
         let mut document = Item::random(rng, id, 40).document();
         match rng.u16(..300) {
-            0 => document.insert("omitted", vec![0.5; 128]),
+            0 => document.insert("omitted".repeat(200), 1),
             1 => document
                 .insert("place", doc! { "type": "LineString", "coordinates": [[0, 0], [1, rng.i32(0..9)]] }),
             _ => document.insert(format!("f{}", rng.u16(..2000)), "rare"),

@@ -12,6 +12,7 @@ mod first_use;
 pub(crate) mod large_transactions;
 pub(crate) mod leadership;
 pub(crate) mod members;
+pub(crate) mod omissions;
 mod query_threads;
 mod read_at;
 pub(crate) mod resolve;

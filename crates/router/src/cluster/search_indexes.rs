@@ -1,6 +1,6 @@
 //! Connects the search indexes of the catalog with the segments of this node.
 //!
-//! Invariant: the hash of an index changes with everything that its segments depend on.
+//! Invariant: the hash of an index changes with everything that its segments depend on, except the revision of its terms.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +9,17 @@ use std::time::Duration;
 use base::versions::Feature;
 use base::{CollectionId, MemoryBudget, NodeId, Result, ShardId};
 use catalog::{Catalog, CollectionRecord, CollectionState, SearchIndexKind, SearchIndexRecord};
-use document::DocRef;
+use document::{DocRef, EvalContext};
+use fulltext::{Omissions, Revision, SegmentSize};
 use parking_lot::Mutex;
 use query::encoding::{decode_document, document_range};
-use segments::{DefinitionHash, Documents, Kind, Segments};
-use storage::Store;
+use segments::{DefinitionHash, Documents, Index, Kind, Segments};
 use storage::derived::DerivedFolder;
+use storage::{Store, View};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Cluster;
-use crate::peer::{PeerReply, PeerRequest};
+use crate::peer::{IndexOmissions, PeerReply, PeerRequest};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// At this number, all parsed definitions are discarded, and with them those of dropped indexes.
@@ -50,17 +51,34 @@ impl Definition {
             Definition::Vector(definition) => definition.clone(),
         }
     }
+
+    /// The documents that the latest segments of an index have only in part. It may read from the disk.
+    pub(crate) fn omissions(
+        &self,
+        index: &Index,
+        view: &dyn Fn() -> storage::Result<Arc<dyn View>>,
+        eval: &EvalContext,
+    ) -> segments::Result<Omissions> {
+        let Definition::Text(definition) = self else { return Ok(Omissions::default()) };
+        let fetch = |key: &[u8]| match view()?.get(key)? {
+            Some(value) => Ok(Some(decode_document(key, &value)?.document)),
+            None => Ok(None),
+        };
+        definition.omissions(&index.latest_segments(), &fetch, eval)
+    }
 }
 
 /// See the module's comment.
 pub(crate) struct SearchIndexes {
     pub(crate) segments: Arc<Segments>,
-    parsed: Mutex<BTreeMap<DefinitionHash, Definition>>,
+    /// Those that are not empty, as the last round of the upkeep has found them.
+    pub(crate) omissions: Mutex<Vec<IndexOmissions>>,
+    parsed: Mutex<BTreeMap<(DefinitionHash, Revision), Definition>>,
 }
 
 impl SearchIndexes {
     pub(crate) fn new(segments: Arc<Segments>) -> SearchIndexes {
-        SearchIndexes { segments, parsed: Mutex::default() }
+        SearchIndexes { segments, omissions: Mutex::default(), parsed: Mutex::default() }
     }
 
     pub(crate) fn definition(
@@ -79,12 +97,17 @@ impl SearchIndexes {
             index.id.as_bytes(),
             xxh3_64_with_seed(numbers.as_flattened(), 0),
         ));
-        if let Some(known) = self.parsed.lock().get(&hash) {
+        let revision =
+            if catalog.has(Feature::RevisedSearchTerms) { Revision::Second } else { Revision::First };
+        if let Some(known) = self.parsed.lock().get(&(hash, revision)) {
             return Ok((hash, known.clone()));
         }
         let definition = match index.kind {
             SearchIndexKind::Text => {
-                Definition::Text(Arc::new(fulltext::Definition::parse(DocRef::Tree(&index.definition))?))
+                let parsed = fulltext::Definition::parse(DocRef::Tree(&index.definition))?;
+                Definition::Text(Arc::new(
+                    parsed.building(revision, SegmentSize::for_cache(self.segments.cache_bytes())),
+                ))
             }
             SearchIndexKind::Vector => {
                 Definition::Vector(Arc::new(vectors::Definition::new(&index.vectors()?, is_approximate)))
@@ -94,7 +117,7 @@ impl SearchIndexes {
         if parsed.len() >= PARSED_MAX {
             parsed.clear();
         }
-        parsed.insert(hash, definition.clone());
+        parsed.insert((hash, revision), definition.clone());
         Ok((hash, definition))
     }
 }

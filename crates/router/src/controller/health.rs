@@ -9,6 +9,7 @@
 
 mod recommendations;
 mod report;
+mod search_indexes;
 mod tasks;
 mod verdict;
 
@@ -25,6 +26,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use self::report::CommitMarks;
+use self::search_indexes::IncompleteIndexes;
 use super::copies::Copies;
 use super::disk_space::DiskSpace;
 use super::number::number;
@@ -199,7 +201,10 @@ impl HealthMonitor {
             }
             picture.confirm(held.as_ref());
             let backups = BackupStatus::all(&catalog, &self.cluster.clock);
-            let mut reply = verdict::of(&picture, &backups, sightings);
+            let incomplete = IncompleteIndexes::of(&picture, cx);
+            let others = [incomplete.problem(sightings)];
+            let mut reply = verdict::of(&picture, &backups, others.into_iter().flatten(), sightings);
+            reply.extend(incomplete.describe());
             reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
             reply.insert("tasks", tasks::of(&picture, sightings));
             reply

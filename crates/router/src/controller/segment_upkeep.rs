@@ -1,4 +1,5 @@
-//! Gives each replica of this node the segments of its collection's search indexes, and starts their background work.
+//! Gives each replica of this node the segments of its collection's search indexes, and starts their background work. It also
+//! notes their omissions, so that a report of the health reads no file.
 //!
 //! Secondaries and the targets of a reshard have them too, so that they can take over. A node without such indexes sets no timer.
 
@@ -12,8 +13,10 @@ use catalog::Catalog;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::search_indexes::indexed_shards;
+use crate::peer::IndexOmissions;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,19 +65,30 @@ pub(crate) async fn keep_indexed(cluster: Arc<Cluster>) {
 
 fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>) {
     let (search, store, mut wanted) = (&cluster.search, cluster.host.store(), BTreeSet::new());
+    let (mut omitted, mut eval) = (Vec::new(), None);
     for record in indexed.iter().filter_map(|id| catalog.collection(*id)) {
         let shards = Vec::from_iter(indexed_shards(record));
         // Searches and `$listSearchIndexes` report a definition that cannot be parsed.
-        for (hash, definition) in
-            record.search_indexes.iter().filter_map(|index| search.definition(catalog, record.id, index).ok())
-        {
+        for listed in &record.search_indexes {
+            let Ok((hash, definition)) = search.definition(catalog, record.id, listed) else { continue };
             wanted.extend(shards.iter().map(|shard| (*shard, hash)));
             for replica in shards.iter().filter_map(|shard| cluster.host.shard(*shard)) {
-                let Some(work) =
-                    search.segments.index(replica.keyspace(), hash).maintenance(&definition.kind())
-                else {
-                    continue;
-                };
+                let index = search.segments.index(replica.keyspace(), hash);
+                if cluster.is_here(&replica) {
+                    let eval = eval.get_or_insert_with(|| {
+                        cluster.eval_context(&OperationContext::default(), Default::default())
+                    });
+                    match definition.omissions(&index, &|| store.view(replica.keyspace()), eval) {
+                        Ok(omissions) if omissions.documents > 0 => omitted.push(IndexOmissions {
+                            shard: replica.shard(),
+                            index: listed.name.clone(),
+                            omissions,
+                        }),
+                        // Searches and the background work meet the same failures, and deal with them.
+                        _ => {}
+                    }
+                }
+                let Some(work) = index.maintenance(&definition.kind()) else { continue };
                 cluster.spawn_query(Box::pin(async move {
                     if let Err(fault) = work.await {
                         replica.report(fault);
@@ -83,6 +97,7 @@ fn round(cluster: &Cluster, catalog: &Catalog, indexed: &BTreeSet<CollectionId>)
             }
         }
     }
+    *search.omissions.lock() = omitted;
     search.segments.retain(&|keyspace, hash| {
         wanted.contains(&(keyspace.shard, hash)) && store.contains(keyspace).unwrap_or(true)
     });

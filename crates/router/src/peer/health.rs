@@ -2,6 +2,7 @@
 
 use base::{LogIndex, NodeId, ReplicaId, ShardId};
 use bson::Document;
+use fulltext::Omissions;
 use minicbor::{Decode, Encode};
 
 /// The report of a node.
@@ -20,6 +21,24 @@ pub struct NodeReport {
     /// For how many seconds its disk has been too full for writes.
     #[n(3)]
     pub disk_full_s: Option<u64>,
+    /// Those in the shards that it leads, if there are any (`Feature::RevisedSearchTerms`).
+    #[n(5)]
+    pub omissions: Option<Vec<IndexOmissions>>,
+}
+
+/// The documents of one shard that a search index has only in part.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct IndexOmissions {
+    /// The shard.
+    #[n(0)]
+    pub shard: ShardId,
+    /// The name of the index.
+    #[n(1)]
+    pub index: String,
+    /// The documents.
+    #[n(2)]
+    pub omissions: Omissions,
 }
 
 /// A group as its leader sees it.

@@ -22,13 +22,15 @@ use minicbor::{Decode, Decoder, Encode};
 use query::transaction::{Decision, TransactionStep};
 
 pub use self::changes::{LogPages, ReportReply, ReportRequest, ShardRead, ShardReads};
+pub use fulltext::{Omission, Omissions};
+
 pub use self::clients::{ClientRequest, SessionSelection};
 pub use self::compaction::{CompactCommand, CompactRequest};
 pub use self::copies::{CopyReply, CopyRequest, DigestReport, GroupReport};
 pub use self::directory::{
     Attempt, DirectoryCommand, DirectoryPage, DirectoryReply, Intent, KeyLookup, Layout, Listing,
 };
-pub use self::health::{NodeReport, PrimaryReport};
+pub use self::health::{IndexOmissions, NodeReport, PrimaryReport};
 pub use self::search::{
     BuildProgress, HitPage, PageRequest, RankedHit, SearchCommand, SearchQuery, SearchReply, SearchWork,
 };

@@ -3,7 +3,7 @@
 use base::{Epoch, LogIndex, ShardId};
 use bytes::Bytes;
 use document::DocBuf;
-use fulltext::{Statistics, Synonyms, Totals};
+use fulltext::{Omissions, Statistics, Synonyms, Totals};
 use minicbor::{Decode, Encode};
 
 use crate::command::{ReadSpec, ScanSize};
@@ -111,6 +111,12 @@ pub struct BuildProgress {
     /// Why its background work fails.
     #[n(4)]
     pub failure: Option<String>,
+    /// The documents that it has only in part, if there are any (`Feature::RevisedSearchTerms`).
+    #[n(5)]
+    pub omissions: Option<Omissions>,
+    /// How many of its segments are still to be revised, if any are (the same feature).
+    #[n(6)]
+    pub outdated_segments: Option<u64>,
 }
 
 /// The hits of the shards of one request, in the order of their ranks.

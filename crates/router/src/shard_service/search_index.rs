@@ -137,7 +137,7 @@ impl ShardService {
             SearchWork::Progress => {
                 let mut each = Vec::new();
                 for shard in shards {
-                    each.push(self.progress(cx, shard).await?);
+                    each.push(self.report(cx, definition, shard).await?);
                 }
                 return Ok(SearchReply::Progress(each));
             }
@@ -221,6 +221,38 @@ impl ShardService {
             segments: status.segments,
             bytes: status.bytes,
             failure: status.failure.map(|failure| failure.to_string()),
+            ..BuildProgress::default()
+        })
+    }
+
+    /// The progress with all that `$listSearchIndexes` shows.
+    async fn report(
+        &self,
+        cx: &OperationContext,
+        definition: &Definition,
+        opened: &Opened,
+    ) -> segments::Result<BuildProgress> {
+        let Opened { kind, index, view } = opened;
+        // Whoever has just repaired a document should see that. If this fails, the latest segments must do.
+        if matches!(definition, Definition::Text(_))
+            && index.is_nearly_current(view)?
+            && let Err(fault @ Failure::Store(_)) = self.segments_for(cx, opened).await
+        {
+            return Err(fault);
+        }
+        let progress = self.progress(cx, opened).await?;
+        let eval = self.cluster.eval_context(cx, Default::default());
+        let omissions = match definition.omissions(index, &|| Ok(Arc::clone(view)), &eval) {
+            Err(fault @ Failure::Store(_)) => return Err(fault),
+            // The background work replaces a damaged segment.
+            found => found.ok().filter(|omissions| omissions.documents > 0),
+        };
+        let outdated =
+            index.latest_segments().iter().filter(|segment| segment.revision() < kind.revision()).count();
+        Ok(BuildProgress {
+            omissions,
+            outdated_segments: (outdated > 0).then_some(outdated as u64),
+            ..progress
         })
     }
 }
@@ -247,7 +279,7 @@ fn search_text(
     request: Option<&PageRequest>,
     eval: &EvalContext,
 ) -> segments::Result<SearchReply> {
-    let (search, mut own) = (fulltext::Search::parse(definition, query.stage.as_doc())?, None);
+    let (search, mut own) = (fulltext::Search::parse(definition, query.stage.as_doc(), eval)?, None);
     let statistics = match &query.statistics {
         Some(given) => given,
         None => own.insert(search.statistics(definition, &query.synonyms, snapshot, eval)?),

@@ -754,6 +754,11 @@ pub(super) fn answers() -> Vec<Result<PeerReply, PeerFailure>> {
             }],
             receiving: vec![(ShardId(3), 6)],
             disk_full_s: Some(7),
+            omissions: Some(vec![router::peer::IndexOmissions {
+                shard: ShardId(2),
+                index: "default".to_owned(),
+                omissions: search::omissions(),
+            }]),
         }))),
     ]);
     let (shard, replica, index) = (ShardId(2), ReplicaId(3), LogIndex(4));

@@ -11,7 +11,7 @@ use base::{LogIndex, MonoTime, ReplicaId, ShardId};
 use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
 
-use super::HealthMonitor;
+use super::{HealthMonitor, search_indexes};
 use crate::controller::loads::replica_size;
 use crate::peer::{NodeReport, PrimaryReport};
 
@@ -62,7 +62,8 @@ impl HealthMonitor {
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);
             }
-            Box::new(NodeReport { process, primaries, receiving, disk_full_s })
+            let omissions = search_indexes::report(&self.cluster);
+            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions })
         })
     }
 

@@ -24,13 +24,13 @@ const NAMES_MAX: usize = 4;
 
 const SPACE_ADVICE: &str = "Free some space, delete documents, drop collections or indexes, or add a node.";
 
-struct Problem {
-    is_critical: bool,
+pub(super) struct Problem {
+    pub(super) is_critical: bool,
     /// A sentence without its full stop.
-    what: String,
-    duration: Duration,
-    advice: String,
-    command: Option<String>,
+    pub(super) what: String,
+    pub(super) duration: Duration,
+    pub(super) advice: String,
+    pub(super) command: Option<String>,
 }
 
 /// The shards in one state.
@@ -43,8 +43,13 @@ struct Affected {
     fewest_copies: usize,
 }
 
-/// `level`, `summary` and `problems` of `psdbHealth`.
-pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mut Sightings) -> Document {
+/// `level`, `summary` and `problems` of `psdbHealth`. `others` are the problems that other modules have found.
+pub(super) fn of(
+    picture: &Picture<'_>,
+    backups: &[BackupStatus],
+    others: impl Iterator<Item = Problem>,
+    sightings: &mut Sightings,
+) -> Document {
     let found = [
         without_quorum(picture, sightings),
         silent_nodes(picture),
@@ -59,7 +64,7 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         late_backup(backups),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
-        found.into_iter().flatten().partition(|problem| problem.is_critical);
+        found.into_iter().flatten().chain(others).partition(|problem| problem.is_critical);
     problems.extend(warnings);
     let level = |problem: &Problem| if problem.is_critical { "critical" } else { "warning" };
     let describe = |problem: &Problem| {

@@ -88,8 +88,8 @@ pub(super) async fn text_rows(
     else {
         unreachable!("the index was found by its kind")
     };
+    let search = Arc::new(fulltext::Search::parse(&definition, DocRef::Tree(&stage.argument), &cx.eval)?);
     let argument = DocBuf::encode(&stage.argument)?;
-    let search = Arc::new(fulltext::Search::parse(&definition, argument.as_doc())?);
     let synonyms = synonyms(cx, scope, &definition, &search).await?;
     let query = SearchQuery { stage: argument, read: Box::default(), synonyms, statistics: None };
     let expected = if stage.is_meta { 0 } else { expected_hits(later) };

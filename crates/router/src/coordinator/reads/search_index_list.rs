@@ -9,11 +9,13 @@ use base::versions::Feature;
 use base::{Namespace, Result};
 use bson::{Document, doc};
 use catalog::{CollectionRecord, SearchIndexKind, SearchIndexRecord};
+use fulltext::Omissions;
 use futures::future::join_all;
 
 use super::Reads;
 use super::hits::IndexShards;
 use crate::OperationContext;
+use crate::cluster::omissions::ShownOmissions;
 use crate::command::buckets::check_not_buckets;
 use crate::peer::{BuildProgress, SearchReply, SearchWork};
 use crate::shard_client::unexpected;
@@ -50,9 +52,13 @@ pub(super) async fn search_index_rows(
             if catalog.has(Feature::SearchSegments) {
                 row.extend(
                     match tokio::time::timeout(PROGRESS_WAIT, progress(reads, cx, record, index)).await {
-                        // Clients compare the whole row of a ready index with MongoDB's.
-                        Ok(Ok(shards)) if is_built(&shards) && !wants_details => Document::new(),
-                        Ok(Ok(shards)) => described(&shards, catalog.is_approximate(index)),
+                        Ok(Ok(shards)) => match omissions(&shards)
+                            .map(|all| ShownOmissions::new(all, catalog, cx, namespace))
+                        {
+                            // Clients compare the whole row of a ready index with MongoDB's.
+                            None if is_built(&shards) && !wants_details => Document::new(),
+                            omissions => described(&shards, catalog.is_approximate(index), omissions),
+                        },
                         Ok(Err(error)) => doc! { "status": "PENDING", "message": error.message },
                         Err(_) => {
                             doc! { "status": "PENDING", "message": "a shard has not said how far it is" }
@@ -90,7 +96,13 @@ fn is_built(shards: &[BuildProgress]) -> bool {
     shards.iter().all(|shard| shard.passed.is_none())
 }
 
-fn described(shards: &[BuildProgress], is_approximate: bool) -> Document {
+fn omissions(shards: &[BuildProgress]) -> Option<Omissions> {
+    let mut all = Omissions::default();
+    shards.iter().flat_map(|shard| &shard.omissions).for_each(|own| all.merge(own));
+    (all.documents > 0).then_some(all)
+}
+
+fn described(shards: &[BuildProgress], is_approximate: bool, omissions: Option<ShownOmissions>) -> Document {
     let sum = |of: fn(&BuildProgress) -> u64| {
         i64::try_from(shards.iter().map(of).fold(0, u64::saturating_add)).unwrap_or(i64::MAX)
     };
@@ -104,8 +116,14 @@ fn described(shards: &[BuildProgress], is_approximate: bool) -> Document {
             (indexed as f64 / sum(|shard| shard.documents).max(1) as f64).min(0.99),
         ),
     };
-    let own = doc! { "progress": progress, "bytes": sum(|shard| shard.bytes), "segments": sum(|shard| shard.segments), "approximate": is_approximate };
+    let mut own = doc! { "progress": progress, "bytes": sum(|shard| shard.bytes), "segments": sum(|shard| shard.segments), "approximate": is_approximate };
+    let outdated = Some(sum(|shard| shard.outdated_segments.unwrap_or(0))).filter(|outdated| *outdated > 0);
+    own.extend(outdated.map(|outdated| ("outdatedSegments".to_owned(), outdated.into())));
+    own.extend(omissions.iter().map(|omissions| ("incomplete".to_owned(), omissions.describe().into())));
     let mut described = doc! { "status": status, "numDocs": indexed, "psdb": own };
-    described.extend(failure.map(|failure| ("message".to_owned(), failure.into())));
+    let incomplete = omissions.map(|omissions| format!("The index has {}", omissions.summary()));
+    described.extend(
+        failure.map(str::to_owned).or(incomplete).map(|message| ("message".to_owned(), message.into())),
+    );
     described
 }

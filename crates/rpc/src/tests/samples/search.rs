@@ -5,8 +5,8 @@ use bson::doc;
 use document::DocBuf;
 use router::command::ScanSize;
 use router::peer::{
-    BuildProgress, HitPage, Operation, OperationReply, PageRequest, RankedHit, SearchCommand, SearchQuery,
-    SearchReply, SearchWork,
+    BuildProgress, HitPage, Omission, Omissions, Operation, OperationReply, PageRequest, RankedHit,
+    SearchCommand, SearchQuery, SearchReply, SearchWork,
 };
 
 use super::key;
@@ -39,6 +39,11 @@ pub(super) fn operations() -> [Operation; 3] {
     .map(|work| Operation::Search(Box::new(command(work))))
 }
 
+pub(super) fn omissions() -> Omissions {
+    let omission = Omission { reason: "is long".to_owned(), place: doc! { "_id": 1, "path": "a" } };
+    Omissions { documents: 2, listed: vec![omission] }
+}
+
 pub(super) fn replies() -> [OperationReply; 4] {
     let progress = BuildProgress {
         documents: 9,
@@ -46,6 +51,8 @@ pub(super) fn replies() -> [OperationReply; 4] {
         segments: 1,
         bytes: 800,
         failure: Some("no space".to_owned()),
+        omissions: Some(omissions()),
+        outdated_segments: Some(1),
     };
     let hit = RankedHit {
         rank: key(),
