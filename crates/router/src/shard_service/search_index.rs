@@ -137,7 +137,7 @@ impl ShardService {
             SearchWork::Progress => {
                 let mut each = Vec::new();
                 for shard in shards {
-                    each.push(self.report(cx, definition, shard).await?);
+                    each.push(self.full_progress(cx, definition, shard).await?);
                 }
                 return Ok(SearchReply::Progress(each));
             }
@@ -226,7 +226,7 @@ impl ShardService {
     }
 
     /// The progress with all that `$listSearchIndexes` shows.
-    async fn report(
+    async fn full_progress(
         &self,
         cx: &OperationContext,
         definition: &Definition,
