@@ -42,13 +42,13 @@ mod trie;
 mod fuzzy;
 mod pattern;
 mod score;
+mod words;
 mod query;
 mod query_string;
 mod operators;
 mod light;
 
 // Plans.
-mod words;
 mod synonyms;
 mod statistics;
 mod plan;
