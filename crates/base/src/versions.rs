@@ -112,6 +112,8 @@ pub enum Feature {
     MappedVectors,
     /// Geospatial indexes accept all values that those of MongoDB accept.
     OddLocations,
+    /// Text indexes have their second revision of terms, and nodes report the documents that these have only in part.
+    RevisedSearchTerms,
 }
 
 impl Feature {
@@ -153,7 +155,7 @@ impl Feature {
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
             Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
-            Feature::MappedVectors | Feature::OddLocations => 15,
+            Feature::MappedVectors | Feature::OddLocations | Feature::RevisedSearchTerms => 15,
         })
     }
 }

@@ -11,7 +11,7 @@ use base::{LogIndex, MonoTime, ReplicaId, ShardId};
 use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
 
-use super::HealthMonitor;
+use super::{HealthMonitor, expiry, search_indexes};
 use crate::controller::loads::replica_size;
 use crate::peer::{NodeReport, PrimaryReport};
 
@@ -62,8 +62,9 @@ impl HealthMonitor {
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);
             }
-            process.extend(super::expiry::report(&self.expiry_failures));
-            Box::new(NodeReport { process, primaries, receiving, disk_full_s })
+            process.extend(expiry::report(&self.expiry_failures));
+            let omissions = search_indexes::report(&self.cluster);
+            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions })
         })
     }
 

@@ -43,8 +43,13 @@ struct Affected {
     fewest_copies: usize,
 }
 
-/// `level`, `summary` and `problems` of `psdbHealth`.
-pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mut Sightings) -> Document {
+/// `level`, `summary` and `problems` of `psdbHealth`. `others` are the problems that other modules have found.
+pub(super) fn of(
+    picture: &Picture<'_>,
+    backups: &[BackupStatus],
+    others: impl Iterator<Item = Problem>,
+    sightings: &mut Sightings,
+) -> Document {
     let found = [
         without_quorum(picture, sightings),
         silent_nodes(picture),
@@ -57,10 +62,9 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         degraded(picture, sightings),
         damaged_backup(backups),
         late_backup(backups),
-        super::expiry::problem(picture, sightings),
     ];
     let (mut problems, warnings): (Vec<_>, Vec<_>) =
-        found.into_iter().flatten().partition(|problem| problem.is_critical);
+        found.into_iter().flatten().chain(others).partition(|problem| problem.is_critical);
     problems.extend(warnings);
     let level = |problem: &Problem| if problem.is_critical { "critical" } else { "warning" };
     let describe = |problem: &Problem| {
