@@ -17,7 +17,7 @@ use crate::limits::{COMMAND_NESTING_MAX, NESTING_MAX};
 
 /// The versions that this program supports. Every change that older programs must not ignore increases the newest
 /// version.
-pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(14));
+pub const SUPPORTED: Versions = Versions::up_to(ClusterVersion(15));
 
 /// Behaviour that must wait until every node of the cluster knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +108,12 @@ pub enum Feature {
     PackedGroups,
     /// Nodes list their errors, the waits for transactions, and unused indexes.
     WorkloadSurveys,
+    /// An index keeps the options without an effect that its creator gave.
+    ListedIndexOptions,
+    /// The router chooses the `_id`s of the upserts of a command.
+    RoutedUpsertIds,
+    /// Nodes send the profiler's entries with values that only readers of the collection may see.
+    ProfiledStatements,
 }
 
 impl Feature {
@@ -149,6 +155,7 @@ impl Feature {
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
             Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
+            Feature::ListedIndexOptions | Feature::RoutedUpsertIds | Feature::ProfiledStatements => 15,
         })
     }
 }
