@@ -93,8 +93,19 @@ impl ChangeStreams {
         cx: &OperationContext,
         command: AggregateCommand,
     ) -> Result<OpenedStream> {
+        let arrival = self.start_at_arrival();
         self.cluster.offload(cx).await;
-        self.open_stream(finder, cx, self.parse_stream(cx, &command)?, &command).boxed().await
+        self.open_stream(finder, cx, self.parse_stream(cx, &command)?, &command, arrival).boxed().await
+    }
+
+    /// The present time, if a stream can start there. The clock of a single node is past all acknowledged writes without a question to
+    /// anybody. Programs write right after `watch()` without waiting for its reply, and a later start would miss that write.
+    fn start_at_arrival(&self) -> Option<Timestamp> {
+        let catalog = self.cluster.catalog_copy();
+        let is_possible = catalog.nodes().count() == 1
+            && catalog.log_head().is_some()
+            && !catalog.active().any(|record| catalog.is_switching_log(record));
+        is_possible.then(|| self.cluster.clock.tick())
     }
 
     /// See [`crate::BackupBackend::changes`].
@@ -122,7 +133,7 @@ impl ChangeStreams {
             batch_size: Some(0),
         };
         let context = self.cluster.read_context(cx, None, &command.read);
-        self.open_stream(finder, cx, (options, Vec::new(), context), &command).boxed().await
+        self.open_stream(finder, cx, (options, Vec::new(), context), &command, None).boxed().await
     }
 
     async fn open_stream(
@@ -131,12 +142,13 @@ impl ChangeStreams {
         cx: &OperationContext,
         (options, stages, context): (Options, Vec<document::pipeline::Stage>, document::EvalContext),
         command: &AggregateCommand,
+        arrival: Option<Timestamp>,
     ) -> Result<OpenedStream> {
         let limit = Duration::from_millis(self.cluster.time_left_ms(cx));
         let prepared = tokio::time::timeout(limit, self.prepare_stream(cx, &options.scope)).await;
         let (head, now) = prepared.map_err(|_| self.not_available(cx, &options.scope))??;
         let reached = match options.start {
-            Start::Now => Place::new(EventPosition::first_at(now), Kind::HighWaterMark),
+            Start::Now => Place::new(EventPosition::first_at(arrival.unwrap_or(now)), Kind::HighWaterMark),
             Start::At(time) => Place::new(EventPosition::first_at(time), Kind::HighWaterMark),
             Start::After(place, history) if history == head.history => place,
             Start::After(..) => {
