@@ -6,6 +6,7 @@
 //! can be read by older programs.
 
 pub(crate) mod kind;
+pub(crate) mod listed;
 pub(crate) mod parse;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::kind::geo::PlaneSquare;
 use self::kind::wildcard::WildcardProjection;
+use self::listed::ListedOptions;
 use crate::partial::PartialFilter;
 
 /// The name of the index on `_id`. No other index can have it.
@@ -87,6 +89,9 @@ pub struct IndexOptions {
     /// `bits` of a `2d` index: the precision of locations in MongoDB's index. Only shown, because all locations are exact here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bits: Option<i32>,
+    /// The options without an effect that the client gave, such as `sparse: false`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed: Option<ListedOptions>,
     /// Whether it is the clustered index of its collection. Never stored: it follows from the options of the collection, and
     /// is set when indexes are listed.
     #[serde(skip)]
@@ -225,6 +230,9 @@ impl<Id> IndexSpec<Id> {
         self.options.describe(&mut definition);
         for option in self.properties().filter_map(|properties| properties.version_option) {
             definition.insert(option, kind::VERSION);
+        }
+        if let Some(listed) = &self.options.listed {
+            listed.describe(&mut definition);
         }
         // As in MongoDB, the index on `_id` has no field `unique`, although it is unique.
         if self.name == ID_INDEX && !self.options.clustered {

@@ -17,6 +17,7 @@ mod index;
 pub use index::kind::vector::vector_keys;
 pub use index::kind::wildcard::WildcardProjection;
 pub use index::kind::{Entry, IndexKind, Layout, Properties, Required, Resolved, VisitEntry, check_required};
+pub use index::listed::ListedOptions;
 pub use index::parse::{key_pattern, stored_key};
 pub use index::{IndexOptions, IndexSpec, KeyField, KeyKind, key_document};
 pub use partial::PartialFilter;

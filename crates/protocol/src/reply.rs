@@ -28,19 +28,25 @@ pub struct Reply {
     pub memory: Reservation,
     /// What the command did, for the profiler.
     pub effects: Effects,
+    /// The same for each executed statement of a write, by its position. Empty unless the profiler wants it.
+    pub statements: Vec<(usize, Effects)>,
 }
 
 /// What a command did, as far as its reply says it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
-    /// Whether a statement of a write has failed.
-    pub has_write_errors: bool,
+    /// The error of the first statement of a write that has failed.
+    pub write_error: Option<Code>,
+    /// The id of the cursor, which is 0 after its last batch.
+    pub cursor: Option<i64>,
     /// The documents in the batch of a cursor.
     pub returned: Option<u64>,
     /// The documents that were inserted, matched by updates, or deleted.
     pub written: Option<u64>,
     /// The documents that updates have changed.
     pub modified: Option<u64>,
+    /// The documents that updates have inserted. They are among the written ones.
+    pub upserted: Option<u64>,
     /// The error of the command.
     pub failure: Option<Code>,
 }
@@ -69,6 +75,7 @@ impl Reply {
             streams: false,
             memory: Reservation::default(),
             effects: Effects::default(),
+            statements: Vec::new(),
         };
         reply.begin();
         reply
@@ -285,6 +292,7 @@ impl Reply {
         resume_token: Option<&DocBuf>,
     ) {
         self.effects.returned = Some(batch.len() as u64);
+        self.effects.cursor = Some(id);
         self.begin_document("cursor");
         self.documents(batch_name, batch);
         if let Some(token) = resume_token {

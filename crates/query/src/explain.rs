@@ -157,6 +157,13 @@ fn stages(plan: &Plan, explained: &Explained<'_>, counters: Option<&Counters>) -
     let is_covered =
         is_covered(plan, explained.request) && counters.is_none_or(|counters| counters.docs_examined == 0);
     let mut stage = access_stage(&plan.access, explained, counters, is_covered);
+    // As in MongoDB, the read of one document by `_id` sorts, limits and selects fields in its only stage.
+    if matches!(plan.access, Access::Document { .. })
+        && explained.skip == 0
+        && is_simple(&explained.projection)
+    {
+        return stage;
+    }
     let returned = counters.map(|counters| counters.returned);
     if plan.sort_needed {
         let mut sort = doc! {

@@ -46,6 +46,9 @@ pub struct UpdateStatement {
     /// `c`: constants for a pipeline.
     #[n(4)]
     pub constants: Option<DocBuf>,
+    /// The `_id` for the document of an upsert that has none. Without it, the node that inserts the document makes one.
+    #[cbor(n(5), with = "document::cbor")]
+    pub new_id: Option<bson::Bson>,
 }
 
 /// The change that an update makes.

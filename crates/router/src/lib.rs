@@ -36,7 +36,7 @@ pub use backend::{
     AccessBackend, Backend, BackupBackend, ClusterBackend, CursorBackend, DefinitionBackend,
     ExecutionBackend, MonitoringBackend, ReadBackend, ShardingBackend, TransactionBackend, WriteBackend,
 };
-pub use cluster::client_operations::{ClientOperations, OperationId};
+pub use cluster::client_operations::{ClientOperations, OperationId, REFUSALS};
 pub use cluster::members::Members;
 pub use cluster::retry::{aborts_transaction, ends_command};
 pub use cluster::search_indexes::open_segments;

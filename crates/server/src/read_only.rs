@@ -77,8 +77,10 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
         spill: spill.ok().map(|files| files as _),
         segments,
     });
+    let files = FileLimits::claim()?;
     let wire_settings = wire::Settings {
-        connections_max: settings.max_connections.min(FileLimits::claim()?.clients),
+        connections_max: settings.max_connections.min(files.clients),
+        lacks_files: files.clients < settings.max_connections,
         authorization: settings.auth,
         cluster_secret: access::conversation::ClusterSecret(
             [OsEntropy.next_u64(), OsEntropy.next_u64()].map(u64::to_be_bytes).concat(),

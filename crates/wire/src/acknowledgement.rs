@@ -6,6 +6,7 @@ use base::{Code, Namespace, Result};
 use router::buckets::series_of;
 
 use crate::call::{Call, transaction};
+use crate::command::reads::aggregate;
 use crate::command::writes::bulk_write;
 use crate::metrics::LatencyKind;
 use crate::write_concern::{Nodes, WriteConcern};
@@ -21,7 +22,7 @@ pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<(
         _ => return Ok(()),
     };
     // The catalog has a replica on every node, and does not wait for each of them.
-    if call.spec.latency != LatencyKind::Write && !transaction::is_commit(call) {
+    if !matches!(call.spec.latency, LatencyKind::Write | LatencyKind::Read) && !transaction::is_commit(call) {
         return Ok(());
     }
     let mut context = call.context.clone();
@@ -42,6 +43,7 @@ pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<(
 fn written(call: &Call<'_>) -> Result<Vec<Namespace>> {
     match call.spec.name {
         "bulkWrite" => bulk_write::namespaces(call),
+        "aggregate" => Ok(Vec::from_iter(aggregate::output(call))),
         _ if transaction::is_commit(call) => call.state.backend.committed_namespaces(&call.context),
         _ => call.namespace().map(|namespace| vec![series_of(&namespace).unwrap_or(namespace)]),
     }

@@ -75,7 +75,7 @@ impl BrowserRequest {
     pub fn new(state: Arc<WireState>, peer: SocketAddr, server: IpAddr) -> Result<BrowserRequest> {
         let limit = state.settings.connections_max;
         let Some(client) = state.clients.register(peer, server, limit) else {
-            state.metrics.connections_rejected.add(1);
+            state.note_refusal(peer);
             let message = format!(
                 "This node has {limit} open connections, the maximum. Use the console of another node."
             );

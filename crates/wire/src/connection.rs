@@ -120,10 +120,16 @@ impl Connection {
         }
     }
 
-    /// Refuses the first request of a client that this node cannot serve, so that its driver shows the reason.
+    /// Refuses the first request of a client that this node cannot serve, so that it shows the reason.
+    ///
+    /// A driver that supports backpressure gets no reply. It takes a closed connection for overload, and retries later. After any error
+    /// reply to its handshake, it would give up the node and all its open connections (`docs/decisions/088-refusing-connections.md`).
     pub(crate) async fn turn_away(&mut self, error: &Error) -> Result<(), CloseReason> {
         let Some(message) = self.read_message().await? else { return Ok(()) };
         let header = Header::parse(&message).map_err(|error| CloseReason::Protocol(error.to_string()))?;
+        if supports_backpressure(header, &message) {
+            return Ok(());
+        }
         if header.opcode == OP_QUERY {
             let body = Reply::from_error(error, &[]).into_body();
             return self.write(message::encode_op_reply(&body, 1, header.request_id, false)).await;
@@ -412,6 +418,20 @@ async fn wait_for_disconnect(stream: &mut Stream, buffer: &mut BytesMut, ahead: 
             return;
         }
     }
+}
+
+/// Whether a message is the handshake of a driver that supports backpressure. A handshake is small, and never compressed.
+fn supports_backpressure(header: Header, message: &Bytes) -> bool {
+    let request = match header.opcode {
+        _ if header.length > SERVED_BYTES_MAX => None,
+        OP_MSG => message::parse_op_msg(message).ok(),
+        OP_QUERY => {
+            let query = message::parse_op_query(message).ok();
+            query.and_then(|query| command::legacy_handshake(query).ok()).map(|(_, request)| request)
+        }
+        _ => None,
+    };
+    request.is_some_and(|request| request.body.as_raw().get("backpressure").is_some())
 }
 
 /// Replies to the handshake are never compressed.

@@ -20,6 +20,7 @@ use crate::call::{Call, Control, HELP, OpCounter, Run, Spec, transaction};
 use crate::clients::Client;
 use crate::collection_uuid;
 use crate::command;
+use crate::command::reads::aggregate;
 use crate::command::writes::batch::refused_write;
 use crate::command::writes::{bulk_write, config_writes};
 use crate::fail_point::Fault;
@@ -113,7 +114,8 @@ pub(crate) async fn run(
     if state.profiler.may_concern(elapsed) && spec.latency != LatencyKind::None {
         let plans = offload.plan_statistics();
         let namespace = namespace(request.body.as_raw());
-        let ended = Ended { client, name: spec.name, namespace, request, reply, elapsed, plans };
+        let (name, latency) = (spec.name, spec.latency);
+        let ended = Ended { client, name, latency, namespace, request, reply, elapsed, plans };
         state.profiler.observe(&ended, state.clock.as_ref(), state.entropy.as_ref(), state.settings.memory);
     }
     outcome
@@ -182,7 +184,7 @@ async fn execute<'r>(
     renew();
     if call.is_in_transaction()
         && spec.transactional
-        && !result.as_ref().is_ok_and(|reply| !reply.effects.has_write_errors)
+        && !result.as_ref().is_ok_and(|reply| reply.effects.write_error.is_none())
     {
         // The router has not seen the statements that were refused here.
         state.backend.fail_transaction(&call.context);
@@ -322,7 +324,8 @@ async fn with_write_concern_error(
         return reply;
     }
     // Only the commit of a transaction writes anything.
-    if !call.spec.writes || call.is_in_transaction() && !transaction::is_commit(call) {
+    let writes = call.spec.writes || aggregate::output(call).is_some();
+    if !writes || call.is_in_transaction() && !transaction::is_commit(call) {
         return reply;
     }
     let default = match call.write_concern {
@@ -375,7 +378,7 @@ fn count_error(state: &WireState, client: &Client, spec: Option<&Spec>, request:
 
 /// Adds the documents and the write errors of a reply to the metrics.
 fn count_documents(state: &WireState, spec: &Spec, effects: &Effects) {
-    if effects.has_write_errors {
+    if effects.write_error.is_some() {
         state.metrics.write_errors.add(1);
     }
     let documents = &state.metrics.documents;

@@ -74,8 +74,7 @@ async fn accept(
     // Fails if the client has disconnected.
     let Ok(server) = stream.local_addr() else { return };
     let Some(client) = state.clients.register(peer, server.ip(), state.settings.connections_max) else {
-        state.metrics.connections_rejected.add(1);
-        warn!(%peer, limit = state.settings.connections_max, "connection refused: too many connections");
+        state.note_refusal(peer);
         if let Ok(place) = Arc::clone(refusals).try_acquire_owned() {
             let client = Arc::new(Client::new(0, peer, server.ip()));
             tasks.spawn(turn_away(Arc::clone(state), stream, client, place));
@@ -85,7 +84,7 @@ async fn accept(
     tasks.spawn(run(Arc::clone(state), client, stream));
 }
 
-/// Tells a client that there are too many connections.
+/// Ends a connection beyond the limit. See [`Connection::turn_away`].
 async fn turn_away(
     state: Arc<WireState>,
     stream: TcpStream,
@@ -93,8 +92,9 @@ async fn turn_away(
     _place: OwnedSemaphorePermit,
 ) {
     let message = format!(
-        "this node has {} open connections, the maximum: close some, or start the node with a larger --max-connections",
-        state.settings.connections_max
+        "this node has {} open connections, the maximum: {}",
+        state.settings.connections_max,
+        state.settings.connections_advice()
     );
     let error = Error::new(Code::HOST_UNREACHABLE, message);
     let refuse = async {

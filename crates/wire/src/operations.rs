@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::user_digest;
+use access::{ActionSet, Target, actions, user_digest};
 use base::{MonoTime, NodeId, Result, SessionId};
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, Document, doc};
@@ -112,8 +112,29 @@ impl ClientOperations for WireState {
         Box::pin(query_statistics::rows(self, cx, seconds))
     }
 
+    fn may_read(&self, cx: &OperationContext, namespace: &str) -> bool {
+        const FIND: ActionSet = actions("find");
+        if !self.settings.authorization {
+            return true;
+        }
+        let (Some(roles), Some((database, collection))) = (&cx.roles, namespace.split_once('.')) else {
+            return false;
+        };
+        access::roles::privileges(&self.backend.access(), &**roles)
+            .allow(Target::Collection(database, collection), FIND)
+    }
+
     fn status(&self) -> Document {
-        doc! { "transactions": server_status::transactions(self) }
+        let mut status = doc! { "transactions": server_status::transactions(self) };
+        if let Some(duration) = self.refusals.duration(self.clock.monotonic()) {
+            let refusing = doc! {
+                "seconds": long(duration.as_secs()),
+                "limit": long(self.settings.connections_max as u64),
+                "advice": self.settings.connections_advice(),
+            };
+            status.insert(router::REFUSALS, refusing);
+        }
+        status
     }
 }
 

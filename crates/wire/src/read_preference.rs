@@ -39,7 +39,8 @@ pub(crate) fn parse(document: RawDoc<'_>) -> Result<ReadPreference> {
         staleness_max: staleness(&fields)?,
         ..ReadPreference::default()
     };
-    if mode == ReadMode::Primary && (!preference.tags.is_empty() || preference.staleness_max.is_some()) {
+    let has_tags = preference.tags.len() > 1 || preference.tags.iter().any(|set| !set.is_empty());
+    if mode == ReadMode::Primary && (has_tags || preference.staleness_max.is_some()) {
         let message = "mode 'primary' cannot be combined with tags or maxStalenessSeconds";
         return Err(Error::bad_value(message));
     }
@@ -56,8 +57,8 @@ fn staleness(fields: &Fields<'_>) -> Result<Option<Duration>> {
     };
     match u64::try_from(seconds) {
         Ok(limit) if seconds >= STALENESS_SECONDS_MIN => Ok(Some(Duration::from_secs(limit))),
-        // Drivers send -1 for "no limit".
-        Err(_) if seconds == -1 => Ok(None),
+        // "No limit" is -1 in drivers, and 0 in MongoDB's servers.
+        _ if matches!(seconds, -1 | 0) => Ok(None),
         _ => Err(Error::new(
             Code::MAX_STALENESS_OUT_OF_RANGE,
             format!("maxStalenessSeconds must be at least {STALENESS_SECONDS_MIN}, actual value {seconds}"),

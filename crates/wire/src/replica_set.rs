@@ -147,6 +147,11 @@ pub(crate) struct Topology {
 pub(crate) struct Topologies(Mutex<Topology>);
 
 impl Topologies {
+    /// Whether the latest one is a replica set.
+    pub(crate) fn has_set(&self) -> bool {
+        self.0.lock().set.is_some()
+    }
+
     /// The topology with the set that `current` returns. It is called under a lock, so a later counter never has an older set.
     pub(crate) fn update(&self, current: impl FnOnce() -> Option<ReplicaSet>) -> Topology {
         let mut latest = self.0.lock();

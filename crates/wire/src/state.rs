@@ -3,8 +3,8 @@
 //!
 //! `server` creates it, and calls [`WireState::stop`] to shut down. No lock in this module is held across an await.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use access::Authority;
 use access::audit::AuditLog;
@@ -15,6 +15,7 @@ use bson::oid::ObjectId;
 use catalog::SettingChange;
 use router::{Backend, ExpiryMetrics, TransactionMetrics};
 use tokio::sync::watch;
+use tracing::warn;
 
 use crate::clients::{Client, Clients};
 use crate::cursor_sessions::CursorSessions;
@@ -23,6 +24,7 @@ use crate::fail_point::FailPoints;
 use crate::history::History;
 use crate::metrics::{CommandCounts, Metrics};
 use crate::profiler::Profiler;
+use crate::refusals::Refusals;
 use crate::replica_set::{OwnNode, ReplicaSet, Topologies, Topology};
 use crate::settings::Followed;
 use crate::usage::Usage;
@@ -32,6 +34,8 @@ use crate::usage::Usage;
 pub struct Settings {
     /// Most simultaneous connections.
     pub connections_max: usize,
+    /// Whether the limit of open files has lowered `connections_max`.
+    pub lacks_files: bool,
     /// Whether `configureFailPoint` exists. For tests only.
     pub test_commands: bool,
     /// The memory for this node's clients.
@@ -48,10 +52,23 @@ pub struct Settings {
     pub node: Option<OwnNode>,
 }
 
+impl Settings {
+    /// What the operator can do about too many connections, as the rest of a sentence.
+    pub(crate) fn connections_advice(&self) -> &'static str {
+        match self.lacks_files {
+            true => {
+                "close some, or raise the node's limit of open files (`ulimit -n`, or LimitNOFILE= of a systemd unit)"
+            }
+            false => "close some, or start the node with a larger --max-connections",
+        }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
             connections_max: base::limits::CONNECTIONS_MAX,
+            lacks_files: false,
             test_commands: false,
             memory: MemoryBudget::default(),
             tls: None,
@@ -78,6 +95,7 @@ pub struct WireState {
     /// The settings of the cluster that this node follows.
     pub(crate) followed: Followed,
     pub(crate) clients: Clients,
+    pub(crate) refusals: Refusals,
     pub(crate) cursor_sessions: CursorSessions,
     /// The recent failures to sign in.
     pub(crate) throttle: Throttle,
@@ -85,7 +103,6 @@ pub struct WireState {
     pub(crate) process_id: ObjectId,
     pub(crate) started: MonoTime,
     topologies: Topologies,
-    object_ids: ObjectIds,
     stopping: watch::Sender<bool>,
 }
 
@@ -99,11 +116,12 @@ impl WireState {
         entropy: Arc<dyn Entropy>,
         settings: Settings,
     ) -> WireState {
-        let object_ids = ObjectIds::new(entropy.as_ref());
+        let [s0, s1, s2, s3] = Timestamp::from_millis(clock.wall_ms()).seconds.to_be_bytes();
+        let [a, b, c, d, e, f, g, h] = entropy.next_u64().to_be_bytes();
         let mut metrics = Metrics::default();
         metrics.commands.resize_with(commands, CommandCounts::default);
         WireState {
-            process_id: object_ids.next(clock.wall_ms()),
+            process_id: ObjectId::from_bytes([s0, s1, s2, s3, a, b, c, d, e, f, g, h]),
             started: clock.monotonic(),
             backend,
             facts,
@@ -117,10 +135,10 @@ impl WireState {
             history: History::default(),
             followed: Followed::default(),
             clients: Clients::default(),
+            refusals: Refusals::default(),
             cursor_sessions: CursorSessions::default(),
             throttle: Throttle::default(),
             topologies: Topologies::default(),
-            object_ids,
             stopping: watch::Sender::new(false),
         }
     }
@@ -138,6 +156,16 @@ impl WireState {
     /// Most simultaneous connections.
     pub fn connections_max(&self) -> usize {
         self.settings.connections_max
+    }
+
+    /// Counts and logs a connection that is refused because there are too many.
+    pub(crate) fn note_refusal(&self, peer: SocketAddr) {
+        self.metrics.connections_rejected.add(1);
+        if self.refusals.note(self.clock.monotonic()) {
+            let (limit, refused) = (self.settings.connections_max, self.metrics.connections_rejected.get());
+            let advice = self.settings.connections_advice();
+            warn!(%peer, limit, refused, "connection refused: too many connections; {advice}");
+        }
     }
 
     /// The memory for this node's clients.
@@ -192,6 +220,11 @@ impl WireState {
         self.topology().set.is_some()
     }
 
+    /// The same as of the last `hello`, which is cheap to ask.
+    pub(crate) fn has_shown_replica_set(&self) -> bool {
+        self.topologies.has_set()
+    }
+
     /// Whether the node was started as `mongod`.
     pub(crate) fn is_mongod(&self) -> bool {
         self.settings.node.as_ref().is_some_and(|node| node.is_mongod)
@@ -232,11 +265,6 @@ impl WireState {
         client.authority.current(&access, signed_in, client.peer.ip(), client.server_address)
     }
 
-    /// A new `_id`.
-    pub(crate) fn new_object_id(&self) -> ObjectId {
-        self.object_ids.next(self.clock.wall_ms())
-    }
-
     /// A new timestamp, later than all earlier ones.
     pub(crate) fn new_timestamp(&self) -> Timestamp {
         self.backend.operation_time()
@@ -253,24 +281,4 @@ impl WireState {
 pub(crate) async fn stop_requested(stopping: &mut watch::Receiver<bool>) {
     // An error means that the state was dropped, which also ends the node.
     drop(stopping.wait_for(|stopping| *stopping).await);
-}
-
-/// Generates object ids from the time in seconds, five random bytes of this process, and a counter.
-struct ObjectIds {
-    process: [u8; 5],
-    counter: AtomicU64,
-}
-
-impl ObjectIds {
-    fn new(entropy: &dyn Entropy) -> ObjectIds {
-        let [a, b, c, d, e, ..] = entropy.next_u64().to_be_bytes();
-        ObjectIds { process: [a, b, c, d, e], counter: AtomicU64::new(entropy.next_u64()) }
-    }
-
-    fn next(&self, wall_ms: i64) -> ObjectId {
-        let [.., s0, s1, s2, s3] = (wall_ms.max(0) / 1000).to_be_bytes();
-        let [p0, p1, p2, p3, p4] = self.process;
-        let [.., c0, c1, c2] = self.counter.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        ObjectId::from_bytes([s0, s1, s2, s3, p0, p1, p2, p3, p4, c0, c1, c2])
-    }
 }

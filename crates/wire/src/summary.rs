@@ -11,7 +11,7 @@ use protocol::message::Sequence;
 use crate::clients::Client;
 
 /// Longest command that is shown as a document. A longer one is shown as a truncated text.
-const SHOWN_BYTES_MAX: usize = 1024;
+pub(crate) const SHOWN_BYTES_MAX: usize = 1024;
 /// The commands that contain secrets. Only their names are shown.
 const SECRET: &[&str] = &["authenticate", "createUser", "saslContinue", "saslStart", "updateUser"];
 /// The field of a listed operation with its example.
@@ -55,7 +55,12 @@ pub(crate) fn shown(name: &str, body: RawDoc<'_>) -> Document {
     if is_secret(name) {
         return doc! { name: 1 };
     }
-    if body.bytes().len() > SHOWN_BYTES_MAX {
+    shown_within(body, SHOWN_BYTES_MAX)
+}
+
+/// A command or a statement as a document if it has at most `bytes_max`, and otherwise as a truncated text.
+pub(crate) fn shown_within(body: RawDoc<'_>, bytes_max: usize) -> Document {
+    if body.bytes().len() > bytes_max {
         // Clients find their own operations by the comment.
         let kept = body.iter().filter(|(name, value)| {
             *name == "comment" && value.as_str().is_some_and(|text| text.len() <= SHOWN_BYTES_MAX)

@@ -50,10 +50,14 @@ impl Options {
     /// Parses a document. `None` for binary comparison. Errors are MongoDB's: 40414 without a locale, 40415 for an unknown
     /// field, `TypeMismatch` (14), `BadValue` (2), and `IncompatibleCollationVersion` (161).
     pub(super) fn parse(document: DocRef<'_>) -> Result<Option<Options>> {
-        let Some(locale) = find_locale(document)? else {
-            // The other options have no effect, but must be valid.
-            let any = Locale::find("en")?.ok_or_else(|| invalid_locale(document))?;
-            return Options::of(any).with(document).map(|_| None);
+        let locale = match find_locale(document) {
+            Ok(Some(locale)) => locale,
+            // The errors of the fields come first, also if they have no effect.
+            other => {
+                let any = Locale::find("en")?.ok_or_else(|| invalid_locale(document))?;
+                Options::of(any).with(document)?;
+                return other.map(|_| None);
+            }
         };
         let options = Options::of(locale).with(document)?;
         options.check(document)?;
@@ -84,7 +88,9 @@ impl Options {
                 continue;
             }
             match name {
-                "locale" => {}
+                "locale" => {
+                    text(name, &value)?;
+                }
                 "caseLevel" => self.case_level = flag(name, &value)?,
                 "caseFirst" => {
                     self.case_first = match text(name, &value)? {

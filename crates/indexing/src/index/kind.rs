@@ -268,7 +268,13 @@ pub(super) fn cannot(message: impl Into<String>) -> Error {
 }
 
 fn no_plan(reason: &str) -> Error {
-    let message = format!("error processing query: planner returned error :: caused by :: {reason}");
+    no_plan_for("", reason)
+}
+
+/// The same, after the condition that lacks an index.
+fn no_plan_for(condition: &str, reason: &str) -> Error {
+    let message =
+        format!("error processing query: {condition}planner returned error :: caused by :: {reason}");
     Error::new(Code::NO_QUERY_EXECUTION_PLANS, message)
 }
 

@@ -1,6 +1,7 @@
 //! What every command needs besides its data: the query threads, the clock, and the end of sessions.
 
 use base::{SessionId, Timestamp, UserId};
+use bson::oid::ObjectId;
 use futures::future::BoxFuture;
 
 use crate::Router;
@@ -14,6 +15,8 @@ pub trait ExecutionBackend: Send + Sync + 'static {
     fn offload<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, ()>;
     /// A timestamp for an operation that ends now. It increases with every call.
     fn operation_time(&self) -> Timestamp;
+    /// A new `_id`, which sorts after the earlier ones.
+    fn new_object_id(&self) -> ObjectId;
     /// Advances the clock to a time that a client has received from another node.
     fn observe_cluster_time(&self, time: Timestamp);
     /// How deeply documents and commands may nest in this cluster.
@@ -39,6 +42,10 @@ impl ExecutionBackend for Router {
 
     fn operation_time(&self) -> Timestamp {
         self.cluster.clock.tick()
+    }
+
+    fn new_object_id(&self) -> ObjectId {
+        self.cluster.new_object_id()
     }
 
     fn observe_cluster_time(&self, time: Timestamp) {

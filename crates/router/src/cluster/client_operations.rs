@@ -4,6 +4,7 @@
 //! A node knows only the operations of its own clients, including what other nodes execute for them. `wire` lists and
 //! cancels them through [`ClientOperations`]. Cancelling an operation also cancels its requests to other nodes.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Weak;
@@ -17,12 +18,15 @@ use futures::future::{BoxFuture, join_all};
 use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::catalog::unanswered;
+use crate::command::config_database::PROFILE_FULL_COMMAND;
 use crate::peer::{ClientRequest, PeerReply, PeerRequest};
 
 /// How long other nodes may take to reply.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The field of a reply with its documents.
 const OPERATIONS: &str = "operations";
+/// The field of [`ClientOperations::status`] while the node refuses connections: `{seconds, limit, advice}`.
+pub const REFUSALS: &str = "refusesConnections";
 
 /// The operations of one node's clients.
 pub trait ClientOperations: Send + Sync + 'static {
@@ -32,6 +36,11 @@ pub trait ClientOperations: Send + Sync + 'static {
     /// The fields about its clients in the node's status.
     fn status(&self) -> Document {
         Document::new()
+    }
+
+    /// Whether the client of an operation may read the collection with this full name.
+    fn may_read(&self, _cx: &OperationContext, _namespace: &str) -> bool {
+        false
     }
 
     /// The rows of `$queryStats`, for the clients of all nodes.
@@ -135,7 +144,34 @@ impl Cluster {
 
     /// Executes a request of another node.
     pub(crate) fn serve_client_operations(&self, request: &ClientRequest) -> Document {
-        doc! { OPERATIONS: self.client_operations_here(request) }
+        let mut listed = self.client_operations_here(request);
+        // An older node would show the field to every reader.
+        if matches!(request, ClientRequest::ListProfile(_)) && !self.has(Feature::ProfiledStatements) {
+            listed.iter_mut().for_each(|entry| drop(entry.remove(PROFILE_FULL_COMMAND)));
+        }
+        doc! { OPERATIONS: listed }
+    }
+
+    /// What the profilers of all nodes have recorded for a database, in the order of time, as the client of `cx` may see it.
+    pub(crate) async fn profile_entries(
+        &self,
+        cx: &OperationContext,
+        database: &str,
+    ) -> Result<Vec<Document>> {
+        let mut entries =
+            self.client_operations(None, ClientRequest::ListProfile(database.to_owned())).await?;
+        entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
+        let (clients, mut readable) = (self.clients.get().and_then(Weak::upgrade), BTreeMap::new());
+        let may_read =
+            |namespace: &String| clients.as_ref().is_some_and(|clients| clients.may_read(cx, namespace));
+        for entry in &mut entries {
+            let Some(full) = entry.remove(PROFILE_FULL_COMMAND) else { continue };
+            let namespace = entry.get_str("ns").unwrap_or_default().to_owned();
+            if *readable.entry(namespace).or_insert_with_key(may_read) {
+                entry.insert("command", full);
+            }
+        }
+        Ok(entries)
     }
 }
 

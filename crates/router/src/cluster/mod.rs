@@ -13,6 +13,7 @@ pub(crate) mod large_transactions;
 pub(crate) mod leadership;
 pub(crate) mod members;
 mod query_threads;
+mod object_ids;
 mod read_at;
 pub(crate) mod resolve;
 pub(crate) mod retry;
@@ -30,7 +31,6 @@ use base::{
     BootId, Code, Entropy, Error, HybridClock, LogIndex, MemoryBudget, NodeId, RequestId, Result, ShardId,
     SpillArea,
 };
-use bson::Bson;
 use document::{EvalContext, Variables};
 use query::Failure;
 use query::read::{ReadRequest, ReadSpec};
@@ -106,15 +106,6 @@ impl Cluster {
                 Err(PeerFailure::Refused { error, primary: None })
             }
         }
-    }
-
-    /// An ObjectId as the BSON specification describes it: seconds, then random bytes.
-    pub(crate) fn new_object_id(&self) -> Bson {
-        let mut bytes = [0; 12];
-        let seconds = u32::try_from(self.clock.wall_ms().max(0) / 1000).unwrap_or(u32::MAX);
-        bytes[..4].copy_from_slice(&seconds.to_be_bytes());
-        bytes[4..].copy_from_slice(&self.entropy.next_u64().to_be_bytes());
-        Bson::ObjectId(bson::oid::ObjectId::from_bytes(bytes))
     }
 
     /// Sixteen random bytes marked as a version 4 UUID (RFC 9562, section 5.4).

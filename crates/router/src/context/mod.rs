@@ -35,6 +35,9 @@ pub enum ReadMode {
     SecondaryPreferred,
     /// The replica that is closest to the router.
     Nearest,
+    /// The driver has chosen this node as a member of a replica set, so it must answer: with its own replica in any role, or else
+    /// with another one. Tags only say which to prefer.
+    Member,
 }
 
 /// What a read requires of the replica that executes it (`$readPreference`, `readConcern`).

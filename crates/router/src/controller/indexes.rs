@@ -9,6 +9,7 @@ mod unique_ids;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::versions::Feature;
 use base::{Code, CollectionId, Error, IndexId, Namespace, Result};
 use catalog::{
     Catalog, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, Reply, key_document,
@@ -77,7 +78,10 @@ impl Indexes {
             let command = |catalog: &Catalog| {
                 let record = catalog.collection(collection);
                 let record = record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, "ns not found"))?;
-                let (drops_seen, indexes) = (record.index_drops, indexes.to_vec());
+                let (drops_seen, mut indexes) = (record.index_drops, indexes.to_vec());
+                if !catalog.has(Feature::ListedIndexOptions) {
+                    indexes.iter_mut().for_each(|index| index.options.listed = None);
+                }
                 Ok(Command::AddIndexes { collection, drops_seen, indexes })
             };
             match self.cluster.change_seen_catalog(&command).await {

@@ -14,12 +14,12 @@ use document::Collation;
 use query::read::Hint;
 use storage::Direction;
 
+use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::name_of;
 use crate::command::config_database::{PROFILE_COLLECTION, VIEWS_COLLECTION, number_of_hash};
 use crate::controller::Status;
 use crate::shard_client::ShardClient;
-use crate::{ClientRequest, OperationContext};
 
 /// Makes the documents of these collections.
 pub(crate) struct CatalogViews {
@@ -35,14 +35,6 @@ impl CatalogViews {
         status: &Arc<Status>,
     ) -> CatalogViews {
         CatalogViews { cluster: Arc::clone(cluster), client: Arc::clone(client), status: Arc::clone(status) }
-    }
-
-    /// What the profilers of all nodes have recorded for a database, in the order of time.
-    async fn profile_entries(&self, database: &str) -> Result<Vec<Document>> {
-        let request = ClientRequest::ListProfile(database.to_owned());
-        let mut entries = self.cluster.client_operations(None, request).await?;
-        entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
-        Ok(entries)
     }
 
     /// Like [`CatalogViews::documents`], in the direction of a `$natural` hint.
@@ -66,7 +58,7 @@ impl CatalogViews {
         namespace: &Namespace,
     ) -> Result<Vec<Document>> {
         if namespace.collection == PROFILE_COLLECTION {
-            return self.profile_entries(&namespace.database).await;
+            return self.cluster.profile_entries(cx, &namespace.database).await;
         }
         let catalog = self.cluster.catalog_to_read(cx).await?;
         Ok(match namespace.collection.as_str() {

@@ -87,6 +87,11 @@ impl ShardClient {
             ReadMode::Primary => vec![Choice::Primary],
             ReadMode::Secondary => secondaries,
             ReadMode::Nearest => allowed.into_iter().map(Choice::Replica).collect(),
+            ReadMode::Member => {
+                let mut nodes = self.allowed_nodes(&[], placement);
+                nodes.sort_by_key(|node| (*node != self.cluster.node, !allowed.contains(node)));
+                nodes.into_iter().map(Choice::Replica).collect()
+            }
             ReadMode::PrimaryPreferred if primary.is_some() => [vec![Choice::Primary], secondaries].concat(),
             ReadMode::PrimaryPreferred | ReadMode::SecondaryPreferred => {
                 [secondaries, vec![Choice::Primary]].concat()
@@ -206,7 +211,7 @@ fn unsatisfied(cx: &OperationContext) -> Error {
         ReadMode::PrimaryPreferred => "primaryPreferred",
         ReadMode::Secondary => "secondary",
         ReadMode::SecondaryPreferred => "secondaryPreferred",
-        ReadMode::Nearest => "nearest",
+        ReadMode::Nearest | ReadMode::Member => "nearest",
     };
     let message = format!("Could not find a replica that matches read preference {{ mode: \"{mode}\" }}");
     Error::new(Code::FAILED_TO_SATISFY_READ_PREFERENCE, message)

@@ -213,7 +213,7 @@ impl ShardService {
                 if let Some(series) = series {
                     time_series::check_update(series, statement, &update, multi)?;
                 }
-                let upsert = statement.upsert.then(|| self.cluster.new_object_id());
+                let upsert = statement.upsert.then(|| self.cluster.upsert_id(statement));
                 WriteOp::Update { candidates, filter, update, upsert, multi, return_document }
             }
             _ => WriteOp::Delete { candidates, filter, multi, return_document },

@@ -257,6 +257,7 @@ pub(crate) fn set(filter: Document, update: Document) -> UpdateStatement {
         upsert: false,
         array_filters: vec![],
         constants: None,
+        new_id: None,
     }
 }
 

@@ -119,6 +119,7 @@ fn updates() -> Vec<WriteStatement> {
         upsert: target.limit.is_some(),
         array_filters: vec![document()],
         constants: target.limit.map(|_| document()),
+        new_id: None,
         target,
         update,
     };

@@ -49,6 +49,7 @@ impl Foundation {
         let wire_settings = wire::Settings {
             node: Some(node),
             connections_max: self.settings.max_connections.min(self.files.clients),
+            lacks_files: self.files.clients < self.settings.max_connections,
             test_commands: self.settings.test_commands,
             authorization: self.settings.auth,
             cluster_secret: cluster_secret(host, self.entropy.as_ref()),

@@ -23,7 +23,7 @@ use document::value::RawElement;
 use document::{ArrayRef, Collation, DocBuf, DocRef, EvalContext, Kind, RawDoc, Value, Variables};
 use protocol::message::{Request, Sequence, batch_size_error};
 use protocol::value::is_truthy;
-use router::command::{Hint, OperationContext, ReadPreference};
+use router::command::{Hint, OperationContext, ReadMode, ReadPreference};
 use router::offload::Offload;
 use router::read_time::{Cutoff, ReadAt};
 
@@ -364,7 +364,15 @@ impl<'a> Call<'a> {
     /// Linearizable reads go to the primary, whatever the read preference says.
     fn read_preference(&mut self) -> Result<()> {
         let Some(given) = self.common("$readPreference") else { return Ok(()) };
-        let preference = read_preference::parse(given.as_raw())?;
+        let mut preference = read_preference::parse(given.as_raw())?;
+        if !matches!(preference.mode, ReadMode::Primary | ReadMode::PrimaryPreferred) {
+            if self.state.has_shown_replica_set() {
+                preference.mode = ReadMode::Member;
+            } else if self.state.is_mongod() {
+                // Drivers would not send it to a single server, but this one says that it is a router.
+                preference = ReadPreference::default();
+            }
+        }
         if !self.linearizable {
             let ReadPreference { causal, cutoff, .. } = self.context.reads;
             self.context.reads = ReadPreference { causal, cutoff, ..preference };

@@ -8,7 +8,7 @@ mod cluster;
 mod collections;
 pub(crate) mod diagnostics;
 mod indexes;
-mod reads;
+pub(crate) mod reads;
 mod sessions;
 mod users;
 mod backups;

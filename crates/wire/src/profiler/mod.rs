@@ -5,10 +5,11 @@
 //! databases are profiled. Each node keeps the entries of its own clients, and `router` collects them when a client reads
 //! `system.profile`.
 //!
-//! Always holds: entries contain commands as clients sent them, and only who may read `system.profile` sees them. The
-//! log contains the names of fields, but no values except comments. Neither contains passwords.
+//! Always holds: only who may read `system.profile` sees entries, and only who may also read the collection sees the values of updates
+//! and deletes. The log contains the names of fields, but no values except comments. Neither contains passwords.
 
 mod config;
+mod describe;
 mod entries;
 mod errors;
 pub(crate) mod shape_totals;
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::{Clock, Entropy, MemoryBudget, Timestamp};
-use bson::{Bson, Document, doc};
+use bson::Document;
 use catalog::Settings;
 use document::display::show_value;
 use document::{DocRef, EvalContext, RawDoc, Value};
@@ -37,7 +38,7 @@ use self::errors::ErrorStatistics;
 use self::shape_statistics::ShapeStatistics;
 use self::slow_queries::SlowQueries;
 use crate::clients::Client;
-use crate::summary::{effective_users, kind, shown};
+use crate::metrics::LatencyKind;
 
 /// See the module's comment.
 pub(crate) struct Profiler {
@@ -57,6 +58,7 @@ pub(crate) struct Ended<'a> {
     pub(crate) client: &'a Client,
     /// The name of the command.
     pub(crate) name: &'static str,
+    pub(crate) latency: LatencyKind,
     /// Its database, and its collection if it has one.
     pub(crate) namespace: String,
     pub(crate) request: &'a Request,
@@ -93,8 +95,12 @@ impl Profiler {
 
     /// Whether a command that took this long may have to be recorded or logged.
     pub(crate) fn may_concern(&self, elapsed: Duration) -> bool {
-        elapsed.as_micros() >= u128::from(self.slow_us.load(Ordering::Relaxed))
-            || self.concerns_all.load(Ordering::Relaxed)
+        elapsed.as_micros() >= u128::from(self.slow_us.load(Ordering::Relaxed)) || self.concerns_all()
+    }
+
+    /// Whether commands of any duration may have to be recorded.
+    pub(crate) fn concerns_all(&self) -> bool {
+        self.concerns_all.load(Ordering::Relaxed)
     }
 
     /// From this duration on, in milliseconds, an operation is slow.
@@ -127,25 +133,37 @@ impl Profiler {
         };
         let of_database = config.database(database);
         let is_slow = ended.elapsed.as_micros() >= u128::from(config.slow_us());
-        let mut entry = None;
-        let is_selected = match &of_database.filter {
-            Some(filter) => {
-                let context = EvalContext::new(now(clock), Timestamp::default());
-                let entry = entry.insert(describe(clock, ended));
-                // A filter that cannot be evaluated selects nothing.
-                filter.parsed.matches(DocRef::Tree(entry), &context).unwrap_or(false)
+        let is_selected = of_database.filter.is_none() && is_slow && is_sampled(entropy, config.sample_rate);
+        let mut is_logged = is_selected;
+        if of_database.filter.is_some() || of_database.level == 2 || (of_database.level == 1 && is_selected) {
+            let context = EvalContext::new(now(clock), Timestamp::default());
+            // Only the first entry has the time that has made the command slow.
+            let count = if of_database.filter.is_none() && of_database.level == 1 { 1 } else { usize::MAX };
+            for entry in describe::entries(ended, now(clock)).take(count) {
+                // A filter that cannot be evaluated selects nothing. It must not tell values to the user who has set it.
+                let is_selected = of_database.filter.as_ref().map_or(is_selected, |filter| {
+                    filter.parsed.matches(DocRef::Tree(&entry.public), &context).unwrap_or(false)
+                });
+                is_logged |= is_selected;
+                if (of_database.level == 2 || (of_database.level == 1 && is_selected)) && is_about_data(ended)
+                {
+                    self.entries.lock().add(memory, database, &entry.into_document());
+                }
             }
-            None => is_slow && is_sampled(entropy, config.sample_rate),
-        };
-        if is_selected {
+        }
+        if is_logged {
             log(ended);
             self.slow_queries.record(ended, clock.monotonic());
         }
-        if of_database.level == 2 || (of_database.level == 1 && is_selected) {
-            let entry = entry.unwrap_or_else(|| describe(clock, ended));
-            self.entries.lock().add(memory, database, &entry);
-        }
     }
+}
+
+/// Whether `system.profile` has such commands. As in MongoDB, it lacks `ping`, `listCollections`, `profile` itself and the like.
+fn is_about_data(ended: &Ended<'_>) -> bool {
+    let names_collection = ended.namespace.split_once('.').is_some_and(|(_, rest)| rest != "$cmd");
+    names_collection
+        || ended.latency != LatencyKind::Command
+        || matches!(ended.name, "dbStats" | "dropDatabase" | "explain")
 }
 
 fn now(clock: &dyn Clock) -> bson::DateTime {
@@ -158,74 +176,8 @@ fn is_sampled(entropy: &dyn Entropy, rate: f64) -> bool {
     rate >= 1.0 || (entropy.below(STEPS) as f64) < rate * STEPS as f64
 }
 
-/// An entry of `system.profile`.
-fn describe(clock: &dyn Clock, ended: &Ended<'_>) -> Document {
-    let Ended { client, name, namespace, request, reply, elapsed, plans } = ended;
-    let body = request.body.as_raw();
-    let mut entry = doc! {
-        "op": kind(name),
-        "ns": namespace,
-        "command": shown(name, body),
-    };
-    entry.extend(plans.iter().flat_map(plan_fields));
-    if let Some(reply) = reply {
-        let effects = reply.effects;
-        let modified = effects.modified;
-        let counts = [
-            ("nreturned", effects.returned),
-            ("ninserted", effects.written.filter(|_| *name == "insert")),
-            ("ndeleted", effects.written.filter(|_| *name == "delete")),
-            ("nMatched", effects.written.filter(|_| modified.is_some())),
-            ("nModified", modified),
-        ];
-        entry.extend(counts.into_iter().filter_map(|(name, count)| Some((name.to_owned(), long(count?)))));
-        entry.insert("responseLength", long(reply.bytes_len() as u64));
-        if let Some(code) = effects.failure {
-            entry.extend(doc! { "ok": 0, "errCode": code.0, "errName": code.name() });
-        }
-    }
-    let users = effective_users(client);
-    let user = match users.first() {
-        Some(Bson::Document(first)) => {
-            format!(
-                "{}@{}",
-                first.get_str("user").unwrap_or_default(),
-                first.get_str("db").unwrap_or_default()
-            )
-        }
-        _ => String::new(),
-    };
-    entry.extend(doc! {
-        "protocol": "op_msg",
-        "millis": long(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)),
-        "ts": now(clock),
-        "client": client.peer.ip().to_string(),
-        "appName": client.application.lock().clone().unwrap_or_default(),
-        "allUsers": users,
-        "user": user,
-    });
-    entry
-}
-
-/// The fields of an entry about its plans. As in MongoDB, `hasSortStage` is never false.
-fn plan_fields(plans: &PlanStatistics) -> Document {
-    let mut fields = doc! {
-        "planSummary": plans.summary(),
-        "keysExamined": long(plans.keys_examined),
-        "docsExamined": long(plans.docs_examined),
-    };
-    if plans.has_sort_stage() {
-        fields.insert("hasSortStage", true);
-    }
-    fields
-}
-
-fn long(number: u64) -> Bson {
-    i32::try_from(number).map_or_else(|_| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX)), Bson::Int32)
-}
-
 fn log(ended: &Ended<'_>) {
-    let Ended { client, name, namespace, request, reply, elapsed, plans } = ended;
+    let Ended { client, name, namespace, request, reply, elapsed, plans, .. } = ended;
     let body: RawDoc<'_> = request.body.as_raw();
     let effects = reply.map(|reply| reply.effects).unwrap_or_default();
     let plans = plans.as_ref();

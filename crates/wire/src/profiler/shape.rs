@@ -14,7 +14,7 @@ use bson::{Document, doc};
 use document::{DocBuf, DocRef, RawDoc, Value};
 use protocol::message::{Request, Sequence};
 
-use self::statements::Statement;
+use self::statements::{Content, Statement};
 use crate::summary::is_secret;
 
 /// The longest shape, in bytes.
@@ -76,6 +76,12 @@ fn is_hidden(name: &[u8]) -> bool {
 /// Whether each element of an array with this name belongs to the shape.
 fn has_clauses(name: &[u8]) -> bool {
     matches!(name, b"pipeline" | b"$and" | b"$or" | b"$nor")
+}
+
+/// The fields of a statement of `update` or `delete`, with placeholders for their values.
+pub(super) fn masked(command: &'static str, fields: RawDoc<'_>) -> Document {
+    Statement { command, database: "", collection: b"", content: Content::Fields(fields), share: (1, 1) }
+        .masked()
 }
 
 /// The shape of a command.

@@ -231,6 +231,10 @@ impl ExecutionBackend for Recorder {
         base::Timestamp { seconds: 1_700_000_000, counter: self.times.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 
+    fn new_object_id(&self) -> bson::oid::ObjectId {
+        bson::oid::ObjectId::from_bytes([1; 12])
+    }
+
     fn observe_cluster_time(&self, _: base::Timestamp) {}
 
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {

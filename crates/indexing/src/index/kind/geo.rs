@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::rings::Rings;
 use super::{
-    IndexKind, Properties, Required, VisitEntry, check_version, count, integer, named, no_plan,
+    IndexKind, Properties, Required, VisitEntry, check_version, count, integer, named, no_plan_for,
     not_measurable, parts,
 };
 use crate::bounds::{Bounds, Interval};
@@ -142,7 +142,11 @@ impl IndexKind for Geo {
         let path = path.to_string();
         let mut fitting = read.indexes.iter().filter_map(|index| fitting_grid(index, &path, near));
         let Some(grid) = fitting.next() else {
-            return Err(no_plan("unable to find index for $geoNear query"));
+            // Parse Server reads `field=NAME ` to create the index.
+            return Err(no_plan_for(
+                &format!("GEONEAR field={path} "),
+                "unable to find index for $geoNear query",
+            ));
         };
         if !near.is_within(&grid) && !fitting.any(|grid| near.is_within(&grid)) {
             return Err(Error::new(

@@ -227,7 +227,7 @@ fn text_fields(paths: &[String], source: DocRef<'_>) -> Result<Option<Arc<TextFi
 fn weights(source: DocRef<'_>) -> Result<Option<BTreeMap<String, u32>>> {
     let document = match source.get("weights") {
         None => return Ok(None),
-        // MongoDB's short form for the weight 1 has no effect if the field is in the key.
+        Some(Value::String(ALL_FIELDS)) => return Ok(Some(BTreeMap::from([(ALL_FIELDS.to_owned(), 1)]))),
         Some(Value::String(_) | Value::Array(_)) => return Err(cannot("'weights' must be an object")),
         Some(Value::Document(document)) => document,
         Some(other) => {

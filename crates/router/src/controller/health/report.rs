@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use replica::{ReplicaHandle, StateMachine};
 
 use super::HealthMonitor;
+use crate::cluster::client_operations::REFUSALS;
 use crate::controller::loads::replica_size;
 use crate::peer::{NodeReport, PrimaryReport};
 
@@ -58,6 +59,7 @@ impl HealthMonitor {
             let disk_full_s = self.disk_space.disk_full_for().map(|duration| duration.as_secs());
             let mut process = (self.describe)();
             process.extend(self.scrub.describe_copies());
+            process.extend(self.cluster.clients_status().into_iter().filter(|(name, _)| name == REFUSALS));
             let waiting = self.disk_space.waiting_for_space();
             if !waiting.is_empty() {
                 process.insert("waitingForSpace", waiting);

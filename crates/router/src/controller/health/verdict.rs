@@ -13,6 +13,7 @@ use bson::{Bson, Document, doc};
 use catalog::CollectionRecord;
 
 use super::{GroupState, Picture, SeenNode, Sightings, damaged_of};
+use crate::cluster::client_operations::REFUSALS;
 use crate::command::BackupStatus;
 
 /// A group without a leader is critical after this time. Elections are much shorter.
@@ -55,6 +56,7 @@ pub(super) fn of(picture: &Picture<'_>, backups: &[BackupStatus], sightings: &mu
         damaged(picture),
         differing(picture, sightings),
         degraded(picture, sightings),
+        refused_connections(picture),
         damaged_backup(backups),
         late_backup(backups),
     ];
@@ -165,6 +167,21 @@ fn differing(picture: &Picture<'_>, sightings: &mut Sightings) -> Option<Problem
         advice: "It takes a majority of three or more copies to tell which one is damaged. Scrub again when these run."
             .to_owned(),
         command: Some("psdb scrub".to_owned()),
+    })
+}
+
+/// Nodes that have recently refused connections of clients.
+fn refused_connections(picture: &Picture<'_>) -> Option<Problem> {
+    let of = |seen: &SeenNode<'_>| seen.report.as_ref().ok()?.process.get_document(REFUSALS).ok().cloned();
+    let nodes = Vec::from_iter(picture.nodes.iter().filter(|seen| of(seen).is_some()));
+    let longest = nodes.iter().filter_map(|seen| of(seen)).max_by_key(|each| each.get_i64("seconds").ok())?;
+    let number = |name| longest.get_i64(name).unwrap_or_default().unsigned_abs();
+    Some(Problem {
+        is_critical: false,
+        what: format!("New connections to {} were refused in the last minute", names(&nodes)),
+        duration: Duration::from_secs(number("seconds")),
+        advice: format!("The limit is {} connections: {}.", number("limit"), longest.get_str("advice").ok()?),
+        command: None,
     })
 }
 

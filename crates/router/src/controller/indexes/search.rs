@@ -4,7 +4,7 @@
 //! Always holds: the catalog has only definitions that their kind has accepted.
 
 use base::{Code, Error, Namespace, Result};
-use bson::{Bson, Document};
+use bson::Document;
 use catalog::{Command, SearchIndexKind, SearchIndexRecord};
 use document::DocRef;
 use document::vector::VectorIndex;
@@ -49,7 +49,7 @@ impl Indexes {
         for (name, kind, definition) in indexes.iter().cloned() {
             check_definition(kind, &definition)?;
             records.push(SearchIndexRecord {
-                id: self.new_search_index_id(),
+                id: self.cluster.new_object_id().to_hex(),
                 name,
                 kind,
                 version: 0,
@@ -57,13 +57,6 @@ impl Indexes {
             });
         }
         Ok(records)
-    }
-
-    fn new_search_index_id(&self) -> String {
-        match self.cluster.new_object_id() {
-            Bson::ObjectId(id) => id.to_hex(),
-            other => other.to_string(),
-        }
     }
 }
 

@@ -150,7 +150,8 @@ fn add_write(
     let update = |spec: UpdateSpec, upsert: bool, constants: Option<DocBuf>| -> Result<WriteStatement> {
         let target = ReadSpec { limit: Some(1), ..ReadSpec::matching(DocBuf::encode(&filter)?) };
         let array_filters = Vec::new();
-        let statement = UpdateStatement { target, update: spec, upsert, array_filters, constants };
+        let statement =
+            UpdateStatement { target, update: spec, upsert, array_filters, constants, new_id: None };
         Ok(WriteStatement::Update(Box::new(statement)))
     };
     let by_operator = |operator: &str, row: Document| -> Result<UpdateSpec> {
@@ -235,7 +236,7 @@ pub(super) fn insert(reads: &Reads, row: Document) -> Result<WriteStatement> {
 
 /// A document with `_id` as its first field, as it is stored. Generates it if it is missing.
 fn with_id_first(reads: &Reads, mut row: Document) -> Document {
-    let id = row.remove("_id").unwrap_or_else(|| reads.cluster.new_object_id());
+    let id = row.remove("_id").unwrap_or_else(|| reads.cluster.new_object_id().into());
     let mut document = doc! { "_id": id };
     document.extend(row);
     document

@@ -89,6 +89,7 @@ impl Writes {
             }
             tried = may_be_done(&outcome).then_some(place.record.id);
         }
+        self.cluster.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let namespace = command.namespace.clone();
         let is_update = |statement: &WriteStatement| matches!(statement, WriteStatement::Update(_));
@@ -139,8 +140,9 @@ impl Writes {
     pub(crate) async fn write_in_transaction(
         &self,
         cx: &OperationContext,
-        command: WriteCommand,
+        mut command: WriteCommand,
     ) -> Result<WriteReply> {
+        self.cluster.assign_upsert_ids(&mut command.statements);
         let create = command.statements.iter().any(WriteStatement::may_insert);
         let namespace = command.namespace.clone();
         match self.execute_in_transaction(cx, &namespace, create, Operation::Write(command)).await? {

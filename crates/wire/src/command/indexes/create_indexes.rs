@@ -9,7 +9,7 @@ use document::number::Number;
 use document::{Collation, DocBuf, DocRef, RawDoc, Value};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use indexing::key_pattern;
+use indexing::{ListedOptions, key_pattern};
 use protocol::reply::Reply;
 use router::command::CreateIndexesCommand;
 
@@ -127,6 +127,7 @@ pub(crate) fn read(document: &DocBuf, ignore_unknown: bool) -> Result<IndexSpec<
     index.options = with_common_options(index.options, &fields)?;
     check_version(fields.value("v"))?;
     index.check(document.as_doc())?;
+    index.options.listed = ListedOptions::of(&index, document.as_doc())?;
     Ok(index)
 }
 

@@ -128,6 +128,22 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<AggregateCommand> {
     })
 }
 
+/// The collection that `$out` or `$merge` writes. `None` for other pipelines and commands, and for `explain`.
+pub(crate) fn output(call: &Call<'_>) -> Option<Namespace> {
+    if call.spec.name != SPEC.name || call.fields.bool("explain") == Some(true) {
+        return None;
+    }
+    let last = call.fields.value("pipeline")?.as_array()?.iter().last()?;
+    let target = match last.as_document()?.iter().next()? {
+        ("$merge", Value::Document(options)) => options.get("into")?,
+        ("$merge" | "$out", target) => target,
+        _ => return None,
+    };
+    let Value::Document(names) = target else { return call.namespace_of(Some(target)).ok() };
+    let database = names.get("db").and_then(|database| database.as_str()).unwrap_or(call.database);
+    Namespace::new(database, names.get("coll")?.as_str()?).ok()
+}
+
 /// Fails with 40413 if a stage has an option twice. The pipeline as owned values would have only the last one.
 fn check_unique_options(call: &Call<'_>) -> Result<()> {
     let pipeline = call.fields.value("pipeline").and_then(|pipeline| pipeline.as_array());

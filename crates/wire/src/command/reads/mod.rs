@@ -1,6 +1,6 @@
 //! The commands that read documents, with their cursors and their plans.
 
-pub(super) mod aggregate;
+pub(crate) mod aggregate;
 pub(super) mod count;
 pub(super) mod distinct;
 pub(super) mod explain;

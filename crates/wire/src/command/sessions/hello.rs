@@ -30,7 +30,7 @@ const LOG_TARGET: &str = "wire::command::hello";
 const AWAIT_MS_MAX: u64 = 3_600_000;
 
 const FIELDS: &[Field] = &[
-    ignored("backpressure", Accepts::Any, "an overloaded server delays requests and sends no error label"),
+    field("backpressure", Accepts::Any),
     field("client", Accepts::Object),
     field("compression", Accepts::Array),
     ignored("forShell", Accepts::Any, "informational"),
@@ -167,6 +167,11 @@ fn describe(call: &Call<'_>, topology: &Topology, sign_in: &bson::Document) -> R
         reply.strings("compression", compressors);
     }
     reply.fields(sign_in);
+    // A handshake has no session, and drivers take their first cluster time from it.
+    if call.context.session.is_none() {
+        let now = call.state.backend.operation_time();
+        reply.times(now, now);
+    }
     reply.ok()
 }
 

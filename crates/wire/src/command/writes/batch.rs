@@ -1,9 +1,11 @@
 //! Checks and replies that the write commands share.
 
+use std::collections::BTreeMap;
+
 use base::limits::WRITE_BATCH_MAX;
 use base::{Code, Error, Result};
 use protocol::message::batch_size_error;
-use protocol::reply::{ArrayIndex, Reply};
+use protocol::reply::{ArrayIndex, Effects, Reply};
 use router::command::WriteReply;
 
 use crate::call::Call;
@@ -35,7 +37,11 @@ pub(crate) fn write_reply(call: &Call<'_>, outcome: &WriteReply, with_modified: 
     reply.count("n", outcome.n);
     if with_modified {
         reply.effects.modified = Some(outcome.n_modified);
+        reply.effects.upserted = Some(outcome.upserted.len() as u64);
         reply.count("nModified", outcome.n_modified);
+    }
+    if !outcome.counts.is_empty() {
+        reply.statements = statement_effects(outcome, with_modified);
     }
     if !outcome.upserted.is_empty() {
         reply.begin_array("upserted");
@@ -60,6 +66,27 @@ pub(crate) fn write_reply(call: &Call<'_>, outcome: &WriteReply, with_modified: 
     reply.ok()
 }
 
+/// What each statement has done, if it was executed.
+#[cold]
+fn statement_effects(outcome: &WriteReply, is_update: bool) -> Vec<(usize, Effects)> {
+    let of_update = is_update.then_some(0);
+    let nothing =
+        Effects { written: Some(0), modified: of_update, upserted: of_update, ..Effects::default() };
+    let mut all = BTreeMap::new();
+    for count in &outcome.counts {
+        let effects = all.entry(count.at).or_insert(nothing);
+        effects.written = effects.written.map(|sum| sum + count.n);
+        effects.modified = effects.modified.map(|sum| sum + count.n_modified);
+    }
+    for (at, _) in &outcome.upserted {
+        all.entry(*at).or_insert(nothing).upserted = Some(1);
+    }
+    for (at, error) in &outcome.write_errors {
+        all.entry(*at).or_insert(nothing).write_error = Some(error.code);
+    }
+    Vec::from_iter(all)
+}
+
 #[cold]
 fn count_errors(call: &Call<'_>, errors: &[(usize, Error)]) {
     let collection = call.target.decode().and_then(|target| target.as_str()).unwrap_or_default();
@@ -70,7 +97,7 @@ fn count_errors(call: &Call<'_>, errors: &[(usize, Error)]) {
 }
 
 fn write_errors(reply: &mut Reply, errors: &[(usize, Error)]) {
-    reply.effects.has_write_errors = true;
+    reply.effects.write_error = errors.first().map(|(_, error)| error.code);
     reply.begin_array("writeErrors");
     let mut position = ArrayIndex::default();
     for (index, error) in errors {

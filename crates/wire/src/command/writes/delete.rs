@@ -72,6 +72,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<WriteCommand> {
     Ok(WriteCommand {
         statement_ids: call.statement_ids(documents.len())?,
         ordered: call.fields.bool("ordered").unwrap_or(true),
+        counts: documents.len() > 1 && call.state.profiler.concerns_all(),
         ..WriteCommand::new(call.namespace()?, statements.collect::<Result<_>>()?)
     })
 }

@@ -103,7 +103,8 @@ fn statement(call: &Call<'_>, target: ReadSpec) -> Result<WriteStatement> {
         None => Ok(WriteStatement::Delete(Box::new(target))),
         Some(update) => {
             let array_filters = array_filters(call.message(), &call.fields, call.spec.name)?;
-            let statement = UpdateStatement { target, update, upsert, array_filters, constants: None };
+            let statement =
+                UpdateStatement { target, update, upsert, array_filters, constants: None, new_id: None };
             Ok(WriteStatement::Update(Box::new(statement)))
         }
     }
@@ -112,6 +113,7 @@ fn statement(call: &Call<'_>, target: ReadSpec) -> Result<WriteStatement> {
 fn reply(call: &Call<'_>, outcome: &FindAndModifyReply) -> Reply {
     let mut reply = Reply::with_capacity(outcome.value.as_ref().map_or(0, |value| value.bytes().len()) + 256);
     reply.effects.written = Some(outcome.n);
+    reply.effects.upserted = outcome.updated_existing.map(|_| outcome.upserted.is_some().into());
     reply.begin_document("lastErrorObject");
     reply.count("n", outcome.n);
     if let Some(updated_existing) = outcome.updated_existing {

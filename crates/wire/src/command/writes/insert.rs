@@ -151,7 +151,7 @@ pub(super) fn prepare_document(call: &Call<'_>, document: DocBuf) -> Result<DocB
     let id_document = match id {
         Some(_) if summary.id_first => None,
         Some(id) => Some(bson::doc! { "_id": id.to_bson() }),
-        None => Some(bson::doc! { "_id": call.state.new_object_id() }),
+        None => Some(bson::doc! { "_id": call.state.backend.new_object_id() }),
     };
     let document = match id_document {
         Some(id) => with_id_first(&DocBuf::encode(&id)?, &document)?,

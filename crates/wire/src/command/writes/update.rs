@@ -87,6 +87,7 @@ pub(crate) fn parse(call: &Call<'_>) -> Result<WriteCommand> {
     Ok(WriteCommand {
         statement_ids: call.statement_ids(documents.len())?,
         ordered: call.fields.bool("ordered").unwrap_or(true),
+        counts: documents.len() > 1 && call.state.profiler.concerns_all(),
         ..WriteCommand::new(call.namespace()?, statements.collect::<Result<_>>()?)
     })
 }
@@ -140,6 +141,7 @@ pub(super) fn update_statement(
         upsert: fields.bool("upsert").unwrap_or(false),
         array_filters: array_filters(document.bytes(), fields, fields.owner)?,
         constants: share(names.constants),
+        new_id: None,
     };
     if statement.constants.is_some() && !matches!(statement.update, UpdateSpec::Pipeline(_)) {
         let message = "Constant values may only be specified for pipeline updates";

@@ -105,7 +105,7 @@ fn for_each_in_bulk<'r>(request: &'r Request, visit: &mut dyn FnMut(&Statement<'
 }
 
 /// The documents of a field, which is a sequence or an array.
-fn documents<'r>(request: &'r Request, name: &str) -> SmallVec<[RawDoc<'r>; 4]> {
+pub(in crate::profiler) fn documents<'r>(request: &'r Request, name: &str) -> SmallVec<[RawDoc<'r>; 4]> {
     if let Some(sequence) = request.sequences.iter().find(|sequence| sequence.name == name) {
         return sequence.documents.iter().map(|document| document.as_raw()).collect();
     }

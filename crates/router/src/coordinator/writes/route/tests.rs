@@ -69,6 +69,7 @@ fn update_one(by: &str) -> WriteStatement {
         upsert: false,
         array_filters: Vec::new(),
         constants: None,
+        new_id: None,
     }))
 }
 

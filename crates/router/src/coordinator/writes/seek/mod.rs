@@ -309,7 +309,7 @@ impl Seeker {
         let context = self.cluster.eval_context(cx, statement.target.parse_variables());
         let filter = statement.target.parse_filter(&context.variables)?;
         let update = statement.parse_update(&context.variables)?;
-        let id = self.cluster.new_object_id();
+        let id = self.cluster.upsert_id(statement);
         let document = update.upsert_document(&filter, id.clone(), &context)?;
         let hash = shard_key(record).hash(document.as_doc())?;
         Ok(Some((place_of(record, hash), id)))

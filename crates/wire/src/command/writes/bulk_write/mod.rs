@@ -206,6 +206,7 @@ fn number(count: u64) -> Bson {
 #[derive(Default)]
 struct Totals {
     errors: u64,
+    first_error: Option<base::Code>,
     inserted: u64,
     matched: u64,
     modified: u64,
@@ -216,7 +217,10 @@ struct Totals {
 impl Totals {
     fn add(&mut self, kind: Kind, outcome: &Outcome) {
         match (kind, outcome) {
-            (_, Outcome::Failed(_)) => self.errors += 1,
+            (_, Outcome::Failed(error)) => {
+                self.errors += 1;
+                self.first_error.get_or_insert(error.code);
+            }
             (Kind::Insert, Outcome::Done { n, .. }) => self.inserted += n,
             (Kind::Delete, Outcome::Done { n, .. }) => self.deleted += n,
             (Kind::Update, Outcome::Done { n, n_modified, upserted }) => {
@@ -233,7 +237,7 @@ impl Totals {
         reply.effects.returned = None;
         reply.effects.written = Some(self.inserted + self.matched + self.upserted + self.deleted);
         reply.effects.modified = Some(self.modified);
-        reply.effects.has_write_errors = self.errors > 0;
+        reply.effects.write_error = self.first_error;
         let counts = [
             ("nErrors", self.errors),
             ("nInserted", self.inserted),

@@ -1,0 +1,151 @@
+//! Makes the entries of `system.profile` for a command that has ended.
+//!
+//! As in MongoDB, each statement of an `update` or a `delete` has an entry, and every other command has one. The first entry of a
+//! command has its duration and its plans. Always holds: [`Entry::public`] has no values of the statements that it describes.
+
+use bson::{Bson, DateTime, Document, doc};
+use document::{DocBuf, RawDoc, Value};
+use protocol::reply::Effects;
+use router::PlanStatistics;
+use router::config_database::PROFILE_FULL_COMMAND;
+
+use super::Ended;
+use super::shape::{self, statements};
+use crate::summary::{SHOWN_BYTES_MAX, effective_users, kind, shown, shown_within};
+
+/// The most statements of one command that get an entry.
+const STATEMENTS_MAX: usize = 1_000;
+/// The longest command that a reader of the collection sees as a document, as in MongoDB.
+const FULL_BYTES_MAX: usize = 50 * 1024;
+/// The commands that are shown up to that length. Others may have values of other collections than their entry names.
+const OF_ONE_COLLECTION: &[&str] = &["aggregate", "count", "distinct", "find", "findAndModify"];
+
+/// An entry of `system.profile`.
+pub(super) struct Entry {
+    /// What every reader of `system.profile` sees.
+    pub(super) public: Document,
+    /// Its `command` for those who may read the collection, if that differs.
+    full_command: Option<Document>,
+}
+
+impl Entry {
+    /// The entry as it is kept. The router shows or removes the full command.
+    pub(super) fn into_document(mut self) -> Document {
+        self.public.extend(self.full_command.map(|full| (PROFILE_FULL_COMMAND.to_owned(), full.into())));
+        self.public
+    }
+}
+
+/// The entries of a command. There is at least one.
+pub(super) fn entries<'e>(ended: &'e Ended<'_>, now: DateTime) -> impl Iterator<Item = Entry> + 'e {
+    let effects = ended.reply.map(|reply| reply.effects).unwrap_or_default();
+    // The statements of a command that has failed as a whole may be invalid.
+    let all = match (ended.name, ended.reply, effects.failure) {
+        ("update", Some(_), None) => statements::documents(ended.request, "updates"),
+        ("delete", Some(_), None) => statements::documents(ended.request, "deletes"),
+        _ => smallvec::SmallVec::new(),
+    };
+    let counted = ended.reply.map(|reply| &reply.statements[..]).filter(|counted| !counted.is_empty());
+    let executed = counted.into_iter().flatten().copied().chain(counted.is_none().then_some((0, effects)));
+    executed.take(STATEMENTS_MAX).enumerate().map(move |(number, (at, effects))| {
+        let of_statement = all.get(at).map(|statement| shown_statement(ended, *statement));
+        let (command, full_command) = of_statement.unwrap_or_else(|| shown_command(ended));
+        let mut public = doc! { "op": kind(ended.name), "ns": &ended.namespace, "command": command };
+        public.extend(ended.plans.iter().filter(|_| number == 0).flat_map(plan_fields));
+        public.extend(effect_fields(ended.name, &effects));
+        if let Some(reply) = ended.reply {
+            public.insert("responseLength", long(reply.bytes_len() as u64));
+        }
+        let millis =
+            if number == 0 { u64::try_from(ended.elapsed.as_millis()).unwrap_or(u64::MAX) } else { 0 };
+        public.extend(doc! { "protocol": "op_msg", "millis": long(millis), "ts": now });
+        public.extend(client_fields(ended));
+        Entry { public, full_command }
+    })
+}
+
+/// A command for all readers, and for those of its collection.
+fn shown_command(ended: &Ended<'_>) -> (Document, Option<Document>) {
+    let body = ended.request.body.as_raw();
+    let is_cut = body.bytes().len() > SHOWN_BYTES_MAX && OF_ONE_COLLECTION.contains(&ended.name);
+    (shown(ended.name, body), is_cut.then(|| shown_within(body, FULL_BYTES_MAX)))
+}
+
+/// The same for a statement, in MongoDB's form: with its defaults and the comment of its command.
+fn shown_statement(ended: &Ended<'_>, statement: RawDoc<'_>) -> (Document, Option<Document>) {
+    let mut full = shown_within(statement, FULL_BYTES_MAX);
+    let mut masked = shape::masked(ended.name, statement);
+    // Each entry has a copy of it, so a long one is left out.
+    let comment =
+        ended.request.body.as_raw().get("comment").map(|comment| comment.to_bson()).filter(|comment| {
+            DocBuf::encode(&doc! { "": comment })
+                .is_ok_and(|encoded| encoded.bytes().len() <= SHOWN_BYTES_MAX)
+        });
+    for shown in [&mut masked, &mut full] {
+        if let Some(hint @ Bson::String(_)) = shown.get_mut("hint") {
+            *hint = doc! { "$hint": hint.clone() }.into();
+        }
+        for flag in ["multi", "upsert"].into_iter().filter(|_| ended.name == "update") {
+            shown.insert(flag, matches!(statement.get(flag), Some(Value::Boolean(true))));
+        }
+        shown.extend(comment.clone().map(|comment| ("comment".to_owned(), comment)));
+    }
+    (masked, Some(full))
+}
+
+/// The fields of an entry about its plans. As in MongoDB, `hasSortStage` is never false.
+fn plan_fields(plans: &PlanStatistics) -> Document {
+    let mut fields = doc! {
+        "planSummary": plans.summary(),
+        "keysExamined": long(plans.keys_examined),
+        "docsExamined": long(plans.docs_examined),
+    };
+    if plans.has_sort_stage() {
+        fields.insert("hasSortStage", true);
+    }
+    fields
+}
+
+fn effect_fields(command: &str, effects: &Effects) -> Document {
+    let Effects { returned, written, modified, upserted, .. } = *effects;
+    let removes = command == "delete" || (command == "findAndModify" && upserted.is_none());
+    let counts = [
+        ("nreturned", returned),
+        ("ninserted", written.filter(|_| command == "insert")),
+        ("ndeleted", written.filter(|_| removes)),
+        (
+            "nMatched",
+            written.zip(upserted.or(modified.and(Some(0)))).map(|(all, new)| all.saturating_sub(new)),
+        ),
+        ("nModified", modified),
+        ("nUpserted", upserted),
+    ];
+    let mut fields: Document =
+        counts.into_iter().filter_map(|(name, count)| Some((name.to_owned(), long(count?)))).collect();
+    match effects.cursor {
+        Some(0) => fields.insert("cursorExhausted", true),
+        Some(id) => fields.insert("cursorid", id),
+        None => None,
+    };
+    if let Some(code) = effects.failure.or(effects.write_error) {
+        fields.extend(doc! { "ok": 0, "errCode": code.0, "errName": code.name() });
+    }
+    fields
+}
+
+fn client_fields(ended: &Ended<'_>) -> Document {
+    let users = effective_users(ended.client);
+    let user = users.first().and_then(Bson::as_document).map(|first| {
+        format!("{}@{}", first.get_str("user").unwrap_or_default(), first.get_str("db").unwrap_or_default())
+    });
+    doc! {
+        "client": ended.client.peer.ip().to_string(),
+        "appName": ended.client.application.lock().clone().unwrap_or_default(),
+        "allUsers": users,
+        "user": user.unwrap_or_default(),
+    }
+}
+
+fn long(number: u64) -> Bson {
+    i32::try_from(number).map_or_else(|_| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX)), Bson::Int32)
+}
