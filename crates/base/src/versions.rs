@@ -114,6 +114,12 @@ pub enum Feature {
     OddLocations,
     /// Text indexes have their second revision of terms, and nodes report the documents that these have only in part.
     RevisedSearchTerms,
+    /// An index keeps the options without an effect that its creator gave.
+    ListedIndexOptions,
+    /// The router chooses the `_id`s of the upserts of a command.
+    RoutedUpsertIds,
+    /// Nodes send the profiler's entries with values that only readers of the collection may see.
+    ProfiledStatements,
 }
 
 impl Feature {
@@ -155,7 +161,12 @@ impl Feature {
             | Feature::ReadLeases => 12,
             Feature::SearchSegments => 13,
             Feature::SeriesBuckets | Feature::PackedGroups | Feature::WorkloadSurveys => 14,
-            Feature::MappedVectors | Feature::OddLocations | Feature::RevisedSearchTerms => 15,
+            Feature::MappedVectors
+            | Feature::OddLocations
+            | Feature::RevisedSearchTerms
+            | Feature::ListedIndexOptions
+            | Feature::RoutedUpsertIds
+            | Feature::ProfiledStatements => 15,
         })
     }
 }
