@@ -137,7 +137,8 @@ impl Generator<'_> {
             1 => ("in", doc! { "path": path, "value": [high, low] }, any(&|n| n == low || n == high)),
             2 => ("range", doc! { "path": path, "gt": low, "lte": high }, any(&|n| low < n && n <= high)),
             3 => ("range", doc! { "path": path, "lt": high }, any(&|n| n < high)),
-            _ => ("exists", doc! { "path": path }, any(&|_| true)),
+            // An empty array exists too.
+            _ => ("exists", doc! { "path": path }, self.each(|_| true)),
         }
     }
 
