@@ -49,6 +49,12 @@ def test_a_window_over_one_partition_spills(notes, texts):
     assert [(row["rank"], row["before"]) for row in rows] == list(enumerate([None, *sorted(texts)[:-1]], 1))
 
 
+def test_the_functions_of_a_window_share_their_memory(notes):
+    output = {f"last{n}": {"$locf": "$kind"} for n in range(140)}
+    stages = [{"$limit": 200}, {"$project": {"kind": 1}}, {"$setWindowFields": {"sortBy": {"_id": 1}, "output": output}}]
+    assert [len(row) for row in notes.aggregate(stages, allowDiskUse=False)] == [142] * 200
+
+
 @pytest.mark.parametrize("join", [{"localField": "kind", "foreignField": "kind"}, {"pipeline": []}])
 def test_matches_that_are_unwound_need_not_fit(notes, join):
     stages = [{"$limit": 1}, {"$lookup": {"from": "notes", "as": "other", **join}}, {"$unwind": "$other"}, {"$count": "n"}]

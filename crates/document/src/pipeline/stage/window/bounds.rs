@@ -8,7 +8,7 @@ use std::ops::Range;
 use base::{Code, Error, Result};
 use bson::Bson;
 
-use super::inputs::{Inputs, Needed};
+use super::inputs::{Held, Inputs, Needed};
 use crate::context::{EvalContext, Variables};
 use crate::display::show_value;
 use crate::expression::{Expression, TimeUnit};
@@ -61,6 +61,7 @@ impl Bounds {
         inputs: &mut Inputs,
         previous: &Range<usize>,
         needed: Needed,
+        held: &mut Held,
         cx: &EvalContext,
     ) -> Result<Range<usize>> {
         let rows = inputs.len();
@@ -83,12 +84,12 @@ impl Bounds {
                 (start, end)
             }
             Bounds::Range { lower, upper, unit } => {
-                inputs.load(index, needed, cx)?;
+                inputs.load(index, needed, held, cx)?;
                 let base = &inputs.order(index).cloned().unwrap_or(Bson::Null);
                 check_base(base, unit)?;
                 // The first row from a position on whose value of the `sortBy` field does not pass a test.
                 let mut end_of = |mut at: usize, passes: &dyn Fn(&Bson) -> bool| loop {
-                    inputs.load(at, needed, cx)?;
+                    inputs.load(at, needed, held, cx)?;
                     if !inputs.order(at).is_some_and(passes) {
                         return Ok::<_, Error>(at);
                     }

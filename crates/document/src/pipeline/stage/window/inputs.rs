@@ -39,13 +39,39 @@ pub(super) struct Inputs {
     errors: BTreeMap<usize, Error>,
     /// The rows after those in memory.
     file: Option<Box<dyn SpillFile>>,
-    /// The memory of all this, and of the function's state.
-    bytes: usize,
-    reserved: Option<Reservation>,
     /// How many values the function returns, if it has a count.
     pub(super) limit: usize,
     /// How strings compare.
     pub(super) collation: Collation,
+}
+
+/// The memory of the inputs and the states of all functions of a partition. They share it, because the budget grants whole blocks.
+#[derive(Default)]
+pub(super) struct Held {
+    bytes: usize,
+    reserved: Option<Reservation>,
+}
+
+impl Held {
+    /// Counts memory that cannot go to a file.
+    pub(super) fn grow(&mut self, bytes: usize, cx: &EvalContext) -> Result<()> {
+        self.bytes += bytes;
+        if self.bytes > limits::SORT_MEMORY_BYTES_MAX {
+            return Err(too_large(self.bytes));
+        }
+        cx.reserve(&mut self.reserved, self.bytes)
+    }
+
+    /// Counts the memory of an input, unless it should go to a file. Half of the limit is left for the states.
+    fn admit(&mut self, bytes: usize, cx: &EvalContext) -> Result<bool> {
+        let total = self.bytes + bytes;
+        let leaves_room = cx.spill.is_none() || total <= limits::SORT_MEMORY_BYTES_MAX / 2;
+        let is_admitted = leaves_room && cx.reserve_spillable(&mut self.reserved, total)?;
+        if is_admitted {
+            self.bytes = total;
+        }
+        Ok(is_admitted)
+    }
 }
 
 /// The rows that a function may still read.
@@ -67,7 +93,13 @@ impl Inputs {
     }
 
     /// Adds the next row. Fails if the evaluation was cancelled or exceeded a limit.
-    pub(super) fn push(&mut self, input: Result<Input>, order: Option<Bson>, cx: &EvalContext) -> Result<()> {
+    pub(super) fn push(
+        &mut self,
+        input: Result<Input>,
+        order: Option<Bson>,
+        held: &mut Held,
+        cx: &EvalContext,
+    ) -> Result<()> {
         let (value, key) = match input {
             Ok(input) => {
                 self.limit = input.limit;
@@ -78,21 +110,20 @@ impl Inputs {
                 if matches!(error.code, Code::STEP_LIMIT_EXCEEDED | Code::EXCEEDED_MEMORY_LIMIT) {
                     return Err(error);
                 }
-                self.grow(size_of::<(usize, Error)>() + error.message.len(), cx)?;
+                held.grow(size_of::<(usize, Error)>() + error.message.len(), cx)?;
                 self.errors.insert(self.len, error);
                 (None, Vec::new())
             }
         };
         self.len += 1;
-        let bytes = self.bytes + row_bytes(value.as_ref(), &key, order.as_ref());
-        if self.file.is_none() && cx.reserve_spillable(&mut self.reserved, bytes)? {
-            self.bytes = bytes;
+        let bytes = row_bytes(value.as_ref(), &key, order.as_ref());
+        if self.file.is_none() && held.admit(bytes, cx)? {
             self.append(value, key, order);
             return Ok(());
         }
         let file = match &mut self.file {
             Some(file) => file,
-            None => self.file.insert(cx.spill.ok_or_else(|| too_large(bytes))?.create()?),
+            None => self.file.insert(cx.spill.ok_or_else(|| too_large(held.bytes + bytes))?.create()?),
         };
         let key = Some(key).filter(|key| !key.is_empty());
         let key = key.map(|bytes| Bson::Binary(Binary { subtype: BinarySubtype::Generic, bytes }));
@@ -111,15 +142,6 @@ impl Inputs {
         self.order.extend(order);
     }
 
-    /// Counts memory that stays until the end of the partition.
-    pub(super) fn grow(&mut self, bytes: usize, cx: &EvalContext) -> Result<()> {
-        self.bytes += bytes;
-        if self.bytes > limits::SORT_MEMORY_BYTES_MAX {
-            return Err(too_large(self.bytes));
-        }
-        cx.reserve(&mut self.reserved, self.bytes)
-    }
-
     /// The position after the last row that was loaded.
     pub(super) fn loaded(&self) -> usize {
         self.start + self.values.len()
@@ -127,15 +149,21 @@ impl Inputs {
 
     /// Loads the rows up to and with the one at `index`. To make room, it releases those that are not needed.
     #[inline]
-    pub(super) fn load(&mut self, index: usize, needed: Needed, cx: &EvalContext) -> Result<()> {
+    pub(super) fn load(
+        &mut self,
+        index: usize,
+        needed: Needed,
+        held: &mut Held,
+        cx: &EvalContext,
+    ) -> Result<()> {
         while self.loaded() <= index && self.loaded() < self.len {
-            self.release(needed);
-            self.load_next(cx)?;
+            self.release(needed, held);
+            self.load_next(held, cx)?;
         }
         Ok(())
     }
 
-    fn load_next(&mut self, cx: &EvalContext) -> Result<()> {
+    fn load_next(&mut self, held: &mut Held, cx: &EvalContext) -> Result<()> {
         let record = self.file.as_mut().map_or(Ok(None), |file| file.next_record())?;
         let record =
             record.ok_or_else(|| Error::new(Code::INTERNAL_ERROR, "A row of a window is not in its file"))?;
@@ -144,12 +172,12 @@ impl Inputs {
         let field = |name| record.as_doc().get(name).map(|value| value.to_bson());
         let key = if let Some(Bson::Binary(key)) = field(KEY_FIELD) { key.bytes } else { Vec::new() };
         let (value, order) = (field(VALUE_FIELD), field(ORDER_FIELD));
-        self.grow(row_bytes(value.as_ref(), &key, order.as_ref()), cx)?;
+        held.grow(row_bytes(value.as_ref(), &key, order.as_ref()), cx)?;
         self.append(value, key, order);
         Ok(())
     }
 
-    fn release(&mut self, needed: Needed) {
+    fn release(&mut self, needed: Needed, held: &mut Held) {
         while self.start < needed.from
             && let Some(value) = self.values.pop_front()
         {
@@ -157,7 +185,7 @@ impl Inputs {
             if self.start < needed.leading {
                 self.leading.push((value, order));
             } else {
-                self.bytes -= row_bytes(value.as_ref(), &key, order.as_ref());
+                held.bytes -= row_bytes(value.as_ref(), &key, order.as_ref());
             }
             self.start += 1;
         }
@@ -203,7 +231,7 @@ fn row_bytes(value: Option<&Bson>, key: &[u8], order: Option<&Bson>) -> usize {
 fn too_large(bytes: usize) -> Error {
     let limit = limits::SORT_MEMORY_BYTES_MAX;
     let message = format!(
-        "PlanExecutor error during aggregation :: caused by :: Exceeded memory limit in $setWindowFields: a function used \
+        "PlanExecutor error during aggregation :: caused by :: Exceeded memory limit in $setWindowFields: the windows used \
          {bytes} bytes but max allowed is {limit}. Use smaller windows or partitions"
     );
     Error::new(Code(5_414_201), message)

@@ -19,6 +19,7 @@ use bson::{Bson, Document};
 use self::bounds::{Bounds, order_value};
 use self::function::Function;
 pub use self::function::window_function_names;
+use self::inputs::Held;
 use self::run::Run;
 use super::options::Options;
 use super::queue::RowQueue;
@@ -170,6 +171,7 @@ struct Partition {
     index: usize,
     /// The computations of the stage's fields.
     runs: Vec<Run>,
+    held: Held,
 }
 
 impl WindowStep {
@@ -196,13 +198,14 @@ impl RowStep for WindowStep {
         let fields = &self.stage.fields;
         let (_, partition) = self.arriving.get_or_insert_with(|| {
             let runs = fields.iter().map(|field| Run::new(field, cx.collation())).collect();
-            (key, Partition { rows: RowQueue::default(), index: 0, runs })
+            (key, Partition { rows: RowQueue::default(), index: 0, runs, held: Held::default() })
         });
         for (field, run) in fields.iter().zip(&mut partition.runs) {
             let order = self.stage.order_by.as_ref().filter(|_| field.uses_order());
             run.inputs.push(
                 field.input(row.as_doc(), cx),
                 order.map(|path| order_value(row.as_doc(), path)),
+                &mut partition.held,
                 cx,
             )?;
         }
@@ -219,7 +222,7 @@ impl RowStep for WindowStep {
         let metadata = row.metadata().cloned();
         for (field, run) in self.stage.fields.iter().zip(&mut partition.runs) {
             cx.step(1)?;
-            let value = run.value(field, partition.index, cx)?;
+            let value = run.value(field, partition.index, &mut partition.held, cx)?;
             cx.read(&Value::from(&value))?;
             row = with_value(row, &field.path, value);
         }

@@ -12,7 +12,7 @@ use bson::Bson;
 
 use super::WindowField;
 use super::function::Function;
-use super::inputs::{Inputs, Needed};
+use super::inputs::{Held, Inputs, Needed};
 use super::removable::{
     Distinct, Extreme, Ranked, RemovableCovariance, RemovableDeviation, RemovableSum, SortedNumbers,
 };
@@ -71,16 +71,22 @@ impl Run {
     }
 
     /// The result for the row at `index`. Must be called for all rows in their order, after their inputs were added.
-    pub(super) fn value(&mut self, field: &WindowField, index: usize, cx: &EvalContext) -> Result<Bson> {
+    pub(super) fn value(
+        &mut self,
+        field: &WindowField,
+        index: usize,
+        held: &mut Held,
+        cx: &EvalContext,
+    ) -> Result<Bson> {
         let needed = self.needed(field, index);
-        let frame = field.bounds.frame(index, &mut self.inputs, &self.frame, needed, cx)?;
+        let frame = field.bounds.frame(index, &mut self.inputs, &self.frame, needed, held, cx)?;
         if frame.start >= self.frame.end && frame.start > self.frame.start {
             // No value of the old frame is in the new one.
             self.state = State::new(field, &self.inputs.collation);
             self.frame = frame.start..frame.start;
         }
         for added in self.frame.end..frame.end {
-            self.inputs.load(added, self.needed(field, index), cx)?;
+            self.inputs.load(added, self.needed(field, index), held, cx)?;
             if !field.function.reads_single_rows() {
                 self.inputs.check(added)?;
             }
@@ -88,14 +94,14 @@ impl Run {
             self.frame.end = added + 1;
             if self.frame.len() > self.frame_rows_max && grown > 0 {
                 self.frame_rows_max = self.frame.len();
-                self.inputs.grow(grown, cx)?;
+                held.grow(grown, cx)?;
             }
         }
         for removed in self.frame.start..frame.start {
             self.state.remove(&self.inputs, removed..frame.end);
         }
         self.frame = frame;
-        self.load_ahead(field, index, cx)?;
+        self.load_ahead(field, index, held, cx)?;
         self.state.result(field, &self.inputs, index, &self.frame)
     }
 
@@ -118,18 +124,24 @@ impl Run {
     }
 
     /// Loads the rows after its frame that a function reads.
-    fn load_ahead(&mut self, field: &WindowField, index: usize, cx: &EvalContext) -> Result<()> {
+    fn load_ahead(
+        &mut self,
+        field: &WindowField,
+        index: usize,
+        held: &mut Held,
+        cx: &EvalContext,
+    ) -> Result<()> {
         match field.function {
             Function::Shift { by, .. } => {
                 let shifted = usize::try_from(signed(index) + by).unwrap_or(0);
-                self.inputs.load(shifted, self.needed(field, index), cx)
+                self.inputs.load(shifted, self.needed(field, index), held, cx)
             }
             Function::LinearFill => {
                 // A gap ends at the next value.
                 while self.inputs.loaded() < self.inputs.len()
                     && self.inputs.get(self.inputs.loaded() - 1).is_none_or(is_null)
                 {
-                    self.inputs.load(self.inputs.loaded(), Needed::ALL, cx)?;
+                    self.inputs.load(self.inputs.loaded(), Needed::ALL, held, cx)?;
                 }
                 Ok(())
             }
