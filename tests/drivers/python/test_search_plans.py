@@ -25,7 +25,7 @@ def explained(books, stages, verbosity="executionStats"):
 def books(coll):
     titles = ["river", "hill"]
     coll.insert_many({"_id": n, "title": titles[n % 2], "year": n, "facts": {"plot": [n, 0], "pages": n}} for n in range(20))
-    facts = {"type": "document", "dynamic": True, "fields": {"plot": [VECTOR]}}
+    facts = {"type": "document", "dynamic": True, "fields": {"plot": [VECTOR], "shelf": {"type": "token", "normalizer": "lowercase"}}}
     fields = {"title": [{"type": "string"}, {"type": "token"}], "facts": facts}
     coll.create_search_index({"name": "books", "definition": {"mappings": {"fields": fields}}})
     until(lambda: next(coll.list_search_indexes())["queryable"], "the build")
@@ -36,8 +36,9 @@ def test_one_index_serves_words_and_vectors(books):
     assert len(found(books, WORD)) == 10
     assert found(books, similar(filter={"title": "hill"})) == [1, 3, 5]
     assert found(books, similar(filter={"facts.pages": {"$gt": 7}})) == [8, 9, 10]
-    with pytest.raises(OperationFailure, match="Path 'year' needs to be indexed"):
-        found(books, similar(filter={"year": 1}))
+    for path in ("year", "facts.shelf"):
+        with pytest.raises(OperationFailure, match=f"Path '{path}' needs to be indexed"):
+            found(books, similar(filter={path: "a"}))
     assert [index["type"] for index in books.list_search_indexes()] == ["search"]
     books.update_search_index("books", {"mappings": {"dynamic": True}})
     with pytest.raises(OperationFailure, match="needs the type vectorSearch"):

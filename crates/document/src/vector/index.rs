@@ -23,6 +23,8 @@ pub struct VectorIndex {
     filters: Vec<String>,
     /// The paths of dynamic mappings, each with its dot. A filter can use the fields in them too, but must read documents for that.
     dynamic_prefixes: Vec<String>,
+    /// The tokens with a normalizer. A filter cannot use them, because it compares strings as they are.
+    normalized: Vec<String>,
     /// Whether a search can ask for the stored fields only. It gets the whole documents then, too.
     stores_source: bool,
 }
@@ -122,8 +124,9 @@ impl VectorIndex {
                     "document" => self.add_mapping(&format!("{path}."), options)?,
                     "knnVector" => self.fields.push(VectorField::parse(&path, options, "dimensions")?),
                     "vector" => self.fields.push(VectorField::parse(&path, options, "numDimensions")?),
-                    // A filter compares strings as they are.
-                    "token" if text("normalizer").is_some_and(|normalizer| normalizer != "none") => {}
+                    "token" if text("normalizer").is_some_and(|normalizer| normalizer != "none") => {
+                        self.normalized.push(path.clone());
+                    }
                     "boolean" | "date" | "number" | "objectId" | "token" | "uuid"
                         if !self.filters.contains(&path) =>
                     {
@@ -159,8 +162,9 @@ impl VectorIndex {
 
     /// Whether a filter can use the field.
     pub(super) fn filters_by(&self, path: &str) -> bool {
-        self.filters.iter().any(|known| known == path)
-            || self.dynamic_prefixes.iter().any(|prefix| path.starts_with(prefix))
+        let is_in = |paths: &[String]| paths.iter().any(|known| known == path);
+        let is_dynamic = || self.dynamic_prefixes.iter().any(|prefix| path.starts_with(prefix));
+        !is_in(&self.normalized) && (is_in(&self.filters) || is_dynamic())
     }
 
     /// Whether a search can ask for the stored fields only.
