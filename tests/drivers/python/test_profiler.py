@@ -57,6 +57,8 @@ def test_only_readers_of_a_collection_see_the_values_of_its_statements(tmp_path)
             root.bank.cards.replace_one({"pin": {"$regex": f"^{SECRET}"}}, {"pin": SECRET})
             root.bank.cards.delete_many({"pin": {"$in": [SECRET]}})
             root.bank.branches.delete_one({"town": "Ghent"})
+            cards = {"coll": "cards", "pipeline": [{"$match": {"notes": "x" * 2000, "pin": SECRET}}]}
+            root.bank.branches.aggregate([{"$unionWith": cards}])
 
         # A filter must not reveal a value by what it selects.
         keeper.bank.command("profile", 1, filter={"command.q.pin.$in": SECRET})

@@ -19,6 +19,7 @@ const STATEMENTS_MAX: usize = 1_000;
 const FULL_BYTES_MAX: usize = 50 * 1024;
 /// The commands that are shown up to that length. Others may have values of other collections than their entry names.
 const OF_ONE_COLLECTION: &[&str] = &["aggregate", "count", "distinct", "find", "findAndModify"];
+const JOINS_AND_WRITES: &[&str] = &["$lookup", "$graphLookup", "$unionWith", "$merge", "$out"];
 
 /// An entry of `system.profile`.
 pub(super) struct Entry {
@@ -67,8 +68,21 @@ pub(super) fn entries<'e>(ended: &'e Ended<'_>, now: DateTime) -> impl Iterator<
 /// A command for all readers, and for those of its collection.
 fn shown_command(ended: &Ended<'_>) -> (Document, Option<Document>) {
     let body = ended.request.body.as_raw();
-    let is_cut = body.bytes().len() > SHOWN_BYTES_MAX && OF_ONE_COLLECTION.contains(&ended.name);
+    let is_cut = body.bytes().len() > SHOWN_BYTES_MAX
+        && OF_ONE_COLLECTION.contains(&ended.name)
+        && !body.get("pipeline").is_some_and(|stages| names_collections(&stages));
     (shown(ended.name, body), is_cut.then(|| shown_within(body, FULL_BYTES_MAX)))
+}
+
+/// Whether a part of a pipeline may concern another collection. The depth of a command is limited.
+fn names_collections(part: &Value<'_>) -> bool {
+    match part {
+        Value::Document(fields) => {
+            fields.iter().any(|(name, value)| JOINS_AND_WRITES.contains(&name) || names_collections(&value))
+        }
+        Value::Array(elements) => elements.iter().any(|element| names_collections(&element)),
+        _ => false,
+    }
 }
 
 /// The same for a statement, in MongoDB's form: with its defaults and the comment of its command.
