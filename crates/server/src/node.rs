@@ -99,6 +99,7 @@ impl Server {
         let described = Arc::new(OnceLock::new());
         let router = Router::new(RouterOptions {
             node: place.identity.node_id,
+            cluster_id: place.identity.cluster_id.clone(),
             host: Arc::new(host.clone()),
             peers: Arc::new(network.clone()),
             describe: ground.describe(described.clone(), certificates.clone()),

@@ -68,6 +68,7 @@ async fn serve(settings: Settings, node: StoppedNode, recent: Arc<RecentLog>) ->
     let started = clock.monotonic();
     let router = Router::new(RouterOptions {
         node: survivor.node,
+        cluster_id: survivor.cluster_id.clone(),
         host: Arc::new(host.clone()),
         peers: Arc::new(router::peer::NoPeers),
         describe: Arc::new(move || process_status(clock.monotonic().since(started), &described, None)),

@@ -122,6 +122,7 @@ pub(crate) fn router(
 ) -> Arc<Router> {
     let router = Router::new(RouterOptions {
         node,
+        cluster_id: "simulated".to_owned(),
         host: Arc::new(host),
         peers: Arc::new(PeerConnections { world: world.clone(), from: node }),
         describe: Arc::new(bson::Document::new),

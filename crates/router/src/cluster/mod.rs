@@ -72,6 +72,8 @@ pub(crate) struct Cluster {
     /// Notified when the upkeep of columns should not wait for its next round.
     pub(crate) columns_due: tokio::sync::Notify,
     pub(crate) boot: BootId,
+    /// Makes the ObjectIds of this cluster differ from those of others.
+    pub(crate) id_salt: u64,
     pub(crate) work: work::WorkCounters,
     /// The number of request ids that this node has assigned since it started.
     pub(crate) requests: AtomicU64,

@@ -4,10 +4,10 @@
 //! |---|---|
 //! | 4 | the seconds of the wall clock, which programs read as the time of creation |
 //! | 5 | a new reading of the hybrid clock, relative to that second |
-//! | 3 | the id of the node, mixed with a hash of the reading, so that the last digits vary |
+//! | 3 | the id of the node, mixed with a hash of the reading and the cluster, so that the last digits vary |
 //!
-//! Always holds: within a second, ids have the order of their readings, also on different nodes. Two nodes with the same reading
-//! make different ids.
+//! Always holds: within a second, ids have the order of their readings, also on different nodes. Two nodes of a cluster with the
+//! same reading make different ids.
 
 use base::versions::Feature;
 use base::{NodeId, Timestamp};
@@ -25,7 +25,7 @@ const HASH_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 impl Cluster {
     /// A new `_id`.
     pub(crate) fn new_object_id(&self) -> ObjectId {
-        object_id(self.clock.wall_ms(), self.clock.tick(), self.node)
+        object_id(self.clock.wall_ms(), self.clock.tick(), self.node, self.id_salt)
     }
 
     /// The `_id` for the document of an upsert, unless its filter or its update has one.
@@ -48,10 +48,10 @@ impl Cluster {
     }
 }
 
-fn object_id(wall_ms: i64, reading: Timestamp, node: NodeId) -> ObjectId {
+fn object_id(wall_ms: i64, reading: Timestamp, node: NodeId, salt: u64) -> ObjectId {
     let (seconds, reading) = (Timestamp::from_millis(wall_ms).seconds, reading.to_u64());
     let relative = reading.wrapping_sub(u64::from(seconds) << 32).wrapping_add(READING_BIAS);
-    let mixed = (reading.wrapping_mul(HASH_FACTOR) >> 40) ^ u64::from(node.get());
+    let mixed = ((reading ^ salt).wrapping_mul(HASH_FACTOR) >> 40) ^ u64::from(node.get());
     let [s0, s1, s2, s3] = seconds.to_be_bytes();
     let [.., r0, r1, r2, r3, r4] = relative.to_be_bytes();
     let [.., n0, n1, n2] = mixed.to_be_bytes();
@@ -75,7 +75,7 @@ mod tests {
                 let (wall_ms, count) = (START_MS + i64::from(step / 3), u64::from(step % 3));
                 let reading =
                     Timestamp::from_u64(Timestamp::from_millis(wall_ms + ahead_ms).to_u64() + count);
-                let id = object_id(wall_ms, reading, NodeId(9 - step % 7));
+                let id = object_id(wall_ms, reading, NodeId(9 - step % 7), 7);
                 assert!(id > last, "step {step}, {ahead_ms} ms ahead");
                 assert_eq!(id.timestamp().timestamp_millis(), wall_ms / 1000 * 1000);
                 last = id;
@@ -85,7 +85,13 @@ mod tests {
 
     #[test]
     fn nodes_with_the_same_reading_make_different_ids() {
-        let of_node = |node| object_id(START_MS, Timestamp::from_millis(START_MS), NodeId(node));
+        let of_node = |node| object_id(START_MS, Timestamp::from_millis(START_MS), NodeId(node), 7);
         assert_eq!(BTreeSet::from_iter((1..=1_000).map(of_node)).len(), 1_000);
+    }
+
+    #[test]
+    fn clusters_with_the_same_reading_make_different_ids() {
+        let of_cluster = |salt| object_id(START_MS, Timestamp::from_millis(START_MS), NodeId(1), salt);
+        assert_eq!(BTreeSet::from_iter((1..=1_000).map(of_cluster)).len(), 1_000);
     }
 }

@@ -28,6 +28,8 @@ use crate::{ClientOperations, Host};
 pub struct RouterOptions {
     /// This node.
     pub node: NodeId,
+    /// The random name that only the nodes of its cluster have.
+    pub cluster_id: String,
     /// The replicas of this node, including one of the catalog, and its clock.
     pub host: Arc<Host>,
     /// The connections to other nodes.
@@ -57,8 +59,18 @@ pub struct Router {
 impl Router {
     /// A router without cursors. [`Router::keep_reconciled`] must run in the background.
     pub fn new(options: RouterOptions) -> Arc<Router> {
-        let RouterOptions { node, host, peers, describe, entropy, spawner, memory, spill, segments } =
-            options;
+        let RouterOptions {
+            node,
+            cluster_id,
+            host,
+            peers,
+            describe,
+            entropy,
+            spawner,
+            memory,
+            spill,
+            segments,
+        } = options;
         let boot = BootId(entropy.next_u64());
         let cluster = Arc::new(Cluster {
             node,
@@ -68,6 +80,7 @@ impl Router {
             host,
             peers,
             boot,
+            id_salt: xxhash_rust::xxh3::xxh3_64(cluster_id.as_bytes()),
             search: SearchIndexes::new(segments),
             work: Default::default(),
             seeds: AtomicU64::new(boot.0),

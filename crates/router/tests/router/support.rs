@@ -110,6 +110,7 @@ impl Node {
         let memory = MemoryBudget::new(MEMORY_BYTES);
         let options = RouterOptions {
             node: NodeId(1),
+            cluster_id: "test".to_owned(),
             host: Arc::new(host.clone()),
             peers: Arc::new(peer::NoPeers),
             describe: Arc::new(Document::new),

@@ -114,6 +114,7 @@ impl Cluster {
         until(|| host.catalog().is_some()).await;
         let router = Router::new(RouterOptions {
             node,
+            cluster_id: "test".to_owned(),
             host: Arc::new(host.clone()),
             peers: process.clone(),
             describe: Arc::new(Document::new),
