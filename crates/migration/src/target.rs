@@ -163,9 +163,12 @@ impl Target {
 
     async fn insert_batch(&self, definition: &Definition, documents: &[DocBuf]) -> Result<Duplicates> {
         let (name, is_ordered) = (&definition.name, definition.kind() == Kind::Capped);
-        let insert = doc! {
+        let mut insert = doc! {
             "insert": &name.collection, "ordered": is_ordered, "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
         };
+        if definition.kind() == Kind::TimeSeries {
+            insert.insert("psdbSortedSources", false);
+        }
         let Err(error) = self.write(name, insert, documents).await else { return Ok(Vec::new()) };
         let (Error::Server { error: ClientError::Refused(refusal), .. }, false) = (&error, error.may_pass())
         else {

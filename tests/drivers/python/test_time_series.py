@@ -35,6 +35,8 @@ def test_an_update_stores_a_source_as_it_was_written_and_a_copy_keeps_it(db):
     series.insert_one({"at": datetime.datetime(2026, 1, 1), "host": {"zone": 1, "name": 2}})
     assert list(series.find_one()["host"]) == ["name", "zone"]
     series.update_many({}, {"$set": {"host": {"zone": 3, "name": 4}}})
+    db.command("insert", "loads", documents=[series.find_one()], psdbSortedSources=False)
+    # As mongoimport inserts.
     db.command("insert", "loads", documents=[series.find_one()], bypassEmptyTsReplacement=True)
     assert series.count_documents({"host": {"zone": 3, "name": 4}}) == 2
 

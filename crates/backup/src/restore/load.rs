@@ -110,9 +110,12 @@ fn take_batch<'d>(left: &mut &'d [DocBuf]) -> (&'d [DocBuf], u64) {
 
 /// Returns the documents whose `_id`s their shards have already.
 fn insert(target: &Target<'_>, documents: Vec<DocBuf>) -> impl Future<Output = Result<Vec<DocBuf>>> + use<> {
-    let body = bson::doc! {
+    let mut body = bson::doc! {
         "insert": &target.temporary, "ordered": target.is_ordered(), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
     };
+    if target.is_series() {
+        body.insert("psdbSortedSources", false);
+    }
     send(target.client.clone(), target.name.clone(), body, documents, target.has_unique_ids())
 }
 

@@ -91,7 +91,11 @@ impl<'t> Target<'t> {
 
     /// Whether inserting a batch twice does no harm.
     pub(super) fn has_unique_ids(&self) -> bool {
-        !self.is_ordered() && !self.stored.definition.options.contains_key("timeseries")
+        !self.is_ordered() && !self.is_series()
+    }
+
+    pub(super) fn is_series(&self) -> bool {
+        self.stored.definition.options.contains_key("timeseries")
     }
 
     /// The fields of its shard key, unless they determine the shard of each `_id`.

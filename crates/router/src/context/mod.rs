@@ -92,8 +92,8 @@ pub struct OperationContext {
     pub found: Option<Box<Found>>,
     /// Whether it writes documents without validating them (`bypassDocumentValidation`).
     pub bypasses_validator: bool,
-    /// Whether its inserts are copies of stored documents, which keep their bytes (`bypassEmptyTsReplacement`).
-    pub inserts_copies: bool,
+    /// Whether the measurements that it inserts are copies of stored ones, whose sources keep the order of their fields.
+    pub keeps_sources: bool,
     /// Which replicas may execute it, if it is a read.
     pub reads: ReadPreference,
     /// Where this node executes it, if it is a read.

@@ -216,8 +216,8 @@ impl<'a> Call<'a> {
         self.observe_cluster_time();
         self.write_concern = self.read_write_concern()?;
         self.read_session()?;
-        self.context.inserts_copies =
-            self.spec.writes && self.fields.bool("bypassEmptyTsReplacement") == Some(true);
+        self.context.keeps_sources =
+            self.spec.name == "insert" && self.fields.bool("psdbSortedSources") == Some(false);
         self.context.bypasses_validator =
             self.spec.writes && self.fields.bool("bypassDocumentValidation") == Some(true);
         self.context.connection = self.client.id;

@@ -368,7 +368,7 @@ fn dropped_meanwhile(namespace: &Namespace) -> Error {
 
 /// Gives new measurements the form in which their time series stores them. Their shard may depend on it.
 fn sort_sources(cx: &OperationContext, command: &mut WriteCommand, record: &CollectionRecord) {
-    let are_new = record.options.time_series.is_some() && !cx.inserts_copies;
+    let are_new = record.options.time_series.is_some() && !cx.keeps_sources;
     for statement in command.statements.iter_mut().take_while(|_| are_new) {
         if let WriteStatement::Insert(document) = statement
             && let Some(sorted) = with_sorted_source(&record.options, document)

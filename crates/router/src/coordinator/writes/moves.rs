@@ -204,7 +204,7 @@ impl Writes {
         let statements = moved.into_iter().map(WriteStatement::Insert).collect();
         let command = WriteCommand::new(namespace.clone(), statements);
         // They were validated as updates, which a validator with the level `moderate` may allow.
-        let cx = OperationContext { bypasses_validator: true, inserts_copies: true, ..cx.clone() };
+        let cx = OperationContext { bypasses_validator: true, keeps_sources: true, ..cx.clone() };
         let reply = self.execute_write(&cx, command).await?;
         reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
     }

@@ -23,7 +23,7 @@ pub(super) async fn fill_in_inserts(call: &Call<'_>, command: &mut WriteCommand)
         WriteStatement::Insert(document) if has_empty_timestamp(document) => Some(document),
         _ => None,
     });
-    let Some(first) = documents.next().filter(|_| !call.context.inserts_copies) else { return Ok(()) };
+    let Some(first) = documents.next().filter(|_| !is_bypassed(call)) else { return Ok(()) };
     let is_series = match call.state.backend.collection_record(&command.namespace).await {
         Ok(record) => record.options.time_series.is_some(),
         // The write creates the collection, or deals with a name that is not that of one.
@@ -41,6 +41,10 @@ pub(super) async fn fill_in_inserts(call: &Call<'_>, command: &mut WriteCommand)
     Ok(())
 }
 
+fn is_bypassed(call: &Call<'_>) -> bool {
+    call.fields.bool("bypassEmptyTsReplacement") == Some(true)
+}
+
 fn has_empty_timestamp(document: &DocBuf) -> bool {
     let mut elements = document.as_raw().iter();
     std::iter::from_fn(|| elements.next_element()).any(|element| is_empty_timestamp(&element))
@@ -49,7 +53,7 @@ fn has_empty_timestamp(document: &DocBuf) -> bool {
 /// Replaces the empty timestamps among the top-level fields, unless the command sets `bypassEmptyTsReplacement`, which
 /// restore tools do.
 pub(super) fn fill_in_time(call: &Call<'_>, document: DocBuf) -> DocBuf {
-    if call.context.inserts_copies {
+    if is_bypassed(call) {
         return document;
     }
     let mut filled: Option<BytesMut> = None;

@@ -33,6 +33,7 @@ const FIELDS: &[Field] = &[
     ENCRYPTION,
     TIME_SERIES,
     field("ordered", Accepts::Bool),
+    field("psdbSortedSources", Accepts::Bool),
     STATEMENT_IDS,
 ];
 

@@ -19,6 +19,7 @@ use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
 use document::DocBuf;
 use protocol::reply::Reply;
+use router::OperationContext;
 use router::buckets::{no_series, series_of};
 use router::command::{WriteCommand, WriteReply, WriteStatement};
 
@@ -146,7 +147,8 @@ impl<'c, 'a> Writer<'c, 'a> {
             statement_ids: (first..self.next_statement_id).collect(),
             ..WriteCommand::new(self.namespace.clone(), statements)
         };
-        let reply = self.call.state.backend.write(&self.call.context, command).await?;
+        let context = OperationContext { keeps_sources: true, ..self.call.context.clone() };
+        let reply = self.call.state.backend.write(&context, command).await?;
         for (index, error) in reply.write_errors {
             let position = positions.get(index).expect("an error is about a statement of the command");
             self.errors.entry(*position).or_insert_with(|| explained(error));
