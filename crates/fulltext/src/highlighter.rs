@@ -87,7 +87,7 @@ impl Highlighter {
             cx.step(self.paths.len())?;
             if self.wants(path, None) {
                 memory.grow(
-                    2 * size_of_val(&text)
+                    2 * size_of::<&str>()
                         + if strings.contains_key(path) { 0 } else { PART_BYTES + path.len() },
                 )?;
                 strings.entry(path.to_owned()).or_default().push(text);
