@@ -40,6 +40,10 @@ const PARSED_FACTOR: usize = 8;
 const SERVED_COMMAND_BYTES_MAX: usize = 16 * 1024;
 
 /// The result of a request.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are replies, and a box would cost each an allocation"
+)]
 pub(crate) enum Outcome {
     /// The reply to send.
     Reply(Reply),

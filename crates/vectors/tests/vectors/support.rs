@@ -71,7 +71,9 @@ impl Collection {
         let mut stage =
             doc! { "index": "i", "path": "v", "limit": 10, "exact": !options.contains_key("numCandidates") };
         stage.extend(options);
-        parse(parse(doc! { "$vectorSearch": stage }).resolve(&self.index).expect("it fits the index"))
+        let resolved =
+            parse(doc! { "$vectorSearch": stage }).resolve(&self.index).expect("it fits the index");
+        parse(resolved.as_doc().to_document())
     }
 
     pub(crate) fn search(&self, search: &VectorSearch) -> segments::Result<Ranks> {
