@@ -203,7 +203,8 @@ fn clients_that_never_read_their_replies_leave_memory_for_others() {
         let document = doc! { "_id": number, "text": "x".repeat(1_000_000) };
         other.ask(&doc! { "insert": "one", "documents": [document], "$db": "test" });
     }
-    let find = doc! { "find": "one", "batchSize": 15, "$db": "test" };
+    // With a cursor, so small a budget would cut the batch, and the cursors would outlive their clients.
+    let find = doc! { "find": "one", "batchSize": 15, "singleBatch": true, "$db": "test" };
     let mut deaf: Vec<RawClient> = (0..20).map(|_| RawClient::connect(&node)).collect();
     deaf.iter_mut().for_each(|client| client.send(&find));
     eventually(|| reserved(&mut other) >= 15);
