@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base::{Code, Error};
 use bson::{Bson, Document};
 
 use crate::value::{DocRef, Value};
@@ -78,6 +79,18 @@ impl MetadataField {
     pub fn any_is_read_in(text: DocRef<'_>) -> bool {
         is_read(&Value::Document(text), None)
     }
+}
+
+/// The error for metadata that documents do not have.
+pub(crate) fn not_available(field: MetadataField) -> Error {
+    let what = match field {
+        MetadataField::TextScore => "text score",
+        MetadataField::GeoNearDistance => "$geoNear distance",
+        MetadataField::GeoNearPoint => "$geoNear point",
+        MetadataField::ScoreDetails => "scoreDetails",
+        _ => "score",
+    };
+    Error::new(Code(40_218), format!("query requires {what} metadata, but it is not available"))
 }
 
 fn is_read(text: &Value<'_>, wanted: Option<MetadataField>) -> bool {

@@ -5,8 +5,7 @@ use bson::Bson;
 
 use super::parse::Parser;
 use super::{Call, Expression, Operand, Outcome};
-use crate::filter::not_available;
-use crate::metadata::MetadataField;
+use crate::metadata::{MetadataField, not_available};
 use crate::value::Value;
 
 /// Parses the argument, which is the name of a kind of metadata.

@@ -40,7 +40,6 @@ pub use self::comparison::{Comparison, InList};
 pub use self::element::TypeSet;
 pub use self::modulo::Modulo;
 pub use self::search::is_by_distance;
-pub(crate) use self::search::not_available;
 pub use self::summary::Summary;
 pub use self::text::{TextQuery, no_text_index};
 pub use crate::regex::{Regex, has_regex};

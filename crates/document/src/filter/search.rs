@@ -10,7 +10,7 @@ use super::text::TextQuery;
 use super::{Filter, Node, Predicate};
 use crate::context::EvalContext;
 use crate::geo::{Cover, Grid, Near, is_near};
-use crate::metadata::{Metadata, MetadataField};
+use crate::metadata::{Metadata, MetadataField, not_available};
 use crate::path::Path;
 use crate::sort::SortSpec;
 use crate::value::{DocRef, Value};
@@ -116,18 +116,6 @@ impl Filter {
             None => Ok(()),
         }
     }
-}
-
-/// The error for metadata that documents do not have.
-pub(crate) fn not_available(field: MetadataField) -> Error {
-    let what = match field {
-        MetadataField::TextScore => "text score",
-        MetadataField::GeoNearDistance => "$geoNear distance",
-        MetadataField::GeoNearPoint => "$geoNear point",
-        MetadataField::ScoreDetails => "scoreDetails",
-        _ => "score",
-    };
-    Error::new(Code(40_218), format!("query requires {what} metadata, but it is not available"))
 }
 
 /// Whether a filter returns the nearest documents first. Only reads names, so that it can be asked before the filter is

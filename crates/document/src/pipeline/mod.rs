@@ -35,8 +35,7 @@ pub use router_stage::{
 pub use stage::{GeoNear, Group, Stage, Step, Unwind, VectorSearch, stage_names, window_function_names};
 
 use crate::context::Variables;
-use crate::filter::not_available;
-use crate::metadata::MetadataField;
+use crate::metadata::{MetadataField, not_available};
 use crate::sort::SortSpec;
 use crate::value::{DocRef, Value};
 

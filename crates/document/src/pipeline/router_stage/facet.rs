@@ -6,8 +6,7 @@ use bson::{Bson, Document};
 
 use super::{RouterStage, SubPipeline};
 use crate::context::Variables;
-use crate::filter::not_available;
-use crate::metadata::MetadataField;
+use crate::metadata::{MetadataField, not_available};
 use crate::path::check_field_name;
 use crate::pipeline::Stage;
 use crate::value::Value;
