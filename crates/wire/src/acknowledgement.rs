@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::{Code, Namespace, Result};
+use router::OperationContext;
 use router::buckets::series_of;
 
 use crate::call::{Call, transaction};
@@ -14,29 +15,43 @@ use crate::write_concern::{Nodes, WriteConcern};
 /// Waits until the writes of a command are on as many nodes as required. Fails like [`WriteConcern::check`], and with
 /// `WriteConcernFailed` (64) after `wtimeout`.
 pub(crate) async fn satisfy(concern: &WriteConcern, call: &Call<'_>) -> Result<()> {
-    let copies_max = call.state.backend.copies_max();
-    concern.check(copies_max)?;
+    let backend = &call.state.backend;
+    let written_to = backend.copies_max();
+    let listed = call.state.settings.node.as_ref().map_or(1, |node| node.nodes_listed);
+    match &concern.nodes {
+        Some(Nodes::Number(copies)) if (written_to + 1..=listed).contains(copies) => {
+            backend.await_listed_nodes(&until_timeout(concern, call), *copies, listed).await;
+            concern.check(backend.copies_max())?;
+        }
+        _ => concern.check(written_to)?,
+    }
     let copies = match &concern.nodes {
         // The others are on a majority already.
-        Some(Nodes::Number(copies)) if *copies > copies_max / 2 + 1 => *copies,
+        Some(Nodes::Number(copies)) if *copies > written_to / 2 + 1 => *copies,
         _ => return Ok(()),
     };
     // The catalog has a replica on every node, and does not wait for each of them.
     if !matches!(call.spec.latency, LatencyKind::Write | LatencyKind::Read) && !transaction::is_commit(call) {
         return Ok(());
     }
-    let mut context = call.context.clone();
-    if let Ok(timeout_ms @ 1..) = u64::try_from(concern.timeout_ms) {
-        let until = call.state.clock.monotonic() + Duration::from_millis(timeout_ms);
-        context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
-    }
+    let context = until_timeout(concern, call);
     for namespace in written(call)? {
-        let waited = call.state.backend.await_copies(&context, &namespace, copies).await;
+        let waited = backend.await_copies(&context, &namespace, copies).await;
         waited.map_err(
             |error| if error.code == Code::MAX_TIME_MS_EXPIRED { concern.timed_out() } else { error },
         )?;
     }
     Ok(())
+}
+
+/// The command's context, which also ends after `wtimeout`.
+fn until_timeout(concern: &WriteConcern, call: &Call<'_>) -> OperationContext {
+    let mut context = call.context.clone();
+    if let Ok(timeout_ms @ 1..) = u64::try_from(concern.timeout_ms) {
+        let until = call.state.clock.monotonic() + Duration::from_millis(timeout_ms);
+        context.deadline = Some(context.deadline.map_or(until, |deadline| deadline.min(until)));
+    }
+    context
 }
 
 /// The collections that a command writes.

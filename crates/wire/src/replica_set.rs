@@ -33,6 +33,8 @@ pub struct OwnNode {
     pub has_chosen_address: bool,
     /// Whether it was started as `mongod`.
     pub is_mongod: bool,
+    /// The number of nodes in its configuration file, or 1 without one.
+    pub nodes_listed: usize,
 }
 
 /// The cluster as a replica set.

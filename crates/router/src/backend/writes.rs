@@ -31,6 +31,13 @@ pub trait WriteBackend: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<()>>;
     /// The number of nodes that each document is on, if all nodes are up. It limits the `w` of a write concern.
     fn copies_max(&self) -> usize;
+    /// Waits for a limited time until [`WriteBackend::copies_max`] is `copies`, if not all of the `listed` nodes have joined.
+    fn await_listed_nodes<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        copies: usize,
+        listed: usize,
+    ) -> BoxFuture<'a, ()>;
 }
 
 impl WriteBackend for Router {
@@ -67,5 +74,14 @@ impl WriteBackend for Router {
 
     fn copies_max(&self) -> usize {
         self.cluster.copies_max()
+    }
+
+    fn await_listed_nodes<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        copies: usize,
+        listed: usize,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.cluster.await_listed_nodes(cx, copies, listed))
     }
 }

@@ -21,7 +21,7 @@ use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 /// Timeout of a single request to another node.
 const ATTEMPT_MS_MAX: u64 = 5_000;
 /// How long a read that may be stale waits for the catalog's leader.
-const LEADER_WAIT: Duration = Duration::from_secs(2);
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// How often a wait for the catalog checks whether the operation was cancelled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 

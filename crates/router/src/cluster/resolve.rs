@@ -1,6 +1,7 @@
 //! Resolves a namespace to its collection, and a filter to the shards that may have matching documents.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base::{Code, Epoch, Error, IndexId, Namespace, Result, ShardId};
 use catalog::{CollectionRecord, IndexState, ShardPlacement};
@@ -12,9 +13,13 @@ use futures::FutureExt;
 use query::read::ReadSpec;
 
 use super::Cluster;
+use super::catalog::LEADER_WAIT;
 use crate::command::buckets::check_not_buckets;
 use crate::{OperationContext, ShardHandle};
 use catalog::{Catalog, IndexSpec};
+
+/// How long a write concern waits for a node of the configuration file to join.
+const JOIN_WAIT: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// The number of nodes that each document is on, according to this node's copy of the catalog.
@@ -22,6 +27,32 @@ impl Cluster {
         let catalog = self.catalog_copy();
         let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
         catalog.nodes().filter(|node| node.facts.storage && node.is_member()).count().min(factor)
+    }
+
+    /// Waits until each document can be on `copies` nodes, if nodes that the operator has `listed` have yet to join. Gives up after
+    /// [`JOIN_WAIT`], because such a node may never start.
+    pub(crate) async fn await_listed_nodes(&self, cx: &OperationContext, copies: usize, listed: usize) {
+        let is_settled = |catalog: &Catalog| {
+            let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
+            let may_grow = copies <= factor.min(listed) && catalog.nodes().count() < listed;
+            (!may_grow || self.copies_max() >= copies).then_some(())
+        };
+        // The caller reports the write concern that is still not possible.
+        let _ = tokio::time::timeout(JOIN_WAIT, self.await_catalog(cx, is_settled)).await;
+    }
+
+    /// Checks the error of an operation that has not found an index in `record`, which is from this node's copy of the catalog. If
+    /// that copy was behind, it has caught up on return, and the error asks for another attempt.
+    pub(crate) async fn confirm_missing_index(&self, record: &CollectionRecord, error: Error) -> Error {
+        let Ok(Ok(catalog)) = tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await else {
+            return error;
+        };
+        match catalog.collection(record.id) {
+            Some(current) if current.indexes != record.indexes => {
+                Error::new(Code::STALE_CONFIG, format!("the indexes of {} have changed", record.namespace))
+            }
+            _ => error,
+        }
     }
 
     /// Like [`Cluster::stored_collection`], but fails with `NotImplemented` (238) for the buckets of a time series.

@@ -135,88 +135,97 @@ impl ShardService {
     ) -> BoxFuture<'a, Result<OperationReply>> {
         // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
         Box::pin(async move {
-            let existing = || place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
-            Ok(match operation {
-                Operation::Write(command) => {
-                    OperationReply::Write(self.write_here(cx, place, &command).await?)
+            match (self.dispatch(cx, place, operation).await, place) {
+                (Err(error), Some(place)) if error.code == Code::INDEX_NOT_FOUND => {
+                    Err(self.cluster.confirm_missing_index(&place.record, error).boxed().await)
                 }
-                Operation::FindAndModify(command) => {
-                    OperationReply::FindAndModify(self.find_and_modify_here(cx, place, &command).await?)
+                (executed, _) => executed,
+            }
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        operation: Operation,
+    ) -> Result<OperationReply> {
+        let existing = || place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
+        Ok(match operation {
+            Operation::Write(command) => OperationReply::Write(self.write_here(cx, place, &command).await?),
+            Operation::FindAndModify(command) => {
+                OperationReply::FindAndModify(self.find_and_modify_here(cx, place, &command).await?)
+            }
+            Operation::Scan(command) => OperationReply::Scan(self.scan_here(cx, place, &command).await?),
+            Operation::Continue { namespace, cursor, size } => {
+                OperationReply::Scan(self.continue_scan_here(cx, &namespace, cursor, size).await?)
+            }
+            Operation::Seek(command) => {
+                OperationReply::Seek(self.seek_here(cx, existing()?, &command).await?)
+            }
+            Operation::KillCursors { cursors, .. } => {
+                let killed = cursors.into_iter().filter(|cursor| self.cursors.kill(*cursor));
+                OperationReply::Killed(killed.collect())
+            }
+            Operation::Count(command) => OperationReply::Count(self.count_here(cx, place, &command).await?),
+            Operation::Distinct(command) => {
+                OperationReply::Values(self.distinct_here(cx, place, &command).await?)
+            }
+            Operation::Explain(command, verbosity) => {
+                OperationReply::Document(self.explain_here(cx, place, &command, verbosity).await?)
+            }
+            Operation::CollectionStats(_) => {
+                OperationReply::CollectionStats(self.collection_stats_here(cx, place).await?)
+            }
+            Operation::Reconcile => {
+                if let Some(place) = place {
+                    self.apply_definition(place).await?;
+                    self.apply_index_options(place).await?;
                 }
-                Operation::Scan(command) => OperationReply::Scan(self.scan_here(cx, place, &command).await?),
-                Operation::Continue { namespace, cursor, size } => {
-                    OperationReply::Scan(self.continue_scan_here(cx, &namespace, cursor, size).await?)
+                OperationReply::Reconciled
+            }
+            Operation::FindDuplicates(index) => {
+                OperationReply::Values(self.duplicates_here(cx, existing()?, index).await?)
+            }
+            Operation::AwaitCopies(copies) => {
+                if let Some(place) = place {
+                    self.await_copies_here(cx, place, copies).await?;
                 }
-                Operation::Seek(command) => {
-                    OperationReply::Seek(self.seek_here(cx, existing()?, &command).await?)
+                OperationReply::Reconciled
+            }
+            Operation::Transaction(step) => match self.end_transaction_here(cx, existing()?, step).await? {
+                Some(decision) => OperationReply::Decided(decision),
+                None => OperationReply::Reconciled,
+            },
+            Operation::CheckKeys(check) => self.check_keys_here(cx, existing()?, check).await?,
+            Operation::Directory(command) => {
+                OperationReply::Directory(self.directory_here(cx, existing()?, command).boxed().await?)
+            }
+            Operation::Search(command) => OperationReply::Search(Box::new(
+                self.search_index_here(cx, existing()?, &command).boxed().await?,
+            )),
+            Operation::TrimLogs(limits) => {
+                self.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
+                OperationReply::Reconciled
+            }
+            Operation::Archive(batch) => {
+                self.archive_here(&self.cluster.shard_of(existing()?)?, batch).boxed().await?;
+                OperationReply::Reconciled
+            }
+            Operation::Joint(command) => {
+                OperationReply::Joint(Box::new(self.joint_here(cx, existing()?, &command).boxed().await?))
+            }
+            Operation::Validate(namespace) => {
+                OperationReply::Document(self.validate_here(cx, place, &namespace).await?)
+            }
+            Operation::Receive(batch) => {
+                let target = self.cluster.shard_of(existing()?)?;
+                target.check_space(|| disk_space::of_copy(&batch))?;
+                match target.write_internal(ShardCommand::Receive(batch)).await? {
+                    ShardReply::Received(source) => OperationReply::Received(source),
+                    other => unreachable!("a shard replied to Receive with {other:?}"),
                 }
-                Operation::KillCursors { cursors, .. } => {
-                    let killed = cursors.into_iter().filter(|cursor| self.cursors.kill(*cursor));
-                    OperationReply::Killed(killed.collect())
-                }
-                Operation::Count(command) => {
-                    OperationReply::Count(self.count_here(cx, place, &command).await?)
-                }
-                Operation::Distinct(command) => {
-                    OperationReply::Values(self.distinct_here(cx, place, &command).await?)
-                }
-                Operation::Explain(command, verbosity) => {
-                    OperationReply::Document(self.explain_here(cx, place, &command, verbosity).await?)
-                }
-                Operation::CollectionStats(_) => {
-                    OperationReply::CollectionStats(self.collection_stats_here(cx, place).await?)
-                }
-                Operation::Reconcile => {
-                    if let Some(place) = place {
-                        self.apply_definition(place).await?;
-                        self.apply_index_options(place).await?;
-                    }
-                    OperationReply::Reconciled
-                }
-                Operation::FindDuplicates(index) => {
-                    OperationReply::Values(self.duplicates_here(cx, existing()?, index).await?)
-                }
-                Operation::AwaitCopies(copies) => {
-                    if let Some(place) = place {
-                        self.await_copies_here(cx, place, copies).await?;
-                    }
-                    OperationReply::Reconciled
-                }
-                Operation::Transaction(step) => match self.end_transaction_here(cx, existing()?, step).await?
-                {
-                    Some(decision) => OperationReply::Decided(decision),
-                    None => OperationReply::Reconciled,
-                },
-                Operation::CheckKeys(check) => self.check_keys_here(cx, existing()?, check).await?,
-                Operation::Directory(command) => {
-                    OperationReply::Directory(self.directory_here(cx, existing()?, command).boxed().await?)
-                }
-                Operation::Search(command) => OperationReply::Search(Box::new(
-                    self.search_index_here(cx, existing()?, &command).boxed().await?,
-                )),
-                Operation::TrimLogs(limits) => {
-                    self.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
-                    OperationReply::Reconciled
-                }
-                Operation::Archive(batch) => {
-                    self.archive_here(&self.cluster.shard_of(existing()?)?, batch).boxed().await?;
-                    OperationReply::Reconciled
-                }
-                Operation::Joint(command) => {
-                    OperationReply::Joint(Box::new(self.joint_here(cx, existing()?, &command).boxed().await?))
-                }
-                Operation::Validate(namespace) => {
-                    OperationReply::Document(self.validate_here(cx, place, &namespace).await?)
-                }
-                Operation::Receive(batch) => {
-                    let target = self.cluster.shard_of(existing()?)?;
-                    target.check_space(|| disk_space::of_copy(&batch))?;
-                    match target.write_internal(ShardCommand::Receive(batch)).await? {
-                        ShardReply::Received(source) => OperationReply::Received(source),
-                        other => unreachable!("a shard replied to Receive with {other:?}"),
-                    }
-                }
-            })
+            }
         })
     }
 

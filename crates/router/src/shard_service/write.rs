@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
 use base::{Code, Error, Namespace, Reservation, Result};
+use catalog::IndexState;
 use document::{Collation, Variables};
 use futures::FutureExt;
 use query::evaluate::{
@@ -24,12 +25,12 @@ use super::metrics::lookups;
 use super::searched::{Equalities, Searched};
 use super::target;
 use super::time_series;
-use crate::OperationContext;
 use crate::cluster::Cluster;
 use crate::cluster::resolve::Place;
 use crate::cluster::retry::{ends_command, is_refusal};
 use crate::command::{Found, StatementCount, WriteCommand, WriteReply, WriteStatement};
 use crate::shard_service::prepare::exceeded_step_limit;
+use crate::{OperationContext, ShardHandle};
 
 /// Maximum bytes of documents in one request. A larger command becomes several entries.
 pub(super) const REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
@@ -83,7 +84,15 @@ impl<'a> WriteContext<'a> {
         let variables = target.map(|target| cluster.parse_context(cx, target.parse_variables()));
         let mut variables = variables.unwrap_or_default();
         if target.is_some() {
-            variables.text_fields = place.and_then(Place::text_fields);
+            // A new primary has the index before its node's copy of the catalog may have it.
+            let of_shard = |replica: &ShardHandle| {
+                let state = replica.state();
+                let ready = state.indexes.iter().filter(|index| index.state == IndexState::Ready);
+                ready.map(|index| &index.spec.options).find_map(|options| options.text.clone())
+            };
+            variables.text_fields = place.and_then(|place| {
+                place.text_fields().or_else(|| cluster.host.with_shard(place.shard, of_shard).flatten())
+            });
         }
         WriteContext {
             cx,

@@ -45,6 +45,7 @@ impl Foundation {
             facts: self.facts(),
             has_chosen_address: self.settings.advertise_client.is_some(),
             is_mongod: self.settings.mongod.is_some(),
+            nodes_listed: self.settings.others.len() + 1,
         };
         let wire_settings = wire::Settings {
             node: Some(node),

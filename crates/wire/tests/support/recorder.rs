@@ -376,6 +376,10 @@ impl WriteBackend for Recorder {
     fn copies_max(&self) -> usize {
         3
     }
+
+    fn await_listed_nodes<'a>(&'a self, _: &'a OperationContext, _: usize, _: usize) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
 }
 
 impl CursorBackend for Recorder {

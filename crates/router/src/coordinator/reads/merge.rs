@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base::limits::{DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX};
 use base::{Code, Error, Namespace, Result};
 use bson::{Bson, Document, doc};
-use catalog::IndexSpec;
+use catalog::{CollectionRecord, IndexSpec};
 use document::batch::Batch;
 use document::path::Path;
 use document::pipeline::operator::{Flow, NextBatch, Operator, Tree};
@@ -102,6 +102,21 @@ pub(super) async fn on_fields(
     if record.is_none() {
         reads.cluster.catalog_copy().check_no_view(into)?;
     }
+    match unique_fields(record.as_deref(), merge, collation) {
+        // This node's copy of the catalog may lack a new index.
+        Err(_) if record.is_some() => {
+            let catalog = reads.cluster.catalog_now().await?;
+            unique_fields(catalog.find(into).map(AsRef::as_ref), merge, collation)
+        }
+        known => known,
+    }
+}
+
+fn unique_fields(
+    record: Option<&CollectionRecord>,
+    merge: &Merge,
+    collation: &Collation,
+) -> Result<OnFields> {
     let mut default = vec![Path::parse("_id")];
     for field in record.iter().flat_map(|record| &record.shard_key) {
         let path = Path::parse(field);
@@ -122,7 +137,7 @@ pub(super) async fn on_fields(
     };
     let unique = record.iter().flat_map(|record| live_indexes(record)).filter(keeps_unique);
     let is_sparse = unique.map(|index| index.options.sparse).min();
-    let has_collation = record.as_ref().is_none_or(|record| record.collation() == collation);
+    let has_collation = record.is_none_or(|record| record.collation() == collation);
     if (is_same(&default) && has_collation) || is_sparse.is_some() {
         let is_sparse = is_sparse.unwrap_or(false);
         return Ok(OnFields { paths: merge.on.clone(), is_sparse });

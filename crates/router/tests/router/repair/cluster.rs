@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use base::id::CATALOG_SHARD;
 use base::versions::Versions;
 use base::{
     Clock, Entropy, HybridClock, Interrupt, LogIndex, MemoryBudget, MonoTime, NodeId, ReplicaId, ShardId,
@@ -39,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) is_instant: AtomicBool,
     /// The bytes of each request with operations so far.
     pub(crate) operations: Mutex<Vec<usize>>,
+    /// A node that gets the messages of the catalog's group so much later.
+    pub(crate) late_catalog: Mutex<Option<(NodeId, Duration)>>,
 }
 
 /// A running node.
@@ -72,15 +75,20 @@ impl Cluster {
             messages,
             is_instant,
             operations: Mutex::default(),
+            late_catalog: Mutex::default(),
         });
         cluster.start_node(1).await;
         for number in 2..=nodes {
-            let first = cluster.node(1);
-            first.router().join_node(number.to_string(), cluster.facts(number)).await.expect("joins");
-            cluster.start_node(number).await;
+            cluster.add_node(number).await;
         }
         sleep(Duration::from_secs(1)).await;
         cluster
+    }
+
+    /// Lets a new node join, and starts it.
+    pub(crate) async fn add_node(self: &Arc<Self>, number: u32) {
+        self.node(1).router().join_node(number.to_string(), self.facts(number)).await.expect("joins");
+        self.start_node(number).await;
     }
 
     /// Starts a node on its disk.
@@ -234,6 +242,10 @@ impl Transport for Process {
         tokio::spawn(async move {
             if let (Urgency::By(departure), true) = (urgency, cluster.is_instant.load(Ordering::Relaxed)) {
                 tokio::time::sleep_until(departure).await;
+            }
+            let late = cluster.late_catalog.lock().filter(|(node, _)| *node == to && shard == CATALOG_SHARD);
+            if let Some((_, delay)) = late {
+                sleep(delay).await;
             }
             if let Some(receiver) = cluster.reach(from, to).await {
                 messages.into_iter().for_each(|message| receiver.host().receive(from, shard, message));

@@ -1,16 +1,20 @@
-//! Definitions wait for messages and disks only. Where these take no time, neither do they.
+//! Definitions hold on all nodes when they are acknowledged, and wait for messages and disks only.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::NodeId;
 use base::versions::SUPPORTED;
-use bson::doc;
+use bson::{Bson, Document, doc};
 use catalog::{CollectionOptions, IndexSpec, KeyKind};
 use futures::future::BoxFuture;
 use router::command::{
-    CreateCommand, CreateIndexesCommand, IndexSelector, RenameCommand, RenameTarget, WriteCommand,
+    AggregateCommand, CreateCommand, CreateIndexesCommand, IndexSelector, ReadSpec, RenameCommand,
+    RenameTarget, WriteCommand,
 };
-use router::{DefinitionBackend, OperationContext, Router, ShardRequest, ShardingBackend, WriteBackend};
+use router::{
+    DefinitionBackend, OperationContext, ReadBackend, Router, ShardRequest, ShardingBackend, WriteBackend,
+};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::Cluster;
@@ -116,4 +120,57 @@ async fn an_index_takes_one_entry_in_each_empty_shard() {
         (entries().await, vec![IndexSpec::new(vec![("x".to_owned(), KeyKind::Ascending)], false)]);
     node.router().create_indexes(&cx, CreateIndexesCommand { namespace, indexes }).await.expect("builds");
     assert_eq!(entries().await - before, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_index_is_found_although_a_copy_of_the_catalog_is_behind() {
+    let (cluster, cx) = (Cluster::start(3, SUPPORTED).await, &OperationContext::default());
+    let (first, last) = (cluster.node(1), cluster.node(3));
+    for (name, shards) in [("places", 6), ("copies", 1)] {
+        let request = ShardRequest {
+            namespace: named(name),
+            key: doc! { "_id": 1 },
+            shards: Some(shards),
+            unique_ids: None,
+        };
+        first.router().shard_collection(cx, request).await.expect("shards");
+    }
+    let places = (0..12).map(|n| insertion(&doc! { "_id": n, "n": n, "at": [n, 0] })).collect();
+    first.router().write(cx, WriteCommand::new(named("places"), places)).await.expect("writes");
+    sleep(Duration::from_secs(1)).await;
+    *cluster.late_catalog.lock() = Some((NodeId(3), Duration::from_millis(300)));
+
+    let index = async |name, field: &str, kind, unique| {
+        let indexes = vec![IndexSpec::new(vec![(field.to_owned(), kind)], unique)];
+        let command = CreateIndexesCommand { namespace: named(name), indexes };
+        first.router().create_indexes(cx, command).await.expect("builds");
+    };
+    let aggregate = async |router: &Router, pipeline: Vec<Document>| {
+        let (namespace, pipeline) = (named("places"), pipeline.into_iter().map(Bson::from).collect());
+        let command = AggregateCommand { namespace, pipeline, read: ReadSpec::default(), batch_size: None };
+        router.aggregate(cx, command).await.map(|reply| reply.batch.len())
+    };
+    index("places", "at", KeyKind::Sphere, false).await;
+    let near = doc! { "near": { "type": "Point", "coordinates": [0, 0] }, "distanceField": "d" };
+    assert_eq!(aggregate(first.router(), vec![doc! { "$geoNear": near }]).await, Ok(12));
+    index("copies", "n", KeyKind::Ascending, true).await;
+    let merge = doc! { "$merge": { "into": "copies", "on": "n" } };
+    assert_eq!(aggregate(last.router(), vec![merge]).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_concern_waits_only_for_listed_nodes_that_can_satisfy_it() {
+    let (cluster, cx) = (Cluster::start(2, SUPPORTED).await, &OperationContext::default());
+    let first = cluster.node(1);
+    let waited_s = async |copies, listed| {
+        let started = Instant::now();
+        first.router().await_listed_nodes(cx, copies, listed).await;
+        (started.elapsed().as_secs(), first.router().copies_max())
+    };
+    assert_eq!([waited_s(3, 2).await, waited_s(4, 5).await, waited_s(3, 3).await], [(0, 2), (0, 2), (30, 2)]);
+    let joins = async {
+        sleep(Duration::from_secs(5)).await;
+        cluster.add_node(3).await;
+    };
+    assert_eq!(tokio::join!(waited_s(3, 3), joins).0, (5, 3));
 }
