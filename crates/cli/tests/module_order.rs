@@ -21,18 +21,6 @@ fn every_module_uses_only_modules_above_it() {
 }
 
 #[test]
-fn the_jobs_of_the_controller_depend_one_way() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../router/src/controller");
-    // The folder is read as a crate of its own.
-    let read = |file: &str| {
-        let text = std::fs::read_to_string(folder.join(file.replace("lib.rs", "mod.rs"))).ok()?;
-        Some(text.replace("crate::", "router::").replace("router::controller::", "crate::"))
-    };
-    let faults = backward_uses(&read).into_iter().map(|fault| format!("{} uses {}", fault.file, fault.name));
-    assert_eq!(Vec::from_iter(faults), [""; 0]);
-}
-
-#[test]
 fn each_way_to_name_a_later_module_is_found() {
     let found = |low: &str, child: &str| {
         let read = |file: &str| match file {

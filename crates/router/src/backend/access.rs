@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base::Result;
 use catalog::{Access, AccessChange, Trust, TrustChange};
+use controller::access;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::controller::access;
 
 /// The part of [`Backend`](super::Backend) for access control.
 #[expect(missing_docs, reason = "each method is the command of its name")]

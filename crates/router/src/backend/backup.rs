@@ -3,10 +3,10 @@
 use base::{CollectionId, Result};
 use bson::Bson;
 use catalog::Hold;
+use cluster::command::{CursorReply, OperationContext};
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::{CursorReply, OperationContext};
 
 /// The part of [`Backend`](super::Backend) for backups.
 pub trait BackupBackend: Send + Sync + 'static {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use base::Result;
 use catalog::{BalancerSettings, SettingChange, Settings};
+use cluster::command::OperationContext;
+use controller::replication;
 use futures::future::BoxFuture;
 
-use crate::command::OperationContext;
-use crate::controller::replication;
 use crate::{Members, NodeProgress, ReplicationProgress, Router};
 
 /// The part of [`Backend`](super::Backend) for the cluster.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use base::{Namespace, Result};
 use bson::Document;
+use cluster::command::{CursorId, CursorReply, GetMoreCommand, OperationContext, Watch};
+use cluster::context::read_time::ReadAt;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::{CursorId, CursorReply, GetMoreCommand, OperationContext, Watch};
-use crate::context::read_time::ReadAt;
 
 /// The part of [`Backend`](super::Backend) for cursors.
 #[expect(missing_docs, reason = "each method is the command of its name")]

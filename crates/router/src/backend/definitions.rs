@@ -2,17 +2,17 @@
 
 use base::{Namespace, Result};
 use catalog::{CappedLimits, CollectionOptions, IndexSpec, SearchIndexRecord};
-use futures::future::BoxFuture;
-
-use crate::command::buckets::check_not_buckets;
-use crate::command::config_database::PROFILE_COLLECTION;
-use crate::command::{
+use cluster::command::buckets::check_not_buckets;
+use cluster::command::config_database::PROFILE_COLLECTION;
+use cluster::command::{
     ChangeIndexCommand, ChangedIndex, CollectionInfo, CreateCommand, CreateIndexesCommand,
     CreateIndexesReply, CreateViewCommand, DatabaseInfo, IndexSelector, OperationContext, OptionsChange,
     RenameCommand, ViewChange,
 };
-use crate::context::read_time::ReadAt;
-use crate::peer::CompactCommand;
+use cluster::context::read_time::ReadAt;
+use cluster::peer::CompactCommand;
+use futures::future::BoxFuture;
+
 use crate::{ClientRequest, Compacted, Router, SearchIndexChange};
 
 /// The part of [`Backend`](super::Backend) for definitions.

@@ -2,10 +2,10 @@
 
 use base::{SessionId, Timestamp, UserId};
 use bson::oid::ObjectId;
+use cluster::command::OperationContext;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::OperationContext;
 
 /// The part of [`Backend`](super::Backend) for the execution of any command.
 pub trait ExecutionBackend: Send + Sync + 'static {
@@ -55,6 +55,6 @@ impl ExecutionBackend for Router {
     fn end_sessions(&self, ended: &dyn Fn(SessionId, Option<UserId>) -> bool) {
         self.coordinator.transactions.end_sessions(ended);
         self.coordinator.cursors.registry().kill_sessions(ended);
-        self.shards.cursors().kill_sessions(ended);
+        self.shards.reader.cursors().kill_sessions(ended);
     }
 }

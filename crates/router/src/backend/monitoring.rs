@@ -7,10 +7,10 @@ use std::time::Duration;
 use base::{Namespace, NodeId, Result, ShardId};
 use bson::Document;
 use catalog::CollectionRecord;
+use cluster::command::{ChangeMetrics, CollectionStats, OperationContext, ReadSpec};
+use coordinator::transactions::{OpenTransaction, TransactionMetrics};
 use futures::future::BoxFuture;
 
-use crate::command::{ChangeMetrics, CollectionStats, OperationContext, ReadSpec};
-use crate::coordinator::transactions::{OpenTransaction, TransactionMetrics};
 use crate::{
     ClientRequest, CursorMetrics, ExpiryMetrics, LockWait, QueryMetrics, Router, Survey, UnusedIndex,
 };
@@ -157,7 +157,7 @@ impl MonitoringBackend for Router {
     }
 
     fn query_metrics(&self) -> QueryMetrics {
-        self.shards.counters.read(self.cluster.columns.metrics())
+        self.shards.executor.counters.read(self.cluster.columns.metrics())
     }
 
     fn directory_metrics(&self) -> crate::DirectoryMetrics {
@@ -182,7 +182,7 @@ impl MonitoringBackend for Router {
     }
 
     fn lock_waits(&self) -> Vec<LockWait> {
-        self.shards.lock_waits()
+        self.shards.writer.lock_waits()
     }
 
     fn namespace_of(&self, shard: ShardId) -> Option<Namespace> {
@@ -190,6 +190,6 @@ impl MonitoringBackend for Router {
     }
 
     fn unused_indexes(&self, period: Duration) -> Vec<UnusedIndex> {
-        self.shards.unused_indexes(period)
+        self.shards.executor.unused_indexes(period)
     }
 }

@@ -2,16 +2,16 @@
 
 use base::Result;
 use bson::Document;
+use cluster::command::{
+    AggregateCommand, CountCommand, CursorReply, DistinctCommand, DistinctReply, ExplainCommand, FindCommand,
+    OperationContext, Verbosity,
+};
+use cluster::context::read_time::{Cutoff, ReadAt};
+use coordinator::changes::is_change_stream;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::{
-    AggregateCommand, CountCommand, CursorReply, DistinctCommand, DistinctReply, ExplainCommand, FindCommand,
-    OperationContext, Verbosity,
-};
-use crate::context::read_time::{Cutoff, ReadAt};
-use crate::coordinator::changes::is_change_stream;
 
 /// The part of [`Backend`](super::Backend) for reads.
 #[expect(missing_docs, reason = "each method is the command of its name")]

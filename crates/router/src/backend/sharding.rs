@@ -1,9 +1,9 @@
 //! How collections are divided into shards, and where these are.
 
 use base::{Namespace, Result};
+use cluster::command::OperationContext;
 use futures::future::BoxFuture;
 
-use crate::command::OperationContext;
 use crate::{Router, ShardRequest, ShardSelector};
 
 /// The part of [`Backend`](super::Backend) for sharding.

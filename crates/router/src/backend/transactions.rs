@@ -2,10 +2,10 @@
 
 use base::{Namespace, Result};
 use bson::Document;
+use cluster::command::OperationContext;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::OperationContext;
 
 /// The part of [`Backend`](super::Backend) for transactions.
 pub trait TransactionBackend: Send + Sync + 'static {

@@ -1,11 +1,13 @@
 //! Writes of documents, and the copies that a write concern waits for.
 
 use base::{Namespace, Result};
+use cluster::command::{
+    FindAndModifyCommand, FindAndModifyReply, OperationContext, WriteCommand, WriteReply,
+};
+use cluster::context::read_time::ReadAt;
 use futures::future::BoxFuture;
 
 use crate::Router;
-use crate::command::{FindAndModifyCommand, FindAndModifyReply, OperationContext, WriteCommand, WriteReply};
-use crate::context::read_time::ReadAt;
 
 /// The part of [`Backend`](super::Backend) for writes.
 #[expect(missing_docs, reason = "each method is the command of its name")]

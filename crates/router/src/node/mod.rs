@@ -5,48 +5,16 @@ mod first_use;
 mod members;
 mod serve;
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
-use base::{BootId, Entropy, MemoryBudget, NodeId, SpillArea};
-use columns::derived::DerivedColumns;
+use cluster::{ClientOperations, Cluster, RouterOptions};
+use controller::Controller;
+use coordinator::Coordinator;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use replica::spawn::Spawner;
-
-use crate::cluster::Cluster;
-use crate::cluster::search_indexes::SearchIndexes;
-use crate::controller::Controller;
-use crate::coordinator::Coordinator;
-use crate::peer::Peers;
-use crate::shard_client::ShardClient;
-use crate::shard_service::ShardService;
-use crate::shard_service::pinned::PinnedMemory;
-use crate::{ClientOperations, Host};
-
-/// The parts that a router needs.
-pub struct RouterOptions {
-    /// This node.
-    pub node: NodeId,
-    /// The random name that only the nodes of its cluster have.
-    pub cluster_id: String,
-    /// The replicas of this node, including one of the catalog, and its clock.
-    pub host: Arc<Host>,
-    /// The connections to other nodes.
-    pub peers: Arc<dyn Peers>,
-    /// Describes this process, for [`Router::cluster_status`].
-    pub describe: Arc<dyn Fn() -> bson::Document + Send + Sync>,
-    /// Randomness, for UUIDs and cursor ids.
-    pub entropy: Arc<dyn Entropy>,
-    /// Runs index builds and other background tasks.
-    pub spawner: Arc<dyn Spawner>,
-    /// The memory for this node's clients.
-    pub memory: MemoryBudget,
-    /// Where pipelines put what exceeds the memory of their stages. Without it, they fail.
-    pub spill: Option<&'static dyn SpillArea>,
-    /// The segments of search indexes ([`crate::open_segments`]).
-    pub segments: Arc<segments::Segments>,
-}
+use shard::ShardService;
+use shard::client::ShardClient;
+use shard::reads::pinned::PinnedMemory;
 
 /// Executes commands. Each node has one, which all connections share.
 pub struct Router {
@@ -59,45 +27,9 @@ pub struct Router {
 impl Router {
     /// A router without cursors. [`Router::keep_reconciled`] must run in the background.
     pub fn new(options: RouterOptions) -> Arc<Router> {
-        let RouterOptions {
-            node,
-            cluster_id,
-            host,
-            peers,
-            describe,
-            entropy,
-            spawner,
-            memory,
-            spill,
-            segments,
-        } = options;
-        let boot = BootId(entropy.next_u64());
-        let cluster = Arc::new(Cluster {
-            node,
-            clock: host.clock().clone(),
-            columns: DerivedColumns::new(Arc::clone(&segments), host.clock().monotonic()),
-            columns_due: tokio::sync::Notify::new(),
-            host,
-            peers,
-            boot,
-            id_salt: xxhash_rust::xxh3::xxh3_64(cluster_id.as_bytes()),
-            search: SearchIndexes::new(segments),
-            work: Default::default(),
-            seeds: AtomicU64::new(boot.0),
-            entropy,
-            spawner,
-            memory,
-            spill,
-            clients: std::sync::OnceLock::new(),
-            large_transactions: Default::default(),
-            catalog_closed: Default::default(),
-            use_check: std::sync::OnceLock::new(),
-            requests: AtomicU64::new(0),
-            unreconciled: tokio::sync::Notify::new(),
-        });
-        let client = Arc::new_cyclic(|client: &Weak<ShardClient>| {
-            ShardClient::new(cluster.clone(), Arc::new(ShardService::new(cluster.clone(), client.clone())))
-        });
+        let describe = Arc::clone(&options.describe);
+        let cluster = Arc::new(Cluster::new(options));
+        let client = ShardClient::new(&cluster);
         let shards = Arc::clone(client.service());
         let controller = Arc::new(Controller::new(&cluster, &shards, &client, &describe));
         let coordinator = Coordinator::new(
@@ -128,8 +60,8 @@ impl Router {
 
     /// Builds and merges the segments of search indexes and columns, until the task is dropped.
     pub fn keep_indexed(&self) -> BoxFuture<'static, ()> {
-        let indexes = crate::controller::segment_upkeep::keep_indexed(self.cluster.clone());
-        let columns = crate::controller::column_upkeep::keep_columns(self.cluster.clone());
+        let indexes = controller::segment_upkeep::keep_indexed(self.cluster.clone());
+        let columns = controller::column_upkeep::keep_columns(self.cluster.clone());
         futures::future::join(indexes, columns).map(drop).boxed()
     }
 
@@ -162,23 +94,23 @@ impl Router {
     pub fn expire_cursors(&self) {
         let now = self.cluster.clock.monotonic();
         self.coordinator.expire(now);
-        self.shards.cursors().expire(now);
+        self.shards.reader.cursors().expire(now);
         self.shards.directory.sweep();
-        self.shards.date_index_uses();
+        self.shards.executor.date_index_uses();
     }
 
     /// The state of [`Router::limit_pinned`], before its first call.
     pub fn pinned_memory(&self) -> PinnedMemory {
-        self.shards.pinned_memory()
+        self.shards.reader.pinned_memory()
     }
 
     /// Keeps what read views pin within the memory budget. Call it a few times a second, from a thread that may block.
     pub fn limit_pinned(&self, pinned: &mut PinnedMemory) {
-        self.shards.limit_pinned(pinned);
+        self.shards.reader.limit_pinned(pinned);
     }
 
     /// The number of cursors that this node holds for routers. Each is for one shard.
     pub fn open_cursor_parts(&self) -> usize {
-        self.shards.cursors().len()
+        self.shards.reader.cursors().len()
     }
 }

@@ -4,14 +4,14 @@
 //! `rpc` calls it in a task of its own for each request.
 
 use base::{Interrupt, NodeId};
+use cluster::context::connection;
+use cluster::leadership::refused;
+use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
+use controller::loads::loads_here;
 use futures::future::{BoxFuture, join_all};
 use replica::bugs::Bug;
 
 use crate::Router;
-use crate::cluster::leadership::refused;
-use crate::context::connection;
-use crate::controller::loads::loads_here;
-use crate::peer::{PeerFailure, PeerReply, PeerRequest};
 
 impl Router {
     /// Executes a request of another node. `interrupt` is raised when that node cancels the request.
@@ -57,7 +57,7 @@ impl Router {
                     Ok(PeerReply::ReadLeases(join_all(shards.into_iter().map(grant)).await))
                 }
                 PeerRequest::FollowerIndexUses(collection) => {
-                    Ok(PeerReply::IndexUses(self.shards.follower_index_uses(collection)))
+                    Ok(PeerReply::IndexUses(self.shards.executor.follower_index_uses(collection)))
                 }
                 PeerRequest::HandOver { shard, to } => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };
@@ -89,10 +89,10 @@ impl Router {
                     Ok(PeerReply::Copies(Box::new(self.controller.copies.serve(request).await)))
                 }
                 PeerRequest::Report(request) => {
-                    Ok(PeerReply::Report(Box::new(self.shards.report(&request).await)))
+                    Ok(PeerReply::Report(Box::new(self.shards.logs.report(&request).await)))
                 }
                 PeerRequest::ReadLogs(reads) => {
-                    self.shards.serve_log_reads(reads, &interrupt).await.map(PeerReply::LogPages)
+                    self.shards.logs.serve_log_reads(reads, &interrupt).await.map(PeerReply::LogPages)
                 }
                 PeerRequest::Compact(request) => {
                     let failed = |error| PeerFailure::Refused { error, primary: None };

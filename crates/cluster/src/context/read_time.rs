@@ -1,0 +1,121 @@
+//! The time at which a read sees the data.
+
+use std::sync::Arc;
+
+use base::{NodeId, Timestamp};
+use catalog::Catalog;
+use minicbor::{Decode, Encode};
+use tokio::sync::OnceCell;
+
+use crate::context::transaction::WriteBuffer;
+
+/// At which time a read sees the data.
+#[derive(Clone, Debug, Default)]
+pub enum ReadAt {
+    /// When each shard executes it.
+    #[default]
+    Now,
+    /// At one time in all shards, which the router chooses if the client does not name one (read concern `snapshot`).
+    Snapshot(Option<Timestamp>),
+    /// At this time, which was chosen.
+    Time(Arc<ReadTime>),
+    /// In a transaction: at the time of its snapshot, with its own writes. The router replaces this by `Time`.
+    Transaction(TransactionStatement),
+}
+
+/// The time up to which a read has every write. Unlike a snapshot, it may have later ones too (`cluster::cutoff`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cutoff {
+    /// The read promises none.
+    #[default]
+    None,
+    /// The router chooses one, at or after this time.
+    Wanted(Timestamp),
+    /// The router has chosen this one.
+    At(Timestamp),
+}
+
+impl Cutoff {
+    /// The time, if one was chosen.
+    pub fn time(self) -> Option<Timestamp> {
+        if let Cutoff::At(time) = self { Some(time) } else { None }
+    }
+}
+
+/// The place of a statement in a transaction of its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionStatement {
+    /// The transaction's number (`txnNumber`).
+    pub number: i64,
+    /// Whether the statement starts the transaction.
+    pub starts: bool,
+}
+
+impl ReadAt {
+    /// What the transaction has written that reads or writes at this time.
+    pub fn writes(&self) -> Option<&Arc<WriteBuffer>> {
+        self.chosen()?.writes.as_ref()
+    }
+
+    /// The same without what the transaction writes from now on, for a cursor.
+    pub fn for_cursor(&self) -> ReadAt {
+        match self.writes() {
+            Some(writes) => {
+                let (writes, chosen) = (Some(Arc::new(writes.frozen())), self.chosen().cloned());
+                chosen.map_or(ReadAt::Now, |chosen| ReadAt::Time(Arc::new(chosen.with_writes(writes))))
+            }
+            None => self.clone(),
+        }
+    }
+
+    /// The time that replies show: that of a snapshot, but not of a transaction.
+    pub fn shown_time(&self) -> Option<Timestamp> {
+        self.chosen().filter(|chosen| chosen.writes.is_none()).map(|chosen| chosen.time)
+    }
+
+    /// The time, if one was chosen.
+    pub fn time(&self) -> Option<Timestamp> {
+        self.chosen().map(|chosen| chosen.time)
+    }
+
+    /// The time with what is known of it, if one was chosen.
+    pub fn chosen(&self) -> Option<&Arc<ReadTime>> {
+        match self {
+            ReadAt::Time(chosen) => Some(chosen),
+            ReadAt::Now | ReadAt::Snapshot(_) | ReadAt::Transaction(_) => None,
+        }
+    }
+}
+
+/// A time at which several reads see the cluster.
+#[derive(Clone, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct ReadTime {
+    /// The time.
+    #[n(0)]
+    pub time: Timestamp,
+    /// The nodes that did not answer when the time was chosen. Their clocks may have been ahead of it.
+    #[n(1)]
+    pub silent: Vec<NodeId>,
+    /// The nodes that have promised the time. `None` if there is none, as before cluster version 10.
+    #[n(2)]
+    pub promised: Option<Vec<NodeId>>,
+    /// The catalog at this time, once it was read.
+    #[cbor(skip)]
+    pub catalog: OnceCell<Arc<Catalog>>,
+    /// What the transaction has written that uses this time. `None` outside of transactions.
+    #[cbor(skip)]
+    pub writes: Option<Arc<WriteBuffer>>,
+}
+
+impl ReadTime {
+    /// A time that these nodes have not confirmed.
+    pub fn new(time: Timestamp, silent: Vec<NodeId>) -> ReadTime {
+        ReadTime { time, silent, promised: None, catalog: OnceCell::new(), writes: None }
+    }
+
+    /// The same time for a transaction that has written this.
+    pub fn with_writes(&self, writes: Option<Arc<WriteBuffer>>) -> ReadTime {
+        ReadTime { writes, ..self.clone() }
+    }
+}

@@ -1,0 +1,261 @@
+//! Access to the catalog from any node: linearizable reads, and changes, which go to the catalog's leader.
+//!
+//! Always holds: a linearizable read has every change that was acknowledged before. A change may be sent more than
+//! once, which the catalog's commands allow.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, Error, LogIndex, NodeId, Result};
+use catalog::{Catalog, Command, Reply, SettingChange};
+use futures::future::BoxFuture;
+use replica::CatalogHandle;
+
+use super::Cluster;
+use super::retry::{Attempts, unavailable};
+use crate::OperationContext;
+use crate::command::ReadMode;
+use crate::context::read_time::Cutoff;
+use crate::peer::{PeerFailure, PeerReply, PeerRequest};
+
+/// Timeout of a single request to another node.
+const ATTEMPT_MS_MAX: u64 = 5_000;
+/// How long a read that may be stale waits for the catalog's leader.
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// How often a wait for the catalog checks whether the operation was cancelled.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Cluster {
+    /// This node's copy of the catalog. It may be behind.
+    pub fn catalog_copy(&self) -> Arc<Catalog> {
+        self.host.catalog_state().expect("a node has a replica of the catalog before it has a router")
+    }
+
+    /// This node's replica of the catalog.
+    pub fn catalog_replica(&self) -> CatalogHandle {
+        self.host.catalog().expect("a node has a replica of the catalog before it has a router")
+    }
+
+    /// Changes the catalog with a command that depends on the current catalog. If the catalog has changed before the
+    /// command arrives, the command is computed again.
+    pub async fn change_seen_catalog(
+        &self,
+        command: &(dyn Fn(&Catalog) -> Result<Command> + Sync),
+    ) -> Result<Reply> {
+        loop {
+            let command = command(self.catalog_now().await?.as_ref())?;
+            match self.change_catalog(command).await {
+                Err(error) if error.code == Code::WRITE_CONFLICT => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// Waits until this node's copy of the catalog contains what `find` looks for.
+    pub async fn await_catalog<T: Send>(
+        &self,
+        cx: &OperationContext,
+        find: impl Fn(&Catalog) -> Option<T> + Sync,
+    ) -> Result<T> {
+        let mut found = None;
+        let mut is_there = |catalog: &Catalog| {
+            found = find(catalog);
+            found.is_some()
+        };
+        self.await_condition(cx, &mut is_there).await?;
+        Ok(found.expect("the wait ends when it is found"))
+    }
+
+    /// Not generic, so that the loop is compiled once.
+    async fn await_condition(
+        &self,
+        cx: &OperationContext,
+        holds: &mut (dyn FnMut(&Catalog) -> bool + Send),
+    ) -> Result<()> {
+        self.catalog_now().await?;
+
+        loop {
+            let replica = self.catalog_replica();
+            let applied = replica.applied_index();
+            if holds(&self.catalog_copy()) {
+                return Ok(());
+            }
+            cx.check(self.clock.monotonic())?;
+            // Look again whether or not the catalog has changed, and check the deadline.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, replica.changed(applied, replica.leader())).await;
+        }
+    }
+
+    /// Changes settings. See `router::ClusterBackend::change_settings`.
+    pub async fn change_settings(&self, changes: Vec<SettingChange>) -> Result<()> {
+        self.catalog_copy().check_settings(&changes)?;
+        self.change_catalog(Command::ChangeSettings { changes }).await?;
+        self.catalog_now().await.map(drop)
+    }
+
+    /// The current catalog: a linearizable read.
+    pub fn catalog_now(&self) -> BoxFuture<'_, Result<Arc<Catalog>>> {
+        Box::pin(async move {
+            let mut attempts = Attempts::new();
+            let cx = OperationContext::default();
+            loop {
+                let replica = self.catalog_replica();
+                let error = if self.is_here(&replica) {
+                    match replica.read().await {
+                        Ok((_, catalog)) => return Ok(catalog),
+                        Err(error) => error,
+                    }
+                } else {
+                    match self.catalog_index(&replica).await {
+                        Ok(index) => {
+                            replica.applied(index).await;
+                            if !replica.is_stopped() {
+                                return Ok(replica.state());
+                            }
+                            Error::new(Code::STALE_CONFIG, "the catalog's replica was replaced")
+                        }
+                        Err(failure) => unanswered(failure),
+                    }
+                };
+                attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
+            }
+        })
+    }
+
+    /// The catalog for a client's read: the current one, or this node's copy if the read may go to secondaries and the catalog's
+    /// leader does not answer soon. So a node without a quorum can still list and dump what it has.
+    pub async fn catalog_to_read(&self, cx: &OperationContext) -> Result<Arc<Catalog>> {
+        if let Cutoff::Wanted(_) = cx.reads.cutoff {
+            self.choose_cutoff(cx).await?;
+        }
+        if cx.reads.mode == ReadMode::Primary || cx.reads.causal {
+            return self.catalog_now().await;
+        }
+        if self.lacks_majority(&self.catalog_replica()) {
+            return Ok(self.catalog_copy());
+        }
+        tokio::time::timeout(LEADER_WAIT, self.catalog_now())
+            .await
+            .unwrap_or_else(|_| Ok(self.catalog_copy()))
+    }
+
+    /// Whether this node has lost its connections to so many voters of a group that the others are no majority.
+    pub fn lacks_majority<M: replica::StateMachine>(&self, replica: &replica::ReplicaHandle<M>) -> bool {
+        let membership = replica.membership();
+        let nodes = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
+        let lost = nodes.filter(|node| **node != self.node && self.peers.outage(**node).is_some());
+        lost.count() * 2 >= membership.voters.len()
+    }
+
+    /// Fails with `IllegalOperation` (20) if this node only reads a copy of a data directory.
+    fn check_writable(&self) -> Result<()> {
+        let message =
+            "This node was started with --read-only, so the cluster's definitions cannot be changed here.";
+        match self.catalog_copy().cluster().is_read_only {
+            true => Err(Error::new(Code::ILLEGAL_OPERATION, message)),
+            false => Ok(()),
+        }
+    }
+
+    /// Changes the catalog. On return, the change is fsynced on a majority of the voters. This node's copy may be
+    /// behind.
+    pub fn change_catalog(&self, command: Command) -> BoxFuture<'_, Result<Reply>> {
+        Box::pin(async move {
+            self.check_use(&command).await?;
+            self.check_writable()?;
+            let mut attempts = Attempts::new();
+            let cx = OperationContext::default();
+            loop {
+                let replica = self.catalog_replica();
+                let error = if self.is_here(&replica) {
+                    match replica.write(command.clone()).await {
+                        Ok(reply) => return Ok(reply),
+                        Err(error) => error,
+                    }
+                } else {
+                    let request = PeerRequest::CatalogWrite(Box::new(command.clone()));
+                    match self.ask_catalog_leader(&replica, request).await {
+                        Ok(PeerReply::CatalogWrite(reply)) => return Ok(*reply),
+                        Ok(other) => return Err(unexpected(&other)),
+                        Err(failure) => unanswered(failure),
+                    }
+                };
+                attempts.again(self, &cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
+            }
+        })
+    }
+
+    /// Whether this node's replica leads, as far as it knows.
+    pub fn is_here<M: replica::StateMachine>(&self, replica: &replica::ReplicaHandle<M>) -> bool {
+        replica.leader_node().is_some_and(|node| node == self.node)
+    }
+
+    async fn catalog_index(&self, replica: &CatalogHandle) -> Result<LogIndex, PeerFailure> {
+        match self.ask_catalog_leader(replica, PeerRequest::CatalogIndex).await? {
+            PeerReply::Index(index) => Ok(index),
+            other => Err(PeerFailure::Refused { error: unexpected(&other), primary: None }),
+        }
+    }
+
+    async fn ask_catalog_leader(
+        &self,
+        replica: &CatalogHandle,
+        request: PeerRequest,
+    ) -> Result<PeerReply, PeerFailure> {
+        let Some(leader) = replica.leader_node().or_else(|| self.other_voter(replica)) else {
+            let error =
+                Error::new(Code::NOT_WRITABLE_PRIMARY, "this node does not know the catalog's leader");
+            return Err(PeerFailure::Refused { error, primary: None });
+        };
+        let timeout = Duration::from_millis(ATTEMPT_MS_MAX);
+        let call = self.peers.call(leader, request, timeout);
+        tokio::select! {
+            biased;
+            answer = call => answer,
+            // The node that was asked no longer leads, or never did.
+            () = replica.leader_changed(replica.leader()) => {
+                Err(PeerFailure::Unreachable("the catalog's leader has changed".to_owned()))
+            }
+        }
+    }
+
+    /// A random voter on another node. It may know the leader.
+    fn other_voter(&self, replica: &CatalogHandle) -> Option<NodeId> {
+        let membership = replica.membership();
+        let voters = membership.voters.iter().filter_map(|voter| membership.nodes.get(voter));
+        let others: Vec<NodeId> = voters.copied().filter(|node| *node != self.node).collect();
+        let chosen = usize::try_from(self.entropy.below(others.len().max(1) as u64)).unwrap_or(0);
+        others.get(chosen).copied()
+    }
+}
+
+/// Converts a failed call to an error of its operation.
+pub fn unanswered(failure: PeerFailure) -> Error {
+    match failure {
+        PeerFailure::Unreachable(reason) => Error::new(Code::HOST_UNREACHABLE, reason),
+        PeerFailure::Lost(reason) => Error::new(Code::SOCKET_EXCEPTION, reason),
+        PeerFailure::Refused { error, .. } => error,
+    }
+}
+
+fn unexpected(reply: &PeerReply) -> Error {
+    Error::new(Code::INTERNAL_ERROR, format!("another node sent an unexpected reply: {reply:?}"))
+}
+
+impl Cluster {
+    /// The name of a node, as this node's copy of the catalog has it.
+    pub fn node_name(&self, node: NodeId) -> Option<String> {
+        self.catalog_copy().node(node).map(|node| node.facts.name.clone())
+    }
+
+    /// Fails with `InvalidOptions` if the cluster's name is not `wanted`.
+    pub fn check_cluster_name(&self, wanted: &str) -> Result<()> {
+        let catalog = self.catalog_copy();
+        let name = &catalog.cluster().name;
+        if name == wanted {
+            return Ok(());
+        }
+        let message = format!("this node belongs to the cluster '{name}', not to '{wanted}'");
+        Err(Error::new(Code::INVALID_OPTIONS, message))
+    }
+}

@@ -1,0 +1,195 @@
+//! The operations of all clients of the cluster: the running ones for `currentOp`, `killOp` and `killSessions`, and those that
+//! the profiler has recorded.
+//!
+//! A node knows only the operations of its own clients, including what other nodes execute for them. `wire` lists and
+//! cancels them through [`ClientOperations`]. Cancelling an operation also cancels its requests to other nodes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Weak;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{Code, Error, NodeId, Result};
+use bson::{Bson, Document, doc};
+use futures::future::{BoxFuture, join_all};
+
+use crate::OperationContext;
+use crate::command::config_database::PROFILE_FULL_COMMAND;
+use crate::local::Cluster;
+use crate::local::catalog::unanswered;
+use crate::peer::{ClientRequest, PeerReply, PeerRequest};
+
+/// How long other nodes may take to reply.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The field of a reply with its documents.
+const OPERATIONS: &str = "operations";
+/// The field of [`ClientOperations::status`] while the node refuses connections: `{seconds, limit, advice}`.
+pub const REFUSALS: &str = "refusesConnections";
+
+/// The operations of one node's clients.
+pub trait ClientOperations: Send + Sync + 'static {
+    /// Executes a request on `node`, which is this node. Returns a document for each listed operation.
+    fn execute(&self, node: NodeId, request: &ClientRequest) -> Vec<Document>;
+
+    /// The fields about its clients in the node's status.
+    fn status(&self) -> Document {
+        Document::new()
+    }
+
+    /// Whether the client of an operation may read the collection with this full name.
+    fn may_read(&self, _cx: &OperationContext, _namespace: &str) -> bool {
+        false
+    }
+
+    /// The rows of `$queryStats`, for the clients of all nodes.
+    fn query_statistics<'a>(
+        &'a self,
+        _cx: &'a OperationContext,
+        _seconds: Option<i64>,
+    ) -> BoxFuture<'a, Result<Vec<Document>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+}
+
+/// Identifies a running operation of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OperationId {
+    /// The node that the client is connected to.
+    pub node: NodeId,
+    /// The operation's number on this node.
+    pub number: u64,
+}
+
+impl fmt::Display for OperationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.node, self.number)
+    }
+}
+
+impl FromStr for OperationId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<OperationId> {
+        let read = || {
+            let (node, number) = text.strip_prefix('n')?.split_once(':')?;
+            Some(OperationId { node: NodeId(node.parse().ok()?), number: number.parse().ok()? })
+        };
+        read().ok_or_else(|| {
+            Error::bad_value(format!(
+                "'{text}' is not an operation: use an 'opid' of currentOp, such as \"n1:42\""
+            ))
+        })
+    }
+}
+
+impl Cluster {
+    /// Executes a request on one node, or on all nodes. Nodes that do not answer are left out, unless it is the only one.
+    pub async fn client_operations(
+        &self,
+        node: Option<NodeId>,
+        request: ClientRequest,
+    ) -> Result<Vec<Document>> {
+        if let Some(node) = node {
+            return self.client_operations_on(node, &request).await;
+        }
+        let nodes: Vec<NodeId> =
+            self.catalog_copy().nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
+        let answers = join_all(nodes.into_iter().map(|node| self.client_operations_on(node, &request))).await;
+        Ok(answers.into_iter().flatten().flatten().collect())
+    }
+
+    async fn client_operations_on(&self, node: NodeId, request: &ClientRequest) -> Result<Vec<Document>> {
+        if node == self.node {
+            return Ok(self.client_operations_here(request));
+        }
+        let feature = match request {
+            ClientRequest::RefreshSessions(_) => Feature::SelfRepair,
+            _ => Feature::AccessControl,
+        };
+        if !self.has(feature) {
+            let message =
+                "the clients of other nodes are not visible until all nodes of the cluster are upgraded";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        let request = PeerRequest::ClientOperations(request.clone());
+        match self.peers.call(node, request, ANSWER_TIMEOUT).await.map_err(unanswered)? {
+            PeerReply::Status(reply) => Ok(listed(reply)),
+            other => {
+                Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
+            }
+        }
+    }
+
+    fn client_operations_here(&self, request: &ClientRequest) -> Vec<Document> {
+        let clients = self.clients.get().and_then(Weak::upgrade);
+        clients.map(|clients| clients.execute(self.node, request)).unwrap_or_default()
+    }
+
+    /// See [`ClientOperations::status`].
+    pub fn clients_status(&self) -> Document {
+        self.clients.get().and_then(Weak::upgrade).map(|clients| clients.status()).unwrap_or_default()
+    }
+
+    /// See [`ClientOperations::query_statistics`].
+    pub async fn query_statistics(
+        &self,
+        cx: &OperationContext,
+        seconds: Option<i64>,
+    ) -> Result<Vec<Document>> {
+        let Some(clients) = self.clients.get().and_then(Weak::upgrade) else { return Ok(Vec::new()) };
+        clients.query_statistics(cx, seconds).await
+    }
+
+    /// Executes a request of another node.
+    pub fn serve_client_operations(&self, request: &ClientRequest) -> Document {
+        let mut listed = self.client_operations_here(request);
+        // An older node would show the field to every reader.
+        if matches!(request, ClientRequest::ListProfile(_)) && !self.has(Feature::ProfiledStatements) {
+            listed.iter_mut().for_each(|entry| drop(entry.remove(PROFILE_FULL_COMMAND)));
+        }
+        doc! { OPERATIONS: listed }
+    }
+
+    /// What the profilers of all nodes have recorded for a database, in the order of time, as the client of `cx` may see it.
+    pub async fn profile_entries(&self, cx: &OperationContext, database: &str) -> Result<Vec<Document>> {
+        let mut entries =
+            self.client_operations(None, ClientRequest::ListProfile(database.to_owned())).await?;
+        entries.sort_by_key(|entry| entry.get_datetime("ts").map_or(0, |time| time.timestamp_millis()));
+        let (clients, mut readable) = (self.clients.get().and_then(Weak::upgrade), BTreeMap::new());
+        let may_read =
+            |namespace: &String| clients.as_ref().is_some_and(|clients| clients.may_read(cx, namespace));
+        for entry in &mut entries {
+            let Some(full) = entry.remove(PROFILE_FULL_COMMAND) else { continue };
+            let namespace = entry.get_str("ns").unwrap_or_default().to_owned();
+            if *readable.entry(namespace).or_insert_with_key(may_read) {
+                entry.insert("command", full);
+            }
+        }
+        Ok(entries)
+    }
+}
+
+/// The documents in a node's reply.
+pub fn listed(mut reply: Document) -> Vec<Document> {
+    let Some(Bson::Array(listed)) = reply.remove(OPERATIONS) else { return Vec::new() };
+    listed
+        .into_iter()
+        .filter_map(|each| if let Bson::Document(each) = each { Some(each) } else { None })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_an_operation_has_its_node() {
+        let id = OperationId { node: NodeId(3), number: 1 << 40 };
+        assert_eq!(id.to_string().parse(), Ok(id));
+        for wrong in ["", "n3", "3:4", "n3:", "n:4", "n3:x"] {
+            assert_eq!(wrong.parse::<OperationId>().map_err(|error| error.code), Err(Code::BAD_VALUE));
+        }
+    }
+}

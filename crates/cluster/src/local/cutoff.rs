@@ -1,0 +1,149 @@
+//! The cutoffs of causal and majority reads (`docs/decisions/056-cutoffs-of-reads.md`).
+//!
+//! A write gets its time before it is committed, so a linearizable read can lack writes with earlier times than its own. A change
+//! stream from the read's time would lack them too. Therefore the router takes its clock as the read's cutoff, and the catalog and
+//! each shard are closed at that time before they are read. Always holds: a read has every write up to the cutoff that it reports.
+
+use std::time::Duration;
+
+use base::{Code, Error, LogIndex, NodeId, Result, ShardId, Timestamp};
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+
+use super::Cluster;
+use super::catalog::unanswered;
+use super::retry::{Attempts, is_stale, unavailable};
+use crate::context::read_time::{Cutoff, ReadTime};
+use crate::context::{OperationContext, ReadMode};
+use crate::peer::{PeerReply, PeerRequest};
+
+/// What a majority read reports if a leader was missing. It is before all writes.
+pub const NO_CUTOFF: Timestamp = Timestamp { seconds: 0, counter: 1 };
+/// How long one leader may take to close its group, or a node to tell its clock.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a wait for the catalog checks whether its operation has ended.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Cluster {
+    /// The context of a read with its cutoff, up to which this node's copy of the catalog is complete.
+    pub fn choose_cutoff<'a>(&'a self, cx: &'a OperationContext) -> BoxFuture<'a, Result<OperationContext>> {
+        Box::pin(async move {
+            self.reach_wanted_time(cx).await?;
+            let (time, begun) = (self.clock.now(), self.clock.monotonic());
+            let mut closing = std::pin::pin!(self.close_catalog(cx, time));
+            let cutoff = loop {
+                let now = self.clock.monotonic();
+                cx.check(now)?;
+                let is_late = cx.reads.mode != ReadMode::Primary && now.since(begun) >= ANSWER_TIMEOUT;
+                if !cx.reads.causal && (is_late || self.lacks_majority(&self.catalog_replica())) {
+                    break Cutoff::None;
+                }
+                if let Ok(closed) = tokio::time::timeout(CHECK_INTERVAL, &mut closing).await {
+                    break closed.map(|()| Cutoff::At(time))?;
+                }
+            };
+            cx.offload.note_cutoff(cutoff.time().unwrap_or(NO_CUTOFF));
+            Ok(cx.with_cutoff(cutoff))
+        })
+    }
+
+    /// Advances the clock to a read's `afterClusterTime`. Fails with `InvalidOptions` (72) if that is far ahead of all nodes.
+    pub async fn reach_wanted_time(&self, cx: &OperationContext) -> Result<()> {
+        let Cutoff::Wanted(time) = cx.reads.cutoff else { return Ok(()) };
+        if time <= self.clock.now() || self.clock.admits_client(time) && self.clock.hear(time).await.is_ok() {
+            return Ok(());
+        }
+        // A time in the past opens nothing, but each answer carries its node's clock.
+        let timeout = self.answer_timeout(cx);
+        let ask = |node| self.peers.call(node, PeerRequest::OpenReadTime(NO_CUTOFF), timeout);
+        let mut answers = FuturesUnordered::from_iter(self.other_members().into_iter().map(ask));
+        while answers.next().await.is_some() {
+            if time <= self.clock.now() {
+                return Ok(());
+            }
+        }
+        cx.check(self.clock.monotonic())?;
+        let message = format!(
+            "readConcern afterClusterTime value must not be greater than the current clusterTime: no node has reached \
+             Timestamp({}, {})",
+            time.seconds, time.counter
+        );
+        Err(Error::new(Code::INVALID_OPTIONS, message))
+    }
+
+    /// The members of the cluster without this node.
+    pub fn other_members(&self) -> Vec<NodeId> {
+        let catalog = self.catalog_copy();
+        catalog.nodes().filter(|node| node.is_member() && node.id != self.node).map(|node| node.id).collect()
+    }
+
+    async fn close_catalog(&self, cx: &OperationContext, time: Timestamp) -> Result<()> {
+        let mut attempts = Attempts::new();
+        while let Err(error) = self.try_close_catalog(cx, time).await {
+            attempts.again(self, cx, error).await.map_err(|error| unavailable(&"the catalog", error))?;
+        }
+        Ok(())
+    }
+
+    /// Reads that arrive during one request to the leader share the next one.
+    async fn try_close_catalog(&self, cx: &OperationContext, time: Timestamp) -> Result<()> {
+        let mut closed = self.catalog_closed.lock().await;
+        if time <= *closed {
+            return Ok(());
+        }
+        let (replica, now) = (self.catalog_replica(), self.clock.now());
+        let stale =
+            || Error::new(Code::NOT_WRITABLE_PRIMARY, "this node does not follow a leader of the catalog");
+        let (leader, node) = (replica.leader(), replica.leader_node().ok_or_else(stale)?);
+        let close = async {
+            let index = self.close_on(cx, node, replica.shard(), now).await?;
+            tokio::time::timeout(ANSWER_TIMEOUT, replica.applied(index)).await.map_err(|_| stale())?;
+            if replica.applied_index() >= index { Ok(()) } else { Err(stale()) }
+        };
+        tokio::select! {
+            biased;
+            outcome = close => outcome.map(|()| *closed = now),
+            () = replica.leader_changed(leader) => Err(stale()),
+        }
+    }
+
+    /// Closes a group whose leader is on `node`. A replica that has applied the returned index has all entries up to the time.
+    pub async fn close_on(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        shard: ShardId,
+        time: Timestamp,
+    ) -> Result<LogIndex> {
+        let (at, timeout) = (ReadTime::new(time, Vec::new()), self.answer_timeout(cx));
+        if node == self.node {
+            let late = |_| {
+                Error::new(Code::NOT_WRITABLE_PRIMARY, format!("the primary of {shard} reaches no majority"))
+            };
+            let replica = self.host.shard(shard).filter(|_| cx.reads.mode == ReadMode::Primary);
+            let close = async {
+                match replica {
+                    // No secondary waits for the commit index.
+                    Some(replica) => replica.close_at(time, &[]).await,
+                    None => self.close_for_peer(shard, &at).await.map_err(unanswered),
+                }
+            };
+            return tokio::time::timeout(timeout, close).await.map_err(late)?;
+        }
+        match self.peers.call(node, PeerRequest::CloseShard { shard, at }, timeout).await.map_err(unanswered)
+        {
+            Ok(PeerReply::Index(index)) => Ok(index),
+            Ok(other) => {
+                Err(Error::new(Code::INTERNAL_ERROR, format!("{node} sent an unexpected reply: {other:?}")))
+            }
+            // The read itself was not sent, so it has lost no connection.
+            Err(error) if is_stale(&error) => Err(Error::new(Code::HOST_UNREACHABLE, error.message)),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn answer_timeout(&self, cx: &OperationContext) -> Duration {
+        Duration::from_millis(self.time_left_ms(cx)).min(ANSWER_TIMEOUT)
+    }
+}

@@ -1,0 +1,265 @@
+//! Resolves a namespace to its collection, and a filter to the shards that may have matching documents.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, Epoch, Error, IndexId, Namespace, Result, ShardId};
+use catalog::{CollectionRecord, IndexState, ShardPlacement};
+use document::ShardKey;
+use document::filter::Filter;
+use document::geo::Grid;
+use document::text::TextFields;
+use futures::FutureExt;
+use query::read::ReadSpec;
+
+use super::Cluster;
+use super::catalog::LEADER_WAIT;
+use crate::command::buckets::check_not_buckets;
+use crate::{OperationContext, ShardHandle};
+use catalog::{Catalog, IndexSpec};
+
+/// How long a write concern waits for a node of the configuration file to join.
+const JOIN_WAIT: Duration = Duration::from_secs(30);
+
+impl Cluster {
+    /// The number of nodes that each document is on, according to this node's copy of the catalog.
+    pub fn copies_max(&self) -> usize {
+        let catalog = self.catalog_copy();
+        let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
+        catalog.nodes().filter(|node| node.facts.storage && node.is_member()).count().min(factor)
+    }
+
+    /// Waits until each document can be on `copies` nodes, if nodes that the operator has `listed` have yet to join. Gives up after
+    /// [`JOIN_WAIT`], because such a node may never start.
+    pub async fn await_listed_nodes(&self, cx: &OperationContext, copies: usize, listed: usize) {
+        let is_settled = |catalog: &Catalog| {
+            let factor = usize::try_from(catalog.cluster().replication_factor).unwrap_or(usize::MAX);
+            let may_grow = copies <= factor.min(listed) && catalog.nodes().count() < listed;
+            (!may_grow || self.copies_max() >= copies).then_some(())
+        };
+        // The caller reports the write concern that is still not possible.
+        let _ = tokio::time::timeout(JOIN_WAIT, self.await_catalog(cx, is_settled)).await;
+    }
+
+    /// Checks the error of an operation that has not found an index in `record`, which is from this node's copy of the catalog. If
+    /// that copy was behind, it has caught up on return, and the error asks for another attempt.
+    pub async fn confirm_missing_index(&self, record: &CollectionRecord, error: Error) -> Error {
+        let Ok(Ok(catalog)) = tokio::time::timeout(LEADER_WAIT, self.catalog_now()).await else {
+            return error;
+        };
+        match catalog.collection(record.id) {
+            Some(current) if current.indexes != record.indexes => {
+                Error::new(Code::STALE_CONFIG, format!("the indexes of {} have changed", record.namespace))
+            }
+            _ => error,
+        }
+    }
+
+    /// Like [`Cluster::stored_collection`], but fails with `NotImplemented` (238) for the buckets of a time series.
+    pub async fn collection(&self, namespace: &Namespace) -> Result<Option<Arc<CollectionRecord>>> {
+        if let Some(record) = self.catalog_copy().find(namespace) {
+            return Ok(Some(Arc::clone(record)));
+        }
+        check_not_buckets(namespace)?;
+        self.stored_collection(&OperationContext::default(), namespace).boxed().await
+    }
+
+    /// The collection with this name. [`Cluster::catalog_to_read`] confirms that it does not exist.
+    pub(super) async fn stored_collection(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+    ) -> Result<Option<Arc<CollectionRecord>>> {
+        if let Some(record) = self.catalog_copy().find(namespace) {
+            return Ok(Some(Arc::clone(record)));
+        }
+        // Rare, and a large future.
+        Ok(self.catalog_to_read(cx).boxed().await?.find(namespace).cloned())
+    }
+
+    /// The collection, with every definition that was acknowledged before. Fails with `NamespaceNotFound` (26), and with
+    /// `CommandNotSupportedOnView` (166) for a view.
+    pub async fn existing_collection(&self, namespace: &Namespace) -> Result<Arc<CollectionRecord>> {
+        let catalog = self.catalog_now().await?;
+        let record = catalog.find(namespace).cloned();
+        if record.is_none() {
+            catalog.check_no_view(namespace)?;
+            check_not_buckets(namespace)?;
+        }
+        record.ok_or_else(|| Error::new(Code::NAMESPACE_NOT_FOUND, format!("ns does not exist: {namespace}")))
+    }
+
+    /// This node's replica of a shard. Fails as stale if there is none.
+    pub fn shard_of(&self, place: &Place) -> Result<ShardHandle> {
+        self.host.shard(place.shard).ok_or_else(|| {
+            let message =
+                format!("this node has no replica of {} of {}", place.shard, place.record.namespace);
+            Error::new(Code::STALE_CONFIG, message)
+        })
+    }
+}
+
+/// A shard to which an operation is routed, and its collection.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// The collection.
+    pub record: Arc<CollectionRecord>,
+    /// The shard.
+    pub shard: ShardId,
+    /// The version of the shard map by which requests are routed to the shard: `CollectionRecord::served_since`.
+    pub since: Epoch,
+    /// The shard's position in the shard map, if it is there.
+    position: usize,
+}
+
+impl Place {
+    /// The shard at a position of the shard map.
+    pub fn at(record: &Arc<CollectionRecord>, position: usize) -> Place {
+        let placement = record.shard_map.shards.get(position).expect("the caller counted the shards");
+        Place {
+            record: Arc::clone(record),
+            shard: placement.shard,
+            since: record.served_since(placement),
+            position,
+        }
+    }
+
+    /// The shard of a placement. It may not be in the shard map.
+    pub fn of_placement(record: &Arc<CollectionRecord>, placement: &ShardPlacement) -> Place {
+        let shards = &record.shard_map.shards;
+        let position = shards.iter().position(|shard| shard.shard == placement.shard).unwrap_or(shards.len());
+        Place {
+            record: Arc::clone(record),
+            shard: placement.shard,
+            since: record.served_since(placement),
+            position,
+        }
+    }
+
+    /// The version by which a request to the shard was routed, for the node that executes it. `None` if it is the one in
+    /// which the shard came into use.
+    pub fn revision(&self) -> Option<Epoch> {
+        (self.since != self.placement().since).then_some(self.since)
+    }
+
+    /// The place as the sender of a request has seen it, whose copy of the catalog may be older or newer than this node's.
+    pub fn seen_with(self, revision: Option<Epoch>) -> Place {
+        Place { since: revision.unwrap_or(self.placement().since), ..self }
+    }
+
+    /// The shard's position in the shard map, if it is there.
+    pub fn position(&self) -> Option<u16> {
+        u16::try_from(self.position).ok().filter(|_| self.position < self.record.shard_map.shards.len())
+    }
+
+    /// The shards after this one in the shard map.
+    pub fn later(&self) -> impl Iterator<Item = Place> {
+        (self.position + 1..self.record.shard_map.shards.len())
+            .map(|position| Place::at(&self.record, position))
+    }
+
+    /// The fields of the collection's text index, for `$text`.
+    pub fn text_fields(&self) -> Option<Arc<TextFields>> {
+        live_indexes(&self.record).find_map(|index| index.options.text.clone())
+    }
+
+    /// The fields with locations that the collection has an index for.
+    pub fn location_fields(&self) -> Vec<(&str, Grid)> {
+        let ready = self.record.indexes.iter().filter(|(_, state)| *state == IndexState::Ready);
+        ready.flat_map(|(index, _)| index.locations()).collect()
+    }
+
+    /// The placement of its replicas.
+    pub fn placement(&self) -> &ShardPlacement {
+        let mapped = self.record.shard_map.shards.get(self.position);
+        let kept = || self.record.all_shards().find(|placement| placement.shard == self.shard);
+        mapped.or_else(kept).expect("a place is made of a placement of its record")
+    }
+}
+
+/// All shards of a collection, in the order of the shard map.
+pub fn all_places(record: &Arc<CollectionRecord>) -> Vec<Place> {
+    (0..record.shard_map.shards.len()).map(|position| Place::at(record, position)).collect()
+}
+
+/// The shard that owns a hash.
+pub fn place_of(record: &Arc<CollectionRecord>, hash: u64) -> Place {
+    Place::at(record, record.shard_map.owner_position(hash))
+}
+
+/// The collection's only shard. `None` if it has several.
+pub fn sole_place(record: &Arc<CollectionRecord>) -> Option<Place> {
+    (record.shard_map.shards.len() == 1).then(|| Place::at(record, 0))
+}
+
+/// The shard key of a collection.
+pub fn shard_key(record: &CollectionRecord) -> ShardKey {
+    ShardKey::new(record.shard_key.iter().map(String::as_str))
+}
+
+/// The shards that may have documents of a read. At least one.
+pub fn places_of_read(record: &Arc<CollectionRecord>, read: &ReadSpec) -> Result<Vec<Place>> {
+    if let Some(hashes) = hashes_of_plain_filter(record, read) {
+        return Ok(owners(record, hashes));
+    }
+    Ok(places_of(record, &read.parse_filter(&read.parse_variables())?))
+}
+
+/// The shards that may have documents that match the filter. At least one.
+pub fn places_of(record: &Arc<CollectionRecord>, filter: &Filter) -> Vec<Place> {
+    if let Some(sole) = sole_place(record) {
+        return vec![sole];
+    }
+    shard_key(record).hashes(filter).map_or_else(|| all_places(record), |hashes| owners(record, hashes))
+}
+
+/// The commonest filters need no parsing.
+fn hashes_of_plain_filter(record: &CollectionRecord, read: &ReadSpec) -> Option<Vec<u64>> {
+    let ([field], None) = (&record.shard_key[..], &read.collation) else { return None };
+    ShardKey::plain_hashes(field, read.filter.as_ref()?.as_doc())
+}
+
+fn owners(record: &Arc<CollectionRecord>, hashes: Vec<u64>) -> Vec<Place> {
+    let mut positions: Vec<usize> =
+        hashes.into_iter().map(|hash| record.shard_map.owner_position(hash)).collect();
+    positions.sort_unstable();
+    positions.dedup();
+    match positions.is_empty() {
+        // Nothing can match, so any shard can reply.
+        true => vec![Place::at(record, 0)],
+        false => positions.into_iter().map(|position| Place::at(record, position)).collect(),
+    }
+}
+
+impl Cluster {
+    /// Whether this node's replica of the shard leads, as far as it knows.
+    pub fn leads(&self, place: &Place) -> bool {
+        self.host.with_shard(place.shard, |replica| self.is_here(replica)) == Some(true)
+    }
+
+    /// The collection's only shard, if this node's replica of it leads, as far as it knows.
+    pub fn led(&self, namespace: &Namespace) -> Option<Place> {
+        let catalog = self.catalog_copy();
+        let place = sole_place(catalog.find(namespace)?)?;
+        self.leads(&place).then_some(place)
+    }
+}
+
+/// The indexes that clients see: all except those that are being dropped.
+pub fn live_indexes(record: &CollectionRecord) -> impl Iterator<Item = &IndexSpec> {
+    let live = record.indexes.iter().filter(|(_, state)| state.is_live()).map(|(spec, _)| spec);
+    live.filter(|spec| spec.is_shown())
+}
+
+/// The indexes that replies count. The index on `_id` is not among them if it is only the order of the documents in MongoDB,
+/// as in clustered collections and time series.
+pub fn counted_indexes(record: &CollectionRecord) -> impl Iterator<Item = &IndexSpec> {
+    let options = &record.options;
+    let has_id_index = options.clustered_index.is_none() && options.time_series.is_none();
+    live_indexes(record).filter(move |spec| has_id_index || spec.id != IndexId(0))
+}
+
+/// The name of a node, or its id if the catalog lacks it.
+pub fn name_of(catalog: &Catalog, node: base::NodeId) -> String {
+    catalog.node(node).map_or_else(|| node.to_string(), |node| node.facts.name.clone())
+}

@@ -1,0 +1,241 @@
+//! Decides which failures are retried, and for how long.
+//!
+//! Always holds: an operation is never repeated because a node is slow. If the connection to a node is lost while the
+//! node executes a read, the read is repeated once, on another node. It is not repeated a second time, because it may
+//! be the cause.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use base::{Code, Error, MonoTime, Result};
+
+use super::Cluster;
+use crate::OperationContext;
+
+/// How long an operation is retried after its first failure, unless its deadline is earlier.
+pub(crate) const RETRY_MS_MAX: u64 = 30_000;
+/// The pause before the first retry. Each further pause is twice as long.
+const PAUSE_MS_MIN: u64 = 2;
+const PAUSE_MS_MAX: u64 = 50;
+/// How often a read is repeated after the connection to the node that executes it was lost.
+const REPEATS_AFTER_LOSS: u32 = 1;
+
+/// Whether another attempt may succeed: the shard was moved, replaced or dropped, has another primary, or its node
+/// did not answer.
+pub fn is_stale(error: &Error) -> bool {
+    matches!(
+        error.code,
+        Code::STALE_CONFIG
+            | Code::NOT_WRITABLE_PRIMARY
+            | Code::PRIMARY_STEPPED_DOWN
+            | Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE
+            | Code::HOST_UNREACHABLE
+            | Code::SOCKET_EXCEPTION
+    )
+}
+
+/// Whether the error proves that no part of the operation was executed. [`is_stale`] does not.
+pub fn is_refusal(error: &Error) -> bool {
+    matches!(error.code, Code::STALE_CONFIG | Code::NOT_WRITABLE_PRIMARY | Code::SHUTDOWN_IN_PROGRESS)
+}
+
+/// The error that decides about another attempt, if several parts of an operation have failed: one that cannot be retried,
+/// then a lost connection, because those are counted, and then the first.
+pub fn graver(known: Option<Error>, other: Error) -> Error {
+    let weight = |error: &Error| match error.code {
+        Code::SOCKET_EXCEPTION => 1,
+        _ if is_stale(error) => 0,
+        _ => 2,
+    };
+    match known {
+        Some(known) if weight(&known) >= weight(&other) => known,
+        _ => other,
+    }
+}
+
+/// Whether the error says that a transaction has written nothing and never will, so that the client can repeat it.
+pub fn aborts_transaction(error: &Error) -> bool {
+    matches!(
+        error.code,
+        Code::WRITE_CONFLICT
+            | Code::NO_SUCH_TRANSACTION
+            | Code::SNAPSHOT_UNAVAILABLE
+            | Code::SNAPSHOT_TOO_OLD
+            | Code::LOCK_TIMEOUT
+    )
+}
+
+/// Whether the error concerns the node or the whole operation, and not a single statement.
+pub fn ends_command(error: &Error) -> bool {
+    is_stale(error)
+        || aborts_transaction(error)
+        || matches!(
+            error.code,
+            Code::INTERRUPTED
+                | Code::INTERRUPTED_AT_SHUTDOWN
+                | Code::MAX_TIME_MS_EXPIRED
+                | Code::CLIENT_DISCONNECT
+                | Code::CURSOR_KILLED
+                | Code::OUT_OF_DISK_SPACE
+                | Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION
+                | Code::SHUTDOWN_IN_PROGRESS
+        )
+}
+
+/// Limits the retries of one operation.
+pub struct Attempts {
+    /// The end of the retries. It is set at the first failure.
+    until: Option<MonoTime>,
+    pause_ms: u64,
+    /// The number of lost connections that are still tolerated.
+    losses_left: u32,
+}
+
+impl Attempts {
+    /// For writes, and for internal requests that cannot crash a node.
+    pub fn new() -> Attempts {
+        Attempts { until: None, pause_ms: PAUSE_MS_MIN, losses_left: u32::MAX }
+    }
+
+    /// For a client's read.
+    pub fn of_read() -> Attempts {
+        Attempts::of_read_after(0)
+    }
+
+    /// For another part of a client's read that has already lost this many connections.
+    pub fn of_read_after(losses: u32) -> Attempts {
+        Attempts { losses_left: REPEATS_AFTER_LOSS.saturating_sub(losses), ..Attempts::new() }
+    }
+
+    /// The number of connections that were lost, for [`Attempts::of_read_after`].
+    pub fn losses(&self) -> u32 {
+        REPEATS_AFTER_LOSS.saturating_sub(self.losses_left)
+    }
+
+    /// Called after a failed attempt. Returns after a pause if there should be another attempt. Otherwise it fails
+    /// with the error that ends the operation.
+    pub async fn again(&mut self, cluster: &Cluster, cx: &OperationContext, error: Error) -> Result<()> {
+        if !is_stale(&error) {
+            return Err(error);
+        }
+        let now = cluster.clock.monotonic();
+        cx.check(now)?;
+        self.count(now, error)?;
+        tokio::time::sleep(Duration::from_millis(self.pause_ms)).await;
+        self.pause_ms = (self.pause_ms * 2).min(PAUSE_MS_MAX);
+        Ok(())
+    }
+
+    /// Fails if there should be no further attempt after this failure.
+    fn count(&mut self, now: MonoTime, error: Error) -> Result<()> {
+        if error.code == Code::SOCKET_EXCEPTION {
+            self.losses_left = self.losses_left.checked_sub(1).ok_or_else(|| given_up(&error))?;
+        }
+        match now >= *self.until.get_or_insert(now + Duration::from_millis(RETRY_MS_MAX)) {
+            true => Err(error),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The error of a read that must not be repeated again. Drivers do not retry it either.
+fn given_up(error: &Error) -> Error {
+    let message = format!(
+        "The connections to two nodes were lost while they executed this read. It is not repeated on another node, because it \
+         may be the cause: {}",
+        error.message
+    );
+    Error::new(Code::OPERATION_FAILED, message)
+}
+
+/// Explains the error with which the retries for `what`, a collection or the catalog, have ended. Keeps the code, by which
+/// drivers decide about their own retries. Returns errors with other causes unchanged.
+#[cold]
+pub fn unavailable(what: &dyn Display, error: Error) -> Error {
+    const ADVICE: &str = "Run `psdb status` to see which nodes are down";
+    if !is_stale(&error) || error.code == Code::STALE_CONFIG {
+        return error;
+    }
+    let (seconds, cause) = (RETRY_MS_MAX / 1_000, &error.message);
+    let message = match cause.contains(ADVICE) {
+        true => format!("{what} is unavailable, because {cause}"),
+        false => format!(
+            "{what} is unavailable: no primary has answered for {seconds} s, probably because most of its replicas are \
+             unreachable. {ADVICE}. The last attempt failed with: {cause}"
+        ),
+    };
+    Error { message, ..error }
+}
+
+impl Cluster {
+    /// If no node serves a shard, the shard may have been dropped. Then this node's copy of the catalog is behind,
+    /// and must catch up.
+    pub async fn note_unserved(&self, error: &Error) -> Result<()> {
+        if error.code == Code::STALE_CONFIG {
+            self.catalog_now().await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_repeated_once_after_a_lost_connection_and_a_write_always() {
+        let lost = || Error::new(Code::SOCKET_EXCEPTION, "the connection has ended");
+        let refused = || Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
+        let now = MonoTime::default();
+        let (mut read, mut write) = (Attempts::of_read(), Attempts::new());
+        for failure in [refused(), lost(), refused()] {
+            assert_eq!(read.count(now, failure.clone()), Ok(()));
+            assert_eq!(write.count(now, failure), Ok(()));
+        }
+        assert_eq!(read.count(now, lost()).map_err(|error| error.code), Err(Code::OPERATION_FAILED));
+        assert_eq!(write.count(now, lost()), Ok(()));
+    }
+
+    #[test]
+    fn lost_connections_are_counted_whatever_else_has_failed() {
+        let lost = || Error::new(Code::SOCKET_EXCEPTION, "the connection has ended");
+        let refused = || Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
+        let wrong = || Error::bad_value("not a filter");
+        assert_eq!(graver(Some(refused()), lost()), lost());
+        assert_eq!(graver(Some(lost()), refused()), lost());
+        assert_eq!(graver(Some(lost()), wrong()), wrong());
+
+        let mut first = Attempts::of_read();
+        assert_eq!(first.count(MonoTime::default(), lost()), Ok(()));
+        let mut second = Attempts::of_read_after(first.losses());
+        assert_eq!(second.count(MonoTime::default(), refused()), Ok(()));
+        let ended = second.count(MonoTime::default(), lost());
+        assert_eq!(ended.map_err(|error| error.code), Err(Code::OPERATION_FAILED));
+    }
+
+    #[test]
+    fn the_last_error_names_what_is_unavailable_and_advises_once() {
+        let refused = Error::new(Code::HOST_UNREACHABLE, "n3: Connection refused");
+        let explained = unavailable(&"shop.orders", unavailable(&"the catalog", refused));
+        assert_eq!(explained.code, Code::HOST_UNREACHABLE);
+        assert_eq!(
+            explained.message,
+            "shop.orders is unavailable, because the catalog is unavailable: no primary has answered for 30 s, probably \
+             because most of its replicas are unreachable. Run `psdb status` to see which nodes are down. The last attempt \
+             failed with: n3: Connection refused"
+        );
+        for other in [Error::bad_value("not a filter"), Error::new(Code::STALE_CONFIG, "s2 is sealed")] {
+            assert_eq!(unavailable(&"shop.orders", other.clone()), other);
+        }
+    }
+
+    #[test]
+    fn the_time_limit_for_retries_starts_at_the_first_failure() {
+        let refused = || Error::new(Code::NOT_WRITABLE_PRIMARY, "not here");
+        let at = |seconds| MonoTime(Duration::from_secs(seconds));
+        let mut attempts = Attempts::of_read();
+        assert_eq!(attempts.count(at(3_600), refused()), Ok(()), "the first attempt took an hour");
+        assert_eq!(attempts.count(at(3_629), refused()), Ok(()));
+        assert_eq!(attempts.count(at(3_630), refused()), Err(refused()));
+    }
+}

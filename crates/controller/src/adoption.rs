@@ -1,0 +1,47 @@
+//! Waits that changes of definitions share: for a collection to accept a change, and for its shards to adopt it.
+
+use std::sync::Arc;
+
+use base::{CollectionId, Result};
+use catalog::{Catalog, CollectionRecord, CollectionState};
+use cluster::peer::Operation;
+use cluster::resolve::Place;
+use cluster::retry::{Attempts, unavailable};
+use cluster::{Cluster, OperationContext};
+use shard::client::ShardClient;
+
+/// Waits until the collection is not being resharded.
+pub(crate) async fn await_reshard_end(
+    cluster: &Cluster,
+    cx: &OperationContext,
+    collection: CollectionId,
+) -> Result<()> {
+    let is_free = |catalog: &Catalog| {
+        let record = catalog.collection(collection);
+        record.is_none_or(|record| record.reshard.is_none()).then_some(())
+    };
+    cluster.await_catalog(cx, is_free).await
+}
+
+/// On return, all shards have adopted the collection's current revision and the current options of its indexes, and none
+/// uses an index that was dropped before. This includes shards that are about to come into use.
+pub(crate) async fn await_shards(
+    client: &ShardClient,
+    cx: &OperationContext,
+    record: &Arc<CollectionRecord>,
+) -> Result<()> {
+    let mut attempts = Attempts::new();
+    loop {
+        let catalog = client.cluster().catalog_now().await?;
+        let now = catalog.collection(record.id).filter(|now| now.state == CollectionState::Active);
+        let Some(now) = now else { return Ok(()) };
+        let places = now.kept_shards().map(|placement| Place::of_placement(now, placement)).collect();
+        match client.ask_all(cx, places, &Operation::Reconcile).await {
+            Ok(_) => return Ok(()),
+            Err(error) => attempts
+                .again(client.cluster(), cx, error)
+                .await
+                .map_err(|error| unavailable(&record.namespace, error))?,
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Moves the change log of an ended shard to the archive: of the source of a reshard, or of a dropped collection.
+//!
+//! The node of the shard's primary does it, and the next one starts again. Always holds: the catalog records the end only when the
+//! log is final. The replicas are removed after that record, so a reader finds the events in them or in the archive, or learns that
+//! they are lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{Code, CollectionId, Error, Result};
+use catalog::{CollectionRecord, Command, ShardPlacement};
+use cluster::context::offload;
+use cluster::peer::Operation;
+use cluster::resolve::sole_place;
+use cluster::retry::is_stale;
+use cluster::{Cluster, OperationContext, ShardHandle};
+use query::change_log::{ArchiveBatch, LogHead, LogId};
+use query::staged::Area;
+use query::{Failure, change_log};
+use replica::bugs::Bug;
+use shard::ShardService;
+use shard::client::ShardClient;
+use storage::View;
+
+use crate::background::Transfers;
+use crate::transactions::{Resolver, can_have_primary};
+
+/// After this time without an answer of the archive, a log is discarded. Its shard's documents take space until then.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(5 * 60);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Archives the logs of the ended shards that this node leads.
+pub struct Archiver {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    client: Arc<ShardClient>,
+    resolver: Arc<Resolver>,
+    transfers: Arc<Transfers>,
+}
+
+impl Archiver {
+    pub(crate) fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+        resolver: &Arc<Resolver>,
+        transfers: &Arc<Transfers>,
+    ) -> Archiver {
+        Archiver {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            client: Arc::clone(client),
+            resolver: Arc::clone(resolver),
+            transfers: Arc::clone(transfers),
+        }
+    }
+
+    /// This node's replica of an ended shard, if it must stay for its log. One whose group has lost its majority for good need not.
+    pub(crate) fn replica_to_archive(
+        &self,
+        record: &CollectionRecord,
+        placement: &ShardPlacement,
+    ) -> Option<ShardHandle> {
+        let replica =
+            self.cluster.host.shard(placement.shard).filter(|_| record.must_archive(placement.shard));
+        replica.filter(|replica| can_have_primary(&replica.membership(), placement))
+    }
+
+    /// Archives the log of a shard that no longer serves, in the background, if this node's replica leads.
+    pub(crate) fn archive_log(self: &Arc<Self>, collection: CollectionId, replica: ShardHandle) {
+        let Some(guard) = self
+            .cluster
+            .is_here(&replica)
+            .then(|| self.transfers.running.begin(vec![replica.shard()]))
+            .flatten()
+        else {
+            return;
+        };
+        let archiver = Arc::clone(self);
+        self.cluster.spawner.spawn(Box::pin(async move {
+            let _guard = guard;
+            if let Err(error) = archiver.archive(collection, &replica).await {
+                // The next reconciliation tries again.
+                tracing::debug!(%error, shard = %replica.shard(), "the change log of an ended shard is not archived yet");
+            }
+        }));
+    }
+
+    async fn archive(self: &Arc<Self>, collection: CollectionId, replica: &ShardHandle) -> Result<()> {
+        let (shard, (mut view, mut state)) = (replica.shard(), replica.read_internal().await?);
+        let is_skipped = match state.prepared.is_empty() {
+            true => self.cluster.has_bug(Bug::RemoveWithCommitRecord),
+            false => self.cluster.has_bug(Bug::ArchivedWithPrepared),
+        };
+        // Nobody can ask the shard for an outcome afterwards, and the events of what it has prepared are not in its log yet.
+        if state.has_open_transactions() && !is_skipped {
+            self.resolver.settle(collection, replica, &state).await?;
+            let is_unlogged = |area: &Area| area.unlogged().is_some();
+            self.shards.participant.advance_areas(replica, &is_unlogged).await?;
+            (view, state) = replica.read_internal().await?;
+            if !state.prepared.is_empty() || state.staged.iter().any(is_unlogged) {
+                return Err(Error::new(Code::LOCK_BUSY, "the shard has not resolved its transactions"));
+            }
+        }
+        let head = self.cluster.step(shard, LogHead::read(&view, LogId::Own).map_err(Failure::from))?;
+        if head.bytes > 0 {
+            match self.copy_log(replica, view).await {
+                Err(error)
+                    if error.code == Code::OUT_OF_DISK_SPACE || error.code == Code::EXCEEDED_TIME_LIMIT =>
+                {
+                    tracing::warn!(%error, %shard, "the change log of an ended shard is discarded; streams that need it fail");
+                }
+                copied => copied?,
+            }
+        }
+        let newest = head.newest.map(|newest| newest.time);
+        self.cluster.change_catalog(Command::LogArchived { shard, newest }).await.map(drop)
+    }
+
+    async fn copy_log(self: &Arc<Self>, replica: &ShardHandle, view: Arc<dyn View>) -> Result<()> {
+        let (shard, mut after) = (replica.shard(), None);
+        loop {
+            let (cluster, view) = (Arc::clone(&self.cluster), Arc::clone(&view));
+            let read = |offload: offload::Offload| async move {
+                offload.leave(u64::MAX).await;
+                cluster.step(shard, change_log::archive_batch(&view, shard, after).map_err(Failure::from))
+            };
+            let batch =
+                offload::run(|task| self.cluster.spawn_query(task), base::Interrupt::new(), read).await;
+            let batch =
+                batch.unwrap_or_else(|| Err(Error::new(Code::INTERNAL_ERROR, "reading the log panicked")))?;
+            self.send_to_archive(replica, &batch).await?;
+            if batch.is_last {
+                return Ok(());
+            }
+            after = batch.end();
+            let (operations, now) = (self.cluster.host.operations(), self.cluster.clock.monotonic());
+            tokio::time::sleep(self.transfers.pace.wait(batch.size_bytes() as u64, operations, now)).await;
+        }
+    }
+
+    /// Fails with `ExceededTimeLimit` (262) if the archive does not answer for long.
+    async fn send_to_archive(&self, source: &ShardHandle, batch: &ArchiveBatch) -> Result<()> {
+        let (cx, until) = (OperationContext::default(), self.cluster.clock.monotonic() + UNAVAILABLE_MAX);
+        while self.cluster.is_here(source) && !source.is_stopped() {
+            let Some(place) = self.cluster.catalog_copy().archive().and_then(sole_place) else {
+                self.cluster.change_catalog(Command::CreateArchive).await?;
+                self.cluster.catalog_now().await?;
+                continue;
+            };
+            match self.client.attempt(&cx, &place, Operation::Archive(Box::new(batch.clone()))).await {
+                Err(error) if is_stale(&error) && self.cluster.clock.monotonic() >= until => {
+                    return Err(Error::new(
+                        Code::EXCEEDED_TIME_LIMIT,
+                        format!("the archive does not answer: {}", error.message),
+                    ));
+                }
+                Err(error) if is_stale(&error) => tokio::time::sleep(RETRY_PAUSE).await,
+                sent => return sent.map(drop),
+            }
+        }
+        Err(Error::new(Code::NOT_WRITABLE_PRIMARY, "the ended shard has another primary"))
+    }
+}

@@ -1,0 +1,67 @@
+//! The background tasks of this node. Each runs at most once at a time.
+//!
+//! Always holds: a task is in the list exactly while its guard exists.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::ShardId;
+use parking_lot::Mutex;
+use replica::pace::Pace;
+
+/// The interval between two looks at work that is pending.
+pub(crate) const PENDING_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum bytes that a node copies per second while it serves clients.
+const COPY_BYTES_PER_S: u64 = 48 * 1024 * 1024;
+
+/// The shards whose data this node is sending, to the targets of a reshard or to the archive. A shard has one transfer at a time, and
+/// all share one rate.
+pub struct Transfers {
+    pub running: Running<ShardId>,
+    pub pace: Pace,
+}
+
+impl Default for Transfers {
+    fn default() -> Transfers {
+        Transfers { running: Running::default(), pace: Pace::new(COPY_BYTES_PER_S) }
+    }
+}
+
+/// The running tasks.
+pub struct Running<K> {
+    keys: Arc<Mutex<BTreeSet<K>>>,
+}
+
+/// Removes tasks from the list when they end in any way.
+pub(crate) struct Guard<K: Ord> {
+    list: Arc<Mutex<BTreeSet<K>>>,
+    keys: Vec<K>,
+}
+
+impl<K> Default for Running<K> {
+    fn default() -> Running<K> {
+        Running { keys: Arc::default() }
+    }
+}
+
+impl<K: Ord + Clone> Running<K> {
+    /// Adds tasks to the list. `None` if one of them is already running.
+    pub(crate) fn begin(&self, keys: Vec<K>) -> Option<Guard<K>> {
+        let mut running = self.keys.lock();
+        if keys.iter().any(|key| running.contains(key)) {
+            return None;
+        }
+        running.extend(keys.iter().cloned());
+        Some(Guard { list: Arc::clone(&self.keys), keys })
+    }
+}
+
+impl<K: Ord> Drop for Guard<K> {
+    fn drop(&mut self) {
+        let mut running = self.list.lock();
+        self.keys.iter().for_each(|key| {
+            running.remove(key);
+        });
+    }
+}

@@ -1,0 +1,286 @@
+//! Runs the balancer on the node of the catalog's leader. It observes all nodes, marks those that are dead, and
+//! executes what `catalog::balance` proposes.
+//!
+//! Always holds:
+//! - Each action is an entry of the catalog or a transfer of leadership, and harmless by itself. So a crash or a new
+//!   leader leaves nothing half done.
+//! - A node is marked as dead only after it has not answered this leader for `node_dead_after_s` without
+//!   interruption.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::{CollectionId, MonoTime, NodeId, Result, ShardId};
+use catalog::balance::{Action, Gathering, Observed, Proposal, ShardLoad, Work, plan};
+use catalog::{BalancerSettings, Catalog, Command, ReshardPlan};
+use cluster::Cluster;
+use document::HashRange;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::disk_space::{DiskSpace, mark_space};
+use crate::loads::{Loads, ReportedShard, survey_loads};
+use crate::primaries::Primaries;
+
+/// The interval between two rounds of the balancer.
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// A shorter interval is not used to measure operations per second.
+const MEASURED_MS_MIN: u64 = 500;
+/// The weight of the previous mean of operations per second in each round. Old load is forgotten within minutes.
+const MEAN_KEPT_PERCENT: u64 = 95;
+
+/// What the balancer remembers between rounds. A new leader begins without it.
+#[derive(Default)]
+struct Memory {
+    /// Since when each node has not answered.
+    silent: BTreeMap<NodeId, MonoTime>,
+    /// For each shard and each node that has led it: the number of operations that the node had counted, when, and
+    /// their mean per second.
+    operations: BTreeMap<(ShardId, NodeId), (u64, MonoTime, u64)>,
+    /// The time of the last round, and the work that each node had counted then.
+    counted: Option<(MonoTime, WorkByNode)>,
+    gatherings: BTreeMap<CollectionId, Gathering>,
+}
+
+type WorkByNode = BTreeMap<NodeId, BTreeMap<CollectionId, Work>>;
+
+impl Memory {
+    /// Notes the work of each collection since the last round.
+    fn note_work(&mut self, catalog: &Catalog, loads: &Loads, now: MonoTime) {
+        let counted = loads.iter().map(|(node, answer)| (*node, answer.work.clone())).collect();
+        let Some((then, before)) = self.counted.replace((now, counted)) else { return };
+        let interval = now.since(then);
+        let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(MEASURED_MS_MIN);
+        // A restarted node counts from zero.
+        let per_second =
+            |now: u64, before| now.checked_sub(before).unwrap_or(now).saturating_mul(1_000) / interval_ms;
+        let mut rates: BTreeMap<CollectionId, Work> = BTreeMap::new();
+        for (answer, before) in loads.iter().filter_map(|(node, answer)| Some((answer, before.get(node)?))) {
+            for (collection, work) in &answer.work {
+                let rate = work.zip(before.get(collection).copied().unwrap_or_default(), per_second);
+                let total = rates.entry(*collection).or_default();
+                *total = total.zip(rate, u64::saturating_add);
+                self.gatherings.entry(*collection).or_default();
+            }
+        }
+        self.gatherings.retain(|collection, gathering| {
+            let shards =
+                catalog.collection(*collection).map_or(0, |record| record.shard_map.shards.len() as u64);
+            let rate = rates.get(collection).copied().unwrap_or_default();
+            gathering.observe(rate, interval, shards, catalog.cluster().balancer.split_operations_per_s);
+            shards > 1
+        });
+    }
+
+    /// The collections that are gathered, or were a moment ago.
+    fn observed(&self) -> Observed {
+        let ages =
+            self.gatherings.iter().filter_map(|(id, gathering)| Some((gathering.gathered_for()?, *id)));
+        let gathered = BTreeSet::from_iter(ages).into_iter().rev().map(|(_, id)| id).collect();
+        let spreading =
+            self.gatherings.iter().filter(|(_, gathering)| gathering.is_spreading()).map(|(id, _)| *id);
+        Observed { gathered, spreading: spreading.collect(), ..Observed::default() }
+    }
+}
+
+/// See the module's comment.
+pub struct Balancer {
+    cluster: Arc<Cluster>,
+    disk_space: Arc<DiskSpace>,
+    primaries: Arc<Primaries>,
+    memory: Mutex<Memory>,
+}
+
+impl Balancer {
+    pub fn new(cluster: &Arc<Cluster>, disk_space: &Arc<DiskSpace>, primaries: &Arc<Primaries>) -> Balancer {
+        Balancer {
+            cluster: Arc::clone(cluster),
+            disk_space: Arc::clone(disk_space),
+            primaries: Arc::clone(primaries),
+            memory: Mutex::default(),
+        }
+    }
+
+    /// The current settings.
+    pub async fn settings(&self) -> Result<BalancerSettings> {
+        Ok(self.cluster.catalog_now().await?.cluster().balancer)
+    }
+
+    /// Switches the balancer on or off.
+    pub async fn set_enabled(&self, enabled: bool) -> Result<()> {
+        self.cluster.change_catalog(Command::SetBalancer { enabled }).await?;
+        self.cluster.unreconciled.notify_one();
+        Ok(())
+    }
+
+    /// Changes the settings. Fails with `BadValue` (2) if a number is invalid.
+    pub async fn change_settings(&self, settings: BalancerSettings) -> Result<()> {
+        self.cluster.change_catalog(Command::ChangeBalancerSettings { settings }).await.map(drop)
+    }
+
+    /// Runs the balancer while this node leads the catalog, until the task is dropped.
+    pub fn keep_balanced(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                if !self.cluster.is_here(&self.cluster.catalog_replica()) {
+                    *self.memory.lock() = Memory::default();
+                    continue;
+                }
+                if let Err(error) = self.balance_once().await {
+                    tracing::debug!(%error, "a round of the balancer failed");
+                }
+            }
+        })
+    }
+
+    /// The changes that the balancer would make now, the most important first: a sentence for each change and its
+    /// reason. Only the catalog's leader knows the load of the shards.
+    pub async fn explain(&self) -> Result<Vec<String>> {
+        let catalog = self.cluster.catalog_now().await?;
+        let loads = survey_loads(&self.cluster, &catalog).await;
+        let mut proposals = plan(&catalog, &self.observe(&catalog, &loads));
+        let postponed = self.disk_space.postpone(&catalog, &loads, &mut proposals);
+        Ok(proposals.into_iter().map(|proposal| proposal.reason).chain(postponed).collect())
+    }
+
+    async fn balance_once(&self) -> Result<()> {
+        let catalog = self.cluster.catalog_copy();
+        let loads = survey_loads(&self.cluster, &catalog).await;
+        self.memory.lock().note_work(&catalog, &loads, self.cluster.clock.monotonic());
+        let observed = self.observe(&catalog, &loads);
+        self.note_silent(&catalog, &loads.keys().copied().collect()).await?;
+        self.raise_version(&catalog).await?;
+        mark_space(&self.cluster, &catalog, &loads).await?;
+        let mut proposals = plan(&catalog, &observed);
+        self.disk_space.postpone(&catalog, &loads, &mut proposals);
+        for Proposal { action, reason } in proposals {
+            tracing::info!(%reason, "the balancer acts");
+            if let Err(error) = self.act(&catalog, action).await {
+                tracing::info!(%error, "an action of the balancer failed");
+            }
+        }
+        Ok(())
+    }
+
+    async fn act(&self, catalog: &Catalog, action: Action) -> Result<()> {
+        if let Some(command) = action.command(catalog) {
+            return self.cluster.change_catalog(command).await.map(drop);
+        }
+        match action {
+            Action::TransferPrimary { shard, to } => {
+                let Some((_, placement)) = catalog.placement(shard) else { return Ok(()) };
+                match self.primaries.expected_primary(placement) {
+                    Some(primary) => self.primaries.transfer_primary(shard, primary, to).await,
+                    None => Ok(()),
+                }
+            }
+            Action::Split { shard, into } => self.begin_reshard(catalog, &[shard], into as usize).await,
+            Action::Merge { shards } => self.begin_reshard(catalog, &shards, 1).await,
+            Action::PlaceReplica { .. } | Action::MoveReplica { .. } | Action::RetireReplica { .. } => {
+                unreachable!("the catalog has commands for these")
+            }
+        }
+    }
+
+    async fn begin_reshard(&self, catalog: &Catalog, sources: &[ShardId], count: usize) -> Result<()> {
+        let Some((record, _)) = sources.first().and_then(|shard| catalog.placement(*shard)) else {
+            return Ok(());
+        };
+        let mapped = record.shard_map.shards.iter().filter(|shard| sources.contains(&shard.shard));
+        let Some(owned) = HashRange::join(mapped.map(|shard| shard.hashes)) else { return Ok(()) };
+        let targets = owned.split(count);
+        let plan = ReshardPlan::of_key(record, sources.to_vec(), targets);
+        let (collection, reshards_seen) = (record.id, record.reshards);
+        self.cluster.change_catalog(Command::BeginReshard { collection, reshards_seen, plan }).await.map(drop)
+    }
+
+    /// A node whose disk is nearly full gets no more replicas, as if it were not there.
+    fn observe(&self, catalog: &Catalog, loads: &Loads) -> Observed {
+        let resharding = catalog.active().filter(|record| record.reshard.is_some()).map(|record| record.id);
+
+        let mut observed = Observed { resharding: resharding.collect(), ..self.memory.lock().observed() };
+        let mut led = BTreeSet::new();
+        for (&node, answer) in loads {
+            if answer.has_room {
+                observed.alive.insert(node);
+            }
+            for &ReportedShard { shard, load, is_settled, .. } in &answer.shards {
+                let operations_per_s = self.mean_operations(shard, node, load.operations_per_s);
+                observed.shards.insert(shard, ShardLoad { operations_per_s, primary: Some(node), ..load });
+                led.insert(shard);
+                if !is_settled {
+                    observed.unsettled.insert(shard);
+                }
+            }
+        }
+        // A shard without a primary must first get one.
+        let all = catalog
+            .active()
+            .chain(catalog.archive())
+            .flat_map(|record| record.kept_shards())
+            .map(|placement| placement.shard);
+        observed.unsettled.extend(all.filter(|shard| !led.contains(shard)));
+        self.memory.lock().operations.retain(|(shard, _), _| led.contains(shard));
+        observed
+    }
+
+    /// The mean number of operations per second on a shard. `counted` is the current count of the node that leads it.
+    /// A paused node that still believes that it leads has counts of its own.
+    fn mean_operations(&self, shard: ShardId, node: NodeId, counted: u64) -> u64 {
+        let now = self.cluster.clock.monotonic();
+        let mut memory = self.memory.lock();
+        let Some((before, at, mean)) = memory.operations.get(&(shard, node)).copied() else {
+            memory.operations.insert((shard, node), (counted, now, 0));
+            return 0;
+        };
+        let elapsed_ms = u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+        if elapsed_ms < MEASURED_MS_MIN {
+            return mean;
+        }
+        // A restarted node counts from zero.
+        let done = counted.checked_sub(before).unwrap_or(counted);
+        let current = done.saturating_mul(1_000) / elapsed_ms;
+        let mean = (mean * MEAN_KEPT_PERCENT + current * (100 - MEAN_KEPT_PERCENT)) / 100;
+        memory.operations.insert((shard, node), (counted, now, mean));
+        mean
+    }
+
+    /// Marks nodes as dead that have not answered for too long, and as alive if they answer again.
+    async fn note_silent(&self, catalog: &Catalog, answered: &BTreeSet<NodeId>) -> Result<()> {
+        let now = self.cluster.clock.monotonic();
+        let limit = Duration::from_secs(u64::from(catalog.cluster().balancer.node_dead_after_s));
+        let mut commands = Vec::new();
+        {
+            let mut memory = self.memory.lock();
+            memory.silent.retain(|node, _| !answered.contains(node));
+            for node in catalog.nodes().filter(|node| node.is_member()) {
+                let is_silent = !answered.contains(&node.id);
+                if !is_silent && node.dead {
+                    commands.push(Command::MarkAlive { node: node.id });
+                } else if is_silent {
+                    let since = *memory.silent.entry(node.id).or_insert(now);
+                    if !node.dead && now.since(since) >= limit {
+                        commands.push(Command::MarkDead { node: node.id });
+                    }
+                }
+            }
+        }
+        for command in commands {
+            tracing::info!(?command, "a node is gone or is back");
+            self.cluster.change_catalog(command).await?;
+            self.cluster.unreconciled.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Raises the cluster's version once all nodes support a newer one.
+    async fn raise_version(&self, catalog: &Catalog) -> Result<()> {
+        let Some(to) = catalog.cluster().version.raised_to(catalog.supported_version()) else {
+            return Ok(());
+        };
+        tracing::info!(version = %to, "all nodes support a newer version of the cluster");
+        self.cluster.change_catalog(Command::RaiseVersion { to }).await.map(drop)
+    }
+}

@@ -1,0 +1,131 @@
+//! `compact`: frees the space of a collection's deleted and replaced data at once, on all nodes.
+//!
+//! The store does the same by itself within about a minute, where it is worth the work. Reads and writes go on meanwhile. A node
+//! that does not answer is left out, and a compaction that has begun is finished even if its client has left.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{Code, Error, Interrupt, Namespace, NodeId, Result};
+use cluster::peer::{CompactCommand, CompactRequest, PeerFailure, PeerReply, PeerRequest};
+use cluster::shard_machine::ShardHandle;
+use cluster::{Cluster, OperationContext};
+use futures::future::join_all;
+use tokio::time::timeout;
+
+/// A node that answers pings gets all the time that it needs.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A secondary that is further behind its primary is compacted as it is.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The outcome of `compact`.
+#[derive(Debug, Default)]
+pub struct Compacted {
+    /// What was freed, or would be, over all replicas.
+    pub bytes: u64,
+    /// A sentence about each node that was left out.
+    pub skipped: Vec<String>,
+}
+
+/// Executes `compact`, and the requests of other nodes for it.
+pub struct Compactor {
+    cluster: Arc<Cluster>,
+}
+
+impl Compactor {
+    pub(crate) fn new(cluster: &Arc<Cluster>) -> Compactor {
+        Compactor { cluster: Arc::clone(cluster) }
+    }
+
+    /// Fails with `NamespaceNotFound` (26), and with `OutOfDiskSpace` if a node cannot rewrite the data that stays.
+    pub async fn compact(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        command: CompactCommand,
+    ) -> Result<Compacted> {
+        let record = self.cluster.existing_collection(namespace).await?;
+        let request = CompactRequest { collection: record.id, command };
+        let nodes: BTreeSet<NodeId> =
+            record.all_shards().flat_map(|shard| shard.members()).map(|placed| placed.node).collect();
+        let answers = join_all(nodes.iter().map(|node| self.compact_on(*node, request, &cx.interrupt))).await;
+        let mut compacted = Compacted::default();
+        for (node, answer) in nodes.iter().zip(answers) {
+            match answer {
+                Ok(bytes) => compacted.bytes = compacted.bytes.saturating_add(bytes),
+                Err(PeerFailure::Refused { error, .. }) => {
+                    return Err(error.context(format!("compact on {node}")));
+                }
+                Err(PeerFailure::Unreachable(reason) | PeerFailure::Lost(reason)) => {
+                    compacted.skipped.push(format!("{node} was left out: {reason}"));
+                }
+            }
+        }
+        Ok(compacted)
+    }
+
+    async fn compact_on(
+        &self,
+        node: NodeId,
+        request: CompactRequest,
+        interrupt: &Interrupt,
+    ) -> Result<u64, PeerFailure> {
+        let refused = |error| PeerFailure::Refused { error, primary: None };
+        if node == self.cluster.node {
+            return self.compact_here(request, interrupt).await.map_err(refused);
+        }
+        if !self.cluster.has(Feature::Compact) {
+            return Err(PeerFailure::Unreachable("not all nodes of the cluster are upgraded".to_owned()));
+        }
+        let reply = tokio::select! {
+            biased;
+            reply = self.cluster.peers.call(node, PeerRequest::Compact(request), ANSWER_TIMEOUT) => reply?,
+            reason = interrupt.raised() => return Err(refused(reason.error())),
+        };
+        match reply {
+            PeerReply::Freed(bytes) => Ok(bytes),
+            other => Err(refused(Error::new(Code::INTERNAL_ERROR, format!("unexpected reply: {other:?}")))),
+        }
+    }
+
+    /// Compacts this node's replicas one after the other, so that the disk needs room for only one. Returns the freed bytes.
+    pub async fn compact_here(&self, request: CompactRequest, interrupt: &Interrupt) -> Result<u64> {
+        let CompactRequest { collection, command } = request;
+        let catalog = self.cluster.catalog_copy();
+        let shards = catalog.collection(collection).into_iter().flat_map(|record| record.all_shards());
+        let replicas: Vec<_> =
+            shards.filter_map(|placement| self.cluster.host.shard(placement.shard)).collect();
+        let work = async {
+            join_all(replicas.iter().map(|replica| timeout(CATCH_UP_TIMEOUT, self.catch_up(replica)))).await;
+            let (mut unused, mut freed) = (0, 0);
+            for replica in replicas.iter().filter(|_| command.is_dry_run || command.unused_bytes_min > 0) {
+                unused += replica.unused_bytes().await?;
+            }
+            if command.is_dry_run || unused < command.unused_bytes_min {
+                return Ok(if unused < command.unused_bytes_min { 0 } else { unused });
+            }
+            for replica in &replicas {
+                freed += replica.compact().await?;
+            }
+            Ok(freed)
+        };
+        tokio::select! {
+            biased;
+            freed = work => freed,
+            reason = interrupt.raised() => Err(reason.error()),
+        }
+    }
+
+    /// Waits until a replica has applied what was acknowledged, if its primary answers.
+    async fn catch_up(&self, replica: &ShardHandle) {
+        let index = match replica.leader_node() {
+            Some(primary) if primary != self.cluster.node => {
+                self.cluster.ask_index(primary, replica.shard(), &OperationContext::default()).await.ok()
+            }
+            _ => None,
+        };
+        replica.applied(index.unwrap_or_else(|| replica.commit_index())).await;
+    }
+}

@@ -1,0 +1,110 @@
+//! What nodes ask each other about their copies of shards: for repairs, for scrubs, and for the cluster's health.
+//!
+//! Always holds: an answer says what the node has now, needs no quorum, and changes no data. Only the news of a damaged
+//! leader wakes a quiesced group. Since the cluster's version 4.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::versions::Feature;
+use base::{LogIndex, NodeId};
+use bytes::Bytes;
+use cluster::peer::{CopyReply, CopyRequest, DigestReport, GroupReport, PeerReply, PeerRequest};
+use cluster::{Cluster, survey};
+use replica::{ReplicaHandle, StateMachine};
+
+use crate::scrub_state::ScrubState;
+
+/// Asks and answers these requests.
+pub struct Copies {
+    cluster: Arc<Cluster>,
+    scrub: Arc<ScrubState>,
+}
+
+impl Copies {
+    pub fn new(cluster: &Arc<Cluster>, scrub: &Arc<ScrubState>) -> Copies {
+        Copies { cluster: Arc::clone(cluster), scrub: Arc::clone(scrub) }
+    }
+
+    /// Whether all nodes understand a [`CopyRequest`].
+    pub(crate) fn may_ask(&self) -> bool {
+        self.cluster.has(Feature::SelfRepair)
+    }
+
+    /// Asks a node, which may be this one. Fails with the reason why it has not answered.
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        request: CopyRequest,
+        timeout: Duration,
+    ) -> Result<CopyReply, String> {
+        if node == self.cluster.node {
+            return Ok(self.serve(request).await);
+        }
+        match self.cluster.ask_node_within(node, PeerRequest::Copies(request), timeout).await {
+            Ok(PeerReply::Copies(reply)) => Ok(*reply),
+            other => Err(survey::reason(other)),
+        }
+    }
+
+    /// Answers a request.
+    pub async fn serve(&self, request: CopyRequest) -> CopyReply {
+        let host = &self.cluster.host;
+        match request {
+            CopyRequest::Held => {
+                let catalog = self.cluster.catalog_replica();
+                let shards =
+                    host.shards().into_iter().map(|replica| (replica.replica(), replica.last_index()));
+                CopyReply::Held(shards.chain([(catalog.replica(), catalog.last_index())]).collect())
+            }
+            CopyRequest::Damaged(lost) => {
+                lost.iter().for_each(|(shard, replica)| host.replica_lost(*shard, *replica));
+                let here = lost.iter().filter_map(|(shard, _)| host.shard(*shard));
+                CopyReply::Groups {
+                    running: here.map(|replica| group_report(&replica)).collect(),
+                    damaged: host.damaged().iter().map(|damage| damage.name.replica).collect(),
+                }
+            }
+            CopyRequest::Digest { shard, index, start } => {
+                let report = match host.shard(shard) {
+                    Some(replica) => digest_report(&replica, Some(index), start).await,
+                    None if shard == CATALOG_SHARD => {
+                        digest_report(&self.cluster.catalog_replica(), Some(index), start).await
+                    }
+                    None => None,
+                };
+                report.map_or(CopyReply::Nothing, CopyReply::Digest)
+            }
+            CopyRequest::Suspect(shard) => {
+                self.scrub.compare_soon(shard);
+                CopyReply::Nothing
+            }
+            CopyRequest::Scrub => {
+                self.scrub.scrub_here().await.map_or(CopyReply::Nothing, CopyReply::Scrubbed)
+            }
+        }
+    }
+}
+
+/// `None` if the replica has stopped.
+pub(crate) async fn digest_report<M: StateMachine>(
+    replica: &ReplicaHandle<M>,
+    index: Option<LogIndex>,
+    start: Bytes,
+) -> Option<DigestReport> {
+    let digest = replica.digest(index, start).await.ok()?;
+    Some(DigestReport { replica: replica.replica(), applied: replica.applied_index(), digest })
+}
+
+pub(crate) fn group_report<M: StateMachine>(replica: &ReplicaHandle<M>) -> GroupReport {
+    let membership = replica.membership();
+    let voters = [&membership.voters, &membership.voters_outgoing];
+    GroupReport {
+        shard: replica.shard(),
+        replica: replica.replica(),
+        commit: replica.commit_index(),
+        leads: replica.leader() == Some(replica.replica()),
+        voters: voters.into_iter().filter(|voters| !voters.is_empty()).cloned().collect(),
+    }
+}

@@ -1,0 +1,566 @@
+//! Copies a source of a reshard to its targets.
+//!
+//! `reconcile` starts the copy on the node of the source's primary. A new primary continues where the targets say
+//! that the previous one stopped. The steps are:
+//! 1. The source commits that it records its changes in notes.
+//! 2. Its documents are scanned and sent to the targets.
+//! 3. The changes are sent until few are left. Then this source is reported to the catalog as caught up.
+//! 4. When all sources have caught up, the catalog starts the sealing phase, and the source commits that it is sealed.
+//! 5. Transactions on several shards that the source takes part in are completed. The last changes are sent, and this source is reported to the catalog as complete.
+//!
+//! Always holds: each target receives its batches in order. A source is complete in the catalog only after every
+//! target has committed all of its documents.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::histogram::DurationHistogram;
+use base::{Code, CollectionId, Error, Result};
+use bytes::Bytes;
+use catalog::{
+    Catalog, CollectionRecord, CollectionState, Command, Failure, Reshard, ReshardPhase, ReshardStep,
+};
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::Place;
+use cluster::retry::{Attempts, ends_command};
+use cluster::{Cluster, OperationContext, ShardHandle};
+use document::ShardKey;
+use query::copy::{Copy, Pairs, Piece, PieceSize};
+use query::evaluate::{BATCH_TOO_LARGE, Batch, ConfigChange, ShardCommand, ShardReply};
+use query::staged::Area;
+use query::state::{Driver, Origin, Reached, ShardState};
+use replica::bugs::Bug;
+use shard::client::{Asked, ShardClient, unexpected};
+use storage::{DiskReservation, Purpose};
+
+use crate::background::{PENDING_INTERVAL, Transfers};
+use crate::disk_space::reshard_bytes;
+use crate::loads::replica_size;
+use crate::transactions::Resolver;
+
+/// The size of a piece, which is normally sent as one batch.
+const PIECE: PieceSize = PieceSize { keys_max: 2_000, bytes_wanted: 1024 * 1024 };
+/// A piece with more bytes for one target is sent in several batches. One note may cover many documents, and they may
+/// have grown.
+const COPY_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A source with at most this many notes to send has caught up.
+const TAIL_NOTES_MAX: usize = 64;
+/// How long a source that has caught up waits before it looks for new notes.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
+/// How long it lets the targets build their search indexes. Under heavy writes, they may need the reshard to catch up.
+const BUILD_WAIT: Duration = Duration::from_secs(10 * 60);
+/// The pause before the next attempt if a source has not converted its time series yet.
+const CONVERSION_WAIT: Duration = Duration::from_millis(500);
+/// Number of notes that one entry removes after a reshard was aborted.
+const PURGE_NOTES: usize = 2_000;
+
+/// What this node has copied for reshards since it started, for the metrics page.
+#[derive(Debug, Default)]
+pub struct CopyCounts {
+    /// Number of shards that were copied completely.
+    pub shards: AtomicU64,
+    /// Bytes of keys and values that were sent, including those of aborted copies.
+    pub bytes: AtomicU64,
+    /// How long each of these shards was sealed.
+    pub sealed: DurationHistogram,
+}
+
+/// Runs a [`Copier`] for each source of a reshard that this node leads.
+pub struct ReshardCopies {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    resolver: Arc<Resolver>,
+    transfers: Arc<Transfers>,
+    counts: CopyCounts,
+}
+
+impl ReshardCopies {
+    pub(crate) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        resolver: &Arc<Resolver>,
+        transfers: &Arc<Transfers>,
+    ) -> ReshardCopies {
+        ReshardCopies {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            resolver: Arc::clone(resolver),
+            transfers: Arc::clone(transfers),
+            counts: CopyCounts::default(),
+        }
+    }
+
+    /// See [`CopyCounts`].
+    pub fn counts(&self) -> &CopyCounts {
+        &self.counts
+    }
+
+    /// Copies a source of the reshard in the background, unless this is already in progress.
+    fn copy_shard(self: &Arc<Self>, collection: CollectionId, reshard: &Reshard, source: &ShardHandle) {
+        let Some(guard) = self.transfers.running.begin(vec![source.shard()]) else { return };
+        let (copies, reshard, source) = (Arc::clone(self), reshard.clone(), source.clone());
+        self.cluster.spawner.spawn(Box::pin(async move {
+            let id = reshard.id;
+            let copied = match Copier::begin(&copies, collection, reshard, source).await {
+                Ok(Some(copier)) => copier.run().await,
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = copied {
+                copies.end_copying(collection, id, error).await;
+            }
+            drop(guard);
+            copies.cluster.unreconciled.notify_one();
+        }));
+    }
+
+    /// Aborts a reshard that cannot succeed. After other errors, the current leader of the source tries again.
+    async fn end_copying(&self, collection: CollectionId, reshard: base::ReshardId, error: Error) {
+        if error.code == Code::OUT_OF_DISK_SPACE {
+            tracing::warn!(%error, "a reshard is given up, which frees the space of its copies");
+        } else if ends_command(&error) || error.code == Code::ILLEGAL_OPERATION {
+            tracing::debug!(%error, "the copy of a shard was interrupted");
+            tokio::time::sleep(PENDING_INTERVAL).await;
+            return;
+        }
+        // The message can have values of documents. Clients see it in the reply to their command.
+        tracing::warn!(code = %error.code, "the reshard failed and is being aborted");
+        let step = ReshardStep::Abort { failure: Failure::new(&error) };
+        if let Err(error) =
+            self.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await
+        {
+            tracing::debug!(%error, "could not report to the catalog that a reshard is aborted");
+        }
+    }
+
+    /// Reopens a shard that still records its changes, or is sealed, for an aborted reshard. `catalog` must be
+    /// current.
+    async fn reopen_shard(&self, catalog: &Catalog, replica: &ShardHandle) -> Result<()> {
+        let Some(noting) = replica.state().noting else { return Ok(()) };
+        let Some((record, _)) = catalog.placement(replica.shard()) else { return Ok(()) };
+        let is_mapped = record.shard_map.shards.iter().any(|shard| shard.shard == replica.shard());
+        let is_under_way = record.reshard.as_ref().is_some_and(|reshard| reshard.id == noting);
+        if is_mapped && !is_under_way && noting.get() <= record.reshards {
+            replica.write(ShardCommand::Configure(ConfigChange::Reopen(noting))).await?;
+            while let ShardReply::NotesPurged { done: false } =
+                replica.write(ShardCommand::PurgeNotes { limit: PURGE_NOTES }).await?
+            {}
+        }
+        Ok(())
+    }
+
+    /// The leader's work for a shard that is, or was, a source of a reshard.
+    pub(crate) async fn reconcile(
+        self: &Arc<Self>,
+        record: &CollectionRecord,
+        replica: &ShardHandle,
+    ) -> Result<()> {
+        let reshard = record.reshard.as_deref();
+        if let Some(reshard) = reshard.filter(|reshard| reshard.sources.contains(&replica.shard())) {
+            if !reshard.paused && !reshard.complete.contains(&replica.shard()) {
+                self.copy_shard(record.id, reshard, replica);
+            }
+            return Ok(());
+        }
+        if replica.state().noting.is_some() {
+            // The shard may record its changes for a reshard that this node's copy of the catalog does not have yet.
+            let now = self.cluster.catalog_now().await?;
+            self.reopen_shard(&now, replica).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The copy of one source.
+struct Copier<'a> {
+    copies: &'a ReshardCopies,
+    collection: CollectionId,
+    reshard: Reshard,
+    source: ShardHandle,
+    targets: Vec<Place>,
+    driver: Driver,
+    copy: Copy,
+    numbers: Vec<u64>,
+    reached: Reached,
+}
+
+impl<'a> Copier<'a> {
+    /// Makes the source record its changes, and asks the targets for their progress. `None` if there is nothing to
+    /// do.
+    async fn begin(
+        copies: &'a ReshardCopies,
+        collection: CollectionId,
+        reshard: Reshard,
+        source: ShardHandle,
+    ) -> Result<Option<Copier<'a>>> {
+        // This node's copy of the catalog may be old, and the targets may be gone.
+        let catalog = copies.cluster.catalog_now().await?;
+        let Some(record) = catalog.collection(collection) else { return Ok(None) };
+        let is_current = |now: &&Reshard| now.id == reshard.id && !now.complete.contains(&source.shard());
+        let Some(now) = record.reshard.as_deref().filter(is_current) else { return Ok(None) };
+        if now.paused {
+            return Ok(None);
+        }
+        let driver = Driver { term: source.term(), run: copies.cluster.next_request().sequence };
+        // The source may still record its changes for a reshard that was aborted just before this one began.
+        copies.reopen_shard(&catalog, &source).await?;
+        if record.reshards_to_buckets() == Some(true) && !source.state().has_buckets() {
+            tokio::time::sleep(CONVERSION_WAIT).await;
+            return Ok(None);
+        }
+        source.write(ShardCommand::Configure(ConfigChange::Note(reshard.id))).await?;
+        let (_, state) = source.read_internal().await?;
+        let targets: Vec<Place> =
+            reshard.targets.iter().map(|placement| Place::of_placement(record, placement)).collect();
+        let ranges = reshard.targets.iter().map(|target| target.hashes).collect();
+        let shard_key = ShardKey::from(reshard.shard_key.clone());
+        let copy = Copy::new(source.shard(), &state, shard_key, ranges);
+        let numbers = vec![0; targets.len()];
+        let reached = Reached::default();
+        let mut copier =
+            Copier { copies, collection, reshard, source, targets, driver, copy, numbers, reached };
+        copier.ask_targets(&state).await?;
+        Ok(Some(copier))
+    }
+
+    /// Registers with every target, and continues where the target with the least progress stopped.
+    async fn ask_targets(&mut self, state: &ShardState) -> Result<()> {
+        let nothing = vec![Pairs::new(); self.targets.len()];
+        let origins = (0..self.targets.len()).map(|at| self.copy.origins(state, at)).collect();
+        let reached = self.deliver(nothing, Reached::default(), origins).await?;
+        let least = reached.into_iter().filter(|reached| !reached.complete).min_by(|a, b| {
+            (a.all_scanned, &a.scanned, a.followed).cmp(&(b.all_scanned, &b.scanned, b.followed))
+        });
+        self.reached = match least {
+            // An incomplete scan is followed by all notes, from the first one.
+            Some(least) if !least.all_scanned => Reached { followed: Default::default(), ..least },
+            Some(least) => least,
+            None => Reached { all_scanned: true, ..Reached::default() },
+        };
+        Ok(())
+    }
+
+    /// Reserves this node's share of a copy that begins. Fails with `OutOfDiskSpace` (14031).
+    async fn reserve_space(&self) -> Result<DiskReservation> {
+        let (cluster, targets) = (&self.copies.cluster, &self.reshard.targets);
+        let here = targets
+            .iter()
+            .filter(|target| target.members().any(|placed| placed.node == cluster.node))
+            .count();
+        let mut bytes = 0;
+        if here > 0 && self.reached == Reached::default() {
+            self.source.check_space(|| Purpose::Background)?;
+            let (_, document_bytes) =
+                replica_size(&self.copies.cluster, &self.source).await.unwrap_or_default();
+            bytes =
+                reshard_bytes(self.source.size_bytes()?, document_bytes) / targets.len() as u64 * here as u64;
+        }
+        let reserved = cluster.host.disk().reserve(Purpose::Background, bytes);
+        reserved.map_err(|shortage| {
+            shortage.error(format_args!("shard {} cannot be copied", self.source.shard()))
+        })
+    }
+
+    async fn run(mut self) -> Result<()> {
+        let mut space = self.reserve_space().await?;
+        while !self.reached.all_scanned {
+            if !self.should_continue() {
+                return Ok(());
+            }
+            let view = self.source.read_internal().await?.0;
+            let piece = self.copy.scan(view.as_ref(), &self.reached, PIECE);
+            drop(view);
+            let piece = self.copies.cluster.step(self.source.shard(), piece)?;
+            // It goes to the Raft log and to the store.
+            space.give_back(2 * bytes_of(&piece.pairs));
+            self.send_at_pace(piece).await?;
+        }
+        drop(space);
+        // The seal would abort the large transactions that have begun. Later ones delay it only while they commit.
+        let awaited = self.source.state();
+        let builds_end = tokio::time::Instant::now() + BUILD_WAIT;
+        loop {
+            let more = self.follow().await?;
+            // A sealed source would stop all its clients until such a commit is complete.
+            let is_committing = self.source.state().staged.iter().any(Area::is_locking);
+            let is_awaited = is_committing
+                || awaited.staged.iter().any(|area| self.source.state().area(&area.layer).is_some());
+            match self.phase() {
+                None => return Ok(()),
+                Some(ReshardPhase::Sealing) if more <= TAIL_NOTES_MAX && !is_committing => break,
+                Some(ReshardPhase::Copying) if !self.should_continue() => return Ok(()),
+                Some(_) if more > TAIL_NOTES_MAX => {}
+                Some(_) if is_awaited => tokio::time::sleep(FOLLOW_INTERVAL).await,
+                Some(_) if tokio::time::Instant::now() < builds_end && self.are_targets_building().await => {
+                    tokio::time::sleep(PENDING_INTERVAL).await
+                }
+                Some(_) => {
+                    let replica = self.copies.cluster.catalog_replica();
+                    let changed = replica.changed(replica.applied_index(), replica.leader());
+                    self.tell(ReshardStep::CaughtUp { source: self.source.shard() }).await?;
+                    // There may be new notes, whether or not the catalog has changed.
+                    let _ = tokio::time::timeout(FOLLOW_INTERVAL, changed).await;
+                }
+            }
+        }
+        self.finish().await
+    }
+
+    /// Whether searches would have to wait if the targets took over now.
+    async fn are_targets_building(&self) -> bool {
+        let mut asked = Vec::new();
+        for target in &self.reshard.targets {
+            asked.extend(
+                target
+                    .replicas
+                    .iter()
+                    .map(|placed| self.copies.cluster.is_building(placed.node, target.shard)),
+            );
+        }
+        futures::future::join_all(asked).await.contains(&true)
+    }
+
+    /// Seals the source and sends the remaining changes.
+    async fn finish(mut self) -> Result<()> {
+        let sealed_at = self.copies.cluster.clock.monotonic();
+        self.seal().await?;
+        self.await_transactions().await?;
+        self.follow_to_end().await?;
+        let nothing = vec![Pairs::new(); self.targets.len()];
+        let reached = Reached { complete: true, ..self.reached.clone() };
+        self.send(nothing, reached).await?;
+        let step = ReshardStep::Complete { source: self.source.shard() };
+        let (collection, reshard) = (self.collection, self.reshard.id);
+        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await?;
+        let sealed = self.copies.cluster.clock.monotonic().since(sealed_at);
+        self.copies.counts.sealed.record(sealed);
+        self.copies.counts.shards.fetch_add(1, Ordering::Relaxed);
+        let sealed_ms = sealed.as_millis();
+        tracing::info!(source = %self.source.shard(), %sealed_ms, "a shard was copied to its targets");
+        Ok(())
+    }
+
+    async fn seal(&self) -> Result<()> {
+        if self.copies.cluster.has_bug(Bug::ServeAfterSeal) {
+            return Ok(());
+        }
+        // The targets may lack a dropped index, whose keys they would not register.
+        if let Some(record) = self.copies.cluster.catalog_copy().collection(self.collection) {
+            self.copies.client.service().definitions.stop_using_dropped_indexes(record, &self.source).await?;
+        }
+        self.source.write(ShardCommand::Configure(ConfigChange::Seal(self.reshard.id))).await.map(drop)
+    }
+
+    /// Waits until all shards know the outcome of the transactions that this one takes part in. A sealed shard begins no others.
+    async fn await_transactions(&self) -> Result<()> {
+        if self.copies.cluster.has_bug(Bug::CompleteWithPrepared) {
+            return Ok(());
+        }
+        // The published state may lack the last entries before the seal, which a read waits for.
+        while self.source.read_internal().await?.1.has_open_transactions() {
+            self.copies.resolver.settle_transactions(self.collection, &self.source, Duration::ZERO);
+            let next = self.source.applied_index().next();
+            let _ = tokio::time::timeout(PENDING_INTERVAL, self.source.applied(next)).await;
+            if self.phase().is_none() || self.source.is_stopped() {
+                return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn follow_to_end(&mut self) -> Result<()> {
+        if self.copies.cluster.has_bug(Bug::TailNotSent) {
+            return Ok(());
+        }
+        while self.follow().await? > 0 {}
+        Ok(())
+    }
+
+    /// Sends one piece of the changes. Returns the number of its notes.
+    async fn follow(&mut self) -> Result<usize> {
+        let view = self.source.read_internal().await?.0;
+        let piece = self.copy.follow(view.as_ref(), &self.reached, PIECE);
+        drop(view);
+        let piece = self.copies.cluster.step(self.source.shard(), piece)?;
+        let examined = piece.examined;
+        if examined > 0 {
+            self.send(piece.pairs, piece.reached).await?;
+        }
+        Ok(examined)
+    }
+
+    async fn send_at_pace(&mut self, piece: Piece) -> Result<()> {
+        let (bytes, now) = (bytes_of(&piece.pairs), self.copies.cluster.clock.monotonic());
+        let wait = self.copies.transfers.pace.wait(bytes, self.copies.cluster.host.operations(), now);
+        // The timer would round a shorter wait up. The pace adds it to the next one.
+        if wait >= Duration::from_millis(1) {
+            tokio::time::sleep(wait).await;
+        }
+        let started = self.copies.cluster.clock.monotonic();
+        self.send(piece.pairs, piece.reached).await?;
+        let taken = self.copies.cluster.clock.monotonic().since(started);
+        tokio::time::sleep(self.copies.transfers.pace.rest(taken)).await;
+        Ok(())
+    }
+
+    async fn send(&mut self, mut pairs: Vec<Pairs>, reached: Reached) -> Result<()> {
+        while let Some(part) = take_part(&mut pairs) {
+            // If another primary continues from here, it sends the whole piece again, which does no harm.
+            self.send_batch(part, self.reached.clone()).await?;
+        }
+        self.send_batch(pairs, reached).await
+    }
+
+    async fn send_batch(&mut self, pairs: Vec<Pairs>, reached: Reached) -> Result<()> {
+        self.numbers.iter_mut().for_each(|number| *number += 1);
+        self.copies.counts.bytes.fetch_add(bytes_of(&pairs), Ordering::Relaxed);
+        let origins = vec![Vec::new(); self.targets.len()];
+        let pairs = self.copies.cluster.pairs_to_copy(pairs);
+        self.deliver(pairs, reached.clone(), origins).await?;
+        self.reached = reached;
+        Ok(())
+    }
+
+    /// Sends each target its batch, and repeats this until all have committed theirs. Returns their progress. A batch
+    /// that is too large for its target is sent in halves.
+    async fn deliver(
+        &mut self,
+        pairs: Vec<Pairs>,
+        reached: Reached,
+        origins: Vec<Vec<Origin>>,
+    ) -> Result<Vec<Reached>> {
+        let batches =
+            pairs.into_iter().zip(origins).zip(&self.numbers).map(|((pairs, origins), number)| Batch {
+                source: self.source.shard(),
+                driver: self.driver,
+                number: *number,
+                pairs,
+                reached: reached.clone(),
+                origins,
+            });
+        let mut waiting: Vec<(usize, Batch)> = batches.enumerate().collect();
+        let mut arrived = vec![Reached::default(); self.targets.len()];
+        // For each target: the later halves, of which the last one is sent next.
+        let mut halves: Vec<Vec<Batch>> = vec![Vec::new(); self.targets.len()];
+        let mut attempts = Attempts::new();
+        let cx = OperationContext::default();
+        while !waiting.is_empty() {
+            let ask = |(at, batch): &(usize, Batch)| {
+                let place = self.targets.get(*at).cloned()?;
+                Some(Asked { place, node: None, operation: Operation::Receive(batch.clone()) })
+            };
+            let asked = waiting.iter().filter_map(ask).collect();
+            let answers = self.copies.client.attempt_all(&cx, asked, &mut 0).await;
+            let (mut left, mut failed) = (Vec::new(), None);
+            for ((at, mut batch), answer) in waiting.into_iter().zip(answers) {
+                let target = (arrived.get_mut(at).zip(halves.get_mut(at))).zip(self.numbers.get_mut(at));
+                match (answer, target) {
+                    (Ok((_, OperationReply::Received(source))), Some(((slot, later), number))) => {
+                        *slot = source.reached;
+                        if let Some(next) = later.pop() {
+                            *number += 1;
+                            left.push((at, Batch { number: *number, ..next }));
+                        }
+                    }
+                    (Err(error), Some(((_, later), _)))
+                        if error.code == BATCH_TOO_LARGE && batch.pairs.len() > 1 =>
+                    {
+                        let mut first = std::mem::take(&mut batch.pairs);
+                        later.push(Batch { pairs: first.split_off(first.len() / 2), ..batch.clone() });
+                        left.push((at, Batch { pairs: first, reached: self.reached.clone(), ..batch }));
+                    }
+                    (Ok((_, other)), _) => return Err(unexpected(&other)),
+                    (Err(error), _) => {
+                        left.push((at, batch));
+                        failed = Some(error);
+                    }
+                }
+            }
+            waiting = left;
+            if let Some(error) = failed {
+                if self.phase().is_none() {
+                    return Err(Error::new(Code::ILLEGAL_OPERATION, "the reshard is over"));
+                }
+                attempts.again(&self.copies.cluster, &cx, error).await?;
+            }
+        }
+        Ok(arrived)
+    }
+
+    async fn tell(&self, step: ReshardStep) -> Result<()> {
+        let known = |reshard: &Reshard| reshard.caught_up.contains(&self.source.shard());
+        if self.now().is_some_and(|reshard| known(&reshard)) {
+            return Ok(());
+        }
+        let (collection, reshard) = (self.collection, self.reshard.id);
+        self.copies.cluster.change_catalog(Command::StepReshard { collection, reshard, step }).await.map(drop)
+    }
+
+    /// The reshard in this node's copy of the catalog. `None` if it is over, also by a drop: the source then stays until its log is
+    /// archived, which waits for this copy to end.
+    fn now(&self) -> Option<Reshard> {
+        let catalog = self.copies.cluster.catalog_copy();
+        let record =
+            catalog.collection(self.collection).filter(|record| record.state == CollectionState::Active);
+        let reshard = record?.reshard.as_deref()?;
+        (reshard.id == self.reshard.id).then(|| reshard.clone())
+    }
+
+    fn phase(&self) -> Option<ReshardPhase> {
+        self.now().map(|reshard| reshard.phase)
+    }
+
+    /// Whether to continue: the reshard is neither over nor paused, and this node still leads the source.
+    fn should_continue(&self) -> bool {
+        self.now().is_some_and(|reshard| !reshard.paused) && self.source.term() == self.driver.term
+    }
+}
+
+/// Takes out the first pairs of each target if some target has more than fit into one batch.
+fn take_part(pairs: &mut [Pairs]) -> Option<Vec<Pairs>> {
+    let take_first = |pairs: &mut Pairs| -> Pairs {
+        let mut bytes = 0;
+        let is_full = |pair: &Pair| {
+            bytes += bytes_of_pair(pair);
+            bytes > COPY_BATCH_BYTES_MAX
+        };
+        match pairs.iter().position(is_full) {
+            Some(end) if pairs.len() > 1 => pairs.drain(..end.max(1)).collect(),
+            _ => Pairs::new(),
+        }
+    };
+    let part: Vec<Pairs> = pairs.iter_mut().map(take_first).collect();
+    part.iter().any(|pairs| !pairs.is_empty()).then_some(part)
+}
+
+type Pair = (Bytes, Option<Bytes>);
+
+fn bytes_of_pair((key, value): &Pair) -> usize {
+    key.len() + value.as_ref().map_or(0, Bytes::len)
+}
+
+fn bytes_of(pairs: &[Pairs]) -> u64 {
+    pairs.iter().flatten().map(|pair| bytes_of_pair(pair) as u64).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_that_is_too_large_for_one_batch_is_sent_in_several_in_order() {
+        let pair = |number: u8, bytes: usize| (Bytes::from(vec![number]), Some(Bytes::from(vec![0; bytes])));
+        let large = COPY_BATCH_BYTES_MAX - 1;
+        let mut pairs = vec![vec![pair(1, large + 9), pair(2, 10), pair(3, large)], vec![pair(4, 10)]];
+        let mut sent: Vec<Vec<u8>> = Vec::new();
+        let keys =
+            |pairs: &[Pairs]| pairs.iter().flatten().filter_map(|(key, _)| key.first().copied()).collect();
+        while let Some(part) = take_part(&mut pairs) {
+            sent.push(keys(&part));
+        }
+        sent.push(keys(&pairs));
+        assert_eq!(sent, [vec![1], vec![2], vec![3, 4]]);
+        assert_eq!(take_part(&mut [vec![pair(1, 3 * large)]]), None, "a document is never divided");
+    }
+}

@@ -1,0 +1,429 @@
+//! The health of the cluster: whether the data is safe, what is wrong, and what is being moved.
+//!
+//! Each node reports the shards that it leads ([`report`]). The asked node compares the reports with its copy of the catalog,
+//! and with what each replica says that it has, which gives a [`Picture`]. [`verdict`] puts it into words, and
+//! [`tasks`] finds the moves, reshards and drains in it.
+//!
+//! Always holds: nothing runs unless a client asks, no quorum is needed, and no quiesced group is woken. The picture is what this
+//! node can see: a node that it cannot reach counts as down.
+
+mod expiry;
+mod recommendations;
+mod report;
+mod search_indexes;
+mod tasks;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::{LogIndex, MonoTime, NodeId, ReplicaId, Result, ShardId};
+use bson::{Bson, DateTime, Document, doc};
+use catalog::balance::ZONE_LABEL;
+use catalog::{Catalog, CollectionRecord, NodeRecord, NodeState, ReplicaPlacement, ShardPlacement};
+use cluster::command::BackupStatus;
+use cluster::command::config_database::number_of_hash;
+use cluster::peer::{CopyReply, CopyRequest, NodeReport, PeerReply, PeerRequest, PrimaryReport};
+use cluster::survey::ANSWER_TIMEOUT;
+use cluster::{Cluster, OperationContext, survey};
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use self::report::CommitMarks;
+use self::search_indexes::IncompleteIndexes;
+use crate::copies::Copies;
+use crate::disk_space::DiskSpace;
+use crate::expiry_failures::ExpiryFailures;
+use crate::number::number;
+use crate::scrub_state::ScrubState;
+use crate::status::Describe;
+
+/// The advised pause between two requests, for each shard of the cluster.
+const REFRESH_PER_SHARD: Duration = Duration::from_millis(3);
+/// With more shards, the reply is made on the query threads.
+const SERVED_SHARDS_MAX: usize = 256;
+/// After this many advised pauses without a request, a problem or a task may be another one of the same name.
+const MISSED_REFRESHES_MAX: u32 = 5;
+
+/// What a node remembers between requests.
+#[derive(Default)]
+struct HealthMemory {
+    marks: CommitMarks,
+    sightings: Sightings,
+}
+
+/// When this node first saw each current problem and task, and how much of the task was done then.
+#[derive(Default)]
+struct Sightings {
+    now: MonoTime,
+    previous: BTreeMap<String, (MonoTime, u64)>,
+    current: BTreeMap<String, (MonoTime, u64)>,
+}
+
+impl Sightings {
+    /// Begins another look at the cluster. What the last one has not seen is forgotten.
+    fn begin(&mut self, now: MonoTime, refresh: Duration) {
+        self.previous = std::mem::take(&mut self.current);
+        if now.since(self.now) > refresh * MISSED_REFRESHES_MAX {
+            self.previous.clear();
+        }
+        self.now = now;
+    }
+
+    /// Returns the time and the progress since `name` was first seen. A task that has gone back has begun again.
+    fn see(&mut self, name: &str, done: u64) -> (Duration, u64) {
+        let first = self.previous.get(name).copied().filter(|(_, before)| *before <= done);
+        let (since, before) = first.unwrap_or((self.now, done));
+        self.current.insert(name.to_owned(), (since, before));
+        (self.now.since(since), done - before)
+    }
+}
+
+/// The cluster as this node sees it.
+struct Picture<'c> {
+    catalog: &'c Catalog,
+    wall_ms: i64,
+    /// In the order of their ids.
+    nodes: Vec<SeenNode<'c>>,
+    primaries: BTreeMap<ShardId, (NodeId, PrimaryReport)>,
+    /// The shards that have a damaged replica on a node.
+    damaged: BTreeSet<(ShardId, NodeId)>,
+    /// The nodes whose replicas of the catalog vote, as far as this node knows.
+    catalog_voters: Vec<NodeId>,
+    /// How many copies each shard should have.
+    copies_wanted: usize,
+}
+
+struct SeenNode<'c> {
+    record: &'c NodeRecord,
+    /// Its report without its primaries, or why there is none.
+    report: std::result::Result<Box<NodeReport>, String>,
+    /// For how long it has not answered.
+    silence: Option<Duration>,
+}
+
+/// What a node has of the collections, or what one copy of all shards has.
+#[derive(Clone, Copy, Default)]
+struct Holdings {
+    replicas: i64,
+    primaries: i64,
+    bytes: u64,
+    /// Whether no leader has reported the size of some shard.
+    is_incomplete: bool,
+}
+
+impl Holdings {
+    /// Adds a replica of the shard with this primary.
+    fn add(&mut self, primary: Option<&PrimaryReport>) {
+        self.replicas += 1;
+        self.bytes = self.bytes.saturating_add(primary.map_or(0, |primary| primary.bytes));
+        self.is_incomplete |= primary.is_none();
+    }
+
+    /// The size of the documents, if it is known.
+    fn data_bytes(&self) -> Option<i64> {
+        (!self.is_incomplete).then(|| number(self.bytes))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GroupState {
+    Ok,
+    /// It has fewer up-to-date copies than it should.
+    Degraded,
+    /// A majority of its replicas is up, but none of them leads.
+    Leaderless,
+    /// No majority of its replicas is up.
+    NoQuorum,
+}
+
+/// Reports the health of this node, and judges that of the cluster.
+pub struct HealthMonitor {
+    cluster: Arc<Cluster>,
+    describe: Arc<Describe>,
+    copies: Arc<Copies>,
+    scrub: Arc<ScrubState>,
+    disk_space: Arc<DiskSpace>,
+    expiry_failures: Arc<ExpiryFailures>,
+    memory: Mutex<HealthMemory>,
+}
+
+impl HealthMonitor {
+    pub fn new(
+        cluster: &Arc<Cluster>,
+        describe: &Arc<Describe>,
+        copies: &Arc<Copies>,
+        scrub: &Arc<ScrubState>,
+        disk_space: &Arc<DiskSpace>,
+        expiry_failures: &Arc<ExpiryFailures>,
+    ) -> HealthMonitor {
+        HealthMonitor {
+            cluster: Arc::clone(cluster),
+            describe: Arc::clone(describe),
+            copies: Arc::clone(copies),
+            scrub: Arc::clone(scrub),
+            disk_space: Arc::clone(disk_space),
+            expiry_failures: Arc::clone(expiry_failures),
+            memory: Mutex::default(),
+        }
+    }
+
+    /// The reply to `psdbHealth`.
+    pub async fn health(&self, cx: &OperationContext, with_shards: bool) -> Result<Document> {
+        let catalog = self.cluster.catalog_copy();
+        let nodes = survey::members(&catalog)?;
+        let here = Box::pin(async {
+            let report = tokio::time::timeout(ANSWER_TIMEOUT, self.health_report()).await;
+            report.map(PeerReply::Health).map_err(|_| "its replicas did not answer in time".to_owned())
+        });
+        let replies = self.cluster.ask_nodes(&nodes, PeerRequest::Health, here).await;
+        // Afterwards, so that a replica which has less than it has acknowledged has lost it.
+        let held = self
+            .ask_held(
+                nodes
+                    .iter()
+                    .zip(&replies)
+                    .filter(|(_, reply)| reply.is_ok())
+                    .map(|(node, _)| node.id)
+                    .collect(),
+            )
+            .await;
+        let shards: usize = catalog.active().map(|record| record.shard_map.shards.len()).sum();
+        if shards > SERVED_SHARDS_MAX {
+            self.cluster.offload(cx).await;
+        }
+        let refresh_ms = survey::refresh_ms(nodes.len(), REFRESH_PER_SHARD.mul_f64(shards as f64));
+        let mut picture = Picture::new(&catalog, self.catalog_voters(), self.cluster.clock.wall_ms());
+        let mut reply = {
+            let sightings = &mut self.memory.lock().sightings;
+            sightings.begin(self.cluster.clock.monotonic(), Duration::from_millis(refresh_ms.unsigned_abs()));
+            for (record, reply) in nodes.iter().zip(replies) {
+                let outage = self.cluster.peers.outage(record.id).map(|outage| outage.duration);
+                picture.add(record, reply, outage, sightings);
+            }
+            picture.confirm(held.as_ref());
+            let backups = BackupStatus::all(&catalog, &self.cluster.clock);
+            let incomplete = IncompleteIndexes::of(&picture, cx);
+            let others = [expiry::problem(&picture, sightings), incomplete.problem(sightings)];
+            let mut reply = verdict::of(&picture, &backups, others.into_iter().flatten(), sightings);
+            reply.extend(incomplete.describe());
+            reply.insert("backups", Vec::from_iter(backups.iter().map(BackupStatus::describe)));
+            reply.insert("tasks", tasks::of(&picture, sightings));
+            reply
+        };
+        reply.extend(picture.describe(with_shards));
+        reply.extend(doc! {
+            "answeredBy": picture.name(self.cluster.node),
+            "recommendations": recommendations::of(&picture),
+            "shardCount": number(shards as u64),
+            "refreshMs": refresh_ms,
+        });
+        Ok(reply)
+    }
+
+    /// The last entry of each running replica of these nodes. `None` if the cluster's version is too old to ask.
+    async fn ask_held(&self, nodes: Vec<NodeId>) -> Option<BTreeMap<ReplicaId, LogIndex>> {
+        if !self.copies.may_ask() {
+            return None;
+        }
+        let asked = nodes.into_iter().map(|node| self.copies.ask(node, CopyRequest::Held, ANSWER_TIMEOUT));
+        let mut all = BTreeMap::new();
+        for reply in join_all(asked).await {
+            if let Ok(CopyReply::Held(held)) = reply {
+                all.extend(held);
+            }
+        }
+        Some(all)
+    }
+
+    fn catalog_voters(&self) -> Vec<NodeId> {
+        let membership = self.cluster.catalog_replica().membership();
+        membership.voters.iter().filter_map(|voter| membership.nodes.get(voter).copied()).collect()
+    }
+}
+
+/// The damaged replicas in the report of a node.
+fn damaged_of(report: &NodeReport) -> impl Iterator<Item = &Document> {
+    report.process.get_array("damaged").into_iter().flatten().filter_map(Bson::as_document)
+}
+
+impl<'c> Picture<'c> {
+    fn new(catalog: &'c Catalog, catalog_voters: Vec<NodeId>, wall_ms: i64) -> Picture<'c> {
+        let storing = catalog.nodes().filter(|node| node.is_in_use()).count();
+        let copies_wanted = storing.min(catalog.cluster().replication_factor as usize);
+        let (nodes, primaries, damaged) = Default::default();
+        Picture { catalog, wall_ms, nodes, primaries, damaged, catalog_voters, copies_wanted }
+    }
+
+    /// Counts a copy as up to date only if its own node says that it has what it has acknowledged.
+    fn confirm(&mut self, held: Option<&BTreeMap<ReplicaId, LogIndex>>) {
+        let Some(held) = held else { return };
+        for (_, primary) in self.primaries.values_mut() {
+            let Some(acknowledged) = primary.acknowledged.take() else { continue };
+            let kept = acknowledged.iter().filter(|(replica, _, index)| held.get(replica) >= Some(index));
+            primary.up_to_date = kept.map(|(_, node, _)| *node).collect();
+        }
+    }
+
+    /// Adds the reply of the next node. If two nodes claim to lead a shard, the later term counts.
+    fn add(
+        &mut self,
+        record: &'c NodeRecord,
+        reply: survey::NodeReply,
+        outage: Option<Duration>,
+        sightings: &mut Sightings,
+    ) {
+        let Ok(PeerReply::Health(mut report)) = reply else {
+            let silence = outage.or_else(|| Some(sightings.see(&record.id.to_string(), 0).0));
+            return self.nodes.push(SeenNode { record, report: Err(survey::reason(reply)), silence });
+        };
+        for primary in std::mem::take(&mut report.primaries) {
+            if self.primary(primary.shard).is_none_or(|other| other.term < primary.term) {
+                self.primaries.insert(primary.shard, (record.id, primary));
+            }
+        }
+        let shards = damaged_of(&report).filter_map(|damage| damage.get_i64("shard").ok());
+        self.damaged.extend(shards.map(|shard| (ShardId(shard.unsigned_abs()), record.id)));
+        self.nodes.push(SeenNode { record, report: Ok(report), silence: None });
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.nodes.binary_search_by_key(&node, |seen| seen.record.id).ok()
+    }
+
+    fn node(&self, node: NodeId) -> Option<&SeenNode<'c>> {
+        self.nodes.get(self.position(node)?)
+    }
+
+    fn report(&self, node: NodeId) -> Option<&NodeReport> {
+        self.node(node)?.report.as_deref().ok()
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.catalog.node(node).map_or_else(|| node.to_string(), |record| record.facts.name.clone())
+    }
+
+    fn primary(&self, shard: ShardId) -> Option<&PrimaryReport> {
+        self.primaries.get(&shard).map(|(_, primary)| primary)
+    }
+
+    fn ago(&self, duration: Duration) -> DateTime {
+        DateTime::from_millis(self.wall_ms.saturating_sub(i64::try_from(duration.as_millis()).unwrap_or(0)))
+    }
+
+    /// The state of a group, and the number of its copies that are up and known to be up to date.
+    fn state(&self, shard: ShardId, placed: &[ReplicaPlacement]) -> (GroupState, usize) {
+        let is_up =
+            |node: &&NodeId| self.report(**node).is_some() && !self.damaged.contains(&(shard, **node));
+        let up = |nodes: &[NodeId]| nodes.iter().filter(is_up).count();
+        let has_quorum = |voters: &[NodeId]| 2 * up(voters) > voters.len();
+        let Some(primary) = self.primary(shard) else {
+            let nodes: Vec<NodeId> = match shard {
+                CATALOG_SHARD => self.catalog_voters.clone(),
+                _ => placed.iter().map(|replica| replica.node).collect(),
+            };
+            return (if has_quorum(&nodes) { GroupState::Leaderless } else { GroupState::NoQuorum }, 0);
+        };
+        match up(&primary.up_to_date) {
+            copies if !has_quorum(&primary.voters) => (GroupState::NoQuorum, copies),
+            copies if copies < self.copies_wanted => (GroupState::Degraded, copies),
+            copies => (GroupState::Ok, copies),
+        }
+    }
+
+    /// The node of a shard's primary. A leader that has lost its majority may not have noticed yet, and serves nothing.
+    fn serving_node(&self, shard: &ShardPlacement) -> Option<NodeId> {
+        let (node, _) = self.primaries.get(&shard.shard)?;
+        (self.state(shard.shard, &shard.replicas).0 != GroupState::NoQuorum).then_some(*node)
+    }
+
+    fn describe(&self, with_shards: bool) -> Document {
+        let (mut held, mut all) = (BTreeMap::<NodeId, Holdings>::new(), Holdings::default());
+        for shard in self.catalog.active().flat_map(|record| &record.shard_map.shards) {
+            let primary = self.primary(shard.shard);
+            all.add(primary);
+            shard.members().for_each(|replica| held.entry(replica.node).or_default().add(primary));
+            if let Some(node) = self.serving_node(shard) {
+                held.entry(node).or_default().primaries += 1;
+            }
+        }
+        let catalog_state = self.state(CATALOG_SHARD, &self.catalog.cluster().catalog).0;
+        let node = |seen: &SeenNode<'_>| {
+            self.describe_node(seen, held.get(&seen.record.id).copied().unwrap_or_default())
+        };
+        let silent = |seen: &SeenNode<'_>| {
+            Some(doc! { "node": &seen.record.facts.name, "reason": seen.report.as_ref().err()? })
+        };
+        let cluster = self.catalog.cluster();
+        let mut described = doc! {
+            "cluster": &cluster.name,
+            "now": self.ago(Duration::ZERO),
+            "replicationFactor": i64::from(cluster.replication_factor),
+            "balancer": cluster.balancer.enabled,
+            "hasMajority": catalog_state != GroupState::NoQuorum,
+            "dataBytes": all.data_bytes(),
+            "nodes": Vec::from_iter(self.nodes.iter().map(node)),
+            "silent": Vec::from_iter(self.nodes.iter().filter_map(silent)),
+        };
+        if with_shards {
+            let collections = self.catalog.active().map(|record| self.describe_collection(record));
+            described.insert("collections", Vec::from_iter(collections));
+        }
+        described
+    }
+
+    fn describe_node(&self, seen: &SeenNode<'_>, held: Holdings) -> Document {
+        let NodeRecord { facts, state, dead, .. } = seen.record;
+        let mut described = doc! {
+            "name": &facts.name,
+            "listen": &facts.listen,
+            "peer": &facts.peer,
+            "labels": Document::from_iter(facts.labels.iter().map(|(name, value)| (name.clone(), Bson::from(value)))),
+            "zone": facts.labels.get(ZONE_LABEL),
+            "up": seen.report.is_ok(),
+            "draining": *state == NodeState::Draining,
+            "dead": *dead,
+            "storage": facts.storage,
+            "replicas": held.replicas,
+            "primaries": held.primaries,
+            "dataBytes": held.data_bytes(),
+        };
+        described.extend(match &seen.report {
+            Ok(report) => report.process.clone(),
+            Err(reason) => doc! { "reason": reason, "since": self.ago(seen.silence.unwrap_or_default()) },
+        });
+        described
+    }
+
+    fn describe_collection(&self, record: &CollectionRecord) -> Document {
+        let position = |node: NodeId| self.position(node).map(|position| position as i32);
+        let shard = |shard: &ShardPlacement| {
+            let (state, copies) = self.state(shard.shard, &shard.replicas);
+            let primary = self.primaries.get(&shard.shard);
+            doc! {
+                "shard": number(shard.shard.get()),
+                "first": number_of_hash(shard.hashes.first),
+                "nodes": Vec::from_iter(shard.members().filter_map(|replica| position(replica.node))),
+                "primary": self.serving_node(shard).and_then(position),
+                "copies": copies as i32,
+                "state": match state {
+                    GroupState::Ok => "ok",
+                    GroupState::Degraded => "degraded",
+                    GroupState::Leaderless | GroupState::NoQuorum => "unavailable",
+                },
+                "documents": primary.map(|(_, primary)| number(primary.documents)),
+                "bytes": primary.map(|(_, primary)| number(primary.bytes)),
+            }
+        };
+        let shards = Vec::from_iter(record.shard_map.shards.iter().map(shard));
+        doc! {
+            "name": record.namespace.to_string(),
+            "key": record.shown_key(),
+            "uniqueIds": record.has_unique_ids(),
+            "unlogged": record.options.skips_change_log,
+            "shards": shards,
+        }
+    }
+}

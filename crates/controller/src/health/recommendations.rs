@@ -1,0 +1,54 @@
+//! What would make the cluster faster, and needs the operator's consent.
+//!
+//! Always holds: a recommendation is no problem, and does not change the verdict.
+
+use base::versions::Feature;
+use bson::{Document, doc};
+use catalog::{CollectionRecord, SearchIndexRecord};
+
+use super::Picture;
+use crate::number::number;
+
+/// An exact vector index is large from this many documents on, or from this many elements in the vectors of a field.
+const LARGE_DOCUMENTS: u64 = 100_000;
+const LARGE_ELEMENTS: u64 = 20_000_000;
+/// Only the largest indexes are named.
+const NAMED_MAX: usize = 10;
+
+/// `recommendations` of `psdbHealth`: approximation, for large vector indexes that are exact only by default.
+pub(super) fn of(picture: &Picture<'_>) -> Vec<Document> {
+    let (catalog, mut large) = (picture.catalog, Vec::new());
+    let is_exact_by_default = |index: &&SearchIndexRecord| {
+        index.kind.is_vector() && index.approximate().is_none() && !catalog.is_approximate(index)
+    };
+    for record in catalog.active().filter(|_| catalog.has(Feature::SearchSegments)) {
+        for index in record.search_indexes.iter().filter(is_exact_by_default) {
+            let primaries = record.shard_map.shards.iter().filter_map(|shard| picture.primary(shard.shard));
+            let documents = primaries.map(|primary| primary.documents).fold(0, u64::saturating_add);
+            let elements = documents.saturating_mul(most_dimensions(index).unwrap_or(0) as u64);
+            if documents >= LARGE_DOCUMENTS || elements >= LARGE_ELEMENTS {
+                large.push((elements, approximation(record, index, documents)));
+            }
+        }
+    }
+    large.sort_by_key(|(elements, _)| std::cmp::Reverse(*elements));
+    large.into_iter().take(NAMED_MAX).map(|(_, described)| described).collect()
+}
+
+fn most_dimensions(index: &SearchIndexRecord) -> Option<usize> {
+    let vectors = index.vectors().ok()?;
+    vectors.paths().filter_map(|path| Some(vectors.field(&path).ok()?.dimensions)).max()
+}
+
+fn approximation(record: &CollectionRecord, index: &SearchIndexRecord, documents: u64) -> Document {
+    let (name, collection) = (&index.name, &record.namespace);
+    doc! {
+        "collection": collection.to_string(),
+        "searchIndex": name,
+        "documents": number(documents),
+        "what": format!("The vector index '{name}' of {collection} is exact, so a search compares up to {documents} vectors."),
+        "advice": "An approximate search is faster, but may miss some of the best documents. Add `approximate: true` to the index's \
+                   definition, or `approximate: false` to keep it exact. This command changes the default for all indexes:",
+        "command": "psdb shell --eval 'db.adminCommand({setParameter: 1, approximateVectorSearch: true})'",
+    }
+}

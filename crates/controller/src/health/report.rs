@@ -1,0 +1,115 @@
+//! What one node reports for the health of the cluster.
+//!
+//! Only primaries are reported, so the reports of all nodes together have each shard once. Under load, a follower is always a
+//! few entries behind. It counts as up to date if it lacks few entries, and none that was committed several seconds ago. That
+//! is by its acknowledgements. The node that is asked for the health then checks that it still has them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::{LogIndex, MonoTime, ReplicaId, ShardId};
+use cluster::client_operations::REFUSALS;
+use cluster::peer::{NodeReport, PrimaryReport};
+use futures::future::BoxFuture;
+use replica::{ReplicaHandle, StateMachine};
+
+use super::{HealthMonitor, expiry, search_indexes};
+use crate::loads::replica_size;
+
+/// How far an up-to-date follower may be behind.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+const LAG_MAX: Duration = Duration::from_secs(5);
+
+/// The commit indexes of earlier reports. Those in `older` are at least [`LAG_MAX`] old.
+#[derive(Default)]
+pub(super) struct CommitMarks {
+    older: BTreeMap<ShardId, u64>,
+    newer: BTreeMap<ShardId, u64>,
+    rotated: MonoTime,
+}
+
+impl CommitMarks {
+    /// The index that an up-to-date follower has.
+    fn required(&mut self, shard: ShardId, committed: u64, now: MonoTime) -> LogIndex {
+        if now.since(self.rotated) >= LAG_MAX {
+            (self.older, self.rotated) = (std::mem::take(&mut self.newer), now);
+        }
+        self.newer.entry(shard).or_insert(committed);
+        LogIndex(self.older.get(&shard).copied().unwrap_or(1).max(committed.saturating_sub(LAG_ENTRIES_MAX)))
+    }
+}
+
+impl HealthMonitor {
+    /// The report of this node.
+    pub fn health_report(&self) -> BoxFuture<'_, Box<NodeReport>> {
+        Box::pin(async move {
+            let mut primaries = Vec::from_iter(self.primary_report(&self.cluster.catalog_replica()).await);
+            let mut led = self.cluster.host.shards();
+            led.retain(|replica| self.cluster.is_here(replica));
+            // Each owner loop may be busy for a moment, so all are asked at once.
+            let reports =
+                futures::future::join_all(led.iter().map(|replica| self.primary_report(replica))).await;
+            for (replica, report) in led.iter().zip(reports) {
+                tokio::task::consume_budget().await;
+                let (documents, bytes) = replica_size(&self.cluster, replica).await.unwrap_or_default();
+                primaries.extend(report.map(|report| PrimaryReport { documents, bytes, ..report }));
+            }
+            let receiving =
+                self.cluster.host.receiving().into_iter().map(|(shard, _, bytes)| (shard, bytes)).collect();
+            let disk_full_s = self.disk_space.disk_full_for().map(|duration| duration.as_secs());
+            let mut process = (self.describe)();
+            process.extend(self.scrub.describe_copies());
+            process.extend(self.cluster.clients_status().into_iter().filter(|(name, _)| name == REFUSALS));
+            let waiting = self.disk_space.waiting_for_space();
+            if !waiting.is_empty() {
+                process.insert("waitingForSpace", waiting);
+            }
+            process.extend(expiry::report(&self.expiry_failures));
+            let omissions = search_indexes::report(&self.cluster);
+            Box::new(NodeReport { process, primaries, receiving, disk_full_s, omissions })
+        })
+    }
+
+    /// `None` if the replica does not lead.
+    async fn primary_report<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Option<PrimaryReport> {
+        if !self.cluster.is_here(replica) {
+            return None;
+        }
+        let (shard, now) = (replica.shard(), self.cluster.clock.monotonic());
+        let required = self.memory.lock().marks.required(shard, replica.commit_index().get(), now);
+        let (progress, membership) = (replica.progress().await, replica.membership());
+        let node = |voter: &ReplicaId| membership.nodes.get(voter).copied();
+        let is_current = |voter: &&ReplicaId| progress.get(voter).is_some_and(|matched| *matched >= required);
+        let acknowledged = |voter: &ReplicaId| {
+            Some((*voter, node(voter)?, replica.commit_index().min(*progress.get(voter)?)))
+        };
+        // With an even number of replicas, one stays a learner, and is a copy like the others.
+        let has_lasting_learner = membership.learners.len() == 1
+            && membership.nodes.len() == self.cluster.catalog_copy().replicas_wanted();
+        let learners = || membership.learners.iter().filter(|_| has_lasting_learner);
+        let current = || membership.voters.iter().chain(learners()).filter(is_current);
+        (!progress.is_empty()).then(|| PrimaryReport {
+            shard,
+            term: replica.term().get(),
+            voters: membership.voters.iter().filter_map(node).collect(),
+            up_to_date: current().filter_map(node).collect(),
+            documents: 0,
+            bytes: 0,
+            acknowledged: self.copies.may_ask().then(|| current().filter_map(acknowledged).collect()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_may_lack_neither_old_nor_many_entries() {
+        let mut marks = CommitMarks::default();
+        for (seconds, committed, required) in [(10, 50, 1), (12, 60, 1), (16, 70, 50), (17, 5_000, 4_000)] {
+            let now = MonoTime(Duration::from_secs(seconds));
+            assert_eq!(marks.required(ShardId(2), committed, now), LogIndex(required));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Builds and drops the implicit index behind the option `uniqueIds` (`docs/decisions/076-choosing-a-shard-key.md`).
+//!
+//! Always holds: the catalog drops an index whose build has failed, whether or not a client still waits for it.
+
+use std::sync::Arc;
+
+use base::{Code, Error, Result};
+use catalog::{CollectionRecord, IndexFailure, IndexSpec};
+use cluster::OperationContext;
+
+use super::{Indexes, active};
+
+impl Indexes {
+    /// On return, `_id` is unique over all shards. Fails with `DuplicateKey` (11000), and leaves nothing behind, if it is not.
+    pub(crate) async fn require_unique_ids(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+    ) -> Result<()> {
+        let added = self.add_indexes(cx, record.id, &[IndexSpec::unique_ids_index()]).await?;
+        // An earlier command may have begun the build.
+        let first = record.unique_ids_index().map_or(record.next_index, |(spec, _)| spec.id);
+        let aborted = |why| Error::new(Code::INDEX_BUILD_ABORTED, why);
+        let built = self.cluster.await_catalog(cx, |catalog| match active(catalog, record.id) {
+            None => Some(Err(aborted("the collection was dropped"))),
+            Some(now) if now.unique_ids_index().is_some() => now.has_unique_ids().then_some(Ok(())),
+            Some(now) => {
+                let is_of_client = |id| now.indexes.iter().any(|(spec, _)| spec.id == id && spec.is_shown());
+                let failure =
+                    now.failures.iter().rfind(|failed| failed.index >= first && !is_of_client(failed.index));
+                Some(Err(failure
+                    .map_or_else(|| aborted("another command has ended the check"), IndexFailure::error)))
+            }
+        });
+        let Err(error) = built.await? else { return Ok(()) };
+        if active(&self.cluster.catalog_copy(), record.id).is_some() {
+            self.drop_index_ids(cx, record, added).await?;
+        }
+        Err(error.context(format!("_id cannot be made unique over all shards of {}", record.namespace)))
+    }
+
+    /// On return, no shard asks another one for an `_id` because of the option.
+    pub(crate) async fn waive_unique_ids(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+    ) -> Result<()> {
+        let index = record.unique_ids_index().map(|(spec, _)| spec.id);
+        self.drop_index_ids(cx, record, Vec::from_iter(index)).await
+    }
+}

@@ -1,0 +1,156 @@
+//! The load of each node: the room on its disk, and the shards that it leads. Asking for it wakes no quiesced group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{CollectionId, NodeId, ShardId};
+use bson::{Bson, Document, doc};
+use catalog::Catalog;
+use catalog::balance::{ShardLoad, Work};
+use catalog::placement::voters_among;
+use cluster::peer::{PeerReply, PeerRequest};
+use cluster::{Cluster, ShardHandle};
+use query::execute::collection_count;
+use storage::Purpose;
+
+/// How long a node may take to report its load.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The answers of the nodes to a request for their load.
+pub(crate) type Loads = BTreeMap<NodeId, ReportedNode>;
+
+pub(crate) struct ReportedNode {
+    /// Whether its disk allows background work, and how much of it.
+    pub(crate) has_room: bool,
+    pub(crate) room_bytes: u64,
+    /// The shards that it leads.
+    pub(crate) shards: Vec<ReportedShard>,
+    /// What it has counted since it started.
+    pub(crate) work: BTreeMap<CollectionId, Work>,
+}
+
+pub(crate) struct ReportedShard {
+    pub(crate) shard: ShardId,
+    pub(crate) load: ShardLoad,
+    pub(crate) is_settled: bool,
+    /// The size of the replica on disk.
+    pub(crate) stored_bytes: u64,
+    /// See [`complete_copies`].
+    pub(crate) copies: u64,
+}
+
+/// Asks every node for its load.
+pub(crate) async fn survey_loads(cluster: &Cluster, catalog: &Catalog) -> Loads {
+    let nodes: Vec<NodeId> = catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
+    let answers = futures::future::join_all(nodes.iter().map(|node| ask_loads(cluster, *node))).await;
+    nodes.into_iter().zip(answers).filter_map(|(node, answer)| Some((node, loads_of(&answer?)))).collect()
+}
+
+async fn ask_loads(cluster: &Cluster, node: NodeId) -> Option<Document> {
+    if node == cluster.node {
+        return Some(loads_here(cluster).await);
+    }
+    match cluster.peers.call(node, PeerRequest::Loads, ANSWER_TIMEOUT).await {
+        Ok(PeerReply::Status(loads)) => Some(loads),
+        _ => None,
+    }
+}
+
+/// The load of this node: `hasRoom` and `roomBytes` on its disk, and the `shards` that it leads, each as
+/// `[id, bytes, documents, operations, settled, stored bytes, complete copies]`. From cluster version 12 on also the `work` of
+/// collections, each as `[id, scattered, targeted, slices]`.
+pub async fn loads_here(cluster: &Cluster) -> Document {
+    let catalog = cluster.catalog_copy();
+    let mut shards = Vec::new();
+    for replica in cluster.host.shards().into_iter().filter(|replica| cluster.is_here(replica)) {
+        let Some((_, placement)) = catalog.placement(replica.shard()) else { continue };
+        let membership = replica.membership();
+        let is_settled = !membership.is_joint()
+            && placement.leaving.is_empty()
+            && placement.replicas.len() == membership.nodes.len()
+            && placement.replicas.iter().all(|placed| membership.nodes.contains_key(&placed.replica));
+        let Some((documents, bytes)) = replica_size(cluster, &replica).await else { continue };
+        shards.push(Bson::Array(vec![
+            long(replica.shard().get()),
+            long(bytes),
+            long(documents),
+            long(replica.operations()),
+            is_settled.into(),
+            long(replica.size_bytes().unwrap_or(bytes)),
+            long(complete_copies(&replica).await),
+        ]));
+    }
+    let disk = cluster.host.disk();
+    let (has_room, room_bytes) = (disk.allows(Purpose::Background), long(disk.room(Purpose::Background)));
+    let (mut loads, work) = (
+        doc! { "hasRoom": has_room, "roomBytes": room_bytes, "shards": shards },
+        cluster.work.read(&catalog),
+    );
+    if catalog.has(Feature::GatheredPrimaries) {
+        let each = work
+            .iter()
+            .map(|(id, work)| [id.get(), work.scattered, work.targeted, work.slices].map(long).to_vec());
+        loads.insert("work", Vec::from_iter(each));
+    }
+    loads
+}
+
+/// The documents and bytes of a replica. Needs no lease, so that it does not wake a quiesced group.
+pub(crate) async fn replica_size(cluster: &Cluster, replica: &ShardHandle) -> Option<(u64, u64)> {
+    let (view, _) = replica.read_behind().await.ok()?;
+    let count = cluster.step(replica.shard(), collection_count(view.as_ref())).ok()?;
+    Some((count.documents, count.bytes))
+}
+
+/// The number of a led group's members, if all have received the shard and enough of them vote. Otherwise zero.
+async fn complete_copies(replica: &ShardHandle) -> u64 {
+    let membership = replica.membership();
+    let is_complete = !membership.is_joint()
+        && membership.voters.len() == voters_among(membership.nodes.len())
+        && (membership.learners.is_empty() || {
+            let progress = replica.progress().await;
+            membership
+                .learners
+                .iter()
+                .all(|learner| progress.get(learner).is_some_and(|matched| matched.get() > 0))
+        });
+    if is_complete { membership.nodes.len() as u64 } else { 0 }
+}
+
+/// Parses a node's reply. Invalid shards are left out. Older programs send no sizes on disk and no copies.
+fn loads_of(answer: &Document) -> ReportedNode {
+    let shards = answer.get_array("shards").map(Vec::as_slice).unwrap_or_default();
+    let load = |shard: &Bson| {
+        let fields = shard.as_array()?;
+        let number = |at: usize| fields.get(at)?.as_i64().and_then(|number| u64::try_from(number).ok());
+        let load = ShardLoad {
+            bytes: number(1)?,
+            documents: number(2)?,
+            operations_per_s: number(3)?,
+            primary: None,
+        };
+        Some(ReportedShard {
+            shard: ShardId(number(0)?),
+            load,
+            is_settled: fields.get(4)?.as_bool()?,
+            stored_bytes: number(5).unwrap_or(load.bytes),
+            copies: number(6).unwrap_or(0),
+        })
+    };
+    ReportedNode {
+        has_room: answer.get_bool("hasRoom").unwrap_or(true),
+        room_bytes: answer.get_i64("roomBytes").map_or(u64::MAX, i64::unsigned_abs),
+        shards: shards.iter().filter_map(load).collect(),
+        work: answer.get_array("work").into_iter().flatten().filter_map(work_of).collect(),
+    }
+}
+
+fn work_of(collection: &Bson) -> Option<(CollectionId, Work)> {
+    let number = |at: usize| u64::try_from(collection.as_array()?.get(at)?.as_i64()?).ok();
+    Some((CollectionId(number(0)?), Work { scattered: number(1)?, targeted: number(2)?, slices: number(3)? }))
+}
+
+fn long(value: u64) -> Bson {
+    Bson::Int64(i64::try_from(value).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,146 @@
+//! Drains nodes, removes them from the cluster, and reports the progress.
+//!
+//! `wire` calls it for administrators, on any node. Always holds: a request becomes an entry of the catalog, and the
+//! nodes do the rest (`reconcile`). Repeating a request has no further effect.
+
+use base::{Code, Error, NodeId, Result, ShardId};
+use catalog::{Catalog, Command, NodeRecord, NodeState, ReplicaPlacement};
+use cluster::OperationContext;
+use futures::{StreamExt, TryStreamExt};
+
+use super::Nodes;
+
+/// Number of shards whose primaries are looked for concurrently.
+const SHARDS_AT_A_TIME: usize = 64;
+
+/// The progress of a node's drain or removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeProgress {
+    /// The state that the operator has requested.
+    pub state: NodeState,
+    /// Whether the node has been unreachable for so long that its replicas are rebuilt on other nodes.
+    pub is_dead: bool,
+    /// Number of shard replicas that the node still has, including those that are moving away.
+    pub replicas: usize,
+    /// Number of replicas when the drain began. The same as `replicas` if the node is not being drained.
+    pub replicas_total: usize,
+    /// Whether the node votes in the catalog's group, as far as the replying node knows.
+    pub votes_in_catalog: bool,
+}
+
+impl Nodes {
+    /// Starts to move a node's replicas to other nodes, and returns before they have moved. Fails with `NodeNotFound`
+    /// (74), and with `IllegalOperation` (20) if there are too few other nodes.
+    pub async fn drain_node(&self, node: NodeId) -> Result<()> {
+        self.administer(Command::DrainNode { node }).await
+    }
+
+    /// Cancels the drain of a node. Fails with `NodeNotFound`.
+    pub async fn cancel_drain(&self, node: NodeId) -> Result<()> {
+        self.administer(Command::CancelDrain { node }).await
+    }
+
+    /// Removes an empty or dead node from the cluster. On return, it belongs to no group and may be switched off.
+    /// Fails with `NodeNotFound`; with `IllegalOperation` if it holds replicas that others need, or if it is this
+    /// node; and with `ConflictingOperationInProgress` (117) until another node has taken over its vote in the
+    /// catalog.
+    pub async fn remove_node(&self, cx: &OperationContext, node: NodeId) -> Result<()> {
+        if node == self.cluster.node {
+            let message = "a node cannot remove itself: send the command to another node";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        let catalog = self.cluster.catalog_now().await?;
+        if let Some(record) = catalog.node(node).filter(|record| record.is_member()) {
+            match record.dead {
+                true => self.check_shards_have_primaries(cx, &catalog, record).await?,
+                false => self.check_vote_taken_over(&catalog, record)?,
+            }
+        }
+        self.administer(Command::RemoveNode { node }).await?;
+        let has_left = |catalog: &Catalog| {
+            let leaving = catalog.cluster().leaving.iter();
+            leaving.into_iter().all(|placed| placed.node != node).then_some(())
+        };
+        self.cluster.await_catalog(cx, has_left).await
+    }
+
+    /// The progress of a node's drain or removal. Fails with `NodeNotFound` if the node never existed.
+    pub async fn node_progress(&self, node: NodeId) -> Result<NodeProgress> {
+        let catalog = self.cluster.catalog_now().await?;
+        let missing = || Error::new(Code::NODE_NOT_FOUND, format!("the cluster has no node {node}"));
+        let record = catalog.node(node).ok_or_else(missing)?;
+        let replicas = catalog.replicas_on(node).count();
+        let replicas_total = match record.state {
+            NodeState::InUse => replicas,
+            NodeState::Draining | NodeState::Removed => {
+                replicas.max(usize::try_from(record.drain_total).unwrap_or(usize::MAX))
+            }
+        };
+        Ok(NodeProgress {
+            state: record.state,
+            is_dead: record.dead,
+            replicas,
+            replicas_total,
+            votes_in_catalog: self.votes_in_catalog(node),
+        })
+    }
+
+    async fn administer(&self, command: Command) -> Result<()> {
+        self.cluster.change_catalog(command).await?;
+        self.cluster.unreconciled.notify_one();
+        Ok(())
+    }
+
+    /// Fails while the node votes in the catalog's group and another node could take over its vote.
+    fn check_vote_taken_over(&self, catalog: &Catalog, record: &NodeRecord) -> Result<()> {
+        let could_vote = |placed: &ReplicaPlacement| {
+            let is_fit = catalog.node(placed.node).is_some_and(|other| other.may_vote());
+            is_fit && placed.node != record.id && !self.votes_in_catalog(placed.node)
+        };
+        if !self.votes_in_catalog(record.id) || !catalog.cluster().catalog.iter().any(could_vote) {
+            return Ok(());
+        }
+        let message = format!(
+            "no other node has taken over the vote of {} in the catalog yet: drain it, and try again",
+            record.facts.name
+        );
+        Err(Error::new(Code::CONFLICTING_OPERATION_IN_PROGRESS, message))
+    }
+
+    /// Fails if a shard with a replica on a dead node has no primary. The other replicas may be empty, or have no
+    /// majority without this one.
+    async fn check_shards_have_primaries(
+        &self,
+        cx: &OperationContext,
+        catalog: &Catalog,
+        dead: &NodeRecord,
+    ) -> Result<()> {
+        let held = catalog.replicas_on(dead.id).map(|(shard, _)| shard);
+        let kept: Vec<ShardId> = held.filter(|shard| catalog.kept(*shard).is_some()).collect();
+        let check = async |shard: ShardId| match self.primaries.confirmed_primary(cx, shard).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.code == Code::SHARD_NOT_FOUND => Ok(()),
+            Err(error) if error.code == Code::NOT_WRITABLE_PRIMARY => {
+                Err(Error::new(Code::ILLEGAL_OPERATION, without_primary(catalog, dead, shard)))
+            }
+            Err(error) => Err(error),
+        };
+        let asked = futures::stream::iter(kept.into_iter().map(check)).buffer_unordered(SHARDS_AT_A_TIME);
+        asked.try_for_each(|()| std::future::ready(Ok(()))).await
+    }
+
+    fn votes_in_catalog(&self, node: NodeId) -> bool {
+        let membership = self.cluster.catalog_replica().membership();
+        membership.voters.iter().any(|voter| membership.nodes.get(voter) == Some(&node))
+    }
+}
+
+fn without_primary(catalog: &Catalog, dead: &NodeRecord, shard: ShardId) -> String {
+    let namespace = catalog.placement(shard).map(|(record, _)| record.namespace.to_string());
+    format!(
+        "shard {shard} of {} has no primary without {name}, which may have data that no other node has: start {name} again, or \
+         drop the collection",
+        namespace.unwrap_or_default(),
+        name = dead.facts.name
+    )
+}

@@ -1,0 +1,395 @@
+//! Makes this node match the catalog: creates and removes replicas, and does the work of the groups that this node
+//! leads.
+//!
+//! Runs in the background while the node serves. It looks at a collection at once when its record changes, or when this node begins
+//! to lead one of its shards. So a definition neither waits for a timer nor costs more with more collections. A periodic pass over
+//! all collections finds the rest, such as work that has failed.
+//!
+//! Always holds: it uses this node's copy of the catalog, which may be
+//! behind, and does nothing that a newer catalog could forbid. Ids are never reused. This distinguishes what the copy
+//! does not know yet from what the catalog has forgotten.
+
+mod group_steps;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::{CollectionId, Result, ShardId};
+use catalog::balance::Proposal;
+use catalog::placement::GroupWanted;
+use catalog::{
+    Catalog, CollectionRecord, CollectionState, Command, IndexSpec, IndexState, ReplicaPlacement,
+    ShardPlacement, balance, placement,
+};
+use cluster::retry::is_stale;
+use cluster::{Cluster, ShardHandle};
+use document::ShardKey;
+use query::state::{Driver, Layout, Reached, ShardIndex, ShardState, Source};
+use replica::Membership;
+use shard::ShardService;
+use tokio::time::Instant;
+
+use self::group_steps::Leaving;
+use crate::archive::Archiver;
+use crate::background::PENDING_INTERVAL;
+use crate::change_logs::ChangeLogs;
+use crate::copy_shard::ReshardCopies;
+use crate::disk_space::DiskSpace;
+use crate::index_build::IndexBuilds;
+use crate::transactions::{Removal, Resolver, UNSETTLED_MAX};
+
+/// The interval between passes over all collections.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the first replica of a new group campaigns until the others exist.
+const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(20);
+const CAMPAIGNS_MAX: usize = 100;
+
+/// What the next reconciliation must look at.
+struct Backlog {
+    /// The catalog of the last one. `None` if all collections are due, as after a failure.
+    seen: Option<Arc<Catalog>>,
+    /// Collections that are due even if their records are the same.
+    collections: BTreeSet<CollectionId>,
+    next_pass: Instant,
+}
+
+/// Compares this node with the catalog, and starts the work that is due.
+pub struct Reconciler {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    disk_space: Arc<DiskSpace>,
+    resolver: Arc<Resolver>,
+    archiver: Arc<Archiver>,
+    reshard_copies: Arc<ReshardCopies>,
+    change_logs: Arc<ChangeLogs>,
+    index_builds: Arc<IndexBuilds>,
+    reconciling: tokio::sync::Mutex<()>,
+}
+
+impl Reconciler {
+    pub fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        disk_space: &Arc<DiskSpace>,
+        resolver: &Arc<Resolver>,
+        archiver: &Arc<Archiver>,
+        reshard_copies: &Arc<ReshardCopies>,
+        change_logs: &Arc<ChangeLogs>,
+    ) -> Reconciler {
+        Reconciler {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            disk_space: Arc::clone(disk_space),
+            resolver: Arc::clone(resolver),
+            archiver: Arc::clone(archiver),
+            reshard_copies: Arc::clone(reshard_copies),
+            change_logs: Arc::clone(change_logs),
+            index_builds: Arc::new(IndexBuilds::new(cluster, shards)),
+            reconciling: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Reconciles whenever the catalog or a leader changes. Does not end.
+    pub(crate) async fn follow_catalog(&self) {
+        let mut backlog = Backlog { seen: None, collections: BTreeSet::new(), next_pass: Instant::now() };
+        loop {
+            let replica = self.cluster.catalog_replica();
+            let (applied, leader) = (replica.applied_index(), replica.leader());
+            let pending = match self.reconcile(&mut backlog).await {
+                Ok(pending) => pending,
+                Err(error) => {
+                    tracing::warn!(%error, "this node does not match the catalog yet");
+                    tokio::time::sleep(PENDING_INTERVAL).await;
+                    true
+                }
+            };
+            let next = if pending { Instant::now() + PENDING_INTERVAL } else { backlog.next_pass };
+            // A catalog that changes all the time must not hide the other causes.
+            tokio::select! {
+                biased;
+                shards = self.cluster.host.newly_led() => {
+                    let catalog = self.cluster.catalog_copy();
+                    backlog.collections.extend(shards.iter().filter_map(|shard| Some(catalog.placement(*shard)?.0.id)));
+                    backlog.seen.take_if(|_| shards.contains(&CATALOG_SHARD));
+                }
+                () = self.cluster.unreconciled.notified() => backlog.seen = None,
+                () = replica.changed(applied, leader) => {}
+                () = tokio::time::sleep_until(next) => {}
+            }
+        }
+    }
+
+    /// Makes this node match its copy of the catalog. Does nothing if it already does. Returns whether changes are
+    /// pending.
+    async fn reconcile(&self, backlog: &mut Backlog) -> Result<bool> {
+        let _one_at_a_time = self.reconciling.lock().await;
+        let (catalog, host) = (self.cluster.catalog_copy(), &self.cluster.host);
+        let seen = backlog.seen.take().filter(|_| Instant::now() < backlog.next_pass);
+        let mut due = std::mem::take(&mut backlog.collections);
+        let (records, replicas) = match seen.and_then(|seen| Some((catalog.changed_since(&seen)?, seen))) {
+            Some((changed, seen)) => {
+                let former = changed
+                    .iter()
+                    .filter_map(|id| seen.collection(*id))
+                    .flat_map(|record| record.all_shards());
+                let replicas = former.filter_map(|placement| host.shard(placement.shard)).collect();
+                due.extend(changed);
+                (Vec::from_iter(due.iter().filter_map(|id| catalog.collection(*id))), replicas)
+            }
+            None => {
+                backlog.next_pass = Instant::now() + LOOK_INTERVAL;
+                (catalog.collections().collect(), host.shards())
+            }
+        };
+        self.disk_space.follow_disk().await;
+        self.drop_forgotten_replicas(&catalog, replicas).await?;
+        for record in &records {
+            let pending = match record.state {
+                CollectionState::Active => self.reconcile_collection(record).await?,
+                CollectionState::Dropping => self.drop_replicas(record).await?,
+            };
+            backlog.collections.extend(pending.then_some(record.id));
+        }
+        let pending = self.lead_catalog(&catalog, &records).await?;
+        backlog.seen = Some(catalog);
+        Ok(pending || !backlog.collections.is_empty())
+    }
+
+    /// Does the same for one collection, so that other collections cannot make it fail.
+    pub(crate) async fn reconcile_one(&self, collection: CollectionId) -> Result<()> {
+        let _one_at_a_time = self.reconciling.lock().await;
+        let catalog = self.cluster.catalog_copy();
+        match catalog.collection(collection) {
+            Some(record) if record.state == CollectionState::Active => {
+                self.reconcile_collection(record).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn reconcile_collection(&self, record: &Arc<CollectionRecord>) -> Result<bool> {
+        self.cluster.host.follow_cluster_version(self.cluster.version());
+        let mut pending = record.reshard.is_some();
+        // First, so that the copy of a source finds its targets.
+        for placement in record.kept_shards() {
+            self.start_replica(placement).await?;
+        }
+        for placement in record.kept_shards() {
+            if placement.members().all(|placed| placed.node != self.cluster.node) {
+                continue;
+            }
+            let Some(replica) = self.cluster.host.shard(placement.shard) else {
+                // The replica is created from a snapshot.
+                continue;
+            };
+            if self.cluster.is_here(&replica) {
+                let wanted = GroupWanted {
+                    shard: placement.shard,
+                    placed: &placement.replicas,
+                    unfit: &BTreeSet::new(),
+                    voters_max: usize::MAX,
+                };
+                let leaving = Leaving { replicas: &placement.leaving, cancels_seen: placement.cancels };
+                pending |= self.step_group(&wanted, leaving, &replica).await?;
+                self.resolver.tend_areas(&replica);
+                self.shards.definitions.adopt_revision(record, &replica).await?;
+                self.index_builds.reconcile(record, &replica).await?;
+                self.reshard_copies.reconcile(record, &replica).await?;
+                self.resolver.settle_transactions(record.id, &replica, UNSETTLED_MAX);
+            }
+        }
+        self.drop_retired(record).await?;
+        Ok(pending)
+    }
+
+    /// Removes this node's replicas of shards that a reshard has replaced, and of targets that never came into use.
+    async fn drop_retired(&self, record: &CollectionRecord) -> Result<()> {
+        for placement in &record.retired {
+            if let Some(replica) = self.archiver.replica_to_archive(record, placement) {
+                self.archiver.archive_log(record.id, replica);
+                continue;
+            }
+            self.cluster.keep_source(placement).await;
+            for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
+                self.cluster.host.drop_replica(placement.shard).await?;
+                let gone = Command::ReplicaGone { collection: record.id, replica: mine.replica };
+                self.cluster.change_catalog(gone).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates this node's replica of a new shard. A replica that joins later is created from a snapshot instead.
+    async fn start_replica(&self, placement: &ShardPlacement) -> Result<()> {
+        // Leaving replicas are included, because all founders must begin with the same membership.
+        let founders = placement.members().filter(|placed| placed.founder);
+        let Some(mine) = founders.clone().find(|placed| placed.node == self.cluster.node) else {
+            return Ok(());
+        };
+        if self.cluster.host.shard(placement.shard).is_some() || self.cluster.host.is_damaged(mine.replica) {
+            return Ok(());
+        }
+        // After a restart, this node's copy may be older than the node's own state: the replica may have been dropped
+        // or moved away, and its id is never reused.
+        let now = self.cluster.catalog_now().await?;
+        let placed = now.placement(placement.shard).filter(|(record, now)| {
+            let is_kept = record.kept_shards().any(|kept| kept.shard == placement.shard);
+            let may_begin = |placed: &ReplicaPlacement| placed.replica == mine.replica && placed.founder;
+            // Only its group can say that a dropped shard has no events.
+            let is_needed = record.state == CollectionState::Active || record.must_archive(placement.shard);
+            is_needed && is_kept && now.members().any(may_begin)
+        });
+        let Some((record, _)) = placed else { return Ok(()) };
+        let state = first_state(record, placement);
+        let membership = Membership::of_voters(founders.clone().map(|placed| (placed.replica, placed.node)));
+        let replica = self
+            .cluster
+            .host
+            .create_replica(placement.shard, mine.replica, &membership, state.initial_batch())
+            .await?;
+        if founders.clone().nth(1).is_some() && placement.replicas.first() == Some(mine) {
+            self.cluster.spawner.spawn(Box::pin(campaign(replica)));
+        }
+        Ok(())
+    }
+
+    /// Removes this node's replicas of a dropped collection, and tells the catalog. Returns whether some must wait.
+    async fn drop_replicas(&self, record: &CollectionRecord) -> Result<bool> {
+        let mut pending = false;
+        for placement in record.all_shards() {
+            for mine in placement.members().filter(|placed| placed.node == self.cluster.node) {
+                // Open cursors have views that would keep the collection's files on the disk until the cursors
+                // expire.
+                self.shards.reader.close_cursors(record.id);
+                if self.keeps_for_log(record, placement, &mut pending).await? {
+                    continue;
+                }
+                let gone = match self.resolver.prepare_removal(record, placement).await {
+                    Removal::Closed => {
+                        Command::ClosedReplicaGone { shard: placement.shard, replica: mine.replica }
+                    }
+                    Removal::Allowed => Command::ReplicaGone { collection: record.id, replica: mine.replica },
+                    Removal::Later => {
+                        pending = true;
+                        continue;
+                    }
+                };
+                self.cluster.host.drop_replica(placement.shard).await?;
+                self.cluster.change_catalog(gone).await?;
+            }
+        }
+        Ok(pending)
+    }
+
+    /// Whether this node's replica of a dropped shard must stay until its log is archived. Its primary closes it and does that.
+    async fn keeps_for_log(
+        &self,
+        record: &CollectionRecord,
+        placement: &ShardPlacement,
+        pending: &mut bool,
+    ) -> Result<bool> {
+        let shard = placement.shard;
+        if record.must_archive(shard) && record.must_close(shard) {
+            self.start_replica(placement).await?;
+        }
+        let Some(replica) = self.archiver.replica_to_archive(record, placement) else { return Ok(false) };
+        if !record.must_close(shard) {
+            self.archiver.archive_log(record.id, replica);
+        } else if self.resolver.try_close(&replica).await {
+            self.cluster.change_catalog(Command::ShardClosed { shard }).await?;
+        } else {
+            *pending = true;
+        }
+        Ok(true)
+    }
+
+    /// Removes replicas that the catalog has forgotten: they have left their shard, or this node was down when their
+    /// collection was dropped.
+    async fn drop_forgotten_replicas(&self, catalog: &Catalog, replicas: Vec<ShardHandle>) -> Result<()> {
+        for replica in replicas {
+            let (shard, own) = (replica.shard(), replica.replica());
+            let knows = |catalog: &Catalog| {
+                let placement = catalog.placement(shard).map(|(_, placement)| placement);
+                placement.map(|placement| placement.members().any(|placed| placed.replica == own))
+            };
+            let is_forgotten = match knows(catalog) {
+                Some(true) => false,
+                // This node's copy may be older than the replica.
+                Some(false) => knows(&*self.cluster.catalog_now().await?) != Some(true),
+                None => catalog.knew_shard(shard),
+            };
+            if is_forgotten {
+                // A newer replica of the shard may already be on this node.
+                self.cluster.host.drop_this_replica(shard, own).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The work of the catalog's leader: the membership of the catalog's group, missing replicas, replicas on dead
+    /// nodes, and nodes to be drained.
+    async fn lead_catalog(&self, catalog: &Catalog, due: &[&Arc<CollectionRecord>]) -> Result<bool> {
+        let replica = self.cluster.catalog_replica();
+        if !self.cluster.is_here(&replica) {
+            return Ok(false);
+        }
+        let cluster = catalog.cluster();
+        let unfit = placement::unfit_voters(catalog, CATALOG_SHARD);
+        let wanted = GroupWanted {
+            shard: CATALOG_SHARD,
+            placed: &cluster.catalog,
+            unfit: &unfit,
+            voters_max: placement::voters_max(catalog, CATALOG_SHARD),
+        };
+        // Moves of the catalog's replicas are never cancelled.
+        let leaving = Leaving { replicas: &cluster.leaving, cancels_seen: 0 };
+        let mut pending = self.step_group(&wanted, leaving, &replica).await?;
+        self.change_logs.switch_logs(catalog, due);
+        for Proposal { action, reason } in balance::repairs(catalog) {
+            let Some(command) = action.command(catalog) else { continue };
+            tracing::info!(%reason, "the catalog's leader repairs a placement");
+            pending = true;
+            match replica.write(command).await {
+                Ok(_) => {}
+                Err(error) if is_stale(&error) => return Err(error),
+                // The catalog has changed since this copy.
+                Err(error) => tracing::info!(%error, "the catalog refused a repair"),
+            }
+        }
+        Ok(pending)
+    }
+}
+
+/// The initial state of all replicas of a shard.
+fn first_state(record: &CollectionRecord, placement: &ShardPlacement) -> ShardState {
+    let mut state = ShardState::new(record.id, placement.since);
+    state.hash_range = placement.hashes;
+    if let Some(birth) = record.birth(placement) {
+        state.shard_key = ShardKey::from(birth.shard_key.clone());
+        let source = |shard: &ShardId| {
+            let (shard, reached) = (*shard, Reached::default());
+            Source { shard, driver: Driver::NONE, number: 0, reached }
+        };
+        state.receiving = birth.sources.iter().map(source).collect();
+        let index = |spec: &IndexSpec| ShardIndex::new(spec.clone(), IndexState::Ready);
+        state.indexes = birth.indexes.iter().map(index).collect::<Vec<_>>().into();
+        state.options = birth.options.clone();
+        state.log_switch = birth.log_switch;
+        state.layout = if birth.has_buckets { Layout::Buckets } else { Layout::Documents };
+    }
+    state
+}
+
+/// Lets the first replica of a new group campaign until the group has a leader.
+async fn campaign(replica: ShardHandle) {
+    for _ in 0..CAMPAIGNS_MAX {
+        if replica.leader().is_some() || replica.is_stopped() {
+            return;
+        }
+        replica.campaign().await;
+        // Returns as soon as a leader is elected.
+        let _ = tokio::time::timeout(CAMPAIGN_INTERVAL, replica.leader_changed(None)).await;
+    }
+}

@@ -1,0 +1,173 @@
+//! Changes the membership of a group step by step until it matches the placement in the catalog. Runs on the node of
+//! the group's leader.
+//!
+//! `reconcile` calls it for the catalog's group and for each shard's. `catalog::placement` has the rules. This module
+//! adds what the leader knows about its followers.
+
+use base::{Code, LogIndex, ReplicaId, Result, ShardId};
+use catalog::placement::{GroupNow, GroupWanted, Step, next_step, unfit_voters, voters_max};
+use catalog::{Command, ReplicaPlacement};
+use cluster::retry::is_stale;
+use replica::{MemberChange, ReplicaHandle, StateMachine};
+
+use super::Reconciler;
+
+/// A learner that lacks at most this many entries has caught up. It receives the rest before its first vote matters.
+const LAG_ENTRIES_MAX: u64 = 64;
+
+/// The replicas that are leaving a group, according to the catalog.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leaving<'a> {
+    pub(super) replicas: &'a [ReplicaPlacement],
+    /// The number of cancelled moves of the group at that time.
+    pub(super) cancels_seen: u32,
+}
+
+impl Reconciler {
+    /// Takes the next step if possible, and reports replicas that have left to the catalog. Returns whether further
+    /// steps are pending.
+    pub(super) async fn step_group<M: StateMachine>(
+        &self,
+        wanted: &GroupWanted<'_>,
+        leaving: Leaving<'_>,
+        replica: &ReplicaHandle<M>,
+    ) -> Result<bool> {
+        let GroupWanted { shard, placed, .. } = *wanted;
+        let membership = replica.membership();
+        if membership.is_joint() {
+            return Ok(true);
+        }
+        self.report_left(shard, leaving, replica).await?;
+        let settled = |placed: &[ReplicaPlacement]| {
+            placed.len() == membership.nodes.len()
+                && placed.iter().all(|placed| membership.nodes.contains_key(&placed.replica))
+        };
+        // A group has an even number of voters only between two steps.
+        let is_odd = !membership.voters.len().is_multiple_of(2);
+        if settled(placed)
+            && membership.learners.is_empty()
+            && is_odd
+            && membership.voters.len() <= wanted.voters_max
+        {
+            return Ok(false);
+        }
+        let caught_up = self.caught_up(replica).await;
+        let group = GroupNow {
+            leader: replica.replica(),
+            voters: &membership.voters,
+            learners: &membership.learners,
+            caught_up: &caught_up,
+        };
+        if next_step(wanted, &group).is_none() {
+            // Most learners of the catalog's group stay learners, and so does one of two replicas. Whether these have
+            // caught up changes nothing.
+            let all = membership.replicas();
+            let is_pending = next_step(wanted, &GroupNow { caught_up: &all, ..group }).is_some();
+            if is_pending {
+                // The leader of a quiesced group does not hear from its members.
+                replica.wake().await;
+            }
+            return Ok(is_pending);
+        }
+        // The membership may come from a newer catalog than this node's copy, and a step by this copy could revert
+        // it. So the current catalog determines the step, and the step applies only to this membership.
+        let Some(step) = self.current_step(shard, &group).await? else { return Ok(true) };
+        if let Step::HandOver(successor) = &step
+            && let Some(node) = membership.nodes.get(successor)
+            && self.cluster.is_too_early_for(*node, shard).await
+        {
+            return Ok(true);
+        }
+        tracing::info!(%shard, ?step, "the group's membership changes");
+        if let Step::HandOver(successor) = step {
+            replica.transfer_to(successor).await;
+            return Ok(true);
+        }
+        match replica.change_membership(membership, changes(step)).await {
+            Ok(_) => Ok(true),
+            // Another leader takes the step, or it must wait.
+            Err(error) if is_stale(&error) || error.code == Code::CONFLICTING_OPERATION_IN_PROGRESS => {
+                Ok(true)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn current_step(&self, shard: ShardId, group: &GroupNow<'_>) -> Result<Option<Step>> {
+        let catalog = self.cluster.catalog_now().await?;
+        let (unfit, voters_max) = (unfit_voters(&catalog, shard), voters_max(&catalog, shard));
+        let placed = catalog.placed(shard);
+        Ok(placed
+            .and_then(|placed| next_step(&GroupWanted { shard, placed, unfit: &unfit, voters_max }, group)))
+    }
+
+    /// The members that may get a vote. A member that does not answer is not among them, even if it has all entries,
+    /// because it could not vote.
+    async fn caught_up<M: StateMachine>(&self, replica: &ReplicaHandle<M>) -> Vec<ReplicaId> {
+        if self.cluster.has_bug(replica::bugs::Bug::PromoteEmptyLearner) {
+            return replica.membership().replicas();
+        }
+        let progress = replica.progress_of_live().await;
+        let last = replica.commit_index();
+        progress
+            .into_iter()
+            .filter(|(_, matched)| is_close(*matched, last))
+            .map(|(replica, _)| replica)
+            .collect()
+    }
+
+    /// Reports leaving replicas that no longer belong to the group to the catalog. Their nodes may then remove them.
+    async fn report_left<M: StateMachine>(
+        &self,
+        shard: ShardId,
+        leaving: Leaving<'_>,
+        replica: &ReplicaHandle<M>,
+    ) -> Result<()> {
+        let has_left = |placed: &&ReplicaPlacement| !replica.membership().nodes.contains_key(&placed.replica);
+        let Leaving { replicas, cancels_seen } = leaving;
+        if !replicas.iter().any(|placed| has_left(&placed)) {
+            return Ok(());
+        }
+        // A new leader may not have applied all changes that were committed before.
+        replica.read().await?;
+        for gone in replicas.iter().filter(has_left) {
+            let left = Command::ReplicaLeft { shard, replica: gone.replica, cancels_seen };
+            self.cluster.change_catalog(left).await?;
+        }
+        Ok(())
+    }
+}
+
+fn changes(step: Step) -> Vec<MemberChange> {
+    match step {
+        Step::AddLearner(replica, node) => vec![MemberChange::AddLearner(replica, node)],
+        Step::Promote(replicas) => replicas.into_iter().map(MemberChange::Promote).collect(),
+        Step::Replace { promote, demote, remove } => {
+            let promoted = promote.into_iter().map(MemberChange::Promote);
+            let demoted = demote.into_iter().map(|(replica, node)| MemberChange::AddLearner(replica, node));
+            promoted.chain(demoted).chain(remove.into_iter().map(MemberChange::Remove)).collect()
+        }
+        Step::Remove(replica) => vec![MemberChange::Remove(replica)],
+        // The membership stays the same. The caller transfers leadership.
+        Step::HandOver(_) => Vec::new(),
+    }
+}
+
+/// Whether a replica that has all entries up to `matched` may vote. An empty replica may not, however short the log
+/// is.
+fn is_close(matched: LogIndex, last: LogIndex) -> bool {
+    matched.get() > 0 && matched.get() + LAG_ENTRIES_MAX >= last.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_has_caught_up_if_it_is_not_empty_and_lacks_few_entries() {
+        let close = |matched, last| is_close(LogIndex(matched), LogIndex(last));
+        assert!(!close(0, 5), "the log is short, but the learner is empty");
+        assert!(close(1, 5) && close(5, 5));
+        assert!(close(100, 164) && !close(100, 165));
+    }
+}

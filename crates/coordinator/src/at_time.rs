@@ -1,0 +1,171 @@
+//! Commands that see the cluster at a chosen time: snapshot reads, and the statements of transactions.
+//!
+//! Each gets its time (`read_times`, `transactions`), and is then executed like any other command. Always holds: a command is
+//! repeated with a newer time only if the client has seen nothing of the first one.
+
+use std::sync::Arc;
+
+use base::{Code, Error, Namespace, Result};
+use catalog::CollectionRecord;
+use cluster::OperationContext;
+use cluster::command::{
+    AggregateCommand, CreateCommand, CreateIndexesCommand, CreateIndexesReply, CursorReply, DistinctCommand,
+    DistinctReply, FindCommand, GetMoreCommand, ReadSpec,
+};
+use cluster::context::read_time::ReadAt;
+use cluster::resolve::live_indexes;
+
+use crate::coordinator::Coordinator;
+use crate::transactions::Repeats;
+
+impl Coordinator {
+    /// `find` with read concern `snapshot`.
+    pub async fn find_at(&self, cx: &OperationContext, command: FindCommand) -> Result<CursorReply> {
+        if command.tailable.is_some() {
+            let message =
+                "a tailable cursor returns documents that are inserted later, so it cannot read a snapshot";
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            match self.reads.find(&chosen, command.clone()).await {
+                Ok(reply) => {
+                    chosen.complete();
+                    return Ok(reply);
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `aggregate` with read concern `snapshot`. One that writes is not repeated.
+    pub async fn aggregate_at(
+        &self,
+        cx: &OperationContext,
+        command: AggregateCommand,
+    ) -> Result<CursorReply> {
+        let writes = |stage: &bson::Bson| {
+            stage
+                .as_document()
+                .is_some_and(|stage| stage.contains_key("$out") || stage.contains_key("$merge"))
+        };
+        let writes = command.pipeline.last().is_some_and(writes);
+        if writes && matches!(cx.at, ReadAt::Transaction(_)) {
+            let message = "$out and $merge are not supported in a multi-document transaction";
+            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
+        }
+        let mut repeats = if writes { Repeats::NONE } else { Repeats::default() };
+        loop {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            match self.aggregate(&chosen, command.clone()).await {
+                Ok(reply) => {
+                    chosen.complete();
+                    return Ok(reply);
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `distinct` with read concern `snapshot`.
+    pub async fn distinct_at(
+        &self,
+        cx: &OperationContext,
+        command: DistinctCommand,
+    ) -> Result<DistinctReply> {
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            match self.reads.distinct(&chosen, command.clone()).await {
+                Ok(values) => {
+                    let read_time = chosen.at.shown_time();
+                    chosen.complete();
+                    return Ok(DistinctReply { values, read_time });
+                }
+                Err(error) if repeats.allow(cx, &error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// `create` in a transaction. The collection exists at once, for everybody, and stays if the transaction is aborted.
+    pub async fn create_in_transaction(&self, cx: &OperationContext, command: CreateCommand) -> Result<()> {
+        let chosen = self.transactions.at_read_time(cx).await?;
+        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
+        let namespace = command.namespace.clone();
+        if self.has_documents_in_snapshot(&chosen, &namespace).await? {
+            return Err(Error::new(
+                Code::NAMESPACE_EXISTS,
+                format!("Collection {namespace} already exists."),
+            ));
+        }
+        self.definitions.create(&now, command).await?;
+        self.note_created(&chosen, &namespace).await?;
+        if let (Some(writes), Some(record)) =
+            (chosen.at.writes(), self.cluster.collection_for(&chosen, &namespace).await?)
+        {
+            // Also if an earlier attempt has left it.
+            writes.add_new(record.id);
+        }
+        chosen.complete();
+        Ok(())
+    }
+
+    /// `createIndexes` in a transaction, for a collection that it has created. For others, the indexes must exist.
+    pub async fn create_indexes_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: CreateIndexesCommand,
+    ) -> Result<CreateIndexesReply> {
+        let chosen = self.transactions.at_read_time(cx).await?;
+        let now = OperationContext { at: ReadAt::Now, ..chosen.cx.clone() };
+        let namespace = command.namespace.clone();
+        let existing = self.cluster.collection_for(&chosen, &namespace).await?;
+        let is_old = |id| chosen.at.writes().is_some_and(|writes| !writes.is_new(id));
+        let has_all = |record: &CollectionRecord| {
+            command.indexes.iter().all(|wanted| live_indexes(record).any(|index| index.name == wanted.name))
+        };
+        if existing.is_some_and(|record| is_old(record.id) && !has_all(&record)) {
+            let message = format!(
+                "Cannot create new indexes on existing collection {namespace} in a multi-document transaction."
+            );
+            return Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message));
+        }
+        let reply = self.definitions.create_indexes(&now, command).await?;
+        self.note_created(&chosen, &namespace).await?;
+        chosen.complete();
+        Ok(reply)
+    }
+
+    /// Whether a collection is too old to be created in a transaction. An empty one is not: an aborted attempt of the same
+    /// transaction may have left it, and the next attempt must be able to succeed.
+    async fn has_documents_in_snapshot(&self, cx: &OperationContext, namespace: &Namespace) -> Result<bool> {
+        let Some(at) = cx.at.chosen() else { return Ok(false) };
+        let cx = OperationContext { at: ReadAt::Time(Arc::new(at.with_writes(None))), ..cx.clone() };
+        let read = ReadSpec { limit: Some(1), ..ReadSpec::default() };
+        let command = FindCommand { single_batch: true, ..FindCommand::new(namespace.clone(), read) };
+        Ok(!self.reads.find(&cx, command).await?.batch.is_empty())
+    }
+
+    async fn note_created(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
+        match self.cluster.collection(namespace).await? {
+            Some(record) => self.cluster.note_new_collection(cx, &record).await,
+            None => Ok(()),
+        }
+    }
+
+    /// `getMore` in a transaction.
+    pub async fn get_more_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: GetMoreCommand,
+    ) -> Result<CursorReply> {
+        let chosen = self.transactions.at_read_time(cx).await?;
+        let reply = self.get_more(&chosen, command).await?;
+        chosen.complete();
+        Ok(reply)
+    }
+}

@@ -1,0 +1,302 @@
+//! Merges the logs of all shards of a scope, and the catalog's, into one order.
+//!
+//! A step reads each log up to the lowest closed time, the *high-water mark*, or up to the next change of a definition. It skips
+//! shards without newer entries, so idle ones cost a comparison. The catalog is closed like any shard. So the merge knows of a new
+//! collection, and of the targets of a reshard, before it passes their first event.
+//!
+//! Always holds: all events before [`Merge::next`] were returned once, in order, and no other. A step may be cancelled at any await.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::id::CATALOG_SHARD;
+use base::{Code, EventPosition, LogIndex, NodeId, Result, ShardId, Timestamp};
+use cluster::OperationContext;
+use cluster::command::Scope;
+use cluster::peer::{LogPages, PeerFailure, PeerReply, PeerRequest, ShardRead, ShardReads};
+use futures::future::join_all;
+use query::change_log::{LogId, LogRead, LoggedEvent, history_lost};
+use replica::bugs::Bug;
+use shard::change_logs::{READ_BYTES_MAX, SERVED_BYTES_MAX};
+
+use super::ChangeStreams;
+use super::change::{Change, Watched, What};
+use super::feed::{Reports, Subscription};
+use super::timeline::{CatalogCopy, Timeline};
+
+/// How long another node may take for a read. One that is silent fails earlier.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The least that is read of a log, however many there are.
+const PAGE_BYTES_MIN: u32 = 16 * 1024;
+/// Most logs that one step reads.
+const READS_MAX: usize = 4_096;
+
+/// See the module's comment.
+pub(super) struct Merge {
+    streams: Arc<ChangeStreams>,
+    subscription: Subscription,
+    scope: Scope,
+    /// `None` until the catalog is closed at the first position.
+    timeline: Option<Timeline>,
+    /// Where it continues.
+    pub(super) next: EventPosition,
+    /// What was read beyond that.
+    ahead: BTreeMap<ShardId, ReadAhead>,
+    /// Whether the last step had to leave events for the next one.
+    is_behind: bool,
+}
+
+/// The events of a shard from the merge's position on.
+struct ReadAhead {
+    events: VecDeque<LoggedEvent>,
+    /// The position after them.
+    next: EventPosition,
+    /// Whether the event there was too large for its read.
+    is_stuck: bool,
+}
+
+/// A log that has events after the merge's position, or may have.
+struct Source {
+    shard: ShardId,
+    collection: Arc<Watched>,
+    /// The node to ask, the shard whose keyspace has the log, and the index that its replica must have applied.
+    holder: (NodeId, ShardId, Option<LogIndex>),
+}
+
+/// The result of a step.
+#[derive(Default)]
+pub(super) struct Step {
+    pub(super) changes: Vec<Arc<Change>>,
+    /// What the next step must wait for. `None` if it need not wait.
+    pub(super) wait: Option<Wait>,
+}
+
+/// What keeps a merge from going on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Wait {
+    /// There are entries up to this time, at which not all shards are known to be closed.
+    pub(super) time: Timestamp,
+    /// Whether a read has failed. No report may say when it works again.
+    pub(super) has_failed: bool,
+}
+
+impl Step {
+    fn waiting(time: Timestamp) -> Step {
+        Step { changes: Vec::new(), wait: Some(Wait { time, has_failed: false }) }
+    }
+}
+
+impl Merge {
+    /// A merge from a position on, which this node's clock must have reached.
+    pub(super) fn new(streams: Arc<ChangeStreams>, scope: Scope, from: EventPosition) -> Merge {
+        // The events of a record of the catalog are made together.
+        let next = if from.shard == CATALOG_SHARD { EventPosition { number: 0, ..from } } else { from };
+        let subscription = streams.feed.subscribe();
+        Merge { streams, subscription, scope, timeline: None, next, ahead: BTreeMap::new(), is_behind: false }
+    }
+
+    /// The bytes of what was read ahead.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.ahead.values().flat_map(|ahead| &ahead.events).map(|read| read.event.size_bytes()).sum()
+    }
+
+    /// The next events. Fails with `ChangeStreamHistoryLost` (286).
+    pub(super) async fn step(&mut self, cx: &OperationContext) -> Result<Step> {
+        let streams = Arc::clone(&self.streams);
+        let replica = streams.cluster.catalog_replica();
+        let start = if self.timeline.is_none() { self.next.time } else { Timestamp::default() };
+        let Some(catalog) = streams.feed.reports().closed(CATALOG_SHARD) else {
+            return Ok(Step::waiting(start));
+        };
+        let is_unchecked = streams.cluster.has_bug(Bug::CatalogNotClosed) && self.timeline.is_some();
+        let mut until =
+            EventPosition::first_after(if is_unchecked { streams.cluster.clock.now() } else { catalog.time });
+        if until < self.next || replica.applied_index() < catalog.applied && !is_unchecked {
+            return Ok(Step::waiting(start.max(catalog.newest)));
+        }
+        let timeline = match &mut self.timeline {
+            Some(timeline) if timeline.has_applied(replica.applied_index()) => timeline,
+            Some(timeline) => {
+                timeline.follow(&CatalogCopy::read(replica.clone()).await?, self.next).map(|()| timeline)?
+            }
+            none => {
+                streams.cluster.offload(cx).await;
+                let copy = CatalogCopy::read(replica.clone()).await?;
+                none.insert(Timeline::begin(self.scope.clone(), self.next, &copy, &mut self.subscription)?)
+            }
+        };
+        let record = timeline.next_record().filter(|record| *record < until);
+        if record == Some(self.next) {
+            let kept =
+                streams.cluster.has_bug(Bug::WriteAfterDropShown).then(|| timeline.collections.clone());
+            let (changes, next) =
+                timeline.pass(&CatalogCopy::read(replica).await?, &mut self.subscription)?;
+            timeline.collections.extend(kept.into_iter().flatten());
+            self.next = next;
+            self.ahead.clear();
+            return Ok(Step { changes, wait: None });
+        }
+        until = record.unwrap_or(until);
+        let mut newest = catalog.newest;
+        let sources =
+            sources(&streams, timeline, &streams.feed.reports(), (self.next, &mut until), &mut newest)?;
+        if until <= self.next {
+            return Ok(Step::waiting(newest));
+        }
+        let has_failed = !self.read(cx, &sources, until).await?;
+        let changes = self.take(&sources, until);
+        let has_more = self.next < until || record == Some(self.next);
+        self.is_behind = self.next < until;
+        Ok(Step { changes, wait: (has_failed || !has_more).then_some(Wait { time: newest, has_failed }) })
+    }
+
+    /// Reads the logs of which nothing is left. Returns whether all have answered.
+    async fn read(
+        &mut self,
+        cx: &OperationContext,
+        sources: &[Source],
+        until: EventPosition,
+    ) -> Result<bool> {
+        let (mut due, mut large) = (Vec::new(), None);
+        for source in sources {
+            match self.ahead.get(&source.shard) {
+                // Only the large event that is next in the order is read.
+                Some(ahead) if ahead.is_stuck && ahead.next <= self.next => {
+                    large = large.or(Some((source, self.next)))
+                }
+                Some(ahead) if ahead.is_stuck || !ahead.events.is_empty() || ahead.next >= until => {}
+                ahead => due.push((source, ahead.map_or(self.next, |ahead| ahead.next.max(self.next)))),
+            }
+        }
+        due.truncate(READS_MAX);
+        due.extend(large);
+        let all_bytes = if self.is_behind { READ_BYTES_MAX } else { SERVED_BYTES_MAX };
+        let bytes_max =
+            (all_bytes / u32::try_from(sources.len().max(1)).unwrap_or(u32::MAX)).max(PAGE_BYTES_MIN);
+        let mut by_node: BTreeMap<NodeId, (Vec<ShardId>, Vec<ShardRead>)> = BTreeMap::new();
+        for (Source { shard, holder: (node, holder, applied), .. }, from) in due {
+            let log = if holder == shard { LogId::Own } else { LogId::Archived(*shard) };
+            let takes_first = large.is_some_and(|(large, _)| large.shard == *shard);
+            let (shards, reads) = by_node.entry(*node).or_default();
+            shards.push(*shard);
+            reads.push(ShardRead {
+                shard: *holder,
+                applied: *applied,
+                read: LogRead { log, from, until, bytes_max, takes_first },
+            });
+        }
+        let streams = &self.streams;
+        let ask = |(node, (shards, reads))| async move {
+            (shards, ask(streams, cx, node, ShardReads(reads)).await)
+        };
+        let mut have_answered = true;
+        for (shards, pages) in join_all(by_node.into_iter().map(ask)).await {
+            have_answered &= pages.len() == shards.len();
+            for (shard, page) in shards.into_iter().zip(pages) {
+                match page {
+                    Ok(page) => {
+                        let is_stuck = page.events.is_empty() && page.next < until;
+                        self.ahead.insert(
+                            shard,
+                            ReadAhead { events: page.events.into(), next: page.next, is_stuck },
+                        );
+                    }
+                    Err(PeerFailure::Refused { error, .. })
+                        if error.code == Code::CHANGE_STREAM_HISTORY_LOST =>
+                    {
+                        return Err(error);
+                    }
+                    Err(_) => have_answered = false,
+                }
+            }
+        }
+        Ok(have_answered)
+    }
+
+    /// Takes the events up to the position to which all logs were read.
+    fn take(&mut self, sources: &[Source], until: EventPosition) -> Vec<Arc<Change>> {
+        let reached = |source: &Source| {
+            self.ahead.get(&source.shard).map_or(self.next, |ahead| ahead.next.max(self.next))
+        };
+        let next = sources.iter().map(reached).fold(until, EventPosition::min);
+        let mut changes = Vec::new();
+        for Source { shard, collection, .. } in sources {
+            let Some(ahead) = self.ahead.get_mut(shard) else { continue };
+            while let Some(read) = ahead.events.pop_front_if(|read| read.position < next) {
+                let LoggedEvent { position, wall_ms, event, transaction } = read;
+                changes.push(Change::new(
+                    position,
+                    wall_ms,
+                    What::Document { collection: Arc::clone(collection), event, transaction },
+                ));
+            }
+        }
+        changes.sort_by_key(|change| change.position);
+        self.ahead.retain(|_, ahead| ahead.next > next || ahead.is_stuck && ahead.next == next);
+        self.next = next;
+        changes
+    }
+}
+
+/// The logs to read from a position on. Lowers `until` to where all are closed, and raises `newest` to their last entry.
+fn sources(
+    streams: &ChangeStreams,
+    timeline: &Timeline,
+    reports: &Reports<'_>,
+    (from, until): (EventPosition, &mut EventPosition),
+    newest: &mut Timestamp,
+) -> Result<Vec<Source>> {
+    let mut sources = Vec::new();
+    for collection in timeline.collections.values() {
+        for shard in
+            timeline.catalog.collection(collection.id).iter().flat_map(|record| record.logging_shards())
+        {
+            let Some(closed) = reports.closed(shard) else {
+                *until = from;
+                continue;
+            };
+            (*until, *newest) =
+                (EventPosition::first_after(closed.time).min(*until), closed.newest.max(*newest));
+            if closed.newest >= from.time {
+                sources.push(Source {
+                    shard,
+                    collection: Arc::clone(collection),
+                    holder: (closed.node, shard, Some(closed.applied)),
+                });
+            }
+        }
+    }
+    for (shard, (collection, last)) in &timeline.ended {
+        let is_read = *last >= from.time && !streams.cluster.has_bug(Bug::EndedShardSkipped);
+        let Some(collection) = timeline.collections.get(collection).filter(|_| is_read) else { continue };
+        let archive = timeline.catalog.archive().and_then(|archive| archive.shard_map.shards.first());
+        let archive =
+            archive.ok_or_else(|| history_lost("the events of a shard that has ended were discarded"))?.shard;
+        match reports.closed(archive) {
+            Some(closed) => sources.push(Source {
+                shard: *shard,
+                collection: Arc::clone(collection),
+                holder: (closed.node, archive, None),
+            }),
+            None => *until = from,
+        }
+    }
+    Ok(sources)
+}
+
+/// The pages of a node. None if it does not answer.
+async fn ask(
+    streams: &ChangeStreams,
+    cx: &OperationContext,
+    node: NodeId,
+    reads: ShardReads,
+) -> Vec<Result<query::change_log::LogPage, PeerFailure>> {
+    if node == streams.cluster.node {
+        return streams.shards.logs.read_logs(cx, &reads).await.0;
+    }
+    match streams.cluster.ask_node_within(node, PeerRequest::ReadLogs(reads), READ_TIMEOUT).await {
+        Ok(PeerReply::LogPages(LogPages(pages))) => pages,
+        _ => Vec::new(),
+    }
+}

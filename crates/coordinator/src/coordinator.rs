@@ -1,0 +1,118 @@
+//! Builds the jobs of the coordinator, and executes the commands that need several of them.
+
+use std::sync::Arc;
+
+use base::limits::{CURSORS_MAX, CURSORS_PER_CONNECTION_MAX};
+use base::{MonoTime, Result};
+use cluster::command::{AggregateCommand, CursorReply};
+use cluster::cursor::Registry;
+use cluster::{Cluster, OperationContext};
+use controller::{Definitions, Status};
+use futures::FutureExt;
+use shard::ShardService;
+use shard::client::ShardClient;
+
+use crate::advice::Advisor;
+use crate::backup::Backups;
+use crate::catalog_views::CatalogViews;
+use crate::changes::{ChangeStreams, is_change_stream};
+use crate::reads::Reads;
+use crate::reads::cursors::Cursors;
+use crate::statistics::Statistics;
+use crate::transactions::Transactions;
+use crate::writes::Writes;
+
+/// See the module's comment.
+pub struct Coordinator {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) client: Arc<ShardClient>,
+    pub(crate) definitions: Arc<Definitions>,
+    /// Snapshots, open transactions, and their commits.
+    pub transactions: Arc<Transactions>,
+    /// Inserts, updates and deletes.
+    pub writes: Arc<Writes>,
+    /// The sizes of collections and indexes.
+    pub statistics: Arc<Statistics>,
+    /// Suggests indexes.
+    pub advisor: Arc<Advisor>,
+    /// Change streams.
+    pub changes: Arc<ChangeStreams>,
+    /// The open cursors of clients.
+    pub cursors: Arc<Cursors>,
+    /// Queries and aggregations.
+    pub reads: Arc<Reads>,
+    /// What a backup reads.
+    pub backups: Backups,
+}
+
+impl Coordinator {
+    /// A coordinator without cursors.
+    pub fn new(
+        cluster: Arc<Cluster>,
+        shards: Arc<ShardService>,
+        client: Arc<ShardClient>,
+        definitions: Arc<Definitions>,
+        status: &Arc<Status>,
+    ) -> Coordinator {
+        let registry = Arc::new(Registry::new(CURSORS_MAX, CURSORS_PER_CONNECTION_MAX));
+        // Weak, so that a cursor may hold what holds the transactions.
+        let open = Arc::downgrade(&registry);
+        let close_cursor = Box::new(move |cursor| _ = open.upgrade().map(|open| open.kill(cursor)));
+        let transactions = Arc::new(Transactions::new(cluster.clone(), client.clone(), close_cursor));
+        let writes = Arc::new(Writes::new(&cluster, &shards, &client, &definitions, &transactions));
+        let statistics = Arc::new(Statistics::new(&cluster, &client));
+        let advisor = Arc::new(Advisor::new(&cluster, &client));
+        let catalog_views = Arc::new(CatalogViews::new(&cluster, &client, status));
+        let changes = Arc::new(ChangeStreams::new(cluster.clone(), shards.clone()));
+        let cursors = Arc::new(Cursors::new(&cluster, &transactions, &registry));
+        let reads = Arc::new(Reads {
+            cluster: cluster.clone(),
+            shards,
+            client: client.clone(),
+            definitions: definitions.clone(),
+            writes: writes.clone(),
+            statistics: statistics.clone(),
+            advisor: advisor.clone(),
+            catalog_views,
+            cursors: cursors.clone(),
+        });
+        let backups = Backups::new(&cluster, &transactions, &reads);
+        Coordinator {
+            cluster,
+            client,
+            definitions,
+            transactions,
+            writes,
+            statistics,
+            advisor,
+            changes,
+            cursors,
+            reads,
+            backups,
+        }
+    }
+
+    /// Forgets idle cursors, old transactions, and the shards of dropped collections.
+    pub fn expire(&self, now: MonoTime) {
+        self.client.forget_dropped();
+        self.cursors.registry().expire(now);
+        self.transactions.expire(now);
+    }
+
+    /// `aggregate`, which may open a change stream.
+    pub async fn aggregate(&self, cx: &OperationContext, command: AggregateCommand) -> Result<CursorReply> {
+        if !is_change_stream(&command.pipeline) {
+            return self.reads.aggregate(cx, command).await;
+        }
+        self.cursors.reply_with_stream(cx, self.changes.watch(&self.reads, cx, command).boxed().await?)
+    }
+
+    /// See `router::BackupBackend::changes`.
+    pub async fn watch_everything(
+        &self,
+        cx: &OperationContext,
+        after: Option<String>,
+    ) -> Result<CursorReply> {
+        self.cursors.reply_with_stream(cx, self.changes.watch_everything(&self.reads, cx, after).await?)
+    }
+}

@@ -1,0 +1,268 @@
+//! Chooses the times of snapshot reads (`docs/decisions/026-snapshot-reads.md`).
+//!
+//! The coordinator proposes a time that is a little ahead of its clock, and asks every node to open it. A node refuses a time
+//! that its clock has reached. Then the coordinator proposes a later one. If all nodes that answer have opened the time, it is
+//! later than every write that was acknowledged before. Always holds: when a time is used, this node's clock has reached it,
+//! so whatever the client writes next has a later time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use base::limits::CLUSTER_TIME_AHEAD_MS_MAX;
+use base::versions::Feature;
+use base::{Code, Error, NodeId, Result, Timestamp};
+use cluster::context::read_time::ReadTime;
+use cluster::peer::{PeerFailure, PeerReply, PeerRequest};
+use cluster::{Cluster, OperationContext};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use replica::bugs::Bug;
+
+/// How long a node may take to open a time. After that, the snapshot does without it.
+const ANSWER_MS_MAX: u64 = 200;
+/// The same for a node that has not answered lately, and for how long that is remembered. So a node that hangs does not delay
+/// every snapshot.
+const SILENT_ANSWER_MS_MAX: u64 = 10;
+const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
+/// How far the first proposal is at least ahead of the wall clock if there are other nodes. If a node refuses it, the next one is as far
+/// ahead of the fastest clock, and each further one four times as far.
+const LEAD_MS_MIN: i64 = 1;
+const LEAD_MS_MAX: i64 = 1_000;
+/// How far the first proposal may be ahead if earlier ones came too late.
+const FIRST_LEAD_MS_MAX: i64 = 16;
+/// The most proposals for one snapshot.
+const PROPOSALS_MAX: u32 = 8;
+/// Most times that a coordinator remembers.
+const REMEMBERED_MAX: usize = 1_024;
+/// How often, and for how long each time, a read waits until this node has adopted the client's cluster time.
+const ADOPTION_WAITS_MAX: u32 = 20;
+const ADOPTION_WAIT: Duration = Duration::from_millis(10);
+/// How often the other nodes are told that a time is still used.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The times that this coordinator has chosen.
+pub(crate) struct ReadTimes {
+    cluster: Arc<Cluster>,
+    /// The number of reads that have asked for a time.
+    asked: AtomicU64,
+    /// The last chosen time, and the number of reads that had asked when its choice began. Locked during a choice.
+    last: tokio::sync::Mutex<Option<(u64, Arc<ReadTime>)>>,
+    /// Recent times, which clients may name again, and when the other nodes were last told of each.
+    recent: Mutex<BTreeMap<Timestamp, (base::MonoTime, Arc<ReadTime>)>>,
+    /// When each node last did not answer.
+    silent: Mutex<BTreeMap<NodeId, base::MonoTime>>,
+    first_lead: FirstLead,
+}
+
+/// The lead of first proposals in microseconds, less the minimum. It follows the delay of requests: each refusal doubles the lead, and
+/// about twenty successes halve it.
+#[derive(Default)]
+struct FirstLead(AtomicI64);
+
+impl FirstLead {
+    fn ms(&self) -> i64 {
+        LEAD_MS_MIN + self.0.load(Ordering::Relaxed) / 1_000
+    }
+
+    fn note(&self, is_opened: bool) {
+        let lead_us = self.0.load(Ordering::Relaxed) + LEAD_MS_MIN * 1_000;
+        let lead_us = if is_opened { lead_us - lead_us / 32 } else { 2 * lead_us };
+        let extra_us = (lead_us - LEAD_MS_MIN * 1_000).clamp(0, (FIRST_LEAD_MS_MAX - LEAD_MS_MIN) * 1_000);
+        self.0.store(extra_us, Ordering::Relaxed);
+    }
+}
+
+impl ReadTimes {
+    pub(crate) fn new(cluster: Arc<Cluster>) -> ReadTimes {
+        let (asked, last, recent, silent, first_lead) = Default::default();
+        ReadTimes { cluster, asked, last, recent, silent, first_lead }
+    }
+
+    /// A time that is later than every write acknowledged before the call. Reads that arrive while a time is being chosen
+    /// share the next one.
+    pub(crate) async fn choose(&self, cx: &OperationContext) -> Result<Arc<ReadTime>> {
+        let number = self.asked.fetch_add(1, Ordering::SeqCst);
+        let mut last = self.last.lock().await;
+        if let Some((asked, time)) = last.as_ref()
+            && number < *asked
+        {
+            return Ok(Arc::clone(time));
+        }
+        let asked = self.asked.load(Ordering::SeqCst);
+        let chosen = Arc::new(self.propose_times(cx).await?);
+        *last = Some((asked, Arc::clone(&chosen)));
+        let mut recent = self.recent.lock();
+        recent.insert(chosen.time, (self.cluster.clock.monotonic(), Arc::clone(&chosen)));
+        if recent.len() > REMEMBERED_MAX {
+            recent.pop_first();
+        }
+        Ok(chosen)
+    }
+
+    async fn propose_times(&self, cx: &OperationContext) -> Result<ReadTime> {
+        let (mut lead_ms, mut next_lead_ms) = (self.first_lead.ms(), LEAD_MS_MIN);
+        for proposal in 0..PROPOSALS_MAX {
+            cx.check(self.cluster.clock.monotonic())?;
+            let catalog = self.cluster.catalog_copy();
+            if !catalog.has(Feature::SnapshotReads) {
+                let message = "read concern level snapshot needs a newer version of the cluster: upgrade all nodes first";
+                return Err(Error::new(Code::INVALID_OPTIONS, message));
+            }
+            let nodes: Vec<NodeId> =
+                catalog.nodes().filter(|node| node.is_member()).map(|node| node.id).collect();
+            let has_others = nodes.iter().any(|node| *node != self.cluster.node);
+            // The time must still be ahead when it reaches a far node. The first lead covers near ones.
+            let way_ms =
+                (self.cluster.peers.longest_round_trip().as_millis() as i64 - FIRST_LEAD_MS_MAX).max(0);
+            let time = self.cluster.clock.ahead_by(if has_others { lead_ms + way_ms } else { 0 });
+            let opened = self.open_time(time, &nodes).await;
+            if proposal == 0 {
+                self.first_lead.note(opened.is_some());
+            }
+            // Each answer has advanced this node's clock to that of the other node.
+            lead_ms = self.cluster.clock.lead_ms().max(0) + next_lead_ms;
+            next_lead_ms = (next_lead_ms * 4).min(LEAD_MS_MAX);
+            if let Some(chosen) = opened {
+                // Nothing that this node does from now on happens before this time.
+                let heard = self.cluster.clock.hear(time).await;
+                heard.map_err(|ahead| Error::new(Code::SNAPSHOT_UNAVAILABLE, ahead.to_string()))?;
+                if self.cluster.has_only(cx, &chosen, &nodes).await? {
+                    return Ok(chosen);
+                }
+            }
+        }
+        let message =
+            "No time for a snapshot was found, because the clocks of the nodes advance too fast. Try again.";
+        Err(Error::new(Code::SNAPSHOT_UNAVAILABLE, message))
+    }
+
+    /// Opens a time on these nodes. `None` if one has refused the time.
+    async fn open_time(&self, time: Timestamp, nodes: &[NodeId]) -> Option<ReadTime> {
+        let ignores_refusals = self.cluster.host.has_bug(Bug::ReadTimeOfOneClock);
+        let mut chosen = ReadTime::new(time, Vec::new());
+        match self.cluster.open_read_time(time) {
+            PeerReply::Promised => chosen.promised = Some(vec![self.cluster.node]),
+            PeerReply::Opened(true) => {}
+            _ => return None,
+        }
+        let others = nodes.iter().copied().filter(|node| *node != self.cluster.node);
+        let suspects = &self.suspect_nodes(nodes);
+        let ask = |node| async move {
+            let limit_ms = if suspects.contains(&node) { SILENT_ANSWER_MS_MAX } else { ANSWER_MS_MAX };
+            let request = PeerRequest::OpenReadTime(time);
+            (node, self.cluster.peers.call(node, request, Duration::from_millis(limit_ms)).await)
+        };
+        for (node, answer) in join_all(others.map(ask)).await {
+            let is_silent = matches!(answer, Err(PeerFailure::Unreachable(_) | PeerFailure::Lost(_)));
+            self.note_silence(node, is_silent);
+            match answer {
+                Ok(PeerReply::Promised) => chosen.promised.get_or_insert_default().push(node),
+                Ok(PeerReply::Opened(true)) => {}
+                _ if is_silent => chosen.silent.push(node),
+                _ if ignores_refusals => {}
+                _ => return None,
+            }
+        }
+        Some(chosen)
+    }
+
+    /// The nodes that get little time to answer, because they have not answered lately. None if they are a majority: a snapshot is
+    /// of little use without them, and it was probably this node that stalled.
+    fn suspect_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let (now, silent) = (self.cluster.clock.monotonic(), self.silent.lock());
+        let is_silent =
+            |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
+        let suspects: Vec<NodeId> = nodes.iter().copied().filter(is_silent).collect();
+        if 2 * suspects.len() <= nodes.len() { suspects } else { Vec::new() }
+    }
+
+    fn note_silence(&self, node: NodeId, is_silent: bool) {
+        let (now, mut silent) = (self.cluster.clock.monotonic(), self.silent.lock());
+        if !is_silent {
+            silent.remove(&node);
+            return;
+        }
+        let since = silent.entry(node).or_insert(now);
+        // After this time, it had the usual time for its answer.
+        if now.since(*since) >= SILENCE_REMEMBERED {
+            *since = now;
+        }
+    }
+
+    /// Waits a moment if this node's clock has not reached a time that a client names. The client may have got it from a node
+    /// whose clock is ahead, and then this node is about to adopt the client's cluster time.
+    pub(crate) async fn await_clock(&self, time: Timestamp) {
+        let clock = &self.cluster.clock;
+        if time.millis().saturating_sub(clock.now().millis()) > CLUSTER_TIME_AHEAD_MS_MAX {
+            return;
+        }
+        let mut waits = 0;
+        while clock.now() < time && waits < ADOPTION_WAITS_MAX {
+            waits += 1;
+            tokio::time::sleep(ADOPTION_WAIT).await;
+        }
+    }
+
+    /// A time that a client names: usually that of an earlier read.
+    pub(crate) fn named_time(&self, time: Timestamp) -> Result<Arc<ReadTime>> {
+        let clock = self.cluster.clock.now();
+        if time > clock {
+            let shown = |time: Timestamp| format!("{{ ts: Timestamp({}, {}) }}", time.seconds, time.counter);
+            let message = format!(
+                "readConcern atClusterTime value must not be greater than the current clusterTime. Requested clusterTime: {}; \
+                 current clusterTime: {}",
+                shown(time),
+                shown(clock)
+            );
+            return Err(Error::new(Code::INVALID_OPTIONS, message));
+        }
+        let now = self.cluster.clock.monotonic();
+        let mut recent = self.recent.lock();
+        let Some((renewed, known)) = recent.get_mut(&time) else {
+            // Another router has chosen it, or it is the time of an operation.
+            return Ok(Arc::new(ReadTime::new(time, Vec::new())));
+        };
+        if now.since(*renewed) >= RENEWAL_INTERVAL {
+            *renewed = now;
+            self.renew_time(time);
+        }
+        Ok(Arc::clone(known))
+    }
+
+    /// Tells the other nodes that a time is still used. Does not wait for them.
+    fn renew_time(&self, time: Timestamp) {
+        let catalog = self.cluster.catalog_copy();
+        let others = catalog.nodes().filter(|node| node.is_member() && node.id != self.cluster.node);
+        for node in others.map(|node| node.id) {
+            let cluster = Arc::clone(&self.cluster);
+            self.cluster.spawner.spawn(Box::pin(async move {
+                let timeout = Duration::from_millis(ANSWER_MS_MAX);
+                // A node that does not hear of it gives the time up earlier. Reads of its shards may then fail.
+                let _ = cluster.peers.call(node, PeerRequest::OpenReadTime(time), timeout).await;
+            }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_lead_follows_the_delay_of_requests() {
+        let lead = FirstLead::default();
+        let refusals = |delay_ms: i64| {
+            let is_refused = |_: &usize| {
+                let is_opened = lead.ms() > delay_ms;
+                lead.note(is_opened);
+                !is_opened
+            };
+            (0..200).filter(is_refused).count()
+        };
+        assert!(refusals(5) < 20);
+        assert_eq!((refusals(100), lead.ms()), (200, FIRST_LEAD_MS_MAX));
+        assert_eq!((refusals(0), lead.ms()), (0, LEAD_MS_MIN));
+    }
+}

@@ -1,0 +1,279 @@
+//! `explain`: each shard explains its part, and the router adds which shards it asked and what that cost.
+
+use std::sync::Arc;
+
+use base::{Code, Result};
+use bson::{Bson, Document, doc};
+use catalog::view::is_a_view;
+use catalog::{CollectionRecord, ResolvedView};
+use cluster::OperationContext;
+use cluster::command::{AggregateCommand, CountCommand, ExplainCommand, Verbosity};
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::{Place, all_places, places_of, places_of_read};
+use document::Collation;
+use document::pipeline::{Pipeline, RouterStage, Stage};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use query::tree::LogicalPlan;
+use shard::client::{Asked, unexpected};
+
+use super::explain_search::Searches;
+use super::merge::on_fields;
+use super::relation::{Relation, resolve_view, rest_of, stages_of};
+use super::{Reads, legacy};
+use crate::locate;
+use crate::route::{Scatter, route};
+
+/// A read of a view is explained as the aggregation that it stands for.
+pub(super) fn explain<'a>(
+    reads: &'a Arc<Reads>,
+    cx: &'a OperationContext,
+    command: ExplainCommand,
+    verbosity: Verbosity,
+) -> BoxFuture<'a, Result<Document>> {
+    Box::pin(async move {
+        let mut searches = Searches::default();
+        if let ExplainCommand::Aggregate(aggregate) = &command {
+            let explained = explain_without_shards(reads, aggregate).await?;
+            searches = Searches::of(reads, cx, aggregate).await?;
+            if let Some(explained) = explained {
+                return searches.complete(reads, cx, aggregate, verbosity, explained).await;
+            }
+        }
+        let command = legacy::explainable(reads.cluster.version(), command);
+        let operation = Operation::Explain(command.clone(), verbosity);
+        let explained = route(&reads.client, cx, command.namespace(), operation, &Explanations(reads)).await;
+        match explained {
+            Ok(OperationReply::Document(mut explanation)) => {
+                if let Some(index) = reads.advisor.suggest_index(cx, &command, &explanation).await {
+                    explanation.insert("suggestedIndex", index);
+                }
+                Ok(searches.added_to(explanation))
+            }
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) if error.code == Code::COMMAND_NOT_SUPPORTED_ON_VIEW => {
+                explain(reads, cx, ExplainCommand::Aggregate(without_view(reads, cx, command)?), verbosity)
+                    .await
+            }
+            Err(error) => Err(error),
+        }
+    })
+}
+
+/// Checks what only the router can check. Returns the explanation of a pipeline that reads no documents, and `None` for
+/// all others.
+async fn explain_without_shards(reads: &Reads, command: &AggregateCommand) -> Result<Option<Document>> {
+    let stages = Pipeline::parse(&command.pipeline, &command.read.parse_variables())?.stages;
+    if let Some(Stage::Router(RouterStage::Merge(merge))) = stages.last() {
+        let into = merge.into.namespace(&command.namespace.database)?;
+        let collation = match &command.read.collation {
+            Some(collation) => collation.clone(),
+            None => reads
+                .cluster
+                .collection(&command.namespace)
+                .await?
+                .map_or_else(Collation::default, |record| record.collation().clone()),
+        };
+        on_fields(reads, &into, merge, &collation).await?;
+    }
+    let creates_rows = matches!(
+        stages.first(),
+        Some(Stage::Router(RouterStage::Source(_) | RouterStage::Fusion(_)) | Stage::VectorSearch(_))
+    );
+    Ok(creates_rows.then(|| doc! { "explainVersion": "1", "stages": command.pipeline.clone() }))
+}
+
+fn without_view(reads: &Reads, cx: &OperationContext, command: ExplainCommand) -> Result<AggregateCommand> {
+    let mut command = match command {
+        ExplainCommand::Aggregate(command) => command,
+        ExplainCommand::Write { namespace, .. } => return Err(is_a_view(&namespace)),
+        ExplainCommand::Count(CountCommand { namespace, read })
+        | ExplainCommand::Read { namespace, read } => {
+            let pipeline = stages_of(&read);
+            AggregateCommand { namespace, pipeline, read: rest_of(read), batch_size: None }
+        }
+    };
+    Relation::View.fill_in_collation(&reads.cluster, cx, &command.namespace, &mut command.read)?;
+    if let Some(ResolvedView { collection, pipeline }) = resolve_view(&reads.cluster, cx, &command.namespace)?
+    {
+        command.namespace = collection;
+        command.pipeline.splice(0..0, pipeline);
+        let mut variables = command.read.parse_variables();
+        variables.define_system(&reads.cluster.eval_context(cx, variables.clone()), cx.role_names());
+        command.read.variables = variables.encode()?;
+    }
+    Ok(command)
+}
+
+struct Explanations<'r>(&'r Reads);
+
+impl Scatter for Explanations<'_> {
+    fn scatter<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        record: &'a Arc<CollectionRecord>,
+        operation: Operation,
+    ) -> BoxFuture<'a, Result<OperationReply>> {
+        let Operation::Explain(command, verbosity) = operation else {
+            unreachable!("{operation:?} explains nothing")
+        };
+        explain_on_shards(self.0, cx, record, command, verbosity).boxed()
+    }
+}
+
+/// Asks every affected shard for its plan, and combines the plans.
+async fn explain_on_shards(
+    reads: &Reads,
+    cx: &OperationContext,
+    record: &Arc<CollectionRecord>,
+    command: ExplainCommand,
+    verbosity: Verbosity,
+) -> Result<OperationReply> {
+    let mut located = None;
+    let places = match (&command, command.read()) {
+        (ExplainCommand::Aggregate(command), _) => {
+            let (given, variables) = (&command.pipeline, command.read.parse_variables());
+            let plan = LogicalPlan::new(
+                Some(Box::new(command.read.clone())),
+                given,
+                Pipeline::parse(given, &variables)?,
+                None,
+            );
+            let exchange = plan.optimized(&variables)?.exchange;
+            let filter = exchange.as_ref().and_then(|exchange| exchange.filter.as_deref());
+            let mut places = filter.map_or_else(|| all_places(record), |filter| places_of(record, filter));
+            if let Some(exchange) = &exchange {
+                located = locate::narrow(&reads.client, cx, &mut places, &exchange.read, filter).await;
+            }
+            places
+        }
+        (_, Some(read)) => {
+            let mut places = places_of_read(record, read)?;
+            located = locate::narrow(&reads.client, cx, &mut places, read, None).await;
+            places
+        }
+        (_, None) => Vec::new(),
+    };
+    let is_write = matches!(&command, ExplainCommand::Write { .. });
+    let is_sorted = command.read().is_some_and(|read| read.sort.is_some());
+    let operation = Operation::Explain(part_of(command), verbosity);
+    let ask = |place: &Place| Asked { place: place.clone(), node: None, operation: operation.clone() };
+    let mut calls = 0;
+    let answers = reads.client.attempt_all(cx, places.iter().map(ask).collect(), &mut calls).await;
+    let mut shards = Vec::new();
+    for (place, answer) in places.iter().zip(answers) {
+        match answer? {
+            (node, OperationReply::Document(document)) => {
+                let node = reads.cluster.node_name(node).unwrap_or_else(|| node.to_string());
+                shards.push((place.shard.to_string(), node, document));
+            }
+            (_, other) => return Err(unexpected(&other)),
+        }
+    }
+    let stage = match (shards.len(), is_sorted) {
+        _ if is_write => "SHARD_WRITE",
+        (1, _) => "SINGLE_SHARD",
+        (_, true) => "SHARD_MERGE_SORT",
+        (_, false) => "SHARD_MERGE",
+    };
+    let mut explanation = combine(stage, &shards, calls);
+    if let Some(located) = located
+        && let Some((spec, _)) = record.indexes.iter().find(|(spec, _)| spec.id == located.index)
+        && let Ok(own) = explanation.get_document_mut("psdb")
+    {
+        let named = Vec::from_iter(located.places.iter().map(|place| place.shard.to_string()));
+        own.extend(
+            doc! { "roundTrips": 2, "keyDirectory": { "keyPattern": spec.key_document(), "shards": named } },
+        );
+    }
+    Ok(OperationReply::Document(explanation))
+}
+
+/// Combines the explanations of the shards. Each has the name of its shard and node.
+fn combine(stage: &str, shards: &[(String, String, Document)], calls: u64) -> Document {
+    let plans: Vec<Bson> = shards
+        .iter()
+        .map(|(shard, node, document)| {
+            let mut plan = doc! { "shardName": shard, "node": node };
+            plan.extend(read_of(document).get_document("queryPlanner").cloned().unwrap_or_default());
+            plan.into()
+        })
+        .collect();
+    let mut reply = doc! {
+        "explainVersion": "1",
+        "queryPlanner": { "mongosPlannerVersion": 1, "winningPlan": { "stage": stage, "shards": plans } },
+    };
+    let stats: Vec<(&str, &Document)> = shards
+        .iter()
+        .filter_map(|(shard, _, document)| {
+            Some((shard.as_str(), read_of(document).get_document("executionStats").ok()?))
+        })
+        .collect();
+    if !stats.is_empty() {
+        reply.insert("executionStats", executed(stage, &stats));
+    }
+    let (mut asked, mut rows, mut bytes) = (Vec::new(), 0, 0);
+    for (shard, node, document) in shards {
+        let sent = read_of(document).get_document("psdb").cloned().unwrap_or_default();
+        rows += sent.get_i64("rows").unwrap_or_default();
+        bytes += sent.get_i64("bytes").unwrap_or_default();
+        let mut one = doc! { "shard": shard, "node": node };
+        one.extend(sent);
+        asked.push(Bson::from(one));
+    }
+    let calls = i64::try_from(calls).unwrap_or(i64::MAX);
+    reply.insert(
+        "psdb",
+        doc! { "shardsAsked": asked, "roundTrips": 1, "calls": calls, "rows": rows, "bytes": bytes },
+    );
+    if let Some(warning) = shards.iter().find_map(|(_, _, document)| document.get("warning")) {
+        reply.insert("warning", warning);
+    }
+    reply
+}
+
+/// The explanation of the read. In an aggregation, it is part of the first stage.
+fn read_of(document: &Document) -> &Document {
+    let stages = document.get_array("stages").ok();
+    let cursor = stages.and_then(|stages| stages.first()?.as_document()?.get_document("$cursor").ok());
+    cursor.unwrap_or(document)
+}
+
+fn executed(stage: &str, stats: &[(&str, &Document)]) -> Document {
+    let sum = |field: &str| -> i64 { stats.iter().map(|(_, stats)| number(stats.get(field))).sum() };
+    let slowest = stats.iter().map(|(_, stats)| number(stats.get("executionTimeMillis"))).max();
+    let each: Vec<Bson> = stats
+        .iter()
+        .map(|(shard, stats)| {
+            let mut one = doc! { "shardName": *shard };
+            one.extend((*stats).clone());
+            one.into()
+        })
+        .collect();
+    doc! {
+        "executionSuccess": true,
+        "nReturned": sum("nReturned"),
+        "executionTimeMillis": slowest.unwrap_or_default(),
+        "totalKeysExamined": sum("totalKeysExamined"),
+        "totalDocsExamined": sum("totalDocsExamined"),
+        "executionStages": { "stage": stage, "shards": each },
+    }
+}
+
+fn number(value: Option<&Bson>) -> i64 {
+    match value {
+        Some(Bson::Int32(number)) => i64::from(*number),
+        Some(Bson::Int64(number)) => *number,
+        _ => 0,
+    }
+}
+
+/// The command for one of several shards. No shard skips documents, because those to skip may be in any shard.
+fn part_of(mut command: ExplainCommand) -> ExplainCommand {
+    if let ExplainCommand::Read { read, .. } | ExplainCommand::Count(CountCommand { read, .. }) = &mut command
+    {
+        read.limit = read.limit.map(|limit| limit.saturating_add(read.skip));
+        read.skip = 0;
+    }
+    command
+}

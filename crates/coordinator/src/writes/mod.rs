@@ -1,0 +1,378 @@
+//! `insert`, `update`, `delete` and `findAndModify`.
+//!
+//! 1. Each attempt looks up the collection, and chooses a [`WriteRoute`] (`route`).
+//! 2. The command goes to one shard as a whole, or is divided (`statements`, `ordered_insert`, `ordered_run`). A single-document
+//!    write without the shard key needs a search in all shards (`seek`). Writes that want the same documents take `turns`.
+//! 3. If a shard has moved or was replaced, or a node does not answer, the write starts again, until its deadline.
+//! 4. A statement that turns out to change the shard of its document is repeated as a transaction (`moves`).
+//!
+//! If this node leads the only shard, there is nothing to choose, and the first attempt goes straight to the shard service.
+//!
+//! Always holds: all attempts at a write have the same identity. In a transaction, only the last attempt has an effect.
+
+mod reply;
+mod route;
+mod seek;
+mod statements;
+mod ordered_insert;
+mod ordered_run;
+mod moves;
+mod turns;
+
+use std::sync::Arc;
+
+use base::{Code, CollectionId, Error, Namespace, Result};
+use catalog::CollectionRecord;
+use cluster::collation::use_default;
+use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
+use cluster::peer::{Operation, OperationReply};
+use cluster::retry::{Attempts, is_refusal, unavailable};
+use cluster::{Cluster, OperationContext};
+use controller::Definitions;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use query::series::with_sorted_source;
+use replica::bugs::Bug;
+use shard::ShardService;
+use shard::client::{ShardClient, unexpected};
+
+use self::moves::moves_document;
+use self::ordered_insert::OrderedInsert;
+use self::ordered_run::OrderedRuns;
+use self::reply::{not_as_refused, sort_results};
+use self::route::{Destinations, Schedule, WriteRoute};
+use self::seek::Seeker;
+use self::statements::Sender;
+use crate::route::{broadcast, has_moved, without_collection};
+use crate::transactions::{Chosen, Repeats, Transactions};
+
+/// Executes the writes of this node's clients, and those of `$merge` and `$out`.
+pub struct Writes {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    client: Arc<ShardClient>,
+    definitions: Arc<Definitions>,
+    transactions: Arc<Transactions>,
+    seeker: Seeker,
+}
+
+impl Writes {
+    pub fn new(
+        cluster: &Arc<Cluster>,
+        shards: &Arc<ShardService>,
+        client: &Arc<ShardClient>,
+        definitions: &Arc<Definitions>,
+        transactions: &Arc<Transactions>,
+    ) -> Writes {
+        Writes {
+            cluster: Arc::clone(cluster),
+            shards: Arc::clone(shards),
+            client: Arc::clone(client),
+            definitions: Arc::clone(definitions),
+            transactions: Arc::clone(transactions),
+            seeker: Seeker::new(cluster, client, transactions),
+        }
+    }
+
+    /// `insert`, `update` or `delete`. Creates the collection if it does not exist and a statement may insert. On
+    /// return, the writes are fsynced on a majority.
+    pub async fn write(&self, cx: &OperationContext, mut command: WriteCommand) -> Result<WriteReply> {
+        let cx = &self.identified(cx, command.statements.len());
+        let mut tried = None;
+        if let Some(place) = self.cluster.led(&command.namespace) {
+            command.use_default_collation(&place.record);
+            sort_sources(cx, &mut command, &place.record);
+            let outcome = self.shards.writer.write_here(cx, Some(&place), &command).await;
+            if !has_moved(&outcome) {
+                return outcome;
+            }
+            tried = may_be_done(&outcome).then_some(place.record.id);
+        }
+        self.cluster.assign_upsert_ids(&mut command.statements);
+        let create = command.statements.iter().any(WriteStatement::may_insert);
+        let namespace = command.namespace.clone();
+        let is_update = |statement: &WriteStatement| matches!(statement, WriteStatement::Update(_));
+        let updates = command.statements.iter().any(is_update).then(|| command.clone());
+        let reply = match self.execute(cx, &namespace, create, tried, Operation::Write(command)).await? {
+            OperationReply::Write(reply) => reply,
+            other => return Err(unexpected(&other)),
+        };
+        match updates {
+            Some(command) if reply.write_errors.iter().any(|(_, error)| moves_document(error)) => {
+                self.write_with_moves(cx, &command, reply).boxed().await
+            }
+            _ => Ok(reply),
+        }
+    }
+
+    /// `findAndModify`. On return, the change is fsynced on a majority.
+    pub async fn find_and_modify(
+        &self,
+        cx: &OperationContext,
+        mut command: FindAndModifyCommand,
+    ) -> Result<FindAndModifyReply> {
+        let cx = &self.identified(cx, 1);
+        let mut tried = None;
+        if let Some(place) = self.cluster.led(&command.namespace) {
+            let target = command.statement.target_mut();
+            target.into_iter().for_each(|target| use_default(target, &place.record));
+            let outcome = self.shards.writer.find_and_modify_here(cx, Some(&place), &command).await;
+            if !has_moved(&outcome) {
+                return outcome;
+            }
+            tried = may_be_done(&outcome).then_some(place.record.id);
+        }
+        let create = command.statement.may_insert();
+        let namespace = command.namespace.clone();
+        let operation = Operation::FindAndModify(command.clone());
+        match self.execute(cx, &namespace, create, tried, operation).await {
+            Ok(OperationReply::FindAndModify(reply)) => Ok(reply),
+            Ok(other) => Err(unexpected(&other)),
+            Err(error) if moves_document(&error) => {
+                self.find_and_modify_with_move(cx, &command).boxed().await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// `insert`, `update` or `delete` in a transaction.
+    pub async fn write_in_transaction(
+        &self,
+        cx: &OperationContext,
+        mut command: WriteCommand,
+    ) -> Result<WriteReply> {
+        self.cluster.assign_upsert_ids(&mut command.statements);
+        let create = command.statements.iter().any(WriteStatement::may_insert);
+        let namespace = command.namespace.clone();
+        match self.execute_in_transaction(cx, &namespace, create, Operation::Write(command)).await? {
+            (chosen, OperationReply::Write(reply)) => {
+                // An error of one statement aborts the transaction.
+                if reply.write_errors.is_empty() {
+                    chosen.complete();
+                }
+                Ok(reply)
+            }
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    /// `findAndModify` in a transaction.
+    pub async fn find_and_modify_in_transaction(
+        &self,
+        cx: &OperationContext,
+        command: FindAndModifyCommand,
+    ) -> Result<FindAndModifyReply> {
+        let create = command.statement.may_insert();
+        let namespace = command.namespace.clone();
+        match self.execute_in_transaction(cx, &namespace, create, Operation::FindAndModify(command)).await? {
+            (chosen, OperationReply::FindAndModify(reply)) => {
+                chosen.complete();
+                Ok(reply)
+            }
+            (_, other) => Err(unexpected(&other)),
+        }
+    }
+
+    /// See `router::WriteBackend::await_copies`.
+    pub async fn await_copies(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        copies: usize,
+    ) -> Result<()> {
+        broadcast(&self.client, cx, namespace, Operation::AwaitCopies(copies), |_, _, _| Ok(()))
+            .await
+            .map(drop)
+    }
+
+    async fn execute_in_transaction(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        create: bool,
+        operation: Operation,
+    ) -> Result<(Chosen, OperationReply)> {
+        let mut repeats = Repeats::default();
+        loop {
+            let chosen = self.transactions.at_read_time(cx).await?;
+            chosen.allow_lock_wait(&operation);
+            let count_conflict = |error: &Error| self.transactions.count_conflict(error);
+            match self
+                .execute(&chosen, namespace, create, None, operation.clone())
+                .await
+                .inspect_err(count_conflict)
+            {
+                Ok(reply) => {
+                    self.insert_moved(&chosen, namespace).await.inspect_err(count_conflict)?;
+                    self.transactions.between_statements(&chosen).await?;
+                    return Ok((chosen, reply));
+                }
+                Err(error) if repeats.allow(cx, &error) => {
+                    repeats.pause(&error).await;
+                    chosen.repeat();
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// The context with an identity for a write, unless the client has identified it. Then the write ends an older
+    /// transaction of its session.
+    fn identified(&self, cx: &OperationContext, statements: usize) -> OperationContext {
+        let mut cx = cx.clone();
+        match cx.session.zip(cx.txn_number) {
+            Some((session, number)) => self.transactions.supersede(session, number),
+            // One attempt at a longer command may send a statement twice.
+            None => (cx.identity, cx.is_first_attempt) = (Some(self.cluster.next_request()), statements == 1),
+        }
+        cx
+    }
+
+    /// Attempts a write until it succeeds. Creates the collection if it does not exist and `create` is set. `tried` is the collection in
+    /// which the write may already have been executed. It goes to no other collection.
+    fn execute<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        create: bool,
+        mut tried: Option<CollectionId>,
+        write: Operation,
+    ) -> BoxFuture<'a, Result<OperationReply>> {
+        Box::pin(async move {
+            let mut cx = cx.clone();
+            cx.identity.get_or_insert_with(|| self.cluster.next_request());
+            let (mut attempts, mut is_first) = (Attempts::new(), tried.is_none());
+            let in_transaction = cx.at.writes().is_some();
+            let unavailable = |error| unavailable(namespace, error);
+            loop {
+                cx.is_first_attempt &= std::mem::take(&mut is_first);
+                let cx = &cx;
+                if create && in_transaction {
+                    self.cluster.check_not_gone(cx, namespace).boxed().await?;
+                }
+                let record = match create && tried.is_none() {
+                    true => {
+                        Some(self.definitions.collection_or_create(namespace).await.map_err(unavailable)?)
+                    }
+                    false => self.cluster.collection_for(cx, namespace).await.map_err(unavailable)?,
+                };
+                if tried.is_some_and(|tried| record.as_ref().is_none_or(|record| record.id != tried)) {
+                    return Err(dropped_meanwhile(namespace));
+                }
+                let Some(record) = record else {
+                    return without_collection(&self.client, cx, namespace, write).await;
+                };
+                if create && in_transaction {
+                    self.cluster.note_new_collection(cx, &record).boxed().await?;
+                }
+                let mut write = write.clone();
+                write.use_default_collation(&record);
+                if let Operation::Write(command) = &mut write {
+                    sort_sources(cx, command, &record);
+                }
+                let savepoint = cx.at.writes().map(|writes| (writes, writes.savepoint()));
+                self.count_work(&record, &write);
+                let name = || self.line_name(&record, &write).filter(|_| !in_transaction);
+                let executed = match self.shards.writer.contention.join(&self.cluster.clock, name) {
+                    Some(line) => self.attempt_in_line(cx, &record, write, line).await,
+                    None => self.attempt(cx, &record, write).await,
+                };
+                let Err(error) = executed else { return executed };
+                match savepoint {
+                    Some(_) if self.cluster.has_bug(Bug::StatementEvaluatedTwice) => {}
+                    // The shards keep nothing of a statement in a transaction.
+                    Some((writes, savepoint)) => writes.roll_back(savepoint),
+                    None if is_refusal(&error) => {}
+                    None => tried = Some(record.id),
+                }
+                self.cluster.note_unserved(&error).await.map_err(unavailable)?;
+                attempts.again(&self.cluster, cx, error).await.map_err(unavailable)?;
+            }
+        })
+    }
+
+    fn count_work(&self, record: &Arc<CollectionRecord>, write: &Operation) {
+        let statements = match write {
+            Operation::Write(command) => &command.statements[..],
+            Operation::FindAndModify(command) => std::slice::from_ref(&command.statement),
+            _ => return,
+        };
+        self.cluster.work.count(
+            record,
+            statements.first().and_then(WriteStatement::target),
+            statements.len(),
+        );
+    }
+
+    /// One attempt at a write whose collation is filled in.
+    async fn attempt(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        let has = |feature| self.cluster.has(feature);
+        match WriteRoute::choose(record, &write, cx.at.writes().is_some(), has)? {
+            WriteRoute::Whole(place) => self.client.attempt(cx, &place, write).await,
+            WriteRoute::Seek(statement, places) => {
+                self.seeker.seek(cx, places, (0, statement), &write).boxed().await
+            }
+            WriteRoute::Divided(schedule, destinations) => self.divide(cx, schedule, destinations).await,
+        }
+    }
+
+    /// One attempt at a command whose statements have destinations of their own.
+    async fn divide(
+        &self,
+        cx: &OperationContext,
+        schedule: Schedule,
+        destinations: Destinations<'_>,
+    ) -> Result<OperationReply> {
+        let Writes { cluster, shards, client, transactions, seeker, .. } = self;
+        let sender = Sender { client, seeker, cx, command: destinations.command };
+        let mut reply = WriteReply::default();
+        super::locate::note_inserts(client, destinations.record, &destinations.command.statements);
+        let done = match schedule {
+            Schedule::InOrder => sender.run_in_order(destinations, &mut reply).await,
+            Schedule::Concurrent | Schedule::SharedSearches => {
+                sender.run_at_once(destinations, schedule == Schedule::SharedSearches, &mut reply).await
+            }
+            Schedule::InsertRuns => {
+                let insert = OrderedInsert { cluster, shards, transactions, sender };
+                insert.run(destinations.record, &mut reply).boxed().await
+            }
+            Schedule::Runs => {
+                OrderedRuns { transactions, sender, record: destinations.record }.execute(&mut reply).await
+            }
+            Schedule::Speculative => sender.run_speculatively(destinations, &mut reply).boxed().await,
+            Schedule::WithMoves => self.run_with_moves(sender, destinations, &mut reply).boxed().await,
+        };
+        done.map_err(|error| not_as_refused(error, &reply))?;
+        sort_results(&mut reply);
+        Ok(OperationReply::Write(reply))
+    }
+}
+
+/// Whether a write may have been executed although it failed.
+fn may_be_done<T>(outcome: &Result<T>) -> bool {
+    !outcome.as_ref().is_err_and(is_refusal)
+}
+
+fn dropped_meanwhile(namespace: &Namespace) -> Error {
+    let message = format!(
+        "collection {namespace} was dropped or renamed during this write, which may have been executed in whole or in part"
+    );
+    Error::new(Code::QUERY_PLAN_KILLED, message)
+}
+
+/// Gives new measurements the form in which their time series stores them. Their shard may depend on it.
+fn sort_sources(cx: &OperationContext, command: &mut WriteCommand, record: &CollectionRecord) {
+    let are_new = record.options.time_series.is_some() && !cx.keeps_sources;
+    for statement in command.statements.iter_mut().take_while(|_| are_new) {
+        if let WriteStatement::Insert(document) = statement
+            && let Some(sorted) = with_sorted_source(&record.options, document)
+        {
+            *document = sorted;
+        }
+    }
+}

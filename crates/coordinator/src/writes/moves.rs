@@ -1,0 +1,211 @@
+//! Statements that move a document to another shard. Outside of transactions, the shard refuses such a statement, which is then
+//! executed as a transaction of its own.
+//!
+//! An update moves a document if it changes its shard key. So does an upsert whose document has another shard key than its filter.
+//! Always holds: every shard that such a transaction has written to records the outcome of the statement, so a retry is recognised.
+
+use base::versions::Feature;
+use base::{Code, Error, Namespace, Result};
+use bson::{Bson, doc};
+use cluster::OperationContext;
+use cluster::command::{FindAndModifyCommand, FindAndModifyReply, WriteCommand, WriteReply, WriteStatement};
+use cluster::context::read_time::ReadTime;
+use cluster::peer::{Operation, OperationReply};
+use cluster::retry::{aborts_transaction, ends_command, is_stale};
+use document::DocBuf;
+use futures::future::BoxFuture;
+use query::transaction::RetriedOutcome;
+use shard::client::unexpected;
+
+use super::Writes;
+use super::reply::{error_of, merge};
+use super::route::Destinations;
+use super::statements::Sender;
+use crate::transactions::NotCommitted;
+
+/// Whether a statement has failed because it moves a document to another shard.
+pub(super) fn moves_document(error: &Error) -> bool {
+    error.code == Code::WOULD_CHANGE_OWNING_SHARD
+}
+
+/// Whether another attempt at a transaction may succeed.
+fn is_transient(error: &Error) -> bool {
+    aborts_transaction(error) || is_stale(error)
+}
+
+impl Writes {
+    /// Executes the statements of a command that move documents to other shards, and what is left after them. `reply` is that of
+    /// the first attempt, in which they have failed.
+    pub(super) async fn write_with_moves(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        mut reply: WriteReply,
+    ) -> Result<WriteReply> {
+        while let Some(position) = reply.write_errors.iter().position(|(_, error)| moves_document(error)) {
+            cx.check(self.cluster.clock.monotonic())?;
+            let (at, _) = reply.write_errors.remove(position);
+            let operation = Operation::Write(command.part(&[at]));
+            match self.move_document(cx, &command.namespace, &operation, command.statement_id(at)).await {
+                Ok(OperationReply::Write(done)) => merge(&mut reply, done, &[at]),
+                Ok(other) => return Err(unexpected(&other)),
+                Err(error) if ends_command(&error) => return Err(error),
+                Err(error) => reply.write_errors.push((at, error)),
+            }
+            let rest: Vec<usize> = (at + 1..command.statements.len()).collect();
+            if command.ordered && reply.write_errors.is_empty() && !rest.is_empty() {
+                merge(&mut reply, self.execute_write(cx, command.part(&rest)).await?, &rest);
+            }
+        }
+        reply.write_errors.sort_by_key(|(at, _)| *at);
+        Ok(reply)
+    }
+
+    /// `findAndModify` of a document that moves to another shard.
+    pub(super) async fn find_and_modify_with_move(
+        &self,
+        cx: &OperationContext,
+        command: &FindAndModifyCommand,
+    ) -> Result<FindAndModifyReply> {
+        match self
+            .move_document(cx, &command.namespace, &Operation::FindAndModify(command.clone()), 0)
+            .await?
+        {
+            OperationReply::FindAndModify(reply) => Ok(reply),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Executes one statement that has failed because it moves a document.
+    async fn move_document(
+        &self,
+        cx: &OperationContext,
+        namespace: &Namespace,
+        operation: &Operation,
+        statement_id: i32,
+    ) -> Result<OperationReply> {
+        let cx = &OperationContext { is_first_attempt: false, ..cx.clone() };
+        loop {
+            cx.check(self.cluster.clock.monotonic())?;
+            let snapshot = self.transactions.snapshot_for_write(cx).await?;
+            // If another attempt at the statement is in the snapshot, this finds its outcome. A later one is a conflict. And the
+            // document may have changed, so that it stays.
+            let plain = self.execute(cx, namespace, false, None, operation.clone()).await;
+            if !error_of(&plain).is_some_and(moves_document) {
+                return plain;
+            }
+            if let Some(snapshot) = snapshot
+                && let Some(reply) = self
+                    .execute_as_transaction(cx, &snapshot, namespace, operation.clone(), statement_id)
+                    .await?
+            {
+                return Ok(reply);
+            }
+            self.transactions.pause_after_conflict().await;
+        }
+    }
+
+    fn execute_write<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        command: WriteCommand,
+    ) -> BoxFuture<'a, Result<WriteReply>> {
+        let namespace = command.namespace.clone();
+        Box::pin(async move {
+            match self.execute(cx, &namespace, false, None, Operation::Write(command)).await? {
+                OperationReply::Write(reply) => Ok(reply),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
+    /// Executes a statement that moves a document as a transaction. If it has failed, nothing is written. `None` if nothing is
+    /// written because of a conflict or a failover.
+    async fn execute_as_transaction(
+        &self,
+        cx: &OperationContext,
+        snapshot: &ReadTime,
+        namespace: &Namespace,
+        operation: Operation,
+        statement_id: i32,
+    ) -> Result<Option<OperationReply>> {
+        let own = self.transactions.own_transaction(cx, snapshot);
+        let writes = own.at.writes().expect("a transaction has writes");
+        let executed = async {
+            let reply = self.execute(&own, namespace, false, None, operation).await?;
+            self.insert_moved(&own, namespace).await?;
+            Ok(reply)
+        };
+        let reply = match executed.await {
+            Ok(reply) => reply,
+            Err(error) if is_transient(&error) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let outcome = match &reply {
+            OperationReply::Write(done) if !done.write_errors.is_empty() => return Ok(Some(reply)),
+            // In the snapshot, the statement moves nothing.
+            _ if writes.shards().len() < 2 => return Ok(None),
+            OperationReply::FindAndModify(done) => {
+                self.outcome_of_move(done.upserted.as_ref(), done.value.clone())?
+            }
+            OperationReply::Write(done) => {
+                self.outcome_of_move(done.upserted.first().map(|(_, id)| id), None)?
+            }
+            other => return Err(unexpected(other)),
+        };
+        match self.transactions.commit_for_command(cx, &own, vec![statement_id], outcome).await {
+            Ok(()) => Ok(Some(reply)),
+            Err(NotCommitted::Aborted(error)) if is_transient(&error) => Ok(None),
+            Err(NotCommitted::Aborted(error) | NotCommitted::Unknown(error)) => Err(error),
+        }
+    }
+
+    /// What a retry of a statement that has moved a document is answered with.
+    fn outcome_of_move(&self, upserted: Option<&Bson>, returned: Option<DocBuf>) -> Result<RetriedOutcome> {
+        let Some(id) = upserted else { return Ok(RetriedOutcome::Updated(returned)) };
+        if !self.cluster.has(Feature::MovedUpserts) {
+            let message = "An upsert whose document has another shard key than its filter needs all nodes to run this release: \
+                           upgrade the others first";
+            return Err(Error::new(Code::ILLEGAL_OPERATION, message));
+        }
+        Ok(RetriedOutcome::Upserted(DocBuf::encode(&doc! { "_id": id })?, returned))
+    }
+
+    /// Executes the statements of a transaction one by one, so that each finds the documents that earlier ones have moved.
+    pub(super) async fn run_with_moves(
+        &self,
+        sender: Sender<'_>,
+        destinations: Destinations<'_>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let Sender { cx, command, .. } = sender;
+        for at in destinations.positions {
+            let mut done = WriteReply::default();
+            sender.run_in_order(Destinations { positions: at..at + 1, ..destinations }, &mut done).await?;
+            match self.insert_moved(cx, &command.namespace).await {
+                Ok(()) => merge(reply, done, &[]),
+                Err(error) if ends_command(&error) => return Err(error),
+                Err(error) => reply.write_errors.push((at, error)),
+            }
+            if !reply.write_errors.is_empty() {
+                // The transaction is aborted.
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Inserts the documents that the last statement of a transaction has moved where they belong now.
+    pub(super) async fn insert_moved(&self, cx: &OperationContext, namespace: &Namespace) -> Result<()> {
+        let moved = cx.at.writes().map(|writes| writes.take_moved()).unwrap_or_default();
+        if moved.is_empty() {
+            return Ok(());
+        }
+        let statements = moved.into_iter().map(WriteStatement::Insert).collect();
+        let command = WriteCommand::new(namespace.clone(), statements);
+        // They were validated as updates, which a validator with the level `moderate` may allow.
+        let cx = OperationContext { bypasses_validator: true, keeps_sources: true, ..cx.clone() };
+        let reply = self.execute_write(&cx, command).await?;
+        reply.write_errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+    }
+}

@@ -1,0 +1,45 @@
+//! Merges the replies of shards to a write. Always holds: an error has the index of its statement in the client's command.
+
+use base::{Code, Error, Result};
+use cluster::command::{StatementCount, WriteReply};
+use cluster::peer::OperationReply;
+use cluster::retry::is_refusal;
+
+/// Adds the results of a run of statements, with their indexes in the client's command.
+pub(super) fn merge(reply: &mut WriteReply, part: WriteReply, run: &[usize]) {
+    let place = |at: usize| run.get(at).copied().unwrap_or(at);
+    let upserted = part.upserted.into_iter().map(|(at, id)| (place(at), id));
+    let write_errors = part.write_errors.into_iter().map(|(at, error)| (place(at), error));
+    reply.n += part.n;
+    reply.n_modified += part.n_modified;
+    reply.upserted.extend(upserted);
+    reply.write_errors.extend(write_errors);
+    reply.retried_statement_ids.extend(part.retried_statement_ids);
+    reply.counts.extend(part.counts.into_iter().map(|count| StatementCount { at: place(count.at), ..count }));
+}
+
+/// The error of an operation with one statement.
+pub(super) fn error_of(done: &Result<OperationReply>) -> Option<&Error> {
+    match done {
+        Ok(OperationReply::Write(reply)) => reply.write_errors.first().map(|(_, error)| error),
+        other => other.as_ref().err(),
+    }
+}
+
+/// If other shards have executed their parts, a refusal by one shard must not mean that nothing was done. A retry
+/// must stay in this collection.
+pub(super) fn not_as_refused(error: Error, reply: &WriteReply) -> Error {
+    match is_refusal(&error) && (reply.n > 0 || !reply.write_errors.is_empty()) {
+        true => Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message),
+        false => error,
+    }
+}
+
+/// Puts merged results in the order of their statements.
+pub(super) fn sort_results(reply: &mut WriteReply) {
+    reply.write_errors.sort_by_key(|(index, _)| *index);
+    reply.upserted.sort_by_key(|(index, _)| *index);
+    // Several shards may report the same statement as executed before.
+    reply.retried_statement_ids.sort_unstable();
+    reply.retried_statement_ids.dedup();
+}

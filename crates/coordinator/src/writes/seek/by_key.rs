@@ -1,0 +1,168 @@
+//! The first attempt at a single-document write by a unique key, which reaches only the shards that the key directory names
+//! (`docs/decisions/069-key-directory.md`).
+//!
+//! It has the lowest ballot, so the probes of any other attempt find its outcome or prevent it. Whatever does not go smoothly is left
+//! to such an attempt. Always holds: at any time, the lowest ballot can execute a statement in at most one shard. A shard
+//! in which it has missed refuses to search again.
+
+use base::{Code, Result};
+use cluster::OperationContext;
+use cluster::command::{Found, WriteStatement};
+use cluster::peer::{Attempt, Intent, Operation, OperationReply};
+use cluster::resolve::Place;
+use query::evaluate::Ballot;
+
+use super::fences::Moment;
+use super::{Seeker, Wanted, is_duplicate};
+use crate::locate::{self, Located};
+
+/// The right to the first attempt at a statement, and where its document may be.
+pub(super) struct Claim {
+    pub(super) located: Located,
+    began: Moment,
+}
+
+impl Seeker {
+    /// `None` if the statement names no unique key, if the directory has no answer, or if there may have been another attempt.
+    pub(super) async fn claim(
+        &self,
+        cx: &OperationContext,
+        places: &[Place],
+        wanted: &Wanted<'_>,
+    ) -> Option<Claim> {
+        let record = locate::eligible(&self.client, cx, places)?;
+        let intent = match cx.session.zip(cx.txn_number) {
+            _ if cx.at.writes().is_some() => Intent::Read,
+            Some((session, txn)) => Intent::Claim(Attempt {
+                session,
+                txn,
+                statements: (wanted.id, wanted.id),
+                router: self.cluster.boot,
+            }),
+            // Only this router repeats such a write.
+            None => cx.is_first_attempt.then_some(Intent::Read)?,
+        };
+        let target = wanted.target;
+        let filter = target.parse_filter(&target.parse_variables()).ok()?;
+        let keys = locate::keys_of(record, target, Some(&filter), places.len())?;
+        // An upsert with `$expr` must fail even if it matches. And a match is not the best one if another key has just moved.
+        if wanted.statement.may_insert() && filter.has_expression()
+            || target.sort.is_some() && keys.keys.len() > 1
+        {
+            return None;
+        }
+        let began = self.fences.now();
+        Some(Claim { located: Located::look_up(&self.client, cx, record, &keys, intent).await?, began })
+    }
+
+    /// `None` if all shards must be searched.
+    pub(super) async fn seek_by_key(
+        &self,
+        cx: &OperationContext,
+        claim: &Claim,
+        wanted: &Wanted<'_>,
+    ) -> Result<Option<OperationReply>> {
+        let (located, unsought) = (&claim.located, || Found { fence: None, key: None, upsert_id: None });
+        let mut missed = None;
+        match &located.places[..] {
+            [] => {}
+            [holder] => {
+                match self.send_first(cx, claim, holder, unsought(), without_upsert(wanted.operation)).await?
+                {
+                    Some(reply) if is_miss(&reply) => missed = Some(reply),
+                    done => return Ok(done),
+                }
+            }
+            holders => {
+                let search = wanted.search(Ballot::FIRST);
+                let round = self.search(cx, holders, &search).await?;
+                if round.executed.is_some() || round.outranked.is_some() {
+                    return Ok(None);
+                }
+                if let Some(best) = round.best {
+                    return self
+                        .send_first(cx, claim, &best.place, best.found, wanted.operation.clone())
+                        .await;
+                }
+                if located.is_hint() || !self.nothing_matches(cx, holders, &search).await? {
+                    return Ok(None);
+                }
+            }
+        }
+        if located.is_hint() || !located.confirm(&self.client, cx, 0).await {
+            return Ok(None);
+        }
+        if wanted.statement.may_insert() {
+            return self.upsert_first(cx, claim, wanted).await;
+        }
+        match missed {
+            Some(reply) => Ok(Some(reply)),
+            // The statement may be invalid.
+            None => {
+                self.send_first(cx, claim, &located.any_place(), unsought(), wanted.operation.clone()).await
+            }
+        }
+    }
+
+    async fn upsert_first(
+        &self,
+        cx: &OperationContext,
+        claim: &Claim,
+        wanted: &Wanted<'_>,
+    ) -> Result<Option<OperationReply>> {
+        // The document of the upsert is evaluated here, which may take long.
+        self.cluster.offload(cx).await;
+        let Some((target, id)) = self.upsert_place(cx, wanted.record, wanted.statement)? else {
+            return Ok(None);
+        };
+        let found = Found { fence: None, key: None, upsert_id: Some(id) };
+        match self.send_first(cx, claim, &target, found, wanted.operation.clone()).await.transpose() {
+            // Another upsert may have inserted a matching document since the lookup.
+            Some(done) if cx.at.writes().is_none() && is_duplicate(&done) => Ok(None),
+            done => done.transpose(),
+        }
+    }
+
+    /// Sends the write with the lowest ballot. `None` if the shard refuses that, or the document has changed.
+    async fn send_first(
+        &self,
+        cx: &OperationContext,
+        claim: &Claim,
+        place: &Place,
+        found: Found,
+        operation: Operation,
+    ) -> Result<Option<OperationReply>> {
+        let found = match (cx.at.writes(), self.fences.first(claim.began, place.shard)) {
+            // A transaction needs no ballot.
+            (Some(_), _) => (found.key.is_some() || found.upsert_id.is_some()).then_some(found),
+            (None, None) => return Ok(None),
+            (None, fence) => Some(Found { fence, ..found }),
+        };
+        let here = OperationContext { found: found.map(Box::new), ..cx.clone() };
+        match self.client.attempt(&here, place, operation).await {
+            Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => Ok(None),
+            done => done.map(Some),
+        }
+    }
+}
+
+fn without_upsert(operation: &Operation) -> Operation {
+    let mut operation = operation.clone();
+    let statement = match &mut operation {
+        Operation::Write(command) => command.statements.first_mut(),
+        Operation::FindAndModify(command) => Some(&mut command.statement),
+        _ => None,
+    };
+    if let Some(WriteStatement::Update(update)) = statement {
+        update.upsert = false;
+    }
+    operation
+}
+
+fn is_miss(reply: &OperationReply) -> bool {
+    match reply {
+        OperationReply::Write(reply) => reply.n == 0 && reply.write_errors.is_empty(),
+        OperationReply::FindAndModify(reply) => reply.n == 0,
+        _ => false,
+    }
+}

@@ -1,0 +1,335 @@
+//! Single-document writes whose filter does not determine the shard.
+//!
+//! The coordinator asks each shard for its best match and for permission to execute the statement
+//! (`query::evaluate::probe`). Then it sends the statement to the shard with the best match, which rechecks the
+//! document. Always holds: of all attempts at a statement, at most one is executed, in one shard. That shard
+//! recognises later attempts and returns the recorded result.
+//!
+//! The shards answer at different times, so all of them can miss a document that is moving. If documents can move, only a
+//! snapshot tells that nothing matches.
+//!
+//! The first attempt at a write by a unique key asks fewer shards (`by_key`).
+
+pub(super) mod batch;
+mod by_key;
+mod fences;
+mod joint;
+mod line;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base::versions::Feature;
+use base::{Code, Result, ShardId};
+use bson::Bson;
+use catalog::CollectionRecord;
+use futures::FutureExt;
+use query::evaluate::{Ballot, Fence};
+
+use self::fences::{KnownFences, Moment};
+
+pub(super) use self::line::line_of_seek;
+use super::reply::{error_of, merge};
+use crate::transactions::Transactions;
+use cluster::Cluster;
+use cluster::OperationContext;
+use cluster::command::{Found, ReadSpec, SeekCommand, SeekReply, WriteCommand, WriteReply, WriteStatement};
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::{Place, place_of, shard_key};
+use cluster::retry::aborts_transaction;
+use shard::client::{ShardClient, unexpected};
+
+/// A document that several clients want is usually won within this many attempts.
+const ATTEMPTS_WITHOUT_PAUSE: usize = 8;
+/// Each further attempt begins with one more pause, up to this number.
+const PAUSES_MAX: usize = 16;
+
+/// The best match so far: its sort key and document key, and its shard.
+struct Best {
+    rank: (bytes::Bytes, bytes::Bytes),
+    place: Place,
+    found: Found,
+}
+
+/// A statement whose document is sought.
+struct Wanted<'a> {
+    record: &'a Arc<CollectionRecord>,
+    id: i32,
+    statement: &'a WriteStatement,
+    target: &'a ReadSpec,
+    /// The command with only this statement.
+    operation: &'a Operation,
+}
+
+impl Wanted<'_> {
+    fn search(&self, ballot: Ballot) -> Operation {
+        Operation::Seek(SeekCommand {
+            namespace: self.record.namespace.clone(),
+            target: self.target.clone(),
+            statement_id: self.id,
+            ballot,
+        })
+    }
+}
+
+/// The replies of some shards to a search.
+#[derive(Default)]
+struct Round {
+    best: Option<Best>,
+    /// A shard in which an earlier attempt was executed.
+    executed: Option<Place>,
+    outranked: Option<Ballot>,
+    fences: BTreeMap<ShardId, Fence>,
+}
+
+/// Finds the shard that has the document of a statement, and executes it there.
+pub(super) struct Seeker {
+    cluster: Arc<Cluster>,
+    client: Arc<ShardClient>,
+    transactions: Arc<Transactions>,
+    fences: KnownFences,
+    /// The highest ballot round that this node has used.
+    ballots: AtomicU64,
+}
+
+impl Seeker {
+    pub(super) fn new(
+        cluster: &Arc<Cluster>,
+        client: &Arc<ShardClient>,
+        transactions: &Arc<Transactions>,
+    ) -> Seeker {
+        Seeker {
+            cluster: Arc::clone(cluster),
+            client: Arc::clone(client),
+            transactions: Arc::clone(transactions),
+            fences: KnownFences::default(),
+            ballots: AtomicU64::new(0),
+        }
+    }
+
+    /// `update` or `delete` of one document.
+    pub(super) async fn seek_statement(
+        &self,
+        cx: &OperationContext,
+        command: &WriteCommand,
+        at: usize,
+        places: Vec<Place>,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        let alone = command.part(&[at]);
+        let statement = alone.statements.first().expect("a statement of the command").clone();
+        let statement = (command.statement_id(at), &statement);
+        match self.seek(cx, places, statement, &Operation::Write(alone)).await? {
+            OperationReply::Write(part) => {
+                merge(reply, part, &[at]);
+                Ok(())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Searches all shards and executes the operation in one of them. Repeats this until it succeeds.
+    pub(super) async fn seek(
+        &self,
+        cx: &OperationContext,
+        places: Vec<Place>,
+        (statement_id, statement): (i32, &WriteStatement),
+        operation: &Operation,
+    ) -> Result<OperationReply> {
+        let record = &places.first().expect("a collection has a shard").record;
+        let target = statement.target().expect("the document of an insert determines its shard");
+        let wanted = Wanted { record, id: statement_id, statement, target, operation };
+        let claim = self.claim(cx, &places, &wanted).await;
+        if let Some(claim) = &claim
+            && let Some(reply) = self.seek_by_key(cx, claim, &wanted).boxed().await?
+        {
+            return Ok(reply);
+        }
+        let seek = |ballot| wanted.search(ballot);
+        let mut ballot = self.next_ballot(None);
+        let mut may_lose_upsert = cx.at.writes().is_none();
+        let mut attempts = 0;
+        loop {
+            self.begin_attempt(cx, &mut attempts).await?;
+            let began = self.fences.now();
+            let Round { best, executed, outranked, fences } = self.search(cx, &places, &seek(ballot)).await?;
+            let counts = self.round_counts(cx, began, &fences);
+            if let Some(place) = executed {
+                // This shard recognises the retry and returns the recorded result.
+                return self.client.attempt(cx, &place, operation.clone()).await;
+            }
+            if let Some(higher) = outranked {
+                ballot = self.next_ballot(Some(higher));
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if !counts || best.is_none() && !self.nothing_matches(cx, &places, &seek(ballot)).boxed().await? {
+                ballot = self.next_ballot(Some(ballot));
+                continue;
+            }
+            let (place, found) = match best {
+                Some(Best { place, found, .. }) => (place, found),
+                None => {
+                    // The document of the upsert is evaluated here, which may take long.
+                    self.cluster.offload(cx).await;
+                    let (place, upsert_id) = match self.upsert_place(cx, record, statement)? {
+                        Some((place, id)) => (place, Some(id)),
+                        // Nothing matches, so any shard can reply.
+                        None => (places.first().cloned().expect("a collection has a shard"), None),
+                    };
+                    let fence = fences.get(&place.shard).copied();
+                    (place, Found { fence, key: None, upsert_id })
+                }
+            };
+            let inserts = found.key.is_none();
+            if let Some(claim) = claim.as_ref().filter(|_| !inserts || statement.may_insert()) {
+                claim.located.note_found(&self.client, &place);
+            }
+            let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
+            match self.client.attempt(&here, &place, operation.clone()).await {
+                Err(error) if error.code == Code::WRITE_CONFLICT && cx.at.writes().is_none() => {
+                    self.note_conflict(record, target);
+                    ballot = self.next_ballot(Some(ballot))
+                }
+                // Another upsert may have inserted a matching document into another shard since the search.
+                done if inserts && may_lose_upsert && is_duplicate(&done) => may_lose_upsert = false,
+                done => return done,
+            }
+        }
+    }
+
+    /// Asks shards for their best match, and for permission.
+    async fn search(&self, cx: &OperationContext, places: &[Place], seek: &Operation) -> Result<Round> {
+        let mut round = Round::default();
+        for (place, reply) in self.ask_shards(cx, places, seek).boxed().await? {
+            let (fence, found) = match reply {
+                OperationReply::Seek(SeekReply::Executed) => {
+                    round.executed = Some(place);
+                    continue;
+                }
+                OperationReply::Seek(SeekReply::Outranked(higher)) => {
+                    round.outranked = round.outranked.max(Some(higher));
+                    continue;
+                }
+                OperationReply::Seek(SeekReply::Fenced { fence, found }) => (Some(fence), found),
+                OperationReply::Seek(SeekReply::Found(found)) => (None, found),
+                other => return Err(unexpected(&other)),
+            };
+            round.fences.extend(fence.map(|fence| (place.shard, fence)));
+            let Some((sort_key, key)) = found else { continue };
+            let rank = (sort_key, key.clone());
+            if round.best.as_ref().is_none_or(|best| rank < best.rank) {
+                let found = Found { fence, key: Some(key), upsert_id: None };
+                round.best = Some(Best { rank, place, found });
+            }
+        }
+        Ok(round)
+    }
+
+    /// Notes the fences of a round of probes. Returns false if a shard may have lost the ballot of another router during the round.
+    fn round_counts(&self, cx: &OperationContext, began: Moment, fences: &BTreeMap<ShardId, Fence>) -> bool {
+        self.fences.learn(began, fences) || cx.txn_number.is_none()
+    }
+
+    /// Counts an attempt, and pauses if several have failed. Two routers with the same command would otherwise outrank each other for
+    /// as long as they keep in step.
+    async fn begin_attempt(&self, cx: &OperationContext, attempts: &mut usize) -> Result<()> {
+        *attempts += 1;
+        for _ in 0..attempts.saturating_sub(ATTEMPTS_WITHOUT_PAUSE).min(PAUSES_MAX) {
+            self.transactions.pause_after_conflict().await;
+        }
+        cx.check(self.cluster.clock.monotonic())
+    }
+
+    /// Confirms that a search has not missed a moving document. False if it has, or if there is no snapshot right now.
+    async fn nothing_matches(
+        &self,
+        cx: &OperationContext,
+        places: &[Place],
+        seek: &Operation,
+    ) -> Result<bool> {
+        let may_move = places.first().is_some_and(|place| place.record.shard_key != ["_id"])
+            && self.cluster.has(Feature::SnapshotReads);
+        if !may_move || cx.at.writes().is_some() {
+            return Ok(true);
+        }
+        if let Some(snapshot) = self.transactions.snapshot_for_write(cx).await? {
+            let is_none =
+                |reply: &OperationReply| matches!(reply, OperationReply::Seek(SeekReply::Found(None)));
+            match self
+                .client
+                .ask_all(&self.transactions.own_transaction(cx, &snapshot), places.to_vec(), seek)
+                .await
+            {
+                Ok(replies) => return Ok(replies.iter().all(is_none)),
+                Err(error) if aborts_transaction(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.transactions.pause_after_conflict().await;
+        Ok(false)
+    }
+
+    /// Inserts the document of an upsert after a multi-document update has matched nothing. `alone` is the command
+    /// with only this statement, the one at `at`.
+    pub(super) async fn upsert_somewhere(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        alone: WriteCommand,
+        at: usize,
+        reply: &mut WriteReply,
+    ) -> Result<()> {
+        self.cluster.offload(cx).await;
+        let statement = alone.statements.first().expect("the statement that upserts");
+        let Some((place, id)) = self.upsert_place(cx, record, statement)? else { return Ok(()) };
+        let found = Found { fence: None, key: None, upsert_id: Some(id) };
+        let here = OperationContext { found: Some(Box::new(found)), ..cx.clone() };
+        match self.client.attempt(&here, &place, Operation::Write(alone)).await? {
+            OperationReply::Write(part) => {
+                merge(reply, part, &[at]);
+                Ok(())
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The shard and the `_id` of the document that a statement inserts if nothing matches. `None` if it inserts
+    /// nothing.
+    fn upsert_place(
+        &self,
+        cx: &OperationContext,
+        record: &Arc<CollectionRecord>,
+        statement: &WriteStatement,
+    ) -> Result<Option<(Place, Bson)>> {
+        let WriteStatement::Update(statement) = statement else { return Ok(None) };
+        if !statement.upsert {
+            return Ok(None);
+        }
+        let context = self.cluster.eval_context(cx, statement.target.parse_variables());
+        let filter = statement.target.parse_filter(&context.variables)?;
+        let update = statement.parse_update(&context.variables)?;
+        let id = self.cluster.upsert_id(statement);
+        let document = update.upsert_document(&filter, id.clone(), &context)?;
+        let hash = shard_key(record).hash(document.as_doc())?;
+        Ok(Some((place_of(record, hash), id)))
+    }
+
+    /// A ballot that is higher than all earlier ones of this router, and higher than `higher`.
+    fn next_ballot(&self, higher: Option<Ballot>) -> Ballot {
+        let now = u64::try_from(self.cluster.clock.now().millis()).unwrap_or_default();
+        let above = higher.map_or(0, |higher| higher.round + 1);
+        let last = self.ballots.fetch_max(now.max(above), Ordering::Relaxed);
+        let round = match last < now.max(above) {
+            true => now.max(above),
+            false => self.ballots.fetch_add(1, Ordering::Relaxed) + 1,
+        };
+        Ballot { round, boot: self.cluster.boot }
+    }
+}
+
+/// Whether the only statement of an operation has failed because of a unique index.
+fn is_duplicate(done: &Result<OperationReply>) -> bool {
+    error_of(done).is_some_and(|error| error.code == Code::DUPLICATE_KEY)
+}

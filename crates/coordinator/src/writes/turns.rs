@@ -1,0 +1,159 @@
+//! Writes to several shards that want the same documents take turns (`docs/decisions/073-ordered-runs-and-queues.md`).
+//!
+//! Of the workers of a queue that search at once, all choose the same document and only one gets it. Runs that overlap may all fail.
+//! While their line is open (`shard_service::contention`), routers send such writes to the node that leads the collection's first shard.
+//! It coordinates one at a time.
+//!
+//! Always holds: an attempt in a turn is an ordinary attempt with the identity of its write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{Code, Error, Interrupt, LogIndex, Result};
+use catalog::{CollectionRecord, CollectionState};
+use cluster::OperationContext;
+use cluster::context::offload;
+use cluster::leadership::not_here;
+use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
+use cluster::resolve::{Place, place_of};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use shard::writes::contention::{Line, LineName};
+
+use super::Writes;
+use super::route::{Schedule, WriteRoute};
+use super::seek::line_of_seek;
+
+/// After this time, the next write begins although the previous one has not ended. That may wait for a lock or an election.
+const TURN_MAX: Duration = Duration::from_millis(500);
+/// After this time, a write begins without its turn.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+impl Writes {
+    /// The line that a write outside of transactions belongs to.
+    pub(super) fn line_name(&self, record: &Arc<CollectionRecord>, write: &Operation) -> Option<LineName> {
+        let statement =
+            match WriteRoute::choose(record, write, false, |feature| self.cluster.has(feature)).ok()? {
+                WriteRoute::Whole(_) => return None,
+                WriteRoute::Divided(Schedule::Runs, _) => return Some(LineName::Runs(record.id)),
+                WriteRoute::Divided(_, destinations) => match &destinations.command.statements[..] {
+                    [only] if !only.is_multi() => only,
+                    _ => return None,
+                },
+                WriteRoute::Seek(statement, _) => statement,
+            };
+        line_of_seek(record, statement.target()?)
+    }
+
+    /// One attempt at a write whose line is open.
+    pub(super) fn attempt_in_line<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        record: &'a Arc<CollectionRecord>,
+        write: Operation,
+        line: Line,
+    ) -> BoxFuture<'a, Result<OperationReply>> {
+        Box::pin(async move {
+            let first = place_of(record, 0);
+            match self.client.primary_node(first.placement(), self.cluster.host.shard(first.shard).as_ref()) {
+                Some(node) if node != self.cluster.node && self.cluster.has(Feature::WriteTurns) => {
+                    self.client.ask_in_turn(cx, node, &first, write).await
+                }
+                _ => self.take_turn(cx, record, write, line).await,
+            }
+        })
+    }
+
+    fn take_turn<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        record: &'a Arc<CollectionRecord>,
+        write: Operation,
+        line: Line,
+    ) -> BoxFuture<'a, Result<OperationReply>> {
+        Box::pin(async move {
+            let turn = tokio::select! {
+                biased;
+                turn = tokio::time::timeout(WAIT_MAX, line.lock()) => turn,
+                reason = self.client.cancelled(cx) => return Err(reason.error()),
+            };
+            let mut attempt = self.attempt(cx, record, write).boxed();
+            if let Ok(done) = tokio::time::timeout(TURN_MAX, &mut attempt).await {
+                return done;
+            }
+            drop(turn);
+            attempt.await
+        })
+    }
+
+    /// Coordinates an attempt for another router.
+    pub async fn serve_in_turn(
+        self: &Arc<Self>,
+        request: RemoteOperation,
+        interrupt: Interrupt,
+    ) -> Result<Executed, PeerFailure> {
+        let catalog = self.cluster.catalog_copy();
+        let place = catalog
+            .placement(request.shard)
+            .map(|(record, placement)| Place::of_placement(record, placement));
+        let is_write = matches!(request.operation, Operation::Write(_) | Operation::FindAndModify(_));
+        let is_current = |place: &Place| {
+            place.record.state == CollectionState::Active && place.revision() == request.revision
+        };
+        let record = place
+            .filter(|place| is_write && is_current(place))
+            .ok_or_else(|| not_here(request.shard))?
+            .record;
+        let cx = OperationContext {
+            deadline: request
+                .timeout_ms
+                .map(|left| self.cluster.clock.monotonic() + Duration::from_millis(left)),
+            interrupt: interrupt.clone(),
+            session: request.session,
+            connection: request.connection,
+            txn_number: request.txn_number,
+            identity: Some(request.identity),
+            bypasses_validator: request.bypasses_validator,
+            ..OperationContext::default()
+        };
+        let (writes, write) = (Arc::clone(self), request.operation);
+        let serve = |offload| async move {
+            let (cx, Writes { cluster, shards, .. }) = (OperationContext { offload, ..cx }, &*writes);
+            request.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
+            if write.has_regex() {
+                cluster.offload(&cx).await;
+            }
+            let line = writes
+                .line_name(&record, &write)
+                .map(|name| shards.writer.contention.open(&cluster.clock, name));
+            let reply = writes.take_turn(&cx, &record, write, line.unwrap_or_default()).await?;
+            shards.check_nesting(&reply)?;
+            let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
+            Ok(Executed {
+                reply,
+                applied: LogIndex(0),
+                written: None,
+                lock_wait_us: cx.offload.lock_wait_us(),
+                plans,
+                event_time,
+            })
+        };
+        match offload::run(|task| self.cluster.spawn_query(task), interrupt, serve).await {
+            Some(served) => {
+                served.map_err(|error| PeerFailure::Refused { error: for_sender(error), primary: None })
+            }
+            None => Err(PeerFailure::Lost("the request panicked on the node".to_owned())),
+        }
+    }
+}
+
+/// If this node stops, the sender tries again without it.
+fn for_sender(error: Error) -> Error {
+    match error.code {
+        Code::SHUTDOWN_IN_PROGRESS | Code::INTERRUPTED_AT_SHUTDOWN => {
+            Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message)
+        }
+        _ => error,
+    }
+}

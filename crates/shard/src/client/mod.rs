@@ -1,0 +1,561 @@
+//! Sends operations to the primaries of their shards.
+//!
+//! The coordinator and the controller use it for shards on any node, and retry failed attempts themselves. Always
+//! holds:
+//! - Each attempt at a write has the same identity.
+//! - A shard's reply comes from a node that led the shard when it replied, unless the read preference allows a
+//!   secondary.
+
+mod needed;
+mod read_leases;
+mod read_preference;
+pub mod settle;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{Code, Error, InterruptReason, LogIndex, MonoTime, NodeId, Result, ShardId};
+use catalog::{Catalog, ShardPlacement};
+use cluster::catalog::unanswered;
+use cluster::command::{CursorId, ReadMode};
+use cluster::peer::{
+    Executed, Operation, OperationReply, PeerFailure, PeerReply, PeerRequest, RemoteOperation,
+};
+use cluster::resolve::{Place, name_of};
+use cluster::retry::graver;
+use cluster::{Cluster, OperationContext, ShardHandle};
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+
+use crate::other_shards::OtherShards;
+use crate::service::ShardService;
+
+/// For how long a node that did not answer is the last choice when the node of a primary is unknown.
+const SILENCE_REMEMBERED: Duration = Duration::from_secs(2);
+
+/// See the module's comment.
+pub struct ShardClient {
+    cluster: Arc<Cluster>,
+    shards: Arc<ShardService>,
+    /// The nodes of primaries, according to other nodes. Only for shards without a replica on this node.
+    primaries: Mutex<BTreeMap<ShardId, NodeId>>,
+    /// When each node last did not answer.
+    silent: Mutex<BTreeMap<NodeId, MonoTime>>,
+    /// The highest index that a replica of each shard had applied when it replied. Reads through this client never go
+    /// back behind it.
+    seen: Mutex<BTreeMap<ShardId, LogIndex>>,
+    lease_demand: Arc<read_leases::LeaseDemand>,
+}
+
+impl ShardClient {
+    /// A client without any knowledge of other nodes, and this node's service.
+    pub fn new(cluster: &Arc<Cluster>) -> Arc<ShardClient> {
+        Arc::new_cyclic(|client: &Weak<ShardClient>| ShardClient {
+            cluster: Arc::clone(cluster),
+            shards: Arc::new(ShardService::new(cluster, &(client.clone() as _))),
+            primaries: Mutex::default(),
+            silent: Mutex::default(),
+            seen: Mutex::default(),
+            lease_demand: Arc::default(),
+        })
+    }
+
+    /// This node's view of the cluster.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// The service of this node's own replicas.
+    pub fn service(&self) -> &Arc<ShardService> {
+        &self.shards
+    }
+
+    /// The last known node of a shard's primary. Only for shards without a replica on this node.
+    pub fn known_primary(&self, shard: ShardId) -> Option<NodeId> {
+        self.primaries.lock().get(&shard).copied()
+    }
+
+    /// The name of the node of a shard's primary, as far as this node knows. Otherwise the node of the first replica,
+    /// which is the preferred primary.
+    pub fn likely_primary(&self, catalog: &Catalog, placement: &ShardPlacement) -> String {
+        let here = self.cluster.host.shard(placement.shard).and_then(|replica| replica.leader_node());
+        let heard = || self.known_primary(placement.shard);
+        let first = || placement.replicas.first().map(|replica| replica.node);
+        here.or_else(heard).or_else(first).map_or_else(String::new, |node| name_of(catalog, node))
+    }
+
+    /// Forgets the node of a shard's primary, because the primary is no longer there.
+    pub fn forget_primary(&self, shard: ShardId) {
+        self.primaries.lock().remove(&shard);
+    }
+
+    /// Forgets what is known of shards that were dropped.
+    pub fn forget_dropped(&self) {
+        let catalog = self.cluster.catalog_copy();
+        // This node's copy of the catalog may not have a new shard yet.
+        let exists = |shard: ShardId| catalog.placement(shard).is_some() || !catalog.knew_shard(shard);
+        self.primaries.lock().retain(|shard, _| exists(*shard));
+        self.seen.lock().retain(|shard, _| exists(*shard));
+        self.lease_demand.forget_dropped(&catalog);
+    }
+
+    /// Executes an operation on the shard's primary, or on a replica that the read preference allows. Does not retry.
+    pub async fn attempt(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        operation: Operation,
+    ) -> Result<OperationReply> {
+        let asked = Asked { place: place.clone(), node: None, operation };
+        self.attempt_one(cx, asked).await.map(|(_, reply)| reply)
+    }
+
+    /// Like [`ShardClient::attempt`]. Also returns the node that replied.
+    pub(crate) async fn attempt_one(
+        &self,
+        cx: &OperationContext,
+        asked: Asked,
+    ) -> Result<(NodeId, OperationReply)> {
+        let Asked { place, node, operation } = asked;
+        if place.placement().replicas.is_empty() && self.cluster.catalog_copy().cluster().is_read_only {
+            let message = format!(
+                "This read-only node has no copy of shard {} of {}. Read the directory of another node.",
+                place.shard, place.record.namespace
+            );
+            return Err(Error::new(Code::SHARD_NOT_FOUND, message));
+        }
+        if node.is_none() && cx.reads.mode != ReadMode::Primary {
+            return self.read_by_preference(cx, &place, operation).await;
+        }
+        let node = node.or_else(|| self.snapshot_node(cx, &place, &operation));
+        let here = self.cluster.host.shard(place.shard);
+        let node = match node.or_else(|| self.primary_node(place.placement(), here.as_ref())) {
+            Some(node) => node,
+            // An election is in progress, and this replica learns its result.
+            None => self.await_primary(cx, here.as_ref().ok_or_else(|| no_primary(place.shard))?).await?,
+        };
+        if node == self.cluster.node {
+            let reply = self.shards.execute(cx, Some(&place), operation).await?;
+            return Ok((node, reply));
+        }
+        let request = self.routed_operation(cx, &place, operation);
+        match self.ask(cx, node, here.as_ref(), request).await {
+            Ok(reply) => {
+                self.note_answer(place.shard, node, here.is_some());
+                Ok((node, reply))
+            }
+            Err(failure) => {
+                self.note_failure(place.shard, node, &failure);
+                Err(unanswered(failure))
+            }
+        }
+    }
+
+    /// Executes operations on several shards concurrently, with one call for each node. The replies are in the order
+    /// of the operations. Adds the number of calls to `calls`.
+    pub async fn attempt_all(
+        &self,
+        cx: &OperationContext,
+        mut asked: Vec<Asked>,
+        calls: &mut u64,
+    ) -> Vec<Result<(NodeId, OperationReply)>> {
+        if asked.len() == 1
+            && let Some(only) = asked.pop()
+        {
+            *calls += 1;
+            return vec![Box::pin(self.attempt_one(cx, only)).await];
+        }
+        let mut by_node: BTreeMap<NodeId, Vec<(usize, Asked)>> = BTreeMap::new();
+        let mut single = Vec::new();
+        let count = asked.len();
+        for (at, one) in asked.into_iter().enumerate() {
+            match self.other_node(cx, &one) {
+                Some(node) => by_node.entry(node).or_default().push((at, one)),
+                None => single.push((at, one)),
+            }
+        }
+        // All operations on this node count as one call.
+        let calls_for_singles =
+            if cx.reads.mode == ReadMode::Primary { single.len().min(1) } else { single.len() };
+        *calls += (by_node.len() + calls_for_singles) as u64;
+        let singles =
+            single.into_iter().map(|(at, one)| async move { vec![(at, self.attempt_one(cx, one).await)] });
+        let together = by_node.into_iter().map(|(node, many)| self.attempt_on(cx, node, many));
+        // The calls are queued before this node does its own part.
+        let (together, singles) = futures::join!(join_all(together), join_all(singles));
+        let mut answers: Vec<_> = singles.into_iter().chain(together).flatten().collect();
+        answers.sort_by_key(|(at, _)| *at);
+        assert_eq!(answers.len(), count, "every operation has a reply");
+        answers.into_iter().map(|(_, answer)| answer).collect()
+    }
+
+    /// This node, if the operation is a transaction's read that its secondary can serve.
+    fn snapshot_node(&self, cx: &OperationContext, place: &Place, operation: &Operation) -> Option<NodeId> {
+        (operation.is_query() && self.cluster.has_snapshot_here(cx, place)).then_some(self.cluster.node)
+    }
+
+    /// The node that an operation goes to, if that is certainly another node.
+    fn other_node(&self, cx: &OperationContext, asked: &Asked) -> Option<NodeId> {
+        let by_role = || match cx.reads.mode {
+            ReadMode::Primary => {
+                let here = self.cluster.host.shard(asked.place.shard);
+                self.primary_node(asked.place.placement(), here.as_ref())
+            }
+            _ => None,
+        };
+        asked
+            .node
+            .or_else(|| self.snapshot_node(cx, &asked.place, &asked.operation))
+            .or_else(by_role)
+            .filter(|node| *node != self.cluster.node)
+    }
+
+    /// Executes operations on another node in one call.
+    async fn attempt_on(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        many: Vec<(usize, Asked)>,
+    ) -> Vec<(usize, Result<(NodeId, OperationReply)>)> {
+        let shards: Vec<(usize, ShardId)> = many.iter().map(|(at, asked)| (*at, asked.place.shard)).collect();
+        let here = shards.first().and_then(|(_, shard)| self.cluster.host.shard(*shard));
+        let requests: Vec<RemoteOperation> = many
+            .into_iter()
+            .map(|(_, asked)| self.routed_operation(cx, &asked.place, asked.operation))
+            .collect();
+        let answers = self.ask_many(cx, node, here.as_ref(), requests).await;
+        let note = |((at, shard), answer): ((usize, ShardId), Result<OperationReply, PeerFailure>)| {
+            let answer = answer.map_err(|failure| {
+                self.note_failure(shard, node, &failure);
+                unanswered(failure)
+            });
+            if answer.is_ok() {
+                self.note_answer(shard, node, self.cluster.host.shard(shard).is_some());
+            }
+            (at, answer.map(|reply| (node, reply)))
+        };
+        shards.into_iter().zip(answers).map(note).collect()
+    }
+
+    /// An operation in the form in which it is sent to another node, with the revision by which it was routed.
+    pub(crate) fn routed_operation(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        operation: Operation,
+    ) -> RemoteOperation {
+        let revision = place.revision();
+        let written = cx.at.writes().map(|writes| needed::written(&self.cluster, writes, place, &operation));
+        RemoteOperation { revision, written, ..self.remote_operation(cx, place.shard, operation) }
+    }
+
+    /// The same for an operation that the collection's revision does not matter to.
+    pub(crate) fn remote_operation(
+        &self,
+        cx: &OperationContext,
+        shard: ShardId,
+        operation: Operation,
+    ) -> RemoteOperation {
+        RemoteOperation {
+            shard,
+            timeout_ms: cx.deadline.map(|_| self.cluster.time_left_ms(cx)),
+            session: cx.session,
+            txn_number: cx.txn_number,
+            identity: cx.identity.unwrap_or_else(|| self.cluster.next_request()),
+            connection: cx.connection,
+            found: cx.found.as_deref().cloned(),
+            behind: None,
+            operation,
+            revision: None,
+            bypasses_validator: cx.bypasses_validator,
+            at: cx.at.chosen().map(|at| at.as_ref().clone()),
+            written: None,
+            lock_wait_us: cx.offload.lock_wait_us(),
+            cutoff: cx.reads.cutoff.time().filter(|_| self.cluster.has(Feature::ReadCutoffs)),
+        }
+    }
+
+    /// The node where a shard's primary should be. This node's replica knows it, or other nodes have reported it.
+    /// Otherwise it is a random node that has a replica.
+    pub fn primary_node(&self, placement: &ShardPlacement, here: Option<&ShardHandle>) -> Option<NodeId> {
+        if let Some(replica) = here {
+            return replica.leader_node();
+        }
+        if let Some(known) = self.primaries.lock().get(&placement.shard) {
+            return Some(*known);
+        }
+        let others =
+            placement.members().map(|replica| replica.node).filter(|node| *node != self.cluster.node);
+        let others: Vec<NodeId> = self.responsive(others.collect());
+        let chosen = usize::try_from(self.cluster.entropy.below(others.len().max(1) as u64)).unwrap_or(0);
+        others.get(chosen).copied()
+    }
+
+    async fn await_primary(&self, cx: &OperationContext, replica: &ShardHandle) -> Result<NodeId> {
+        let wait = Duration::from_millis(self.cluster.time_left_ms(cx).min(1_000));
+        // Without a result, the next attempt looks for the primary again.
+        let _ = tokio::time::timeout(wait, replica.leader_changed(None)).await;
+        replica.leader_node().ok_or_else(|| no_primary(replica.shard()))
+    }
+
+    /// Sends an operation to `node`. Stops waiting if this node's replica learns of another primary, because the old
+    /// one may never reply.
+    pub async fn ask(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        here: Option<&ShardHandle>,
+        request: RemoteOperation,
+    ) -> Result<OperationReply, PeerFailure> {
+        let shard = request.shard;
+        match self.call(cx, node, here, PeerRequest::Operation(Box::new(request))).await? {
+            PeerReply::Operation(executed) => self.noted(cx, shard, *executed),
+            other => Err(unexpected_reply(node, &other)),
+        }
+    }
+
+    /// Lets `node`, which leads this shard, coordinate an attempt at a write to its collection.
+    pub async fn ask_in_turn(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        place: &Place,
+        write: Operation,
+    ) -> Result<OperationReply> {
+        let request = PeerRequest::InTurn(Box::new(self.routed_operation(cx, place, write)));
+        let answer = match self.call(cx, node, self.cluster.host.shard(place.shard).as_ref(), request).await {
+            Ok(PeerReply::Operation(executed)) => self.noted(cx, place.shard, *executed),
+            Ok(other) => Err(unexpected_reply(node, &other)),
+            Err(failure) => Err(failure),
+        };
+        answer.inspect_err(|failure| self.note_failure(place.shard, node, failure)).map_err(unanswered)
+    }
+
+    /// Sends several operations to `node` in one call. `here` is this node's replica of the first one's shard.
+    async fn ask_many(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        here: Option<&ShardHandle>,
+        requests: Vec<RemoteOperation>,
+    ) -> Vec<Result<OperationReply, PeerFailure>> {
+        let shards: Vec<ShardId> = requests.iter().map(|request| request.shard).collect();
+        let failure = match self.call(cx, node, here, PeerRequest::Operations(requests)).await {
+            Ok(PeerReply::Operations(answers)) if answers.len() == shards.len() => {
+                let note = |(shard, answer): (&ShardId, Result<Executed, PeerFailure>)| {
+                    answer.and_then(|executed| self.noted(cx, *shard, executed))
+                };
+                return shards.iter().zip(answers).map(note).collect();
+            }
+            Ok(other) => unexpected_reply(node, &other),
+            Err(failure) => failure,
+        };
+        shards.iter().map(|_| Err(failure.clone())).collect()
+    }
+
+    /// Waits for a reply until the other node is lost, the primary changes, or the operation is cancelled.
+    async fn call(
+        &self,
+        cx: &OperationContext,
+        node: NodeId,
+        here: Option<&ShardHandle>,
+        request: PeerRequest,
+    ) -> Result<PeerReply, PeerFailure> {
+        let waited =
+            may_wait_for_locks(&request).then(|| (cx.offload.lock_wait(), self.cluster.clock.monotonic()));
+        let call = self.cluster.peers.call(node, request, Duration::MAX);
+        let moved = async {
+            match here {
+                Some(replica) => replica.leader_changed(replica.leader()).await,
+                None => std::future::pending().await,
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = call => answer,
+            // A primary also changes when replicas move, so this is not counted as a lost connection.
+            () = moved => Err(PeerFailure::Unreachable("the shard's primary has changed".to_owned())),
+            reason = self.cancelled(cx) => Err(PeerFailure::Refused { error: reason.error(), primary: None }),
+        };
+        // A failure does not tell how long the write has waited for locks, so all of its time counts.
+        if let Some((before, began)) =
+            waited.filter(|_| has_failure(&answer) && self.cluster.has(Feature::TransactionLocks))
+        {
+            cx.offload.note_lock_wait(before + self.cluster.clock.monotonic().since(began));
+        }
+        answer
+    }
+
+    /// Resolves when the operation is cancelled or its deadline passes.
+    pub async fn cancelled(&self, cx: &OperationContext) -> InterruptReason {
+        let expired = async {
+            match cx.deadline {
+                Some(deadline) => tokio::time::sleep(deadline.since(self.cluster.clock.monotonic())).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            reason = cx.interrupt.raised() => reason,
+            () = expired => InterruptReason::DeadlinePassed,
+        }
+    }
+
+    /// Returns the reply, and remembers the index that the replica had applied.
+    fn noted(
+        &self,
+        cx: &OperationContext,
+        shard: ShardId,
+        executed: Executed,
+    ) -> Result<OperationReply, PeerFailure> {
+        self.note_seen(shard, executed.applied);
+        let others = match &executed.reply {
+            OperationReply::Scan(reply) => reply.others_applied.as_deref().unwrap_or_default(),
+            OperationReply::Search(reply) => match reply.as_ref() {
+                cluster::peer::SearchReply::Page(page) => &page.others_applied[..],
+                _ => &[],
+            },
+            OperationReply::Joint(reply) => &reply.others_applied,
+            _ => &[],
+        };
+        others.iter().for_each(|(shard, applied)| self.note_seen(*shard, *applied));
+        if let Some(part) = &executed.plans {
+            cx.offload.record(|plans| plans.add(part));
+        }
+        cx.offload.note_event(executed.event_time);
+        executed.lock_wait_us.inspect(|total| cx.offload.note_lock_wait(Duration::from_micros(*total)));
+        if let Some((writes, written)) = cx.at.writes().zip(executed.written) {
+            writes
+                .add_reply(shard, written)
+                .map_err(|error| PeerFailure::Refused { error, primary: None })?;
+        }
+        Ok(executed.reply)
+    }
+
+    /// The nodes that have not failed to answer recently, or all of them if none is left.
+    fn responsive(&self, nodes: Vec<NodeId>) -> Vec<NodeId> {
+        let (now, silent) = (self.cluster.clock.monotonic(), self.silent.lock());
+        let is_silent =
+            |node: &NodeId| silent.get(node).is_some_and(|since| now.since(*since) < SILENCE_REMEMBERED);
+        let responsive: Vec<NodeId> = nodes.iter().copied().filter(|node| !is_silent(node)).collect();
+        if responsive.is_empty() { nodes } else { responsive }
+    }
+
+    /// Remembers the node that replied for a shard without a replica on this node.
+    fn note_answer(&self, shard: ShardId, node: NodeId, has_replica: bool) {
+        if !has_replica {
+            self.primaries.lock().insert(shard, node);
+        }
+    }
+
+    fn note_failure(&self, shard: ShardId, asked: NodeId, failure: &PeerFailure) {
+        if matches!(failure, PeerFailure::Unreachable(_) | PeerFailure::Lost(_)) {
+            self.silent.lock().insert(asked, self.cluster.clock.monotonic());
+        }
+        let mut primaries = self.primaries.lock();
+        match failure {
+            PeerFailure::Refused { primary: Some(primary), .. } => {
+                primaries.insert(shard, *primary);
+            }
+            _ if primaries.get(&shard) == Some(&asked) => {
+                primaries.remove(&shard);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn may_wait_for_locks(request: &PeerRequest) -> bool {
+    match request {
+        PeerRequest::Operation(one) | PeerRequest::InTurn(one) => !one.operation.is_query(),
+        PeerRequest::Operations(many) => many.iter().any(|one| !one.operation.is_query()),
+        _ => false,
+    }
+}
+
+fn has_failure(answer: &Result<PeerReply, PeerFailure>) -> bool {
+    match answer {
+        Ok(PeerReply::Operations(each)) => each.iter().any(Result::is_err),
+        other => other.is_err(),
+    }
+}
+
+fn unexpected_reply(node: NodeId, reply: &PeerReply) -> PeerFailure {
+    let message = format!("{node} sent an unexpected reply: {reply:?}");
+    let error = Error::new(Code::INTERNAL_ERROR, message);
+    PeerFailure::Refused { error, primary: None }
+}
+
+/// The refusal while a shard has an election.
+pub fn no_primary(shard: ShardId) -> Error {
+    Error::new(Code::NOT_WRITABLE_PRIMARY, format!("{shard} has no primary right now"))
+}
+
+impl ShardClient {
+    /// Closes a cursor that a shard service holds for this node. Does not wait for another node.
+    pub fn close_cursor(self: &Arc<Self>, node: NodeId, shard: ShardId, namespace: String, cursor: CursorId) {
+        if node == self.cluster.node {
+            self.shards.reader.cursors().kill(cursor);
+            return;
+        }
+        let client = Arc::clone(self);
+        self.cluster.spawner.spawn(Box::pin(async move {
+            let operation = Operation::KillCursors { namespace, cursors: vec![cursor] };
+            let cx = OperationContext::default();
+            let request = client.remote_operation(&cx, shard, operation);
+            // If the node cannot be reached, it closes the cursor itself when the cursor expires.
+            let _ = client.ask(&cx, node, None, request).await;
+        }));
+    }
+
+    /// Executes the same operation on several shards concurrently. If several fail, returns the gravest error.
+    pub async fn ask_all(
+        &self,
+        cx: &OperationContext,
+        places: Vec<Place>,
+        operation: &Operation,
+    ) -> Result<Vec<OperationReply>> {
+        let ask = |place| Asked { place, node: None, operation: operation.clone() };
+        self.ask_each(cx, places.into_iter().map(ask).collect()).await
+    }
+
+    /// The same with an operation of its own for each.
+    pub async fn ask_each(&self, cx: &OperationContext, asked: Vec<Asked>) -> Result<Vec<OperationReply>> {
+        let answers = self.attempt_all(cx, asked, &mut 0).await;
+        let (mut replies, mut failed) = (Vec::with_capacity(answers.len()), None);
+        for answer in answers {
+            match answer {
+                Ok((_, reply)) => replies.push(reply),
+                Err(error) => failed = Some(graver(failed, error)),
+            }
+        }
+        failed.map_or(Ok(replies), Err)
+    }
+}
+
+impl OtherShards for ShardClient {
+    fn execute<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        operations: Vec<(Place, Operation)>,
+    ) -> BoxFuture<'a, Result<Vec<OperationReply>>> {
+        let asked = operations.into_iter().map(|(place, operation)| Asked { place, node: None, operation });
+        Box::pin(self.ask_each(cx, asked.collect()))
+    }
+}
+
+/// An operation and its destination: the primary of its shard, or the node that holds its cursor.
+pub struct Asked {
+    /// The shard.
+    pub place: Place,
+    /// The node that must execute it. `None` for the primary, or for what the read preference allows.
+    pub node: Option<NodeId>,
+    /// The operation.
+    pub operation: Operation,
+}
+
+/// The error for a reply of the wrong kind.
+pub fn unexpected(reply: &impl std::fmt::Debug) -> Error {
+    Error::new(Code::INTERNAL_ERROR, format!("a shard sent an unexpected reply: {reply:?}"))
+}

@@ -1,0 +1,179 @@
+//! Decides which shards a read finds on this node's own replicas, and asks for the leases that this takes
+//! (`docs/decisions/071-reads-of-many-shards.md`).
+//!
+//! Frequent reads of a collection renew its leases in the background. Always holds: no read waits for a lease, and what is decided
+//! here affects only speed. A replica checks its lease again when it opens a view.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{CollectionId, MonoTime, NodeId};
+use catalog::{Catalog, CollectionRecord};
+use cluster::command::ReadMode;
+use cluster::context::read_time::ReadAt;
+use cluster::peer::{PeerReply, PeerRequest};
+use cluster::resolve::Place;
+use cluster::{Cluster, OperationContext, ShardHandle};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use replica::READ_LEASE_MAX;
+
+use super::ShardClient;
+
+/// Fewer reads during a lease cost less than its request.
+const READS_MIN: u64 = 3;
+/// So many simple reads count as one. Each takes one call at most.
+const SIMPLE_READS_PER_READ: u64 = 8;
+/// The holder of a lease gets one more message for each entry. A read without a lease costs about as much as this many of them.
+const ENTRIES_PER_READ: u64 = 4;
+/// A shard may have so many more entries than its share by chance.
+const ENTRIES_SLACK: u64 = 8;
+
+/// The recent reads of each collection that leases would serve.
+#[derive(Default)]
+pub(super) struct LeaseDemand(Mutex<BTreeMap<CollectionId, RecentReads>>);
+
+#[derive(Default)]
+struct RecentReads {
+    count: u64,
+    /// Finds, counts and distincts in one shard that are not in `count` yet.
+    simple: u64,
+    since: MonoTime,
+    next_request: MonoTime,
+}
+
+impl LeaseDemand {
+    /// Counts a read. If it is time for a request, returns the number of reads since the last one.
+    /// Simple reads count only while the cache has room: without leases, each node caches only the shards that it leads.
+    fn count(
+        &self,
+        collection: CollectionId,
+        now: MonoTime,
+        is_simple: bool,
+        has_spare_cache: impl FnOnce() -> bool,
+    ) -> Option<u64> {
+        let mut collections = self.0.lock();
+        let reads = collections.entry(collection).or_default();
+        if now.since(reads.since) > READ_LEASE_MAX {
+            (reads.count, reads.since) = (0, now);
+        }
+        if is_simple {
+            reads.simple = (reads.simple + 1) % SIMPLE_READS_PER_READ;
+            if reads.simple > 0 || !has_spare_cache() {
+                return None;
+            }
+        }
+        reads.count += 1;
+        (reads.count >= READS_MIN && now >= reads.next_request).then(|| {
+            let next = RecentReads { count: 0, simple: 0, since: now, next_request: now + READ_LEASE_MAX };
+            std::mem::replace(reads, next).count
+        })
+    }
+
+    pub(super) fn forget_dropped(&self, catalog: &Catalog) {
+        self.0.lock().retain(|collection, _| catalog.collection(*collection).is_some());
+    }
+}
+
+impl ShardClient {
+    /// Takes the shards that this node leads or has a lease of out of those of a read. It takes none if no lease would be used, or
+    /// if this node lacks a replica of one. The read counts towards the next request, and fully if it `wants_leases`.
+    pub fn take_leased(
+        &self,
+        cx: &OperationContext,
+        places: &mut Vec<Place>,
+        wants_leases: bool,
+    ) -> Vec<Place> {
+        let is_current = cx.reads.mode == ReadMode::Primary
+            && matches!(cx.at, ReadAt::Now)
+            && cx.reads.cutoff.time().is_none();
+        let Some(first) = places.first().filter(|first| is_current && first.placement().replicas.len() > 1)
+        else {
+            return Vec::new();
+        };
+        let (now, mut follows, mut has_lease) = (self.cluster.clock.monotonic(), false, false);
+        let mut is_readable = |replica: &ShardHandle| {
+            let leads = self.cluster.is_here(replica);
+            let is_leased = !leads && replica.has_read_lease(now);
+            (follows, has_lease) = (follows || !leads, has_lease || is_leased);
+            leads || is_leased
+        };
+        let mut readable = Vec::with_capacity(places.len());
+        for place in &*places {
+            let Some(one) = self.cluster.host.with_shard(place.shard, &mut is_readable) else {
+                return Vec::new();
+            };
+            readable.push(one);
+        }
+        if follows
+            && let Some(reads) = self
+                .lease_demand
+                .count(first.record.id, now, !wants_leases, || self.cluster.host.has_spare_cache())
+            && self.cluster.has(Feature::ReadLeases)
+        {
+            let (cluster, demand) = (Arc::clone(&self.cluster), Arc::clone(&self.lease_demand));
+            self.cluster.spawner.spawn(Box::pin(renew(cluster, demand, Arc::clone(&first.record), reads)));
+        }
+        if has_lease && !readable.contains(&false) {
+            return std::mem::take(places);
+        }
+        let mut readable = readable.into_iter();
+        places.extract_if(.., |_| has_lease && readable.next() == Some(true)).collect()
+    }
+}
+
+/// Asks for leases of all shards of a collection that this node follows, with one call for each node.
+async fn renew(cluster: Arc<Cluster>, demand: Arc<LeaseDemand>, record: Arc<CollectionRecord>, reads: u64) {
+    let mut by_leader = BTreeMap::<NodeId, Vec<ShardHandle>>::new();
+    for replica in record.shard_map.shards.iter().filter_map(|placement| cluster.host.shard(placement.shard))
+    {
+        if let Some(leader) = replica.leader_node().filter(|leader| *leader != cluster.node) {
+            by_leader.entry(leader).or_default().push(replica);
+        }
+    }
+    let shards = by_leader.values().map(Vec::len).sum::<usize>().max(1) as u64;
+    let (entries_max, asked) = (ENTRIES_SLACK + reads * ENTRIES_PER_READ / shards, cluster.clock.monotonic());
+    let requests =
+        by_leader.into_iter().map(|(node, replicas)| request(&cluster, node, replicas, entries_max));
+    let shortest = join_all(requests).await.into_iter().flatten().min();
+    if let Some((shortest, reads)) = shortest.zip(demand.0.lock().get_mut(&record.id)) {
+        reads.next_request = asked + shortest * 3 / 4;
+    }
+}
+
+/// Returns the duration of the shortest lease that the node has granted.
+async fn request(
+    cluster: &Cluster,
+    node: NodeId,
+    replicas: Vec<ShardHandle>,
+    entries_max: u64,
+) -> Option<Duration> {
+    let (shards, asked) = (replicas.iter().map(ShardHandle::shard).collect(), cluster.clock.monotonic());
+    let reply =
+        cluster.ask_node_within(node, PeerRequest::ReadLeases { shards, entries_max }, READ_LEASE_MAX);
+    let Ok(PeerReply::ReadLeases(leases)) = reply.await else { return None };
+    let accept = |(replica, lease): (&ShardHandle, Option<replica::ReadLease>)| {
+        replica.accept_read_lease(lease?, asked);
+        Some(lease?.usable())
+    };
+    replicas.iter().zip(leases).filter_map(accept).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frequent_reads_ask_for_leases() {
+        let requests = |every_ms, is_simple, has_spare_cache| {
+            let demand = LeaseDemand::default();
+            let times = (1_000..2_000).step_by(every_ms).map(|ms| MonoTime(Duration::from_millis(ms)));
+            times.filter_map(|now| demand.count(CollectionId(1), now, is_simple, || has_spare_cache)).count()
+        };
+        assert_eq!([150, 1].map(|every_ms| requests(every_ms, false, false)), [0, 5]);
+        assert_eq!([20, 1].map(|every_ms| requests(every_ms, true, true)), [0, 5]);
+        assert_eq!(requests(1, true, false), 0);
+    }
+}

@@ -1,0 +1,226 @@
+//! The end of transactions that have written to several shards.
+//!
+//! Everything here can be repeated by any node. Always holds: a shard learns an outcome only from the anchor's decision.
+
+use std::sync::Arc;
+
+use base::{Code, Error, Result, Timestamp};
+use catalog::{CollectionRecord, CollectionState};
+use cluster::OperationContext;
+use cluster::command::ReadPreference;
+use cluster::context::read_time::{ReadAt, ReadTime};
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::{Place, place_of};
+use cluster::retry::Attempts;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{self, StreamExt};
+use query::transaction::{Decision, ShardAddress, TransactionId, TransactionStep};
+
+use super::{ShardClient, unexpected};
+
+/// Most shards that are asked at a time for a transaction whose anchor is unknown.
+const ASKED_MAX: usize = 32;
+
+/// What a shard that took part in a transaction has become.
+pub enum Found {
+    /// It is there.
+    Same(Place),
+    /// Another one has replaced it.
+    Successor(Place),
+    /// Its collection was dropped, and it may still have to tell others what it has committed.
+    Closing,
+    /// Its collection was dropped, and its change log still lacks what it has only prepared.
+    Archiving(Place),
+    /// Its collection was dropped.
+    Gone,
+}
+
+impl ShardClient {
+    /// Finds a shard that took part in a transaction.
+    pub async fn find_shard(&self, address: &ShardAddress) -> Result<Found> {
+        let mut catalog = self.cluster.catalog_copy();
+        let is_known = |catalog: &catalog::Catalog| {
+            let placed = catalog.placement(address.shard);
+            placed.is_some_and(|(record, _)| record.state == CollectionState::Active)
+        };
+        if !is_known(&catalog) {
+            catalog = self.cluster.catalog_now().await?;
+        }
+        let Some(record) = catalog.collection(address.collection) else { return Ok(Found::Gone) };
+        if record.state != CollectionState::Active {
+            let placement = record.all_shards().find(|placement| placement.shard == address.shard);
+            return Ok(match placement.filter(|_| record.must_archive(address.shard)) {
+                Some(placement) => Found::Archiving(Place::of_placement(record, placement)),
+                None if record.must_close(address.shard) => Found::Closing,
+                None => Found::Gone,
+            });
+        }
+        let kept = record.kept_shards().find(|placement| placement.shard == address.shard);
+        Ok(match kept {
+            Some(placement) => Found::Same(Place::of_placement(record, placement)),
+            None => Found::Successor(place_of(record, address.hashes.first)),
+        })
+    }
+
+    /// Sends a step to a shard that is still the same. `at` has what the transaction has written.
+    pub async fn step_transaction(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        place: &Place,
+        step: TransactionStep,
+        at: Option<&Arc<ReadTime>>,
+    ) -> Result<Option<Decision>> {
+        let cx = OperationContext {
+            at: at.map_or(ReadAt::Now, |at| ReadAt::Time(Arc::clone(at))),
+            session: Some(id.session),
+            txn_number: Some(id.number),
+            reads: ReadPreference::default(),
+            ..cx.clone()
+        };
+        match self.attempt(&cx, place, Operation::Transaction(step)).await? {
+            OperationReply::Decided(decision) => Ok(Some(decision)),
+            OperationReply::Reconciled => Ok(None),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Asks the anchor whether it has committed a transaction. If not, it never will. `None` if the anchor was dropped.
+    pub async fn ask_decision(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        anchor: &ShardAddress,
+    ) -> Result<Option<Decision>> {
+        let mut attempts = Attempts::new();
+        loop {
+            let asked = match self.find_shard(anchor).await {
+                Ok(Found::Gone) => return Ok(None),
+                Ok(Found::Closing) => {
+                    Err(Error::new(Code::STALE_CONFIG, format!("{} is being dropped", anchor.shard)))
+                }
+                Ok(Found::Same(place) | Found::Successor(place) | Found::Archiving(place)) => {
+                    self.step_transaction(cx, id, &place, TransactionStep::Decide, None).await
+                }
+                Err(error) => Err(error),
+            };
+            match asked {
+                Ok(decision) => {
+                    return decision.map(Some).ok_or_else(|| unexpected(&OperationReply::Reconciled));
+                }
+                Err(error) => attempts.again(&self.cluster, cx, error).await?,
+            }
+        }
+    }
+
+    /// Asks every shard as if it were the anchor. If none has committed the transaction, none ever will. This costs an entry in each
+    /// shard, but only after a router was lost, and commits pay nothing for it.
+    pub fn is_committed_anywhere<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        id: TransactionId,
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            // The anchor had the transaction's writes before this call, so it is in the current catalog, or its successors are.
+            let first = self.cluster.catalog_now().await?;
+            let mut catalog = Arc::clone(&first);
+            loop {
+                // A dropped anchor answers only after it has told the others what it has committed. So those are asked after it.
+                let dropped =
+                    catalog.collections().filter(|record| record.state == CollectionState::Dropping);
+                if self.is_committed_in(cx, id, dropped.collect()).await?
+                    || self.is_committed_in(cx, id, catalog.active().collect()).await?
+                {
+                    return Ok(true);
+                }
+                let asked = std::mem::replace(&mut catalog, self.cluster.catalog_now().await?);
+                let is_active = |catalog: &catalog::Catalog, id| {
+                    catalog.collection(id).is_some_and(|record| record.state == CollectionState::Active)
+                };
+                // Unless one that may be the anchor was dropped meanwhile.
+                if first.active().all(|record| is_active(&catalog, record.id) == is_active(&asked, record.id))
+                {
+                    return Ok(false);
+                }
+            }
+        })
+    }
+
+    /// Whether a shard of these collections knows that the transaction is committed.
+    async fn is_committed_in(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        records: Vec<&Arc<CollectionRecord>>,
+    ) -> Result<bool> {
+        let mut asked = Vec::new();
+        for record in records {
+            for placement in &record.shard_map.shards {
+                let anchor =
+                    ShardAddress { collection: record.id, hashes: placement.hashes, shard: placement.shard };
+                asked.push(async move { self.ask_decision(cx, id, &anchor).await }.boxed());
+            }
+        }
+        let mut answers = stream::iter(asked).buffer_unordered(ASKED_MAX);
+        let mut outcome = Ok(false);
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(Some(Decision::Committed(_) | Decision::Settled)) => return Ok(true),
+                Ok(Some(Decision::Aborted) | None) => {}
+                // Another shard may still know that it is committed.
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    /// Tells a shard that has prepared a transaction when it was committed. `None` if it was aborted.
+    pub async fn resolve(
+        &self,
+        cx: &OperationContext,
+        id: TransactionId,
+        shard: &ShardAddress,
+        committed: Option<Timestamp>,
+    ) -> Result<()> {
+        let mut attempts = Attempts::new();
+        loop {
+            let told = match self.find_shard(shard).await {
+                Ok(Found::Same(place) | Found::Archiving(place)) => {
+                    let step = TransactionStep::Resolve(committed);
+                    self.step_transaction(cx, id, &place, step, None).await.map(drop)
+                }
+                // It was replaced only after it had written everything.
+                Ok(Found::Successor(_) | Found::Closing | Found::Gone) => Ok(()),
+                Err(error) => Err(error),
+            };
+            match told {
+                Ok(()) => return Ok(()),
+                Err(error) => attempts.again(&self.cluster, cx, error).await?,
+            }
+        }
+    }
+
+    /// Tells all other shards that the anchor has committed a transaction.
+    pub async fn resolve_all(
+        &self,
+        id: TransactionId,
+        others: &[ShardAddress],
+        committed: Option<Timestamp>,
+    ) -> Result<()> {
+        let cx = OperationContext::default();
+        let told = join_all(others.iter().map(|shard| self.resolve(&cx, id, shard, committed))).await;
+        told.into_iter().collect()
+    }
+
+    /// Lets the anchor forget a transaction after all other shards have written its documents.
+    pub async fn forget(&self, id: TransactionId, anchor: &ShardAddress) -> Result<()> {
+        match self.find_shard(anchor).await? {
+            Found::Same(place) => {
+                let (cx, step) = (OperationContext::default(), TransactionStep::Forget);
+                self.step_transaction(&cx, id, &place, step, None).await.map(drop)
+            }
+            Found::Successor(_) | Found::Closing | Found::Archiving(_) | Found::Gone => Ok(()),
+        }
+    }
+}

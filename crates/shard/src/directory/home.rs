@@ -1,0 +1,199 @@
+//! A shard's leader as the home of keys: it answers lookups from its tables.
+//!
+//! Always holds: a table that cannot record a new key is discarded before the writer gets its answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use base::{Code, Error, IndexId, RequestId, Result, ShardId, Term, Timestamp};
+use cluster::peer::{Attempt, Intent, KeyLookup, Layout, Listing};
+use cluster::resolve::Place;
+use cluster::{OperationContext, ShardHandle};
+use futures::FutureExt;
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use query::directory::HINTED;
+use query::evaluate::{Ballot, Probe, ShardCommand};
+use query::execute::collection_count;
+use replica::bugs::Bug;
+use storage::View;
+
+use super::Directory;
+use super::entries::Entries;
+use super::tickets::Tickets;
+
+/// Most keys that are looked up on the threads that serve connections.
+const SERVING_KEYS_MAX: usize = 1_000;
+/// A table is built again when it has this many entries for each document of an average shard: most of its keys are gone.
+const ENTRIES_PER_DOCUMENT_MAX: u64 = 2;
+/// Hints come from a scan of all documents. It begins when the lookups without it have cost about as much: one for this many bytes.
+const BYTES_PER_MISS: u64 = 256 * 1024;
+
+/// What the leader of a shard knows in one term.
+pub(super) struct Home {
+    pub(super) term: Term,
+    pub(super) tables: BTreeMap<IndexId, Table>,
+    pub(super) tickets: Tickets,
+    /// The lookups of hints that found no table.
+    misses: u64,
+}
+
+/// The holders of the keys of one index.
+pub(super) struct Table {
+    pub(super) build: RequestId,
+    pub(super) layout: Layout,
+    pub(super) entries: Entries,
+    /// Since when it is complete.
+    pub(super) since: Option<Timestamp>,
+    /// The number of entries from which on it may be mostly garbage.
+    pub(super) review_at: usize,
+}
+
+impl Table {
+    /// Adds keys. Returns false if the table must be discarded.
+    fn register(&mut self, lookup: &KeyLookup, shard: u16, view: &dyn View) -> bool {
+        if self.layout != lookup.layout || !lookup.hashes.iter().all(|hash| self.entries.add(*hash, shard)) {
+            return false;
+        }
+        let count = self.entries.count();
+        if count < self.review_at {
+            return true;
+        }
+        self.review_at = count + count / 4;
+        // The home's own shard stands for the average. A table of hints can also lack most keys.
+        let documents = collection_count(view).map_or(0, |count| count.documents);
+        count as u64 <= documents * ENTRIES_PER_DOCUMENT_MAX
+            && (lookup.index != HINTED || documents <= 2 * count as u64)
+    }
+
+    fn list(&self, hashes: &[u64]) -> Listing {
+        let holders = |(at, hash): (usize, &u64)| self.entries.shards(*hash).map(move |shard| (at, shard));
+        Listing { build: self.build, holders: hashes.iter().enumerate().flat_map(holders).collect() }
+    }
+}
+
+/// A term in which the replica has led and served after the call began, and a current view. Fails as stale otherwise.
+pub(super) async fn serving(replica: &ShardHandle) -> Result<(Term, Arc<dyn View>)> {
+    let term = replica.term();
+    let (view, state) = replica.read_internal().await?;
+    if state.serves() && replica.term() == term { Ok((term, view)) } else { Err(changed(replica.shard())) }
+}
+
+pub(super) fn changed(shard: ShardId) -> Error {
+    Error::new(Code::STALE_CONFIG, format!("{shard} has a new primary, or its collection is being changed"))
+}
+
+impl Directory {
+    /// Locks the state of a shard that this node leads in this term.
+    pub(super) fn home(&self, shard: ShardId, term: Term) -> Result<MappedMutexGuard<'_, Home>> {
+        let new = || Home {
+            term,
+            tables: BTreeMap::new(),
+            tickets: Tickets::new(self.ticket_memory.share()),
+            misses: 0,
+        };
+        let mut home = MutexGuard::map(self.homes.lock(), |homes| homes.entry(shard).or_insert_with(new));
+        if self.cluster.has_bug(Bug::TableOfEarlierTerm) {
+            home.term = term;
+        }
+        if home.term < term {
+            *home = new();
+        }
+        if home.term == term { Ok(home) } else { Err(changed(shard)) }
+    }
+
+    /// Answers a lookup. `None` if any shard may have the keys.
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        cx: &OperationContext,
+        place: &Place,
+        lookup: &KeyLookup,
+    ) -> Result<Option<Listing>> {
+        let replica = self.cluster.shard_of(place)?;
+        if lookup.hashes.len() > SERVING_KEYS_MAX {
+            self.cluster.offload(cx).await;
+        }
+        // Once the home is closed, keys that it or its successors register are written after the time of the read.
+        if let Some(at) = cx.at.chosen() {
+            self.cluster.read_at(cx, &replica, at).boxed().await?;
+        } else if let Some(time) = cx.reads.cutoff.time() {
+            self.cluster.close_on(cx, self.cluster.node, place.shard, time).boxed().await?;
+        }
+        let (term, view) = serving(&replica).await?;
+        let mut home = self.home(place.shard, term)?;
+        let is_old_enough = |since| {
+            cx.at.time().is_none_or(|time| since <= time) || self.cluster.has_bug(Bug::TableNewerThanSnapshot)
+        };
+        let table = home.tables.get(&lookup.index).filter(|table| table.layout == lookup.layout);
+        let is_missing = table.is_none();
+        let mut listing = table
+            .filter(|table| table.since.is_some_and(is_old_enough))
+            .map(|table| table.list(&lookup.hashes));
+        match &lookup.intent {
+            Intent::Read => {}
+            Intent::Register(shard) => {
+                if home
+                    .tables
+                    .get_mut(&lookup.index)
+                    .is_some_and(|table| !table.register(lookup, *shard, view.as_ref()))
+                {
+                    home.tables.remove(&lookup.index);
+                }
+            }
+            Intent::Claim(attempt) => {
+                let now = self.cluster.clock.monotonic();
+                listing = listing.filter(|_| {
+                    home.tickets.claim(attempt, now) || self.cluster.has_bug(Bug::TicketForRetry)
+                });
+            }
+        }
+        if lookup.index == HINTED {
+            home.misses = if is_missing { home.misses + 1 } else { 0 };
+        }
+        let misses = home.misses;
+        drop(home);
+        if is_missing && lookup.layout.indexes.contains(&lookup.index) {
+            let pays =
+                || collection_count(view.as_ref()).is_ok_and(|count| count.bytes / BYTES_PER_MISS < misses);
+            if lookup.index != HINTED || pays() {
+                self.start_build(place.record.id, lookup.index);
+            }
+        }
+        if listing.is_some() { &self.answered } else { &self.unanswered }.fetch_add(1, Ordering::Relaxed);
+        Ok(listing)
+    }
+
+    /// Discards those tables of a shard that fail a test.
+    pub(super) fn retain(&self, shard: ShardId, keeps: impl Fn(&Table) -> bool) {
+        if let Some(home) = self.homes.lock().get_mut(&shard) {
+            home.tables.retain(|_, table| keeps(table));
+        }
+    }
+
+    /// Notes a writer that does not know yet that the cluster has a directory. It asks every shard, so its homes too.
+    pub(crate) fn note_unregistered(&self, shard: ShardId) {
+        self.retain(shard, |_| false);
+    }
+
+    /// Called before a shard evaluates a probe. If another router has a ticket, the prober's round may have begun before that was
+    /// given. New fences make it begin again.
+    pub(crate) async fn note_probe(&self, place: &Place, probe: &Probe) -> Result<()> {
+        let Probe { session, txn, ballot, .. } = *probe;
+        let ids = || probe.stmt_ids.iter().copied();
+        let Some(statements) = ids().min().zip(ids().max()).filter(|_| txn > 0 && ballot != Ballot::FIRST)
+        else {
+            return Ok(());
+        };
+        let (attempt, now) =
+            (Attempt { session, txn, statements, router: ballot.boot }, self.cluster.clock.monotonic());
+        let met =
+            self.homes.lock().get_mut(&place.shard).and_then(|home| home.tickets.note_probe(&attempt, now));
+        if let Some(ticket) = met {
+            self.cluster.shard_of(place)?.write_internal(ShardCommand::RenewFences).boxed().await?;
+            if let Some(home) = self.homes.lock().get_mut(&place.shard) {
+                home.tickets.settle(session, ticket);
+            }
+        }
+        Ok(())
+    }
+}

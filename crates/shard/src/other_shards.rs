@@ -1,0 +1,17 @@
+//! How the shard service reaches the other shards of a collection, which may be on any node.
+
+use base::Result;
+use cluster::OperationContext;
+use cluster::peer::{Operation, OperationReply};
+use cluster::resolve::Place;
+use futures::future::BoxFuture;
+
+/// Sends operations to the primaries of other shards. The shard client implements it, which itself uses the shard service.
+pub trait OtherShards: Send + Sync {
+    /// Executes each operation once, concurrently. If several fail, returns the gravest error.
+    fn execute<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        operations: Vec<(Place, Operation)>,
+    ) -> BoxFuture<'a, Result<Vec<OperationReply>>>;
+}

@@ -1,0 +1,235 @@
+//! `explain`: the plan of a command, and on request its cost. Changes nothing.
+
+use base::{Namespace, Result};
+use bson::{Bson, Document, doc};
+use cluster::OperationContext;
+use cluster::command::{AggregateCommand, ExplainCommand, ReadSpec, Verbosity};
+use cluster::resolve::{Place, sole_place};
+use document::DocBuf;
+use document::pipeline::Pipeline;
+use query::demand::Demand;
+use query::execute::{Counters, Found, Output, ShardRead, Slice};
+use query::explain::{
+    EXPLANATION_BYTES_MAX, execution_stats, query_planner, shorten, show_columns, unusable_indexes,
+};
+use query::plan::{Access, Plan, has_index_filter, plan};
+use query::read::ReadRequest;
+use query::tree::{LogicalPlan, ShardStages};
+
+use super::Reader;
+use super::scan::choose_key;
+use crate::views::members::Members;
+use crate::views::undecided::Footprint;
+
+/// The size that the explanation of a shard may have, however many shards there are.
+const SHARD_BYTES_MIN: usize = 16 * 1024;
+
+/// Is called for each document that an explained read finds.
+pub(crate) type Observe<'o> = &'o mut (dyn FnMut(&DocBuf) -> Result<()> + Send);
+
+impl Reader {
+    /// `explain` on this node's replica.
+    pub(crate) async fn explain_here(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        command: &ExplainCommand,
+        verbosity: Verbosity,
+    ) -> Result<Document> {
+        let mut explanation = match command {
+            ExplainCommand::Aggregate(command) => self.explain_aggregate(cx, place, command, verbosity).await,
+            ExplainCommand::Read { namespace, read } => {
+                let mut request = self.cluster.parse_read(cx, place, read)?;
+                let projection = read.parse_projection(&request.context.variables).ok().flatten();
+                let distinct =
+                    request.demand.path().map(|path| path.split('.').take(1).map(str::to_owned).collect());
+                request.need_only(projection.as_ref().filter(|_| !read.return_key), distinct);
+                self.explain_read(
+                    cx,
+                    (place, namespace),
+                    (read, request, ShardStages::default()),
+                    verbosity,
+                    &mut |_| Ok(()),
+                )
+                .await
+            }
+            ExplainCommand::Count(command) => self.explain_count(cx, place, command, verbosity).await,
+            ExplainCommand::Write { namespace, statement } => {
+                self.explain_write(cx, (place, namespace), statement, verbosity).await
+            }
+        }?;
+        // The explanations of all shards share a message.
+        let shards = place.map_or(1, |place| place.record.shard_map.shards.len());
+        shorten(&mut explanation, (EXPLANATION_BYTES_MAX / shards).max(SHARD_BYTES_MIN));
+        Ok(explanation)
+    }
+
+    async fn explain_aggregate(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        command: &AggregateCommand,
+        verbosity: Verbosity,
+    ) -> Result<Document> {
+        let variables = self.cluster.read_context(cx, place, &command.read).variables;
+        let pipeline = Pipeline::parse(&command.pipeline, &variables)?;
+        let tree = LogicalPlan::new(Some(Box::new(command.read.clone())), &command.pipeline, pipeline, None)
+            .for_version(self.cluster.version())
+            .optimized(&variables)?;
+        let exchange = tree.exchange.as_ref().expect("the plan has a read");
+        let mut read = exchange.read.clone();
+        if place.is_some_and(|place| sole_place(&place.record).is_none()) {
+            // The documents to skip may be in any shard.
+            (read.skip, read.limit) = (0, read.limit.map(|limit| limit.saturating_add(read.skip)));
+        }
+        let mut request = self.cluster.parse_read(cx, place, &read)?;
+        let mut part = ShardStages::parse(&exchange.stages, &variables)?;
+        choose_key(&mut part.stages, place)?;
+        part.direct(&mut request);
+        let target = (place, &command.namespace);
+        let mut explained =
+            self.explain_read(cx, target, (&read, request, part), verbosity, &mut |_| Ok(())).await?;
+        if let Ok(planner) = explained.get_document_mut("queryPlanner") {
+            planner.insert("psdbPlan", tree.describe());
+        }
+        // The other stages are listed as the client wrote them.
+        let is_in_read = |(stage, name): &(&Bson, &&str)| {
+            stage.as_document().is_some_and(|stage| stage.contains_key(name))
+        };
+        let has_filter = command.pipeline.iter().zip(&["$match"]).filter(is_in_read).count();
+        let sorts = command.pipeline.iter().skip(has_filter).zip(&["$sort"]).filter(is_in_read).count();
+        let (read, taken) = (explained, has_filter + sorts);
+        let later: Vec<Bson> = command.pipeline.iter().skip(taken).cloned().collect();
+        if later.is_empty() {
+            return Ok(read);
+        }
+        let mut all = vec![Bson::Document(doc! { "$cursor": read })];
+        all.extend(later);
+        Ok(doc! { "explainVersion": "1", "stages": all })
+    }
+
+    /// The plan of a read, whose stages choose its columns. If it is executed, calls `observe` for each document.
+    pub(crate) async fn explain_read(
+        &self,
+        cx: &OperationContext,
+        (place, namespace): (Option<&Place>, &Namespace),
+        (read, request, part): (&ReadSpec, Box<ReadRequest>, ShardStages),
+        verbosity: Verbosity,
+        observe: Observe<'_>,
+    ) -> Result<Document> {
+        self.cluster.offload(cx).await;
+        let shard = match place {
+            Some(place) => self
+                .views
+                .view(cx, place, Footprint::Read(&request))
+                .await?
+                .map(|(view, state)| (Members::new(place, None), view, state)),
+            None => None,
+        };
+        let is_filtered = shard.as_ref().is_some_and(|(_, _, state)| has_index_filter(state, &request));
+        let (mut columns, mut shortcut, mut runs_stages) = (None, None::<&str>, false);
+        let (running, unusable) = match shard {
+            Some((members, view, state)) => {
+                let plan = self.views.step_of(&members, plan(&state, &view, &request))?;
+                let unusable = unusable_indexes(&state, &request, &plan);
+                let mut output = Output { is_counted: request.demand == Demand::Number, ..Output::default() };
+                let with_stages = Output { part, ..output.clone() };
+                let whole = (&plan, &*request, &with_stages);
+                columns = self.executor.explained_columns(&members, &(view.clone(), state), whole)?;
+                output.columns.clone_from(&columns);
+                shortcut = with_stages.series_shortcut(&plan, &request);
+                // What a read takes of each bucket depends on them.
+                runs_stages = plan.series.is_some() && with_stages.part.is_blocking() && !output.is_counted;
+                let output = if runs_stages { with_stages } else { output };
+                (Some((members, ShardRead::new(plan, request.clone(), output, view))), unusable)
+            }
+            None => (None, Vec::new()),
+        };
+        let hashes = hashes(&request, &unusable);
+        let explanation = |plan: &Plan| {
+            let mut planner = query_planner(plan, namespace, read, &request);
+            if let Some(columns) = &columns {
+                show_columns(&mut planner, columns, None);
+            }
+            if let Some(shortcut) = shortcut {
+                planner.insert("psdbShortcut", shortcut);
+            }
+            planner.insert("indexFilterSet", is_filtered);
+            planner.extend(hashes.clone());
+            if !unusable.is_empty() {
+                planner.insert("unusableIndexes", unusable.clone());
+            }
+            doc! { "explainVersion": "1", "queryPlanner": planner }
+        };
+        let execution = |plan: &Plan, counters: &Counters, elapsed_ms| {
+            let mut stats = execution_stats(plan, read, &request, counters, elapsed_ms);
+            if let Some(columns) = &columns {
+                show_columns(&mut stats, columns, Some(&counters.columns));
+            }
+            if verbosity == Verbosity::AllPlansExecution {
+                // Only the plan that wins is ever executed.
+                stats.insert("allPlansExecution", Bson::Array(Vec::new()));
+            }
+            stats
+        };
+        let Some((members, mut running)) = running else {
+            let plan = Plan::of(Access::Nothing, false);
+            let mut reply = explanation(&plan);
+            if verbosity > Verbosity::QueryPlanner {
+                reply.insert("executionStats", execution(&plan, &Counters::default(), 0));
+            }
+            return Ok(reply);
+        };
+        let started = self.cluster.clock.monotonic();
+        let mut reply = explanation(running.plan());
+        if verbosity > Verbosity::QueryPlanner {
+            let bytes = self.run_to_end(cx, &members, &mut running, observe).await?;
+            let elapsed = self.cluster.clock.monotonic().since(started);
+            let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+            let mut counters = running.counters();
+            if runs_stages {
+                counters.returned = counters.matched;
+            }
+            reply.insert("executionStats", execution(running.plan(), &counters, elapsed_ms));
+            let rows = i64::try_from(counters.returned).unwrap_or(i64::MAX);
+            reply.insert("psdb", doc! { "rows": rows, "bytes": bytes });
+        }
+        Ok(reply)
+    }
+
+    /// Executes a read to its end. Returns the bytes of the documents that it found.
+    async fn run_to_end(
+        &self,
+        cx: &OperationContext,
+        members: &Members,
+        read: &mut ShardRead,
+        observe: Observe<'_>,
+    ) -> Result<i64> {
+        let mut bytes = 0;
+        let mut take = |found: Found<'_>| {
+            bytes += found.document.bytes().len() as i64;
+            observe(&found.document)
+        };
+        let mut run_slice = |read: &mut ShardRead| {
+            let progress = match read.request().demand {
+                Demand::Number => read.count(&Slice::DEFAULT),
+                _ => read.pull(&Slice::DEFAULT, &mut take),
+            };
+            // The node's metrics leave out what is only explained.
+            read.take_examined();
+            progress
+        };
+        self.executor.drive(cx, members, read, &mut run_slice).await?;
+        Ok(bytes)
+    }
+}
+
+/// The hashes by which clients recognise reads of the same shape. The key also depends on the indexes that the shape cannot use.
+fn hashes(request: &ReadRequest, unusable: &[Bson]) -> Document {
+    let shape = request.shape().hash();
+    let key = unusable.iter().fold(shape, |hash, index| {
+        index.to_string().bytes().fold(hash, |hash, byte| hash.rotate_left(5) ^ u32::from(byte))
+    });
+    let shape = format!("{shape:08X}");
+    doc! { "queryHash": &shape, "planCacheShapeHash": &shape, "planCacheKey": format!("{key:08X}") }
+}

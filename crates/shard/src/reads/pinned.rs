@@ -1,0 +1,59 @@
+//! Keeps what read views pin within the memory budget (`docs/decisions/054-deletes-and-views.md`).
+//!
+//! A view keeps memtables and files that the store has replaced. Idle cursors give up their views first, because they can continue on
+//! newer ones. Snapshots cannot, so they end only if that is not enough.
+
+use std::time::Duration;
+
+use base::limits::READ_VIEW_AGE_MS_MAX;
+use base::{MonoTime, Reservation};
+
+use super::Reader;
+
+/// One snapshot alone can pin nearly this much. It must work with the smallest budget too.
+const SNAPSHOT_BYTES_MIN: u64 = 128 << 20;
+/// While little is pinned, the cursors are visited this often.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The share of the memory budget that views have.
+pub struct PinnedMemory {
+    reservation: Reservation,
+    swept: MonoTime,
+}
+
+impl Reader {
+    /// The state of [`Reader::limit_pinned`], before its first call.
+    pub fn pinned_memory(&self) -> PinnedMemory {
+        PinnedMemory { reservation: self.cluster.memory.reservation(), swept: self.cluster.clock.monotonic() }
+    }
+
+    /// Releases views that are too old or pin too much, and counts what stays pinned. Blocks while memory and files are freed.
+    pub fn limit_pinned(&self, pinned: &mut PinnedMemory) {
+        let (host, now) = (&self.cluster.host, self.cluster.clock.monotonic());
+        let budget = self.cluster.memory.bytes_max().unwrap_or(usize::MAX) as u64;
+        if host.pinned_bytes() > budget / 4 {
+            self.release_idle_views(Duration::ZERO);
+            host.close_read_times_beyond((budget / 2).max(SNAPSHOT_BYTES_MIN));
+        } else if now.since(pinned.swept) >= SWEEP_INTERVAL {
+            self.release_idle_views(Duration::from_millis(READ_VIEW_AGE_MS_MAX));
+            pinned.swept = now;
+        }
+        // Running operations keep their views, and must not lock out the requests that would end them.
+        pinned.reservation.set_allocated(host.pinned_bytes().min(budget / 2) as usize);
+    }
+
+    fn release_idle_views(&self, age_min: Duration) {
+        let (now, mut released) = (self.cluster.clock.monotonic(), Vec::new());
+        self.cursors.visit_idle(|scan| {
+            let is_released = match scan.read_time {
+                Some(time) => !self.cluster.host.keeps_read_time(time),
+                None => now.since(scan.view_since) >= age_min,
+            };
+            if is_released {
+                released.extend(scan.read.release_view());
+            }
+        });
+        // Only now, because other operations need the registry's lock.
+        drop(released);
+    }
+}

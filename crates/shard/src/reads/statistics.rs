@@ -1,0 +1,142 @@
+//! One shard's part of `collStats` and `validate`.
+
+use base::{Code, Error, IndexId, Namespace, Result, StepCounter};
+use bson::{Document, doc};
+use catalog::{CollectionRecord, IndexSpec};
+use cluster::OperationContext;
+use cluster::command::{CollectionStats, number};
+use cluster::resolve::{Place, live_indexes};
+use document::Variables;
+use query::change_log::stored_bytes;
+use query::execute::{ValidationReport, collection_count, count_non_compliant};
+use query::series::{Statistics, source_index};
+use storage::{Direction, View};
+
+use super::Reader;
+use crate::views::undecided::Footprint;
+
+/// Number of entries that are sampled to estimate the size of an index.
+const SAMPLED_ENTRIES: usize = 200;
+
+impl Reader {
+    /// `collStats` of this node's replica of a shard.
+    pub(crate) async fn collection_stats_here(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+    ) -> Result<CollectionStats> {
+        // Statistics are never those of a snapshot, but they may be those of a secondary.
+        let now =
+            OperationContext { source: cx.source, reads: cx.reads.clone(), ..OperationContext::default() };
+        let Some(place) = place else { return Ok(CollectionStats::default()) };
+        let Some((view, state)) = self.views.view(&now, place, Footprint::Everything).await? else {
+            return Ok(CollectionStats::default());
+        };
+        let count = self.cluster.step(place.shard, collection_count(view.as_ref()))?;
+        let mut series = None;
+        if state.options.time_series.is_some() {
+            self.cluster.offload(cx).await;
+            series = Some(
+                self.cluster.step(place.shard, Statistics::of(&state, view.as_ref()).map_err(Into::into))?,
+            );
+        }
+        let indexes = live_indexes(&place.record).map(|spec| {
+            let bytes = match state.has_buckets() {
+                true => view.size_bytes(&source_index::range(spec.id)),
+                false => sampled_index_bytes(view.as_ref(), spec, count.documents),
+            };
+            Ok((spec.name.clone(), self.cluster.step(place.shard, bytes.map_err(Into::into))?))
+        });
+        let log_bytes = self.cluster.step(place.shard, stored_bytes(view.as_ref()).map_err(Into::into))?;
+        Ok(CollectionStats {
+            documents: count.documents,
+            data_bytes: count.bytes,
+            storage_bytes: self.cluster.shard_of(place)?.size_bytes()?.saturating_sub(log_bytes),
+            log_bytes: Some(log_bytes).filter(|bytes| *bytes > 0),
+            indexes: indexes.collect::<Result<_>>()?,
+            shards: 1,
+            columns: self.cluster.columns.stats(self.cluster.shard_of(place)?.keyspace()),
+            series,
+            index_uses: self.executor.index_uses.of(place.shard, live_indexes(&place.record)),
+            capped: place.record.options.capped,
+        })
+    }
+
+    /// `validate` of this node's replica of a shard.
+    pub(crate) async fn validate_here(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        namespace: &Namespace,
+    ) -> Result<Document> {
+        let missing = || {
+            let message = format!("Collection '{namespace}' does not exist to validate.");
+            Error::new(Code::NAMESPACE_NOT_FOUND, message)
+        };
+        let place = place.ok_or_else(missing)?;
+        self.cluster.offload(cx).await;
+        let (view, state) = self.views.view(cx, place, Footprint::Everything).await?.ok_or_else(missing)?;
+        let steps = StepCounter::new(cx.interrupt.clone());
+        let report =
+            self.cluster.step(place.shard, query::execute::validate(&state, view.as_ref(), &steps))?;
+        let variables = Variables::default().with_collation(state.options.collation.clone());
+        let context = self.cluster.eval_context(cx, variables);
+        let non_compliant =
+            self.cluster.step(place.shard, count_non_compliant(&state, view.as_ref(), &context))?;
+        Ok(validation_reply(&place.record, &report, non_compliant))
+    }
+
+    /// Bytes on disk of a collection's shards on this node.
+    pub fn size_on_disk_bytes(&self, record: &CollectionRecord) -> Result<u64> {
+        let sizes =
+            record.shard_map.shards.iter().filter_map(|placement| self.cluster.host.shard(placement.shard));
+        sizes.map(|shard| shard.size_bytes()).sum()
+    }
+}
+
+fn validation_reply(record: &CollectionRecord, report: &ValidationReport, non_compliant: u64) -> Document {
+    let warning = (non_compliant > 0).then_some(
+        "Some documents do not match the collection's validator. Find them with {$nor: [<validator>]}.",
+    );
+    let keys: Document =
+        report.keys_per_index.iter().map(|(name, keys)| (name.clone(), number(*keys))).collect();
+    let details: Document = report
+        .keys_per_index
+        .iter()
+        .map(|(name, _)| (name.clone(), doc! { "valid": report.is_valid() }.into()))
+        .collect();
+    doc! {
+        "ns": record.namespace.to_string(),
+        "uuid": bson::Binary { subtype: bson::spec::BinarySubtype::Uuid, bytes: record.uuid.to_vec() },
+        "nInvalidDocuments": number(report.invalid_documents),
+        "nNonCompliantDocuments": number(non_compliant),
+        "nrecords": number(report.documents),
+        "nIndexes": number(report.keys_per_index.len() as u64),
+        "keysPerIndex": keys,
+        "indexDetails": details,
+        "valid": report.is_valid(),
+        "repaired": false,
+        "warnings": Vec::from_iter(warning),
+        "errors": &report.errors,
+        "extraIndexEntries": [],
+        "missingIndexEntries": [],
+        "corruptRecords": [],
+    }
+}
+
+/// Estimates the size of an index: the mean size of its first entries, times the number of documents.
+fn sampled_index_bytes(view: &dyn View, spec: &IndexSpec, documents: u64) -> storage::Result<u64> {
+    let range = match spec.id {
+        IndexId(0) => query::encoding::document_range(),
+        id => query::encoding::index_range(id),
+    };
+    let (mut entries, mut bytes) = (0_u64, 0_u64);
+    for pair in view.scan(range, Direction::Forward).take(SAMPLED_ENTRIES) {
+        let (key, value) = pair?;
+        entries += 1;
+        // The index on `_id` consists of the document keys. Their values are the documents, which are counted as
+        // data.
+        bytes += key.len() as u64 + if spec.id == IndexId(0) { 0 } else { value.len() as u64 };
+    }
+    Ok(if entries < SAMPLED_ENTRIES as u64 { bytes } else { bytes / entries * documents.max(entries) })
+}

@@ -1,0 +1,341 @@
+//! Takes an operation to the job that executes it, for this node's own client or for another node.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::{Code, Error, Interrupt, LogIndex, NodeId, Result};
+use catalog::CollectionState;
+use cluster::command::{
+    JointCommand, JointOutcome, JointReply, JointWork, ReadPreference, ReadSource, ReadSpec,
+};
+use cluster::context::connection;
+use cluster::context::offload::{self, Offload};
+use cluster::context::read_time::{Cutoff, ReadAt};
+use cluster::leadership::{check_fresh, not_here, refused};
+use cluster::peer::{Executed, Operation, OperationReply, PeerFailure, RemoteOperation};
+use cluster::resolve::Place;
+use cluster::{Cluster, OperationContext};
+use document::filter::has_regex;
+use document::validate::is_deeper_than;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use query::evaluate::{ShardCommand, ShardReply};
+
+use crate::change_logs::LogReader;
+use crate::definitions::ShardDefinitions;
+use crate::directory::Directory;
+use crate::executor::Executor;
+use crate::other_shards::OtherShards;
+use crate::reads::Reader;
+use crate::transactions::Participant;
+use crate::views::Views;
+use crate::views::members::Members;
+use crate::writes::Writer;
+
+/// The jobs of the shard service.
+pub struct ShardService {
+    cluster: Arc<Cluster>,
+    /// Opens read views.
+    pub views: Arc<Views>,
+    /// Runs plans on them.
+    pub executor: Arc<Executor>,
+    /// Knows which shards may have a unique key.
+    pub directory: Arc<Directory>,
+    /// Takes part in transactions.
+    pub participant: Arc<Participant>,
+    /// Executes reads.
+    pub reader: Reader,
+    /// Executes writes.
+    pub writer: Writer,
+    /// Applies the definitions of collections.
+    pub definitions: ShardDefinitions,
+    /// Serves change logs.
+    pub logs: Arc<LogReader>,
+}
+
+impl ShardService {
+    pub(crate) fn new(cluster: &Arc<Cluster>, others: &Weak<dyn OtherShards>) -> ShardService {
+        let views = Arc::new(Views::new(cluster));
+        let executor = Arc::new(Executor::new(cluster, &views));
+        let directory = Directory::new(cluster, others, &views);
+        let participant = Arc::new(Participant::new(cluster, others, &views, &directory));
+        ShardService {
+            cluster: Arc::clone(cluster),
+            reader: Reader::new(cluster, &views, &executor),
+            writer: Writer::new(cluster, &views, &executor, &directory, &participant),
+            definitions: ShardDefinitions {
+                cluster: Arc::clone(cluster),
+                views: Arc::clone(&views),
+                directory: Arc::clone(&directory),
+            },
+            logs: Arc::new(LogReader { cluster: Arc::clone(cluster) }),
+            views,
+            executor,
+            directory,
+            participant,
+        }
+    }
+
+    /// Executes an operation on this node's replica of a shard. `place` is `None` if the collection does not exist. A
+    /// write is executed in this shard or not at all. Fails as stale if the replica does not lead.
+    pub fn execute<'a>(
+        &'a self,
+        cx: &'a OperationContext,
+        place: Option<&'a Place>,
+        operation: Operation,
+    ) -> BoxFuture<'a, Result<OperationReply>> {
+        // Boxed, like other large futures with many callers: the compiler would check all of it again for each of them.
+        Box::pin(async move {
+            match (self.dispatch(cx, place, operation).await, place) {
+                (Err(error), Some(place)) if error.code == Code::INDEX_NOT_FOUND => {
+                    Err(self.cluster.confirm_missing_index(&place.record, error).boxed().await)
+                }
+                (executed, _) => executed,
+            }
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        operation: Operation,
+    ) -> Result<OperationReply> {
+        let existing = || place.ok_or_else(|| Error::new(Code::STALE_CONFIG, "there is no such shard"));
+        Ok(match operation {
+            Operation::Write(command) => {
+                OperationReply::Write(self.writer.write_here(cx, place, &command).await?)
+            }
+            Operation::FindAndModify(command) => {
+                OperationReply::FindAndModify(self.writer.find_and_modify_here(cx, place, &command).await?)
+            }
+            Operation::Scan(command) => {
+                OperationReply::Scan(self.reader.scan_here(cx, place, &command).await?)
+            }
+            Operation::Continue { namespace, cursor, size } => {
+                OperationReply::Scan(self.reader.continue_scan_here(cx, &namespace, cursor, size).await?)
+            }
+            Operation::Seek(command) => {
+                OperationReply::Seek(self.writer.seek_here(cx, existing()?, &command).await?)
+            }
+            Operation::KillCursors { cursors, .. } => {
+                let killed = cursors.into_iter().filter(|cursor| self.reader.cursors().kill(*cursor));
+                OperationReply::Killed(killed.collect())
+            }
+            Operation::Count(command) => {
+                OperationReply::Count(self.reader.count_here(cx, place, &command).await?)
+            }
+            Operation::Distinct(command) => {
+                OperationReply::Values(self.reader.distinct_here(cx, place, &command).await?)
+            }
+            Operation::Explain(command, verbosity) => {
+                OperationReply::Document(self.reader.explain_here(cx, place, &command, verbosity).await?)
+            }
+            Operation::CollectionStats(_) => {
+                OperationReply::CollectionStats(self.reader.collection_stats_here(cx, place).await?)
+            }
+            Operation::Reconcile => {
+                if let Some(place) = place {
+                    self.definitions.apply_definition(place).await?;
+                    self.definitions.apply_index_options(place).await?;
+                }
+                OperationReply::Reconciled
+            }
+            Operation::FindDuplicates(index) => {
+                OperationReply::Values(self.definitions.duplicates_here(cx, existing()?, index).await?)
+            }
+            Operation::AwaitCopies(copies) => {
+                if let Some(place) = place {
+                    self.writer.await_copies_here(cx, place, copies).await?;
+                }
+                OperationReply::Reconciled
+            }
+            Operation::Transaction(step) => {
+                match self.participant.end_transaction_here(cx, existing()?, step).await? {
+                    Some(decision) => OperationReply::Decided(decision),
+                    None => OperationReply::Reconciled,
+                }
+            }
+            Operation::CheckKeys(check) => self.participant.check_keys_here(cx, existing()?, check).await?,
+            Operation::Directory(command) => OperationReply::Directory(
+                self.directory.directory_here(cx, existing()?, command).boxed().await?,
+            ),
+            Operation::Search(command) => OperationReply::Search(Box::new(
+                self.reader.search_index_here(cx, existing()?, &command).boxed().await?,
+            )),
+            Operation::TrimLogs(limits) => {
+                self.logs.trim_logs_here(cx, &self.cluster.shard_of(existing()?)?, limits).boxed().await?;
+                OperationReply::Reconciled
+            }
+            Operation::Archive(batch) => {
+                self.logs.archive_here(&self.cluster.shard_of(existing()?)?, batch).boxed().await?;
+                OperationReply::Reconciled
+            }
+            Operation::Joint(command) => {
+                OperationReply::Joint(Box::new(self.joint_here(cx, existing()?, &command).boxed().await?))
+            }
+            Operation::Validate(namespace) => {
+                OperationReply::Document(self.reader.validate_here(cx, place, &namespace).await?)
+            }
+            Operation::Receive(batch) => {
+                let target = self.cluster.shard_of(existing()?)?;
+                target.check_space(|| crate::disk_space::of_copy(&batch))?;
+                match target.write_internal(ShardCommand::Receive(batch)).await? {
+                    ShardReply::Received(source) => OperationReply::Received(source),
+                    other => unreachable!("a shard replied to Receive with {other:?}"),
+                }
+            }
+        })
+    }
+
+    /// Executes an operation for another node. `interrupt` cancels it.
+    pub async fn run_operation(
+        self: &Arc<Self>,
+        from: NodeId,
+        request: RemoteOperation,
+        interrupt: &Interrupt,
+    ) -> Result<Executed, PeerFailure> {
+        let (service, stop) = (Arc::clone(self), interrupt.clone());
+        let operation = |offload| async move { service.serve_operation(from, request, stop, offload).await };
+        let executed =
+            offload::run(|task| self.cluster.spawn_query(task), interrupt.clone(), operation).await;
+        executed.unwrap_or_else(|| Err(PeerFailure::Lost("the request panicked on the node".to_owned())))
+    }
+
+    /// Fails with `Overflow` (15) if stages have built a document that another node would not decode. It would close the connection.
+    pub fn check_nesting(&self, reply: &OperationReply) -> Result<()> {
+        let documents = match reply {
+            OperationReply::Scan(reply) => &reply.documents,
+            OperationReply::FindAndModify(reply) => reply.value.as_slice(),
+            _ => return Ok(()),
+        };
+        let levels = 2 * self.cluster.nesting().stored;
+        match documents.iter().any(|document| is_deeper_than(document.as_raw(), levels)) {
+            true => Err(Error::new(Code::OVERFLOW, format!("a result nests more than {levels} levels deep"))),
+            false => Ok(()),
+        }
+    }
+
+    async fn serve_operation(
+        &self,
+        from: NodeId,
+        request: RemoteOperation,
+        interrupt: Interrupt,
+        offload: Offload,
+    ) -> Result<Executed, PeerFailure> {
+        let goes_by_cursor =
+            matches!(request.operation, Operation::Continue { .. } | Operation::KillCursors { .. });
+        let replica = self.cluster.host.shard(request.shard);
+        let catalog = self.cluster.catalog_copy();
+        let placed = catalog.placement(request.shard);
+        let placed = placed.filter(|(record, _)| {
+            record.state == CollectionState::Active || request.operation.outlives_drop()
+        });
+        let place = placed
+            .map(|(record, placement)| Place::of_placement(record, placement).seen_with(request.revision));
+        if !goes_by_cursor {
+            let replica = replica.as_ref().filter(|_| place.is_some());
+            let replica = replica.ok_or_else(|| not_here(request.shard))?;
+            match &request.behind {
+                None => self.cluster.check_leads(replica)?,
+                Some(behind) => check_fresh(replica, behind, self.cluster.node)?,
+            }
+        }
+        let source =
+            request.behind.map_or(ReadSource::Primary, |behind| ReadSource::Replica(behind.at_least));
+        let now = self.cluster.clock.monotonic();
+        request.lock_wait_us.inspect(|total| offload.note_lock_wait(Duration::from_micros(*total)));
+        let at = match (request.at, request.written) {
+            (Some(at), Some(written)) => {
+                let writes = self.participant.open.receive(request.shard, written);
+                let writes = writes.map_err(|error| PeerFailure::Refused { error, primary: None })?;
+                ReadAt::Time(Arc::new(at.with_writes(Some(Arc::new(writes)))))
+            }
+            (Some(at), None) => ReadAt::Time(Arc::new(at)),
+            (None, _) => ReadAt::Now,
+        };
+        let cx = OperationContext {
+            deadline: request.timeout_ms.map(|left| now + Duration::from_millis(left)),
+            interrupt,
+            account: self.cluster.memory.open_account(),
+            offload,
+            session: request.session,
+            txn_number: request.txn_number,
+            identity: Some(request.identity),
+            found: request.found.map(Box::new),
+            bypasses_validator: request.bypasses_validator,
+            source,
+            reads: ReadPreference {
+                cutoff: request.cutoff.map_or(Cutoff::None, Cutoff::At),
+                ..ReadPreference::default()
+            },
+            at,
+            connection: connection::of_node(from, request.connection),
+            ..OperationContext::default()
+        };
+        if request.operation.has_regex() {
+            self.cluster.offload(&cx).await;
+        }
+        let executed = self.execute(&cx, place.as_ref(), request.operation).await;
+        match executed.and_then(|reply| self.check_nesting(&reply).map(|()| reply)) {
+            Ok(reply) => {
+                let applied = replica.map_or(LogIndex(0), |replica| replica.applied_index());
+                let written =
+                    cx.at.writes().and_then(|writes| self.participant.open.reply(request.shard, writes));
+                let (plans, event_time) = (cx.offload.plan_statistics(), cx.offload.event_time());
+                Ok(Executed {
+                    reply,
+                    applied,
+                    written,
+                    lock_wait_us: cx.offload.lock_wait_us(),
+                    plans,
+                    event_time,
+                })
+            }
+            Err(error) => Err(match &replica {
+                Some(replica) => refused(replica, self.cluster.node, error),
+                None => PeerFailure::Refused { error, primary: None },
+            }),
+        }
+    }
+
+    /// Fails as stale unless this node leads all shards of the command, and can read them as one.
+    pub(super) async fn joint_here(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        command: &JointCommand,
+    ) -> Result<JointReply> {
+        let has_regex =
+            |read: &ReadSpec| read.filter.as_ref().is_some_and(|filter| has_regex(filter.as_raw()));
+        let may_take_long = match &command.work {
+            JointWork::Count(count) => has_regex(&count.read),
+            JointWork::Distinct(distinct) => has_regex(&distinct.read),
+            JointWork::SeekOne(seek) => has_regex(&seek.target),
+            JointWork::Seek { .. } | JointWork::Write { .. } | JointWork::Run(_) => true,
+        };
+        if may_take_long {
+            self.cluster.offload(cx).await;
+        }
+        let mut members = Members::new(place, Some(&command.others));
+        let outcome = match &command.work {
+            JointWork::Count(count) => {
+                JointOutcome::Count(self.reader.count_in(cx, Some(&mut members), count).await?)
+            }
+            JointWork::Distinct(distinct) => {
+                JointOutcome::Values(self.reader.distinct_in(cx, Some(&mut members), distinct).await?)
+            }
+            JointWork::Seek { targets, ballot } => {
+                self.writer.seek_each(cx, &mut members, targets, *ballot).await?
+            }
+            JointWork::SeekOne(seek) => {
+                JointOutcome::Sought(Box::pin(self.writer.seek_together(cx, &mut members, seek)).await?)
+            }
+            JointWork::Run(run) => JointOutcome::Run(self.writer.evaluate_run(cx, place, run).await?),
+            JointWork::Write { command, found } => {
+                JointOutcome::Written(self.writer.write_located(cx, place, command, found).await?)
+            }
+        };
+        Ok(JointReply { others_applied: members.applied, outcome })
+    }
+}

@@ -1,0 +1,424 @@
+//! Transactions on this node's replicas: their writes and their ends.
+
+use std::sync::Arc;
+
+use base::versions::Feature;
+use base::{Code, Error, Interrupt, Result, ShardId};
+use bytes::Bytes;
+use cluster::OperationContext;
+use cluster::context::read_time::{ReadAt, ReadTime};
+use cluster::context::transaction::WriteBuffer;
+use cluster::resolve::Place;
+use document::HashRange;
+use futures::FutureExt;
+use query::Failure;
+use query::change_log::PendingEvent;
+use query::encoding::TAG_DOCUMENT;
+use query::evaluate::{
+    ShardCommand, ShardReply, Statement, StatementResult, TransactionChanges, TransactionCommand, Undecided,
+    WriteOp, WriteRequest, conflict, evaluate_apart, sum_outcomes,
+};
+use query::layered::count_relative_to;
+use query::state::ShardState;
+use query::transaction::{Decision, DocumentChange, ShardAddress, TransactionId, TransactionStep, version};
+use replica::ReadView;
+use replica::bugs::Bug;
+use storage::{KvBatch, View};
+
+use super::Participant;
+use super::open::STATEMENT_WAIT_MAX;
+use crate::target::{candidates, candidates_mut, exceeded_step_limit};
+use crate::views::undecided::{Footprint, Snapshot};
+
+impl Participant {
+    /// Evaluates statements on the transaction's view of the shard, and adds their changes to what it has written. Fails with
+    /// `WriteConflict` (112) if a document was changed since the snapshot.
+    pub(crate) async fn write_apart(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        request: WriteRequest,
+        writes: &WriteBuffer,
+    ) -> Result<Vec<StatementResult>> {
+        if !writes.only_inserts() {
+            check_collection(place)?;
+            self.cluster.shard_of(place)?.check_space(|| crate::disk_space::of_request(&request))?;
+        }
+        let mut request = WriteRequest { session: None, fence: None, ..request };
+        let mut results = self.write_part(cx, place, &request, writes).await?;
+        // No retry record tells the shard where a statement continues that has paused.
+        if let Some(last) = results.last_mut() {
+            let mut statement = last.statement;
+            while let Some(position) = last.paused_at {
+                self.cluster.yield_and_check_deadline(cx).await?;
+                request = rest_of(request, std::mem::take(&mut statement), position);
+                let rest = self.write_part(cx, place, &request, writes).boxed().await?.pop();
+                let rest = rest.expect("a shard replies for the first statement");
+                last.paused_at = rest.paused_at;
+                last.outcome =
+                    last.outcome.clone().and_then(|before| Ok(sum_outcomes(before, rest.outcome?)));
+            }
+        }
+        Ok(results)
+    }
+
+    /// The same for as much of a request as fits into one entry.
+    async fn write_part(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        request: &WriteRequest,
+        writes: &WriteBuffer,
+    ) -> Result<Vec<StatementResult>> {
+        let at = cx.at.chosen().expect("a transaction has a snapshot");
+        // Before cluster version 9, the counters in a transaction's changes include all prepared transactions.
+        let named = named_documents(request);
+        let mut footprint = match writes.owner() {
+            Some(_) => named.map_or(Footprint::OWN, Footprint::Documents),
+            None => Footprint::Everything,
+        };
+        let mut is_limited = cx.offload.is_serving();
+        // Nothing is kept of an attempt that is repeated.
+        let (snapshot, state, mut batch, mut results) = loop {
+            let Snapshot { view: snapshot, state, mut undecided } =
+                self.views.snapshot(cx, place, at, footprint).await?;
+            let view = self.views.with_writes(cx, place, at, (Arc::clone(&snapshot), state)).await?;
+            // Beyond its own documents, a statement that inserts nothing can meet prepared ones only in a unique index.
+            let has_unique = || view.1.indexes.iter().any(|index| index.spec.options.refuses_duplicates());
+            if let Some(undecided) = undecided.as_mut().filter(|_| named.is_some() && !has_unique()) {
+                undecided.prepared.clear();
+            }
+            let request = WriteRequest { epoch: view.1.epoch, ..request.clone() };
+            let interrupt = (!is_limited).then(|| cx.interrupt.clone());
+            let (batch, results) =
+                self.evaluate_writes(cx, place, &view, undecided.as_deref(), request, interrupt).await?;
+            if !is_limited {
+                cx.check(self.cluster.clock.monotonic())?;
+            }
+            if is_limited && results.iter().any(exceeded_step_limit) {
+                self.cluster.offload(cx).await;
+                is_limited = false;
+            } else if undecided.is_some() && results.iter().any(is_locked) {
+                footprint = Footprint::Everything;
+            } else {
+                // While the view shares the earlier changes, adding to them would copy them all.
+                break (snapshot, view.1, batch, results);
+            }
+        };
+        if !writes.only_inserts() {
+            self.take_documents(cx, place, snapshot.as_ref(), writes, &batch).await?;
+        }
+        if writes.is_new(place.record.id)
+            && !writes.only_inserts()
+            && !batch.is_empty()
+            && writes.changes_of(place.shard).is_none()
+        {
+            // No snapshot has the shard's state. Later statements must not read an index that is newer than these changes.
+            batch.ops.splice(..0, state.initial_batch().ops);
+        }
+        if writes.owner().is_some() {
+            self.cluster
+                .step(place.shard, count_relative_to(snapshot.as_ref(), &mut batch).map_err(Failure::from))?;
+        }
+        // Such a transaction writes one document for each insert. The key of a measurement has more than its `_id`.
+        let logs_inserts = writes.only_inserts() && place.record.log.switch.is_on();
+        let written = batch.ops.iter().take_while(|_| logs_inserts).map(storage::KvOp::key);
+        let inserted = written.filter(|key| key.first() == Some(&TAG_DOCUMENT));
+        for (result, key) in results.iter_mut().filter(|result| result.outcome.is_ok()).zip(inserted) {
+            result.events.push(PendingEvent::Insert(key.clone()));
+        }
+        writes.add_batch(address_of(place), batch)?;
+        let mut events = Vec::new();
+        for result in &mut results {
+            let Some(Statement { stmt_id, .. }) = request.statements.get(result.statement) else { continue };
+            events.extend(result.events.drain(..).map(|event| (u64::from(stmt_id.unsigned_abs()), event)));
+        }
+        if !self.cluster.has_bug(Bug::EventsOfNetChanges) {
+            writes.add_events(place.shard, events)?;
+        }
+        writes.add_moved(results.iter_mut().flat_map(|result| std::mem::take(&mut result.moved)).collect());
+        if writes.owner().is_some()
+            && self.cluster.is_over_threshold(place.record.id, writes.kept_bytes(place.shard))
+        {
+            self.stage(cx, place, writes).boxed().await?;
+        }
+        Ok(results)
+    }
+
+    async fn evaluate_writes(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        (view, state): &ReadView<ShardState>,
+        undecided: Option<&ShardState>,
+        request: WriteRequest,
+        interrupt: Option<Interrupt>,
+    ) -> Result<(KvBatch, Vec<StatementResult>)> {
+        let (context, mut command) =
+            (self.context_apart(place.shard, interrupt), ShardCommand::Write(request));
+        loop {
+            let evaluated = {
+                let changes_of =
+                    &|prepared: &_| self.views.prepared_changes(place.shard, view.as_ref(), prepared);
+                let undecided = undecided.map(|state| Undecided { state, changes_of });
+                evaluate_apart(&context, view, state, undecided, &command)
+            };
+            let (batch, reply) = self.cluster.step(place.shard, evaluated.map_err(Failure::from))?;
+            let mut reserved = match reply? {
+                ShardReply::Write(results) => return Ok((batch, results)),
+                ShardReply::Reserved(reserved) => reserved,
+                other => unreachable!("a shard replied to a write with {other:?}"),
+            };
+            cx.check(self.cluster.clock.monotonic())?;
+            let snapshot = cx.at.chosen().expect("a transaction has a snapshot").with_writes(None);
+            let (at, shard) = (ReadAt::Time(Arc::new(snapshot)), self.cluster.shard_of(place)?);
+            self.find_taken(cx, at, &shard, &mut reserved).boxed().await?;
+            command = ShardCommand::Reserved(reserved);
+        }
+    }
+
+    pub(crate) fn context_apart(
+        &self,
+        shard: ShardId,
+        interrupt: Option<Interrupt>,
+    ) -> query::evaluate::WriteContext {
+        let time = self.cluster.clock.tick();
+        query::evaluate::WriteContext {
+            shard,
+            now: bson::DateTime::from_millis(self.cluster.clock.wall_ms()),
+            commit_timestamp: time,
+            command_timestamp: time,
+            bug: cluster::shard_machine::evaluation_bug(|bug| self.cluster.has_bug(bug)),
+            interrupt,
+            moves_documents: true,
+            apart_on: Some(self.cluster.node),
+            allows_rich_entries: false,
+            cluster_version: self.cluster.version(),
+        }
+    }
+
+    /// Locks the documents that a transaction writes for the first time. Fails with `WriteConflict` (112) if another one has one of
+    /// them, or if one was changed since the snapshot.
+    async fn take_documents(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        snapshot: &dyn View,
+        writes: &WriteBuffer,
+        batch: &KvBatch,
+    ) -> Result<()> {
+        let written = writes.changes_of(place.shard);
+        let is_new = move |key: &&Bytes| {
+            key.first() == Some(&TAG_DOCUMENT)
+                && written.as_ref().is_none_or(|written| !written.contains_key(*key))
+        };
+        let keys = Vec::from_iter(batch.ops.iter().map(storage::KvOp::key).filter(is_new).cloned());
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let replica = self.cluster.shard_of(place)?;
+        let locker =
+            writes.owner().zip(writes.locking()).filter(|_| !self.cluster.has_bug(Bug::VersionsNotCompared));
+        if let Some((owner, locking)) = locker {
+            let contended = self.open.try_lock(owner, place.shard, &keys);
+            if !contended.is_empty() {
+                self.open.lock(cx, (owner, locking), place.shard, contended).boxed().await?;
+            }
+            if self.open.may_be_written(place.shard, &keys) {
+                // A write that has not seen the lock must fail this statement, which may be repeated, and not the commit.
+                replica.write_internal(ShardCommand::Noop).boxed().await?;
+            }
+        } else if writes.owner().is_none() {
+            // The router executes a plain command in this transaction.
+            for key in &keys {
+                if self.open.may_wait(cx, place.shard) && self.open.is_locked(place.shard, key) {
+                    self.open.await_turn(cx, place.shard, key.clone()).boxed().await?;
+                }
+            }
+        }
+        if writes.is_new(place.record.id) {
+            return Ok(());
+        }
+        let mut now = replica.read().await?;
+        if let Some((owner, _)) = locker {
+            // The previous holder may be committed, although this shard does not know that yet.
+            let writers = self.views.later_writers(place, &now, owner.since, &keys)?;
+            if !writers.is_empty() {
+                let decided = tokio::time::timeout(
+                    STATEMENT_WAIT_MAX,
+                    self.views.await_decisions(cx, &replica, &writers),
+                );
+                decided.boxed().await.unwrap_or(Ok(()))?;
+                now = replica.read_internal().await?;
+            }
+        }
+        let (now, _) = self.views.with_committed(now);
+        for key in &keys {
+            let differs = || Ok::<_, Failure>(version(snapshot, key)? != version(now.as_ref(), key)?);
+            if self.cluster.step(place.shard, differs())? {
+                return Err(conflict());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a plain command that is executed as a transaction would write a locked document. It cannot wait, because it may have
+    /// prepared other shards. After the conflict, its router sends statements that do.
+    fn meets_lock(&self, cx: &OperationContext, shard: ShardId, changes: &TransactionChanges) -> bool {
+        changes.retried.is_some()
+            && self.open.may_wait(cx, shard)
+            && changes.documents.iter().any(|change| self.open.is_locked(shard, &change.key))
+    }
+
+    /// A step at the end of a transaction. Returns the decision if the step has one.
+    pub(crate) async fn end_transaction_here(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        step: TransactionStep,
+    ) -> Result<Option<Decision>> {
+        let (session, number) = cx.session.zip(cx.txn_number).ok_or_else(|| {
+            Error::new(Code::INVALID_OPTIONS, "a transaction needs a session and a transaction number")
+        })?;
+        let id = TransactionId { session, number };
+        let staging = cx.at.writes().and_then(|writes| writes.staging_of(place.shard));
+        let changes = match (&step, cx.at.chosen()) {
+            (TransactionStep::Stage, _) => {
+                let writes = cx.at.writes().ok_or_else(query::staged::discarded)?;
+                return self.stage(cx, place, writes).boxed().await.map(|()| None);
+            }
+            (TransactionStep::Finish, _) => {
+                return self.finish_area(cx, place, id).boxed().await.map(|()| None);
+            }
+            (TransactionStep::Prepare(anchor), Some(at)) if staging.is_some() => {
+                return self.prepare_area(cx, place, at, *anchor).boxed().await.map(|()| None);
+            }
+            // The anchor has prepared what it has staged.
+            (TransactionStep::Commit(_), _) if staging.is_some() => None,
+            (TransactionStep::Commit(_) | TransactionStep::Prepare(_), Some(at)) => {
+                self.transaction_changes(cx, place, at).await?
+            }
+            _ => None,
+        };
+        let is_prepare = matches!(step, TransactionStep::Prepare(_));
+        let is_last = matches!(step, TransactionStep::Commit(_) | TransactionStep::Resolve(_));
+        let changes = match changes.as_ref().is_some_and(|changes| self.meets_lock(cx, place.shard, changes))
+        {
+            true if is_prepare => return Err(conflict()),
+            // Without its changes, the transaction is aborted, unless an earlier attempt has committed it.
+            true => None,
+            false => changes,
+        };
+        let command = TransactionCommand {
+            namespace: place.record.namespace.clone(),
+            epoch: place.since,
+            id,
+            step,
+            changes,
+            stores_apart: self.cluster.has(Feature::TransactionsRecord),
+            settled: cx.at.writes().map(|writes| writes.settled()).unwrap_or_default(),
+        };
+        let shard = self.cluster.shard_of(place)?;
+        if let Some(changes) = &command.changes {
+            shard.check_space(|| crate::disk_space::of_changes(changes))?;
+        }
+        if self.cluster.has_bug(Bug::OutcomesExpireEarly) && command.changes.is_some() {
+            shard.write(ShardCommand::ExpireSessions { until: self.cluster.clock.now() }).await?;
+        }
+        let reply = self.write_unique(cx, &shard, ShardCommand::Transaction(Box::new(command))).await;
+        if is_last {
+            self.open.end(id, place.shard);
+        }
+        match reply? {
+            ShardReply::Decided(decision) => Ok(Some(decision)),
+            ShardReply::Done => Ok(None),
+            other => unreachable!("a shard replied to a step of a transaction with {other:?}"),
+        }
+    }
+
+    /// The documents that the transaction has changed, with their versions in its snapshot. `None` if the shard has lost its
+    /// state at that time.
+    async fn transaction_changes(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        at: &ReadTime,
+    ) -> Result<Option<TransactionChanges>> {
+        let Some(writes) = &at.writes else { return Ok(None) };
+        let Some(written) = writes.changes_of(place.shard) else { return Ok(None) };
+        let (snapshot, state) = match self.views.snapshot(cx, place, at, Footprint::OWN).await {
+            Ok(Snapshot { view, state, .. }) => (view, state),
+            Err(error) if matches!(error.code, Code::SNAPSHOT_UNAVAILABLE | Code::SNAPSHOT_TOO_OLD) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        let snapshot = match self.cluster.has_bug(Bug::VersionsNotCompared) {
+            true => self.cluster.shard_of(place)?.read().await?.0,
+            false => snapshot,
+        };
+        let documents = written.iter().filter(|(key, _)| key.first() == Some(&TAG_DOCUMENT));
+        let documents: storage::Result<Vec<_>> = documents
+            .map(|(key, value)| DocumentChange::new(snapshot.as_ref(), key, value.as_ref()))
+            .collect();
+        let documents = Arc::new(self.cluster.step(place.shard, documents.map_err(Failure::from))?);
+        let since =
+            if self.cluster.has_bug(Bug::LatePrepareApplied) { self.cluster.clock.tick() } else { at.time };
+        let options = self.views.state_with(place, state, &written)?.options.clone();
+        let events = writes.events_for(&place.record, place.shard).map(Arc::new);
+        Ok(Some(TransactionChanges {
+            since,
+            options,
+            documents,
+            retried: writes.retried(place.shard),
+            events,
+        }))
+    }
+}
+
+/// The only documents that a request reads, if it is one statement that inserts nothing.
+fn named_documents(request: &WriteRequest) -> Option<&[Bytes]> {
+    match &request.statements[..] {
+        [only] if !matches!(only.op, WriteOp::Update { upsert: Some(_), .. }) => candidates(only),
+        _ => None,
+    }
+}
+
+/// The request for the candidates of one of its statements from this position on.
+fn rest_of(mut request: WriteRequest, statement: usize, position: usize) -> WriteRequest {
+    let mut statement = request
+        .statements
+        .get(statement)
+        .expect("a shard replies for the statements that it received")
+        .clone();
+    candidates_mut(&mut statement.op).keys.drain(..position);
+    if let WriteOp::Update { upsert, .. } = &mut statement.op {
+        // A document has matched.
+        *upsert = None;
+    }
+    request.prepared.iter_mut().for_each(|prepared| drop(prepared.changes.drain(..position)));
+    WriteRequest { statements: Arc::new([statement]), ..request }
+}
+
+/// Fails with `OperationNotSupportedInTransaction` (263) for collections whose documents depend on each other.
+fn check_collection(place: &Place) -> Result<()> {
+    let options = &place.record.options;
+    let reason = if options.time_series.is_some() {
+        "Cannot insert into a time-series collection in a multi-document transaction"
+    } else if options.capped.is_some() {
+        "Writes to capped collections are not allowed in multi-document transactions"
+    } else {
+        return Ok(());
+    };
+    let message = format!("{reason}: {}", place.record.namespace);
+    Err(Error::new(Code::OPERATION_NOT_SUPPORTED_IN_TRANSACTION, message))
+}
+
+fn is_locked(result: &StatementResult) -> bool {
+    matches!(&result.outcome, Err(error) if error.code == Code::LOCK_BUSY)
+}
+
+pub(crate) fn address_of(place: &Place) -> ShardAddress {
+    let hashes: HashRange = place.placement().hashes;
+    ShardAddress { collection: place.record.id, hashes, shard: place.shard }
+}

@@ -1,0 +1,234 @@
+//! Asks the other shards of a collection for the keys that a command adds to global unique indexes (`query::evaluate::unique`).
+//! The key directory tells which of them may have the keys.
+//!
+//! Always holds: a command has no reservation while it waits for another write. A transaction never waits, because it may have
+//! prepared other shards.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::versions::Feature;
+use base::{Code, Error, Result};
+use bytes::Bytes;
+use cluster::context::read_time::ReadAt;
+use cluster::context::transaction::WriteBuffer;
+use cluster::peer::{Intent, Operation, OperationReply};
+use cluster::resolve::Place;
+use cluster::retry::is_stale;
+use cluster::{OperationContext, ShardHandle};
+use futures::FutureExt;
+use query::Failure;
+use query::evaluate::{
+    KeyCheck, ReservationAge, ReservedCommand, ShardCommand, ShardReply, conflict, evaluate_apart,
+};
+use replica::bugs::Bug;
+
+use super::Participant;
+use crate::views::open::gone;
+use crate::views::undecided::{DECISION_WAIT, Footprint};
+
+/// The first and the longest pause before a command asks again for a key that another write is about to add or remove.
+const BUSY_PAUSE_MIN: Duration = Duration::from_millis(1);
+const BUSY_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+impl Participant {
+    /// Sends a command that may add keys to unique indexes to the owner loop of this node's replica.
+    pub async fn write_unique(
+        &self,
+        cx: &OperationContext,
+        shard: &ShardHandle,
+        command: ShardCommand,
+    ) -> Result<ShardReply> {
+        match shard.write(command).await? {
+            ShardReply::Reserved(reserved) => self.write_reserved(cx, shard, reserved).boxed().await,
+            reply => Ok(reply),
+        }
+    }
+
+    /// Completes a command for which the shard has reserved keys. Fails with `StaleConfig`, and has written nothing, if another
+    /// shard does not answer.
+    pub(crate) async fn write_reserved(
+        &self,
+        cx: &OperationContext,
+        shard: &ShardHandle,
+        mut reserved: Box<ReservedCommand>,
+    ) -> Result<ShardReply> {
+        let (until, mut pause) = (self.cluster.clock.monotonic() + DECISION_WAIT, BUSY_PAUSE_MIN);
+        loop {
+            cx.check(self.cluster.clock.monotonic())?;
+            let command = match self.find_taken(cx, ReadAt::Now, shard, &mut reserved).await {
+                Ok(()) => ShardCommand::Reserved(reserved),
+                Err(error) if error.code != Code::LOCK_BUSY => return Err(error),
+                Err(_) if cx.at.writes().is_some() => return Err(conflict()),
+                Err(_) if self.cluster.clock.monotonic() >= until => return Err(still_busy()),
+                Err(_) => {
+                    let ReservedCommand { command, reservation, .. } = *reserved;
+                    drop(reservation);
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(BUSY_PAUSE_MAX);
+                    command
+                }
+            };
+            match shard.write_internal(command).await? {
+                ShardReply::Reserved(again) => reserved = again,
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// Notes which of the reserved keys the other shards have at a time, with what the operation's transaction has written there.
+    pub(crate) async fn find_taken(
+        &self,
+        cx: &OperationContext,
+        at: ReadAt,
+        shard: &ShardHandle,
+        reserved: &mut ReservedCommand,
+    ) -> Result<()> {
+        if self.cluster.has_bug(Bug::UniqueCheckedAtSnapshot)
+            && matches!(reserved.command, ShardCommand::Transaction(_))
+        {
+            return Ok(());
+        }
+        let keys = reserved.reservation.keys().iter().cloned().collect();
+        reserved.taken.extend(self.taken_elsewhere(cx, at, shard, reserved.reservation.age(), keys).await?);
+        Ok(())
+    }
+
+    /// The same for any keys.
+    pub(crate) async fn taken_elsewhere(
+        &self,
+        cx: &OperationContext,
+        mut at: ReadAt,
+        shard: &ShardHandle,
+        age: ReservationAge,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>> {
+        // If this copy is old, each shard that was replaced refuses the check.
+        let catalog = self.cluster.catalog_copy();
+        let (record, placement) =
+            catalog.placement(shard.shard()).ok_or_else(|| unchecked("the shard is gone"))?;
+        let written = cx.at.writes().map(|writes| writes.unique_entries(record, shard.shard(), &keys));
+        let written = written.unwrap_or_default();
+        let mut taken =
+            Vec::from_iter(keys.iter().filter(|key| written.iter().any(|shard| shard.adds(key))).cloned());
+        // The snapshot lacks a new collection, whose shards have only what the transaction has staged.
+        let new =
+            at.chosen().filter(|_| cx.at.writes().is_some_and(|writes| writes.is_new(record.id))).cloned();
+        if let Some(snapshot) = &new {
+            let empty = WriteBuffer::new(self.cluster.memory.reservation());
+            empty.add_new(record.id);
+            at = ReadAt::Time(Arc::new(snapshot.with_writes(Some(Arc::new(empty)))));
+        }
+        let cx = OperationContext { at, found: None, reads: Default::default(), ..cx.clone() };
+        let has_directory = self.cluster.has(Feature::KeyDirectory);
+        let mut asked = match has_directory && new.is_none() {
+            true => self.keys_by_holder(&cx, &Place::of_placement(record, placement), &keys).await?,
+            false if new.is_some() => BTreeMap::new(),
+            false => {
+                self.directory.note_unregistered(shard.shard());
+                (0..record.shard_map.shards.len()).map(|position| (position, keys.clone())).collect()
+            }
+        };
+        for there in written.iter().filter(|there| there.staged.is_some()) {
+            let position =
+                record.shard_map.shards.iter().position(|placement| placement.shard == there.shard);
+            asked.extend(position.map(|position| (position, keys.clone())));
+        }
+        let (mut checks, is_registered) = (Vec::new(), has_directory.then_some(true));
+        for (position, keys) in asked {
+            let place = Place::at(record, position);
+            let there = written.iter().find(|written| written.shard == place.shard);
+            let (removed, staged) =
+                there.map(|there| (there.removed.clone(), there.staged.clone())).unwrap_or_default();
+            if place.shard != shard.shard() {
+                checks.push((
+                    place,
+                    Operation::CheckKeys(KeyCheck { age, keys, removed, staged, is_registered }),
+                ));
+            }
+        }
+        if checks.is_empty() {
+            return Ok(taken);
+        }
+        let client = self.others.upgrade().ok_or_else(|| unchecked("the node is stopping"))?;
+        for reply in client.execute(&cx, checks).await.map_err(as_refusal)? {
+            match reply {
+                OperationReply::Taken(there) => taken.extend(there),
+                other => return Err(unchecked(&format!("a shard has replied with {other:?}"))),
+            }
+        }
+        Ok(taken)
+    }
+
+    /// Registers the new keys of a shard, or looks them up for a snapshot. Returns those that each position of the shard map may have.
+    async fn keys_by_holder(
+        &self,
+        cx: &OperationContext,
+        own: &Place,
+        keys: &[Bytes],
+    ) -> Result<BTreeMap<usize, Vec<Bytes>>> {
+        let position = own.position().ok_or_else(|| unchecked("the collection is being resharded"))?;
+        let intent = if cx.at.chosen().is_some() { Intent::Read } else { Intent::Register(position) };
+        let hashes = Vec::from_iter(keys.iter().map(|key| query::directory::hash(key)));
+        let holders = self.directory.holders(cx, &own.record, &hashes, intent).await.map_err(as_refusal)?;
+        let mut asked: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
+        for (key, shards) in keys.iter().zip(holders.shards) {
+            let add = |shard| asked.entry(shard).or_default().push(key.clone());
+            match shards {
+                Some(shards) => shards.into_iter().for_each(add),
+                None => (0..own.record.shard_map.shards.len()).for_each(add),
+            }
+        }
+        Ok(asked)
+    }
+
+    /// Answers another shard's question, from the current state or from the operation's snapshot.
+    pub(crate) async fn check_keys_here(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        mut check: KeyCheck,
+    ) -> Result<OperationReply> {
+        let reply = match cx.at.chosen() {
+            None => {
+                if check.is_registered.is_none() {
+                    self.directory.note_unregistered(place.shard);
+                }
+                // It does not count as load, which a split would not reduce.
+                self.cluster.shard_of(place)?.write_internal(ShardCommand::CheckKeys(Arc::new(check))).await?
+            }
+            Some(_) => {
+                let (mut view, state) =
+                    self.views.view(cx, place, Footprint::Everything).await?.ok_or_else(|| gone(place))?;
+                if let Some(layer) = check.staged.take() {
+                    view = self.views.with_staged(cx, place, view, &layer).await?;
+                }
+                let (context, command) =
+                    (self.context_apart(place.shard, None), ShardCommand::CheckKeys(Arc::new(check)));
+                let evaluated = evaluate_apart(&context, &view, &state, None, &command);
+                self.cluster.step(place.shard, evaluated.map_err(Failure::from))?.1?
+            }
+        };
+        match reply {
+            ShardReply::Taken(taken) => Ok(OperationReply::Taken(taken)),
+            other => unreachable!("a shard replied to a check of keys with {other:?}"),
+        }
+    }
+}
+
+/// Whatever has happened to another shard's node, the command was not executed here, and can be sent again.
+fn as_refusal(error: Error) -> Error {
+    let is_stopping = matches!(error.code, Code::SHUTDOWN_IN_PROGRESS | Code::INTERRUPTED_AT_SHUTDOWN);
+    if is_stale(&error) || is_stopping { unchecked(&error.message) } else { error }
+}
+
+fn unchecked(reason: &str) -> Error {
+    let message = format!("A unique index could not be checked in all shards of its collection: {reason}");
+    Error::new(Code::STALE_CONFIG, message)
+}
+
+fn still_busy() -> Error {
+    let message = "A key of a unique index depends on the outcome of a transaction, and the shard that knows it does not answer";
+    Error::new(Code::LOCK_TIMEOUT, message)
+}

@@ -1,0 +1,164 @@
+//! Writes that want the same documents, like the workers of a queue (`docs/decisions/073-ordered-runs-and-queues.md`).
+//!
+//! A write that loses its document to another one opens a *line*, which similar writes join for a while. In one shard, a member
+//! searches for as many documents as the line has members, and the owner loop takes the first that still matches. With several shards,
+//! members take turns (`coordinator::writes::turns`).
+//!
+//! Always holds: a line only saves work. A write is correct in any line, and in none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base::{CollectionId, HybridClock, MonoTime, Result, ShardId};
+use bson::Bson;
+use bytes::Bytes;
+use cluster::retry::ends_command;
+use document::filter::{Filter, Node, Predicate};
+use document::{Value, key};
+use parking_lot::Mutex;
+use query::execute::{Found, Output};
+use query::read::ReadRequest;
+
+use super::Writer;
+use super::statements::WriteContext;
+use crate::views::members::Members;
+
+/// How long a line stays open after a conflict. If it is still needed then, the next conflict opens it again.
+const OPEN_FOR: Duration = Duration::from_secs(2);
+/// Most open lines of a node.
+const LINES_MAX: usize = 256;
+/// Most documents that a member searches for.
+const CANDIDATES_MAX: usize = 512;
+
+/// Each member has a reference. The member whose turn it is has the lock.
+pub type Line = Arc<tokio::sync::Mutex<()>>;
+
+/// Which writes a line is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LineName {
+    /// Those that search a shard with filters of this [`fingerprint`].
+    Search(ShardId, u64),
+    /// Those that search several shards of a collection with such filters.
+    Seek(CollectionId, u64),
+    /// Ordered commands that commit runs of statements.
+    Runs(CollectionId),
+}
+
+/// The open lines of a node.
+#[derive(Default)]
+pub struct Contention {
+    /// Spares most writes the lock and the name.
+    has_lines: AtomicBool,
+    /// Each with the time at which it closes.
+    lines: Mutex<BTreeMap<LineName, (MonoTime, Line)>>,
+}
+
+impl Contention {
+    /// Opens a line or keeps it open, and joins it.
+    pub fn open(&self, clock: &HybridClock, name: LineName) -> Line {
+        let (until, mut lines) = (clock.monotonic() + OPEN_FOR, self.lines.lock());
+        let line = lines.remove(&name).map(|(_, line)| line).unwrap_or_default();
+        if lines.len() >= LINES_MAX {
+            let oldest = lines.values().map(|(until, _)| *until).min();
+            lines.retain(|_, (until, _)| Some(*until) != oldest);
+        }
+        lines.insert(name, (until, Arc::clone(&line)));
+        self.has_lines.store(true, Ordering::Relaxed);
+        line
+    }
+
+    /// Joins a line if it is open.
+    pub fn join(&self, clock: &HybridClock, name: impl FnOnce() -> Option<LineName>) -> Option<Line> {
+        if !self.has_lines.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (name, now, mut lines) = (name(), clock.monotonic(), self.lines.lock());
+        lines.retain(|_, (until, _)| now < *until);
+        self.has_lines.store(!lines.is_empty(), Ordering::Relaxed);
+        lines.get(&name?).map(|(_, line)| Arc::clone(line))
+    }
+}
+
+/// A hash of a filter without its dates and upper bounds, where each worker puts the current time.
+pub fn fingerprint(filter: &Filter) -> u64 {
+    fn describe(node: &Node, out: &mut Vec<u8>) {
+        match node {
+            Node::And(nodes) | Node::Or(nodes) | Node::Nor(nodes) => {
+                nodes.iter().for_each(|node| describe(node, out))
+            }
+            Node::Field { path, predicate } => {
+                path.parts().iter().for_each(|part| out.extend_from_slice(part.name.as_bytes()));
+                let mut add = |value: &Bson| key::encode(&Value::from(value), out);
+                match predicate {
+                    Predicate::Gt(Bson::DateTime(_)) | Predicate::Gte(Bson::DateTime(_)) => {}
+                    Predicate::Eq(value) | Predicate::Gt(value) | Predicate::Gte(value) => add(value),
+                    Predicate::In(list) => list.values().iter().for_each(add),
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+    let mut description = Vec::new();
+    describe(filter.root(), &mut description);
+    key::hash(&description)
+}
+
+/// `None` in a transaction, whose snapshot nobody else changes.
+fn line_name(context: &WriteContext<'_>, search: &ReadRequest) -> Option<LineName> {
+    let place = context.place.filter(|_| context.cx.at.writes().is_none())?;
+    Some(LineName::Search(place.shard, fingerprint(&search.filter)))
+}
+
+impl Writer {
+    /// Joins the line of a single-document write, if that is open.
+    pub(crate) fn line_of(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<Line> {
+        self.contention.join(&self.cluster.clock, || line_name(context, search))
+    }
+
+    /// Opens the line of a single-document write that has lost its document.
+    pub(crate) fn open_line(&self, context: &WriteContext<'_>, search: &ReadRequest) -> Option<Line> {
+        line_name(context, search).map(|name| self.contention.open(&self.cluster.clock, name))
+    }
+
+    /// The candidates of a single-document write, in the order of its sort.
+    pub(crate) async fn search_in_line(
+        &self,
+        context: &WriteContext<'_>,
+        search: &ReadRequest,
+        line: Option<&Line>,
+    ) -> Result<Vec<Bytes>> {
+        if let Some(line) = line {
+            // A member that has its reply may come back before this write is evaluated.
+            let limit = Some((2 * Arc::strong_count(line)).min(CANDIDATES_MAX) as u64);
+            match Box::pin(self.search(context, &Box::new(ReadRequest { limit, ..search.clone() }))).await {
+                // The filter may have failed for a document behind the first match.
+                Err(error) if !ends_command(&error) => {}
+                found => return found,
+            }
+        }
+        self.search(context, search).await
+    }
+
+    /// The keys of the documents that a write may affect, in the order of its sort. Empty if the collection does not
+    /// exist.
+    pub async fn search(&self, context: &WriteContext<'_>, request: &ReadRequest) -> Result<Vec<Bytes>> {
+        let Some(place) = context.place else { return Ok(Vec::new()) };
+        let mut members = Members::new(place, None);
+        let started =
+            self.executor.start_read(context.cx, &mut members, Box::new(request.clone()), Output::default());
+        let Some(mut read) = started.await? else { return Ok(Vec::new()) };
+        let (mut buffer, mut lengths) = (Vec::new(), Vec::new());
+        context.found.set(0)?;
+        let mut take = |found: Found<'_>| {
+            buffer.extend_from_slice(found.document_key);
+            lengths.push(found.document_key.len());
+            context.found.grow(size_of::<Bytes>() + found.document_key.len())
+        };
+        self.executor.drain(context.cx, &members, &mut read, &mut take).await?;
+        let mut buffer = Bytes::from(buffer.into_boxed_slice());
+        Ok(lengths.into_iter().map(|length| buffer.split_to(length)).collect())
+    }
+}

@@ -1,0 +1,758 @@
+//! `insert`, `update` and `delete`: converts their statements to requests to the shard's owner loop.
+//!
+//! Consecutive statements that need no search (inserts, and filters on `_id`) share one request and one Raft entry. A
+//! statement that needs a search is sent with the documents that were found: by itself, or with others that cannot affect
+//! its search (`searched`). If such a document was changed meanwhile and no longer matches, the search is repeated. A write is acknowledged when it is fsynced on a
+//! majority.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::limits::{ENTRY_BYTES_MAX, MULTI_WRITE_BATCH};
+use base::{Code, Error, Namespace, Reservation, Result};
+use catalog::IndexState;
+use cluster::command::{Found, StatementCount, WriteCommand, WriteReply, WriteStatement};
+use cluster::resolve::Place;
+use cluster::retry::{ends_command, is_refusal};
+use cluster::{Cluster, OperationContext, ShardHandle};
+use document::{Collation, Variables};
+use futures::FutureExt;
+use query::evaluate::{
+    Candidates, Outcome, PreparedChanges, ReturnDocument, ShardCommand, ShardReply, Statement,
+    StatementResult, WriteOp, WriteRequest, sum_outcomes,
+};
+use query::read::{ReadRequest, ReadSpec};
+
+use super::searched::{Equalities, Searched};
+use super::{Writer, time_series};
+use crate::executor::metrics::lookups;
+use crate::target;
+use crate::target::{candidates_mut, exceeded_step_limit};
+
+/// Maximum bytes of documents in one request. A larger command becomes several entries.
+pub(crate) const REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
+/// Maximum number of statements in one request.
+pub(crate) const REQUEST_STATEMENTS_MAX: usize = 1_000;
+
+/// How often an upsert finds nothing, but collides with a document that matches, before it fails. A hint for a sparse or partial
+/// index can hide such a document from every search.
+pub const UPSERT_ATTEMPTS_MAX: u32 = 100;
+
+/// What the statements of a command have in common.
+pub struct WriteContext<'a> {
+    pub(crate) cx: &'a OperationContext,
+    pub(crate) namespace: &'a Namespace,
+    pub(crate) ordered: bool,
+    /// Whether the reply counts the documents of each statement.
+    counts: bool,
+    /// The values of `let`, which all statements of a command share.
+    pub variables: Variables,
+    /// The shard that executes the operation. `None` if the collection does not exist, so that nothing matches.
+    pub place: Option<&'a Place>,
+    /// Whether a part of the operation has been executed.
+    pub(crate) is_begun: AtomicBool,
+    /// The memory of the keys of the documents that a statement has found.
+    pub found: Reservation,
+}
+
+/// A parsed statement.
+pub struct Prepared {
+    index: usize,
+    pub(crate) statement_id: i32,
+    /// Bytes of its document or its filter.
+    pub bytes: usize,
+    pub(crate) op: WriteOp,
+    /// How to find its documents. `None` if `op` has their keys.
+    pub search: Option<Box<ReadRequest>>,
+    /// What it searches for, if it may share a request with other statements that search.
+    pub equalities: Option<Equalities>,
+}
+
+impl<'a> WriteContext<'a> {
+    /// The context of a command with these statements.
+    pub fn new(
+        cluster: &Cluster,
+        cx: &'a OperationContext,
+        namespace: &'a Namespace,
+        place: Option<&'a Place>,
+        statements: &[WriteStatement],
+    ) -> WriteContext<'a> {
+        let target = statements.iter().find_map(WriteStatement::target);
+        let variables = target.map(|target| cluster.parse_context(cx, target.parse_variables()));
+        let mut variables = variables.unwrap_or_default();
+        if target.is_some() {
+            // A new primary has the index before its node's copy of the catalog may have it.
+            let of_shard = |replica: &ShardHandle| {
+                let state = replica.state();
+                let ready = state.indexes.iter().filter(|index| index.state == IndexState::Ready);
+                ready.map(|index| &index.spec.options).find_map(|options| options.text.clone())
+            };
+            variables.text_fields = place.and_then(|place| {
+                place.text_fields().or_else(|| cluster.host.with_shard(place.shard, of_shard).flatten())
+            });
+        }
+        WriteContext {
+            cx,
+            namespace,
+            ordered: true,
+            counts: false,
+            variables,
+            place,
+            is_begun: AtomicBool::new(false),
+            found: cluster.memory.reservation(),
+        }
+    }
+
+    /// The variables with the collation of a statement. Each statement of a command may have its own.
+    fn variables_of(&self, target: &ReadSpec) -> Cow<'_, Variables> {
+        let collation = target.collation.as_ref().unwrap_or(Collation::simple());
+        match *collation == self.variables.collation {
+            true => Cow::Borrowed(&self.variables),
+            false => Cow::Owned(self.variables.clone().with_collation(collation.clone())),
+        }
+    }
+}
+
+impl Writer {
+    /// `insert`, `update` or `delete` on this node's replica.
+    pub async fn write_here(
+        &self,
+        cx: &OperationContext,
+        place: Option<&Place>,
+        command: &WriteCommand,
+    ) -> Result<WriteReply> {
+        let context = WriteContext::new(&self.cluster, cx, &command.namespace, place, &command.statements);
+        // The first error aborts a transaction.
+        let ordered = command.ordered || cx.at.writes().is_some();
+        let context = WriteContext { ordered, counts: command.counts, ..context };
+        let shares_searches = command.statements.len() > 1 && cx.found.is_none() && cx.at.writes().is_none();
+        let prepared = command.statements.iter().enumerate().map(|(index, statement)| {
+            let ids = (index, command.statement_id(index));
+            let parsed = self.parse_statement(&context, ids, statement, ReturnDocument::None);
+            let mut prepared = parsed.map_err(|error| (index, error))?;
+            if shares_searches && prepared.search.is_some() {
+                prepared.equalities = Equalities::of_op(statement, &prepared.op);
+            }
+            Ok(prepared)
+        });
+        self.run(&context, prepared).await
+    }
+
+    /// Executes statements for one document each, whose documents were searched in all shards. Fails with `WriteConflict` if one of
+    /// these searches must be repeated.
+    pub(crate) async fn write_located(
+        &self,
+        cx: &OperationContext,
+        place: &Place,
+        command: &WriteCommand,
+        found: &[Found],
+    ) -> Result<WriteReply> {
+        let is_for_one = |statement: &WriteStatement| statement.target().is_some() && !statement.is_multi();
+        if found.len() != command.statements.len() || !command.statements.iter().all(is_for_one) {
+            return Err(Error::new(
+                Code::INTERNAL_ERROR,
+                "the statements do not fit the documents that were found",
+            ));
+        }
+        let cx = &OperationContext { found: found.first().cloned().map(Box::new), ..cx.clone() };
+        let context =
+            WriteContext::new(&self.cluster, cx, &command.namespace, Some(place), &command.statements);
+        let context = WriteContext { ordered: command.ordered, counts: command.counts, ..context };
+        let prepared = command.statements.iter().zip(found).enumerate().map(|(index, (statement, found))| {
+            let parsed = self.parse_statement(
+                &context,
+                (index, command.statement_id(index)),
+                statement,
+                ReturnDocument::None,
+            );
+            let mut prepared = parsed.map_err(|error| (index, error))?;
+            prepared.search = None;
+            locate(&mut prepared.op, found);
+            Ok(prepared)
+        });
+        self.run(&context, prepared).await
+    }
+
+    /// Parses a statement, and determines whether its filter names its documents.
+    pub(crate) fn parse_statement(
+        &self,
+        context: &WriteContext<'_>,
+        (index, statement_id): (usize, i32),
+        statement: &WriteStatement,
+        return_document: ReturnDocument,
+    ) -> Result<Prepared> {
+        let target = match statement {
+            WriteStatement::Insert(document) => {
+                let (bytes, op) = (document.bytes().len(), WriteOp::Insert { document: document.clone() });
+                return Ok(Prepared { index, statement_id, bytes, op, search: None, equalities: None });
+            }
+            WriteStatement::Update(update) => &update.target,
+            WriteStatement::Delete(target) => target,
+        };
+        let variables = &*context.variables_of(target);
+        let filter = Arc::new(target.parse_filter(variables)?);
+        let series = context.place.and_then(|place| place.record.options.time_series.as_ref());
+        // Any number of measurements may have an `_id`.
+        let is_by_filter = target.hint.is_none() && target.sort.is_none() && series.is_none();
+        let (candidates, search) = match is_by_filter.then(|| target::document_keys(&filter)).flatten() {
+            Some(keys) => {
+                // If the coordinator has found the document here and it is gone, it may have moved to another shard.
+                let exact = context.cx.found.as_ref().is_none_or(|found| found.key.is_none());
+                (Candidates { keys, exact, more: false }, None)
+            }
+            None => {
+                let context = self.cluster.eval_context(context.cx, variables.clone());
+                (Candidates::default(), Some(Box::new(target.parse_with(Arc::clone(&filter), context)?)))
+            }
+        };
+        let upserts_by_expression = statement.may_insert() && filter.has_expression();
+        let filter =
+            if search.is_some() || context.cx.found.is_some() { filter.for_recheck() } else { filter };
+        let multi = statement.is_multi();
+        let op = match statement {
+            WriteStatement::Update(statement) => {
+                let update = Arc::new(statement.parse_update(variables)?);
+                if upserts_by_expression {
+                    let message = "$expr is not allowed in the query predicate for an upsert";
+                    return Err(Error::new(Code::QUERY_FEATURE_NOT_ALLOWED, message));
+                }
+                if let Some(series) = series {
+                    time_series::check_update(series, statement, &update, multi)?;
+                }
+                let upsert = statement.upsert.then(|| self.cluster.upsert_id(statement));
+                WriteOp::Update { candidates, filter, update, upsert, multi, return_document }
+            }
+            _ => WriteOp::Delete { candidates, filter, multi, return_document },
+        };
+        let bytes = target.filter.as_ref().map_or(0, |filter| filter.bytes().len());
+        Ok(Prepared { index, statement_id, bytes, op, search, equalities: None })
+    }
+
+    /// Executes statements in order. `Err` items are statements that could not be parsed.
+    async fn run(
+        &self,
+        context: &WriteContext<'_>,
+        prepared: impl Iterator<Item = Result<Prepared, (usize, base::Error)>>,
+    ) -> Result<WriteReply> {
+        let mut reply = WriteReply::default();
+        let mut pending = Pending::default();
+        let mut searched: Option<Box<Searched>> = None;
+        for item in prepared {
+            context.cx.interrupt.check()?;
+            let is_apart = |searched: &mut Box<Searched>| {
+                !item.as_ref().is_ok_and(|statement| searched.takes(statement))
+            };
+            if let Some(searched) = searched.take_if(is_apart)
+                && self.send_searched(context, *searched, &mut reply).boxed().await?.is_stop()
+            {
+                return Ok(reply);
+            }
+            if pending.statements.is_empty() && searched.is_none() {
+                // Earlier statements were sent, and their parsed form is gone.
+                context.variables.memory.set(0)?;
+            }
+            let flush_first = match &item {
+                Ok(statement) => statement.search.is_some() || !pending.takes(statement),
+                Err(_) => true,
+            };
+            if flush_first && self.send_pending(context, &mut pending, &mut reply).await?.is_stop() {
+                return Ok(reply);
+            }
+            let progress = match item {
+                Ok(statement) if statement.search.is_none() => {
+                    pending.add(statement);
+                    Progress::Continue
+                }
+                Ok(statement) if statement.equalities.is_some() => {
+                    searched.get_or_insert_default().add(statement);
+                    Progress::Continue
+                }
+                Ok(statement) => self.search_and_send(context, statement, &mut reply).boxed().await?,
+                Err((index, error)) => {
+                    reply.write_errors.push((index, error));
+                    Progress::after_error(context.ordered)
+                }
+            };
+            if progress.is_stop() {
+                return Ok(reply);
+            }
+        }
+        match searched {
+            Some(searched) => self.send_searched(context, *searched, &mut reply).boxed().await?,
+            None => self.send_pending(context, &mut pending, &mut reply).await?,
+        };
+        Ok(reply)
+    }
+
+    async fn send_pending(
+        &self,
+        context: &WriteContext<'_>,
+        pending: &mut Pending,
+        reply: &mut WriteReply,
+    ) -> Result<Progress> {
+        if pending.statements.is_empty() {
+            return Ok(Progress::Continue);
+        }
+        let Pending { mut indexes, statements, .. } = std::mem::take(pending);
+        let mut statements: Arc<[Statement]> = statements.into();
+        let mut progress = Progress::Continue;
+        loop {
+            let results = self.send_some(context, &statements).await?;
+            let executed = results.len();
+            for result in results {
+                let index = *indexes
+                    .get(result.statement)
+                    .expect("a shard replies for the statements that it received");
+                let statement = statements.get(result.statement);
+                if let Some(keys) = statement.and_then(|statement| lookups(&statement.op)) {
+                    self.executor.counters.count_lookups(context.cx, keys, &result);
+                }
+                let stmt_id = statement.map(|statement| statement.stmt_id);
+                if context.collect(reply, index, stmt_id, result) {
+                    progress = Progress::after_error(context.ordered);
+                }
+            }
+            if progress.is_stop() || executed == statements.len() {
+                return Ok(progress);
+            }
+            statements = statements.iter().skip(executed).cloned().collect();
+            indexes.drain(..executed);
+        }
+    }
+
+    /// Executes at least the first of these statements, and all of them unless the shard puts one off.
+    pub(crate) async fn send_some(
+        &self,
+        context: &WriteContext<'_>,
+        statements: &Arc<[Statement]>,
+    ) -> Result<Vec<StatementResult>> {
+        loop {
+            let mut results = self.send(context, statements).await?;
+            let Some(put_off) = results.last().and_then(PutOff::of) else { return Ok(results) };
+            results.pop();
+            if !results.is_empty() {
+                return Ok(results);
+            }
+            match put_off {
+                PutOff::Full => context.cx.check(self.cluster.clock.monotonic())?,
+                PutOff::Locked => self.await_locks_of(context).await?,
+                PutOff::TooManySteps => {
+                    let first = statements.first().expect("one statement was put off").clone();
+                    return Ok(vec![self.send_prepared(context, first).boxed().await?]);
+                }
+            }
+        }
+    }
+
+    /// Waits until the shard has resolved the transactions that keep a statement from writing.
+    pub(crate) async fn await_locks_of(&self, context: &WriteContext<'_>) -> Result<()> {
+        match context.place {
+            Some(place) => self.views.await_locks(context.cx, place).boxed().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Executes one statement whose documents must be found first.
+    pub(crate) async fn search_and_send(
+        &self,
+        context: &WriteContext<'_>,
+        prepared: Prepared,
+        reply: &mut WriteReply,
+    ) -> Result<Progress> {
+        let (index, statement_id) = (prepared.index, prepared.statement_id);
+        let failed = match self.send_alone(context, prepared).await {
+            Ok(result) => context.collect(reply, index, Some(statement_id), result),
+            // An error of the node ends the command, so that the driver retries it. An error of the statement is
+            // reported for the statement.
+            Err(error) if ends_command(&error) => return Err(error),
+            Err(error) => {
+                reply.write_errors.push((index, error));
+                true
+            }
+        };
+        Ok(if failed { Progress::after_error(context.ordered) } else { Progress::Continue })
+    }
+
+    /// Executes one statement in a request of its own.
+    pub(crate) async fn send_alone(
+        &self,
+        context: &WriteContext<'_>,
+        Prepared { statement_id, op, search, .. }: Prepared,
+    ) -> Result<StatementResult> {
+        let Some(search) = search else {
+            let keys = lookups(&op).unwrap_or(0);
+            let sent = self.send_one(context, Statement { stmt_id: statement_id, op }).await;
+            return sent.inspect(|result| self.executor.counters.count_lookups(context.cx, keys, result));
+        };
+        if let Some(found) = context.cx.found.as_ref().filter(|found| !found.needs_search()) {
+            return self.send_located(context, found, statement_id, op).await;
+        }
+        match search.limit {
+            Some(_) => self.send_found(context, &search, statement_id, op).await,
+            None => self.send_multi(context, &search, statement_id, op).await,
+        }
+    }
+
+    /// Finds a document for a statement and sends both. Repeats this until the document still matches when the shard
+    /// evaluates the statement.
+    async fn send_found(
+        &self,
+        context: &WriteContext<'_>,
+        search: &ReadRequest,
+        stmt_id: i32,
+        mut op: WriteOp,
+    ) -> Result<StatementResult> {
+        let (mut collisions, mut line) = (0, self.line_of(context, search));
+        loop {
+            context.cx.check(self.cluster.clock.monotonic())?;
+            let keys = self.search_in_line(context, search, line.as_ref()).await?;
+            let exact = keys.is_empty();
+            *candidates_mut(&mut op) = Candidates { keys, exact, more: false };
+            let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
+            collisions = if exact { collisions + 1 } else { 0 };
+            if !is_lost(&result) || collisions >= UPSERT_ATTEMPTS_MAX {
+                return Ok(result);
+            }
+            line = self.open_line(context, search);
+            self.executor.counters.count_write_conflict();
+        }
+    }
+
+    /// Executes a statement whose document was searched in all shards. Fails with `WriteConflict` if that search must
+    /// be repeated.
+    async fn send_located(
+        &self,
+        context: &WriteContext<'_>,
+        found: &Found,
+        stmt_id: i32,
+        mut op: WriteOp,
+    ) -> Result<StatementResult> {
+        locate(&mut op, found);
+        self.send_one(context, Statement { stmt_id, op }).await
+    }
+
+    /// Finds all documents for a statement on one read view, and sends them. An upsert searches again if a matching document was
+    /// inserted meanwhile, or if none of its documents matches any more.
+    async fn send_multi(
+        &self,
+        context: &WriteContext<'_>,
+        search: &ReadRequest,
+        stmt_id: i32,
+        op: WriteOp,
+    ) -> Result<StatementResult> {
+        let is_upsert = matches!(op, WriteOp::Update { upsert: Some(_), .. });
+        let _turn = match context.place.filter(|place| place.record.options.time_series.is_some()) {
+            Some(place) => {
+                Some(self.series_turns.take(&self.cluster, context.cx, place.shard, &op).boxed().await?)
+            }
+            None => None,
+        };
+        let mut attempts = 0;
+        loop {
+            let keys = self.search(context, search).await?;
+            let result = self.send_batches(context, keys, stmt_id, op.clone()).await?;
+            let did_nothing = matches!(
+                result.outcome,
+                Ok(Outcome::LostCandidate | Outcome::Updated { matched: 0, upserted: None, .. })
+            );
+            attempts += 1;
+            let is_final = result.repeated || context.place.is_none() || attempts >= UPSERT_ATTEMPTS_MAX;
+            if !is_upsert || !did_nothing || is_final {
+                return Ok(result);
+            }
+            self.executor.counters.count_write_conflict();
+        }
+    }
+
+    async fn send_batches(
+        &self,
+        context: &WriteContext<'_>,
+        mut keys: Vec<bytes::Bytes>,
+        stmt_id: i32,
+        mut op: WriteOp,
+    ) -> Result<StatementResult> {
+        // A retry continues after the last document of the batches that were executed.
+        op.sort(&mut keys);
+        // Only a statement that matches nothing may insert.
+        if !keys.is_empty()
+            && let WriteOp::Update { upsert, .. } = &mut op
+        {
+            *upsert = None;
+        }
+        let is_large_update = keys.len() > MULTI_WRITE_BATCH && matches!(op, WriteOp::Update { .. });
+        let series =
+            context.place.filter(|place| is_large_update && place.record.options.time_series.is_some());
+        let (mut total, mut holds) = (None, Vec::new());
+        // Without keys, there is one empty batch, so that the shard evaluates the statement.
+        for start in (0..keys.len().max(1)).step_by(MULTI_WRITE_BATCH) {
+            context.cx.check(self.cluster.clock.monotonic())?;
+            if let Some(place) = series.filter(|_| start.is_multiple_of(time_series::UNPACKED_MAX)) {
+                let next = &keys[start..keys.len().min(start + time_series::UNPACKED_MAX)];
+                holds.extend(self.unpack(context.cx, place, next).boxed().await?);
+            }
+            let end = keys.len().min(start + MULTI_WRITE_BATCH);
+            *candidates_mut(&mut op) =
+                Candidates { keys: keys[start..end].to_vec(), exact: true, more: end < keys.len() };
+            let result = self.send_one(context, Statement { stmt_id, op: op.clone() }).await?;
+            let failed = result.outcome.is_err();
+            total = Some(context.add_up(total, result));
+            if failed {
+                break;
+            }
+        }
+        Ok(total.expect("there is at least one batch, perhaps empty"))
+    }
+
+    pub(crate) async fn send_one(
+        &self,
+        context: &WriteContext<'_>,
+        statement: Statement,
+    ) -> Result<StatementResult> {
+        let statements: Arc<[Statement]> = Arc::new([statement]);
+        let results = self.send_some(context, &statements).await?;
+        Ok(results.into_iter().next().expect("a shard replies for every statement until one fails"))
+    }
+
+    /// Sends statements to the shard's owner loop. Fails as stale if this node's replica does not lead.
+    async fn send(
+        &self,
+        context: &WriteContext<'_>,
+        statements: &Arc<[Statement]>,
+    ) -> Result<Vec<StatementResult>> {
+        self.send_with(context, Arc::clone(statements), None).await
+    }
+
+    /// Like `send`, with the prepared changes of the only statement.
+    pub(crate) async fn send_with(
+        &self,
+        context: &WriteContext<'_>,
+        statements: Arc<[Statement]>,
+        prepared: Option<PreparedChanges>,
+    ) -> Result<Vec<StatementResult>> {
+        match context.place {
+            Some(place) => self.send_to(context, place, statements, prepared).await,
+            None => Ok(nothing_matched(&statements)),
+        }
+    }
+
+    async fn send_to(
+        &self,
+        context: &WriteContext<'_>,
+        place: &Place,
+        statements: Arc<[Statement]>,
+        prepared: Option<PreparedChanges>,
+    ) -> Result<Vec<StatementResult>> {
+        let request = WriteRequest {
+            namespace: context.namespace.clone(),
+            epoch: place.since,
+            session: context.cx.retry_identity(),
+            statements,
+            ordered: context.ordered,
+            fence: context.cx.found.as_ref().and_then(|found| found.fence),
+            variables: context.variables.clone(),
+            prepared,
+            bypasses_validator: context.cx.bypasses_validator,
+        };
+        let _writing = context.cx.at.writes().is_none().then(|| self.begin_write(place.shard, &request));
+        let written = match (self.cluster.shard_of(place), context.cx.at.writes()) {
+            (_, Some(writes)) => self
+                .participant
+                .write_apart(context.cx, place, request, writes)
+                .boxed()
+                .await
+                .map(ShardReply::Write),
+            (Ok(shard), None) => match shard.check_space(|| crate::disk_space::of_request(&request)) {
+                Ok(()) if self.first_locked(context.cx, place.shard, &request, 0).is_some() => {
+                    self.write_in_turn(context, &shard, request).boxed().await
+                }
+                Ok(()) => match shard.write(ShardCommand::Write(request)).await {
+                    Ok(ShardReply::Reserved(reserved)) => {
+                        self.participant.write_reserved(context.cx, &shard, reserved).boxed().await
+                    }
+                    written => written,
+                },
+                Err(error) => Err(error),
+            },
+            (Err(error), None) => Err(error),
+        };
+        match written {
+            // The coordinator has searched all shards for the document, and must repeat the search.
+            Ok(ShardReply::Write(results)) if context.cx.found.is_some() && results.iter().any(is_lost) => {
+                self.executor.counters.count_write_conflict();
+                let message = "the document was changed, or another attempt at this write is under way";
+                Err(Error::new(Code::WRITE_CONFLICT, message))
+            }
+            Ok(ShardReply::Write(results)) => {
+                context.is_begun.store(true, Ordering::Relaxed);
+                context.cx.offload.note_event(results.iter().filter_map(|result| result.time).max());
+                Ok(results)
+            }
+            Ok(other) => unreachable!("a shard replied to a write with {other:?}"),
+            // A part of the operation was executed, so the error must not mean that nothing was.
+            Err(error) if is_refusal(&error) && context.is_begun.load(Ordering::Relaxed) => {
+                Err(Error::new(Code::INTERRUPTED_DUE_TO_REPL_STATE_CHANGE, error.message))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Why a shard has put off a statement, with all later ones.
+#[derive(Clone, Copy)]
+pub(crate) enum PutOff {
+    /// The request has changed so much that the rest must wait for the next one.
+    Full,
+    /// A transaction that writes the same document is being committed.
+    Locked,
+    /// It must be evaluated outside of the owner loop.
+    TooManySteps,
+}
+
+impl PutOff {
+    pub(crate) fn of(result: &StatementResult) -> Option<PutOff> {
+        match &result.outcome {
+            _ if result.paused_at.is_some() => Some(PutOff::Full),
+            Err(error) if error.code == Code::LOCK_BUSY => Some(PutOff::Locked),
+            _ if exceeded_step_limit(result) => Some(PutOff::TooManySteps),
+            _ => None,
+        }
+    }
+}
+
+/// The error of an upsert that has lost its candidate and is not tried again.
+pub fn upsert_collision() -> Error {
+    let message = "E11000 duplicate key error: the upsert collides with a document that matches its filter, but that its \
+                   search does not find. Check its hint";
+    Error::new(Code::DUPLICATE_KEY, message)
+}
+
+pub(crate) fn is_lost(result: &StatementResult) -> bool {
+    matches!(result.outcome, Ok(Outcome::LostCandidate))
+}
+
+/// Whether to go on with the next statement.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Progress {
+    Continue,
+    Stop,
+}
+
+impl Progress {
+    fn after_error(ordered: bool) -> Progress {
+        if ordered { Progress::Stop } else { Progress::Continue }
+    }
+
+    pub(crate) fn is_stop(self) -> bool {
+        self == Progress::Stop
+    }
+}
+
+/// Statements that share a request.
+#[derive(Default)]
+struct Pending {
+    indexes: Vec<usize>,
+    statements: Vec<Statement>,
+    bytes: usize,
+}
+
+impl Pending {
+    fn takes(&self, statement: &Prepared) -> bool {
+        self.statements.is_empty()
+            || (self.statements.len() < REQUEST_STATEMENTS_MAX
+                && self.bytes + statement.bytes <= REQUEST_BYTES_MAX)
+    }
+
+    fn add(&mut self, statement: Prepared) {
+        self.indexes.push(statement.index);
+        self.bytes += statement.bytes;
+        self.statements.push(Statement { stmt_id: statement.statement_id, op: statement.op });
+    }
+}
+
+/// Gives a statement the result of a search in all shards.
+pub fn locate(op: &mut WriteOp, found: &Found) {
+    let keys: Vec<_> = found.key.iter().cloned().collect();
+    let exact = keys.is_empty();
+    *candidates_mut(op) = Candidates { keys, exact, more: false };
+    if let (WriteOp::Update { upsert: Some(id), .. }, Some(upsert_id)) = (op, &found.upsert_id) {
+        *id = upsert_id.clone();
+    }
+}
+
+/// The results of statements in a collection that does not exist.
+fn nothing_matched(statements: &[Statement]) -> Vec<StatementResult> {
+    let outcome = |op: &WriteOp| match op {
+        WriteOp::Update { .. } => {
+            Outcome::Updated { matched: 0, modified: 0, upserted: None, document: None }
+        }
+        WriteOp::Delete { .. } => Outcome::Deleted { deleted: 0, document: None },
+        WriteOp::Insert { .. } => unreachable!("an insert creates its collection"),
+    };
+    let result =
+        |(statement, sent): (usize, &Statement)| StatementResult::unchanged(statement, Ok(outcome(&sent.op)));
+    statements.iter().enumerate().map(result).collect()
+}
+
+impl WriteContext<'_> {
+    /// The result of a statement after another one of its requests. Outside of transactions, the shard has added the counts of the
+    /// earlier ones from its retry record.
+    fn add_up(&self, earlier: Option<StatementResult>, result: StatementResult) -> StatementResult {
+        match earlier.filter(|_| self.cx.at.writes().is_some()).map(|earlier| earlier.outcome) {
+            Some(Ok(earlier)) => {
+                StatementResult { outcome: result.outcome.map(|last| sum_outcomes(earlier, last)), ..result }
+            }
+            _ => result,
+        }
+    }
+
+    /// Adds the result of a statement that was sent with others to the reply.
+    pub fn report(&self, reply: &mut WriteReply, statement: &Prepared, result: StatementResult) -> Progress {
+        match self.collect(reply, statement.index, Some(statement.statement_id), result) {
+            true => Progress::after_error(self.ordered),
+            false => Progress::Continue,
+        }
+    }
+
+    /// Adds a statement's result to the reply. Returns whether the statement failed.
+    fn collect(
+        &self,
+        reply: &mut WriteReply,
+        at: usize,
+        stmt_id: Option<i32>,
+        result: StatementResult,
+    ) -> bool {
+        let (n, n_modified) = (reply.n, reply.n_modified);
+        let failed = collect(reply, at, stmt_id, result);
+        if self.counts && !failed {
+            let count = StatementCount { at, n: reply.n - n, n_modified: reply.n_modified - n_modified };
+            reply.counts.push(count);
+        }
+        failed
+    }
+}
+
+/// Adds a statement's result to the reply. Returns whether the statement failed.
+fn collect(reply: &mut WriteReply, index: usize, stmt_id: Option<i32>, result: StatementResult) -> bool {
+    if result.repeated {
+        reply.retried_statement_ids.extend(stmt_id);
+    }
+    match result.outcome {
+        Ok(Outcome::Inserted) => reply.n += 1,
+        Ok(Outcome::Updated { matched, modified, upserted, .. }) => {
+            reply.n += matched + u64::from(upserted.is_some());
+            reply.n_modified += modified;
+            reply.upserted.extend(upserted.map(|id| (index, id)));
+        }
+        Ok(Outcome::Deleted { deleted, .. }) => reply.n += deleted,
+        Ok(Outcome::LostCandidate) => {
+            reply.write_errors.push((index, upsert_collision()));
+            return true;
+        }
+        Err(error) => {
+            reply.write_errors.push((index, error));
+            return true;
+        }
+    }
+    false
+}
