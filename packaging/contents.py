@@ -68,7 +68,7 @@ class Release:
 
     @staticmethod
     def describe(program: Path, version: str, architecture: str, notices: str) -> "Release":
-        documents = [REPOSITORY / "README.md", REPOSITORY / "CHANGELOG.md", *(REPOSITORY / "docs").glob("*.md")]
+        documents = [REPOSITORY / "README.md", REPOSITORY / "CHANGELOG.md", *(REPOSITORY / "docs").rglob("*.md")]
         return Release(
             program=program,
             version=version,

@@ -1,4 +1,4 @@
-"""The benchmark of reports and time series. docs/BENCHMARKING.md describes its method.
+"""The benchmark of reports and time series. docs/internals/BENCHMARKING.md describes its method.
 
 Invariants: the data and the constants come from fixed seeds, and a wrong answer ends the run. Each module uses only those above it.
 

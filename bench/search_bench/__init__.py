@@ -1,4 +1,4 @@
-"""The benchmark of `$search` and `$vectorSearch`. docs/BENCHMARKING.md describes its method.
+"""The benchmark of `$search` and `$vectorSearch`. docs/internals/BENCHMARKING.md describes its method.
 
 Invariants: the data and the queries come from fixed seeds, and a wrong answer ends the run. Each module uses only those above it.
 

@@ -1,11 +1,11 @@
-// Takes the pictures in `docs/console`, of six real nodes under load. It takes two minutes, so that the charts have lines.
+// Takes the pictures in `docs/operate/console`, of six real nodes under load. It takes two minutes, so that the charts have lines.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { button, ENDLESS, launch, openPage, panel, pathOf, query, sees, startCluster, visit } from "./harness.js";
 
 const [cluster, browser] = await Promise.all([startCluster(6, "open"), launch()]);
 const page = await openPage(browser, cluster.urls[0]);
-const take = (name, fullPage = false) => page.screenshot({ fullPage, path: pathOf(`docs/console/${name}.png`) });
+const take = (name, fullPage = false) => page.screenshot({ fullPage, path: pathOf(`docs/operate/console/${name}.png`) });
 
 await cluster.call("open_store", "items");
 await visit(page, "queries");

@@ -1,4 +1,4 @@
-"""Forms a cluster on three machines with the commands that NODES.md describes, and checks who gets in.
+"""Forms a cluster on three machines with the commands that docs/operate/NODES.md describes, and checks who gets in.
 
     machines.py --program PROGRAM [--directory D] [--seconds 25]
 

@@ -38,7 +38,7 @@ STREAMS_S = 4
 
 
 def upgrade(cluster, new, client):
-    """Upgrades node by node as described in UPGRADING.md: each one must be complete before the next one is stopped."""
+    """Upgrades node by node as described in docs/operate/UPGRADING.md: each one must be complete before the next one is stopped."""
     cluster.program = new
     for number in cluster.numbers():
         time.sleep(PAUSE_S)

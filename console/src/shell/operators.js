@@ -1,4 +1,4 @@
-// The operators that the query box completes, by the place where they fit. `docs/COMPATIBILITY.md` has the same lists.
+// The operators that the query box completes, by the place where they fit. `docs/reference/COMPATIBILITY.md` has the same lists.
 
 const names = (text) => text.trim().split(/\s+/);
 

@@ -1,4 +1,4 @@
-//! The commands of `docs/BACKUP.md` as they are printed, and the backups of earlier releases. `tests/backup` has the other tests.
+//! The commands of `docs/operate/BACKUP.md` as they are printed, and the backups of earlier releases. `tests/backup` has the other tests.
 //!
 //! The folders in `backups/` are never written again: if their test fails, users cannot restore their backups. Each has the data of
 //! `tests/backup/test_contents.py`, and `.json` has what its restore printed. The passphrase belongs to no real cluster.
@@ -27,7 +27,7 @@ fn a_backup_of_every_format_is_restored() {
 fn the_commands_of_the_manual_bring_a_collection_and_a_cluster_back() {
     let (old, new, location) = (NodeProcess::start(&[]), NodeProcess::start(&[]), NodeFiles::new());
     let run = |heading: &str, node: &NodeProcess, count: usize| {
-        let mut section = Section::of("docs/BACKUP.md", heading);
+        let mut section = Section::of("docs/operate/BACKUP.md", heading);
         section.replace("/backups/shop", location.path("backup"));
         for _ in 0..count {
             let done = section.run("", &[("PSDB_URI", &node.uri())]);

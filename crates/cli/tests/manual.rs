@@ -20,9 +20,9 @@ pub(crate) struct Section {
 }
 
 impl Section {
-    /// The section of `docs/RECOVERY.md` with this heading, up to the next heading of any level.
+    /// The section of `docs/operate/RECOVERY.md` with this heading, up to the next heading of any level.
     pub(crate) fn named(heading: &str) -> Section {
-        Section::of("docs/RECOVERY.md", heading)
+        Section::of("docs/operate/RECOVERY.md", heading)
     }
 
     /// The same in another document of the repository.
@@ -131,7 +131,7 @@ fn a_section_runs_its_own_commands_with_the_examples_replaced() {
     assert_eq!(section.ok(), "./d10 ten\n");
     let node = section.start(&NodeFiles::new());
     assert!(section.run("", &[("PSDB_URI", &node.uri())]).stdout.contains("first"));
-    let mut nodes = Section::of("docs/NODES.md", "Add and remove nodes");
+    let mut nodes = Section::of("docs/operate/NODES.md", "Add and remove nodes");
     assert_eq!(nodes.next_command(), "psdb node invite");
     nodes.commands.clear();
 }

@@ -1,4 +1,4 @@
-//! Full-text search in segments: `$search` and `$searchMeta` (`docs/SEARCH.md`, `docs/decisions/078-text-search.md`).
+//! Full-text search in segments: `$search` and `$searchMeta` (`docs/use/SEARCH.md`, `docs/decisions/078-text-search.md`).
 //!
 //! A [`Definition`] makes an inverted index of each segment's documents. A [`Search`] is parsed to a query, which the [`Statistics`]
 //! of the collection turn into a plan. Matchers run the plan on each segment.

@@ -4,7 +4,7 @@
 //! type for each column, then to convert the rows. Its memory does not grow with the number of records. A guess that could be wrong
 //! becomes a [`Problem`], which names the [`Setting`] that overrides it. A [`Writer`] writes what a reader reads back.
 //!
-//! This crate knows no server and no command line. No input makes it panic. `docs/IMPORT.md` states the rules.
+//! This crate knows no server and no command line. No input makes it panic. `docs/use/IMPORT.md` states the rules.
 
 // What the caller chooses, and what it is told.
 mod options;

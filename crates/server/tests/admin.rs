@@ -1,5 +1,5 @@
 //! The admin address of a whole node: its metrics with their values, its health checks, and refused requests. Also
-//! checks the list of metrics in `docs/METRICS.md`, which `PSDB_UPDATE_DOCS=1` updates.
+//! checks the list of metrics in `docs/reference/METRICS.md`, which `PSDB_UPDATE_DOCS=1` updates.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -227,7 +227,7 @@ async fn the_documentation_lists_all_metrics() {
     }
     node.server.stop().await.expect("stops");
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/METRICS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/METRICS.md");
     let page = std::fs::read_to_string(&path).expect("the page is there");
     let (before, rest) = page.split_once(LIST_BEGINS).expect("the list begins");
     let (_, after) = rest.split_once(LIST_ENDS).expect("the list ends");
@@ -238,7 +238,7 @@ async fn the_documentation_lists_all_metrics() {
     }
     assert!(
         page == wanted,
-        "docs/METRICS.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-server"
+        "docs/reference/METRICS.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-server"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Generates `docs/COMPATIBILITY.md` from the tables that the server uses.
+//! Generates `docs/reference/COMPATIBILITY.md` from the tables that the server uses.
 //!
 //! A test fails if the file is out of date. Commands, stages, expressions and accumulators come from their tables.
 //! Filter and update operators have no table; each is listed as supported if the parser accepts a sample. The section with the
@@ -23,7 +23,7 @@ The commands and operators of MongoDB 8.0 that PSDB supports. This page is gener
 `PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire`, except for its last section. A test fails if it is out of date.
 
 Unsupported commands, fields, operators and stages result in MongoDB's error for unknown ones, or in an error that names an
-alternative. [Decision 032](decisions/032-deliberate-refusals.md) has the reasons. Fields that are accepted but have no effect are
+alternative. [Decision 032](../decisions/032-deliberate-refusals.md) has the reasons. Fields that are accepted but have no effect are
 listed below.
 
 ";

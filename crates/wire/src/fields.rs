@@ -1,7 +1,7 @@
 //! Declares and checks the fields of commands: their names, their types, and how far each is supported.
 //!
 //! Every command declares all fields that it has in MongoDB 8.0. The declaration is used to check requests for unknown,
-//! duplicate, missing, mistyped and unsupported fields, and to generate `docs/COMPATIBILITY.md`.
+//! duplicate, missing, mistyped and unsupported fields, and to generate `docs/reference/COMPATIBILITY.md`.
 //!
 //! A field whose value would affect the result is either supported or refused, never ignored.
 

@@ -1,7 +1,7 @@
 //! The server's front: accepts the connections of clients, and checks and runs their commands.
 //!
 //! `server` creates a [`WireState`] and passes it with a bound socket to [`serve`]. Commands call the router through
-//! [`router::Backend`]. Each command has a file in `command`. `listCommands` and `docs/COMPATIBILITY.md` are generated
+//! [`router::Backend`]. Each command has a file in `command`. `listCommands` and `docs/reference/COMPATIBILITY.md` are generated
 //! from the same table that requests are checked against. The formats of messages are in `protocol`, and access
 //! control is in `access`.
 

@@ -1,4 +1,4 @@
-//! Checks that `docs/COMPATIBILITY.md` is up to date. `PSDB_UPDATE_DOCS=1` updates it.
+//! Checks that `docs/reference/COMPATIBILITY.md` is up to date. `PSDB_UPDATE_DOCS=1` updates it.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ const HAND_WRITTEN: &str = "\n## Functional suite\n";
 
 #[test]
 fn the_compatibility_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/COMPATIBILITY.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/COMPATIBILITY.md");
     let page = std::fs::read_to_string(&path).expect("the page is readable");
     let (mut generated, written) = page.split_at(page.find(HAND_WRITTEN).expect("it has this section"));
     let wanted = wire::compatibility::markdown();
@@ -17,6 +17,6 @@ fn the_compatibility_page_is_up_to_date() {
     }
     assert!(
         generated == wanted,
-        "docs/COMPATIBILITY.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire"
+        "docs/reference/COMPATIBILITY.md is out of date: run PSDB_UPDATE_DOCS=1 cargo test -p psdb-wire"
     );
 }

@@ -2,7 +2,7 @@
 
     differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 [--cases 1000] [--seed 1] [--shards 12]
     differ.py --uri mongodb://localhost:27017 --reference mongodb://localhost:27099 --suite orders|dates|places
-    differ.py --coverage docs/COMPATIBILITY.md
+    differ.py --coverage docs/reference/COMPATIBILITY.md
 
 The reference is a MongoDB 8.0 server with `--setParameter internalQueryFrameworkControl=forceClassicEngine`, because its other
 engine has error codes of its own.

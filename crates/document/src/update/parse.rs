@@ -43,7 +43,7 @@ pub(super) struct Modifiers {
     pub(super) top_level: BTreeSet<String>,
 }
 
-/// The update operators, sorted by name. `COMPATIBILITY.md` is generated from this list.
+/// The update operators, sorted by name. `docs/reference/COMPATIBILITY.md` is generated from this list.
 pub const OPERATORS: &[&str] = &[
     "$addToSet",
     "$bit",

@@ -1,4 +1,4 @@
-//! Analyzers: how a text becomes the terms of an index or of a query (docs/ANALYZERS.md).
+//! Analyzers: how a text becomes the terms of an index or of a query (docs/use/ANALYZERS.md).
 //!
 //! As in Lucene, a text passes through character filters, a tokenizer and token filters. Each step passes its tokens to a callback,
 //! and borrows their text from the input or from one buffer that it reuses.

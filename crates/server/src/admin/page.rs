@@ -1,6 +1,6 @@
 //! The page of metrics: all families with their names, types and descriptions.
 //!
-//! It is created for `GET /metrics`. `docs/METRICS.md` lists the same descriptions, which a test checks. Invariant:
+//! It is created for `GET /metrics`. `docs/reference/METRICS.md` lists the same descriptions, which a test checks. Invariant:
 //! the number of samples does not depend on the number of shards, collections or clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};

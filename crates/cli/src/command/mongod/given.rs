@@ -136,7 +136,8 @@ impl Given {
         match OPTIONS.iter().find(|option| is_setting && [option.key, option.flag].contains(&key)) {
             Some(option) => self.add(option, value),
             None => {
-                Err(value.wrong("PSDB does not have this setting; docs/MONGOD.md lists those that it has"))
+                Err(value
+                    .wrong("PSDB does not have this setting; docs/start/MONGOD.md lists those that it has"))
             }
         }
     }
