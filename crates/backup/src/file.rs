@@ -1,4 +1,4 @@
-//! The form of every file: a header, a compressed and perhaps encrypted body, and a checksum (`docs/internals/FORMATS.md`).
+//! The form of every file: a header, a compressed and perhaps encrypted body, and a checksum (`docs/internals/formats/BACKUPS.md`).
 //!
 //! Always holds: nothing in a file is believed before its checksum was checked, so damage is never taken for a wrong key.
 

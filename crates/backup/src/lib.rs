@@ -2,7 +2,7 @@
 //!
 //! A backup is the cluster's change log in *segments*, and a *base* of each collection: its documents in *ranges*, which were read
 //! from different snapshots. The log brings them all to one moment. A *generation* has a base of every collection, and the
-//! *manifest* lists the generations. `docs/internals/FORMATS.md` describes the files.
+//! *manifest* lists the generations. `docs/internals/formats/BACKUPS.md` describes the files.
 //!
 //! This crate is a client. It reaches the cluster, the files and the clock through traits, so that the simulator can run it.
 //!

@@ -1,4 +1,4 @@
-//! The names of a backup's files (`docs/internals/FORMATS.md`). Within a folder, they sort by their numbers.
+//! The names of a backup's files (`docs/internals/formats/BACKUPS.md`). Within a folder, they sort by their numbers.
 
 pub(crate) const HEAD: &str = "head";
 pub(crate) const MANIFESTS: &str = "manifests";

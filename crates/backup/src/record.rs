@@ -1,4 +1,4 @@
-//! The records that a cluster sends to a backup, and that its files have unchanged (`docs/internals/FORMATS.md`).
+//! The records that a cluster sends to a backup, and that its files have unchanged (`docs/internals/formats/BACKUPS.md`).
 //!
 //! Always holds: a record of an unknown kind is an error, because a restore without it could lack data.
 

@@ -1,4 +1,4 @@
-//! A place in a change stream, and its text in a resume token (`docs/internals/FORMATS.md`).
+//! A place in a change stream, and its text in a resume token (`docs/internals/formats/CHANGE_LOGS.md`).
 //!
 //! The text begins like MongoDB's, with the byte `82` and the time, because some consumers read that. Always holds: the texts of one
 //! history sort in the order of their events, and mean the same on every node.

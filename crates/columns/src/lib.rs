@@ -1,4 +1,4 @@
-//! Blocks of documents as compressed columns (`docs/internals/FORMATS.md`, `docs/decisions/080-blocks-of-columns.md`).
+//! Blocks of documents as compressed columns (`docs/internals/formats/COLUMNS.md`, `docs/decisions/080-blocks-of-columns.md`).
 //!
 //! [`encode`] shreds documents into a tree of columns, one for each path. A block's [`Head`] has that tree, with the number and the extremes
 //! of each type in each column. Its body has the values. A [`Block`] decodes the columns that a query needs, shows them to batches

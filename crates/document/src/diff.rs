@@ -1,4 +1,4 @@
-//! The difference between two versions of a document, as the change log stores it (`docs/internals/FORMATS.md`).
+//! The difference between two versions of a document, as the change log stores it (`docs/internals/formats/CHANGE_LOGS.md`).
 //!
 //! A diff is a BSON document whose fields are steps through the fields of the old version. The first letter of a name says what
 //! the step does, and the rest is the name of the field. So a diff needs no unique names, and keeps the order of fields.

@@ -1,7 +1,7 @@
 //! Order-preserving encoding of values: encoded bytes compare as the values do.
 //!
 //! It is used by `query` (document keys and index entries), `sort` (sort keys) and for routing documents to shards (the
-//! key hash). The encoding is stored on disk, so it never changes. `docs/internals/FORMATS.md` describes it byte by byte.
+//! key hash). The encoding is stored on disk, so it never changes. `docs/internals/formats/KEYS.md` describes it byte by byte.
 //!
 //! Invariants: `encode(a) < encode(b)` exactly when `compare(a, b)` is less. Equal values have equal bytes, whatever
 //! their types (1, 1.0 and a decimal 1.00). No encoding is a prefix of another, so encoded fields can be concatenated.

@@ -1,4 +1,4 @@
-//! How far a migration is. That is kept in the target (`docs/internals/FORMATS.md`), so the command can be repeated on any machine.
+//! How far a migration is. That is kept in the target (`docs/internals/formats/BACKUPS.md`), so the command can be repeated on any machine.
 //!
 //! Always holds: the stored state is behind the collections, never ahead of them. A collection has its entry before it is created.
 

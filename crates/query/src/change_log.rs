@@ -1,4 +1,4 @@
-//! A shard's change log: its events, and how they are stored (`docs/internals/FORMATS.md`, `docs/decisions/043-change-streams.md`).
+//! A shard's change log: its events, and how they are stored (`docs/internals/formats/CHANGE_LOGS.md`, `docs/decisions/043-change-streams.md`).
 //!
 //! A write adds its events to the entry that has its documents (`evaluate::events`). They are stored in records, each under the
 //! position of its last event. The archive has the logs of ended shards in the same form.

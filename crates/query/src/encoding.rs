@@ -1,4 +1,4 @@
-//! The encoding of keys and values in a shard's keyspace. `docs/internals/FORMATS.md` describes it.
+//! The encoding of keys and values in a shard's keyspace. `docs/internals/formats/SHARDS.md` describes it.
 //!
 //! Keys begin with a tag for their kind, and have the order of the BSON values in them. Every value begins with a
 //! format version and a CRC-32 of the rest. Always holds: a value with a wrong version or checksum is a

@@ -1,6 +1,6 @@
 //! What one survivor has, as a value that can be taken to the machines of the others.
 //!
-//! A report has the whole catalog, with the key of the cluster's authority, and no documents. `docs/internals/FORMATS.md` describes its
+//! A report has the whole catalog, with the key of the cluster's authority, and no documents. `docs/internals/formats/DATA_DIRECTORY.md` describes its
 //! stored form.
 
 use std::cmp::Ordering;

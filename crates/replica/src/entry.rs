@@ -1,6 +1,6 @@
 //! The data of a Raft entry: its time and the changes of keys, with a checksum.
 //!
-//! The owner loop builds entries with [`EntryBuilder`]; the apply side reads them with [`decode`]. `docs/internals/FORMATS.md`
+//! The owner loop builds entries with [`EntryBuilder`]; the apply side reads them with [`decode`]. `docs/internals/formats/RAFT.md`
 //! describes the format. The first entry of each term has no data.
 //!
 //! An entry that is too large for a message between nodes is compressed. Only index entries make one so large, and they repeat the

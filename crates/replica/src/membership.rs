@@ -1,7 +1,7 @@
 //! The replicas of a Raft group, and the node of each.
 //!
 //! A replica is created with a membership. The owner loop changes it when a change is committed. It is stored in two
-//! places, in the format of `docs/internals/FORMATS.md`: in the replica's keyspace as of the applied index, so that snapshots
+//! places, in the format of `docs/internals/formats/RAFT.md`: in the replica's keyspace as of the applied index, so that snapshots
 //! contain it, and in the replica's state in the Raft log as of its creation or last compaction. If the keyspace has
 //! one, that one is valid. Always holds: there is at least one voter, the lists are sorted, and every replica in them
 //! has a node.

@@ -1,4 +1,4 @@
-//! The state of an index, and its file (`docs/internals/FORMATS.md`).
+//! The state of an index, and its file (`docs/internals/formats/DATA_DIRECTORY.md`).
 //!
 //! Invariant: a manifest claims an applied index only if its live rows are exactly the documents of its keyspace at that index.
 

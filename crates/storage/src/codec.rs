@@ -2,7 +2,7 @@
 //! of this crate use them.
 //!
 //! Invariant: every decoded record was sealed by [`seal`], so damaged bytes cause a [`Fault`] and are never decoded as
-//! another value. Integers are little-endian. `docs/internals/FORMATS.md` describes the records byte by byte.
+//! another value. Integers are little-endian. `docs/internals/formats/` describes the records byte by byte.
 
 use base::{Generation, LogIndex, ReplicaId, ShardId, Term};
 use bytes::{Buf, BufMut, Bytes};

@@ -1,4 +1,4 @@
-//! The bytes of a segment of columns (`docs/internals/FORMATS.md`): blocks, a directory of them, and their number.
+//! The bytes of a segment of columns (`docs/internals/formats/DATA_DIRECTORY.md`): blocks, a directory of them, and their number.
 //!
 //! Invariant: a reader touches only the directory, the heads of the blocks that it considers, and the columns that it names.
 

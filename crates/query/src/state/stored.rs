@@ -1,4 +1,4 @@
-//! How a shard's state is stored (`docs/internals/FORMATS.md`).
+//! How a shard's state is stored (`docs/internals/formats/SHARDS.md`).
 //!
 //! The state has two records. The open transactions change with every commit on several shards. Everything else seldom
 //! changes, and may be large. Before cluster version 3, the state record contains the open transactions too.

@@ -1,4 +1,4 @@
-//! What `psdb backup` needs of a cluster. `docs/internals/FORMATS.md` describes the records.
+//! What `psdb backup` needs of a cluster. `docs/internals/formats/BACKUPS.md` describes the records.
 
 use base::{CollectionId, Result};
 use bson::Bson;

@@ -1,4 +1,4 @@
-//! The encoding in which the history outlives its process. `docs/internals/FORMATS.md` describes it.
+//! The encoding in which the history outlives its process. `docs/internals/formats/DATA_DIRECTORY.md` describes it.
 //!
 //! Old samples are thinned out, because the graphs that reach back to them have long steps. Counters are totals, so no command
 //! is lost by that. The first and the last sample of each process always stay.

@@ -1,4 +1,4 @@
-//! Changes and definitions as a backup gets and stores them (`docs/internals/FORMATS.md`).
+//! Changes and definitions as a backup gets and stores them (`docs/internals/formats/BACKUPS.md`).
 //!
 //! Documents of users are binary values here, so that a record is never nested more deeply than a client accepts. Always holds: backups
 //! keep these records for years, so a field never changes its meaning.

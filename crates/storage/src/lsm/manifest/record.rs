@@ -1,4 +1,4 @@
-//! The record of a keyspace in the manifest, in both of its forms (`docs/internals/FORMATS.md`).
+//! The record of a keyspace in the manifest, in both of its forms (`docs/internals/formats/STORE.md`).
 //!
 //! A whole record lists every table. An edit lists only new tables, and refers to the others by their positions in the keyspace's
 //! previous record. So a commit writes in proportion to what it has changed.
