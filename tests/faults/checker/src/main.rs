@@ -7,7 +7,7 @@
 //! finds in all lists (`cycles`). So one bug of the database may be reported several times. Transactions are in files of their own,
 //! `transactions-*.jsonl` (`transactions`). At the end, it prints a summary (`report`).
 //!
-//! The exit code is 0 without anomalies, 1 with anomalies, and 2 if the input cannot be read. docs/internals/TESTING.md describes
+//! The exit code is 0 without anomalies, 1 with anomalies, and 2 if the input cannot be read. docs/internals/FAULT_TESTS.md describes
 //! how to run the campaign.
 
 mod counters;
