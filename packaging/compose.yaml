@@ -1,5 +1,5 @@
 # Three PSDB nodes with TLS and a first user: PSDB_PASSWORD=... docker compose up --wait
-# docs/start/INSTALLING.md describes the variables. Needs Docker Compose 2.23.1 or later.
+# docs/start/CONTAINERS.md describes the variables. Needs Docker Compose 2.23.1 or later.
 name: psdb
 
 x-container: &container

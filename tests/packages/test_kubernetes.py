@@ -1,4 +1,4 @@
-"""Installs, upgrades and rolls back the Helm chart on a real control plane, with the commands of docs/start/INSTALLING.md."""
+"""Installs, upgrades and rolls back the Helm chart on a real control plane, with the commands of docs/operate/KUBERNETES.md."""
 
 import itertools
 import re
@@ -25,7 +25,7 @@ MIN_READY_S = 15
 
 def documented(heading: str) -> str:
     """The first block of commands under a heading."""
-    return re.search(rf"(?s)# {heading}\n.*?```sh\n(.*?)```", (REPOSITORY / "docs/start/INSTALLING.md").read_text())[1]
+    return re.search(rf"(?s)# {heading}\n.*?```sh\n(.*?)```", (REPOSITORY / "docs/operate/KUBERNETES.md").read_text())[1]
 
 
 class Release:

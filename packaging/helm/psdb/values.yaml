@@ -36,7 +36,7 @@ advertiseClient: ""
 env: {}
 
 storage:
-  # A node refuses writes when less than 1 GiB is free. For a later change, see "Grow the volumes" in docs/start/INSTALLING.md.
+  # A node refuses writes when less than 1 GiB is free. For a later change, see "Grow the volumes" in docs/operate/KUBERNETES.md.
   size: 10Gi
   # Default: that of the Kubernetes cluster.
   className: ""
