@@ -8,6 +8,8 @@
 //!
 //! [`Plan::in_memory`] is step 3 for reading a copy of a directory. `server` and the simulator call this crate.
 //!
+//! Of a damaged copy, only the damaged blocks are lost (`docs/decisions/060-salvage.md`).
+//!
 //! Invariants: equal reports give equal plans, on any machine. A survivor's own store and Raft log are only read. This crate
 //! reads no clock and draws no random number.
 

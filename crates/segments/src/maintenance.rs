@@ -1,5 +1,7 @@
 //! The background work of an index: it catches up with the store, saves its state, and merges and revises segments.
 //!
+//! Segments with an earlier revision of terms serve until their changed rows are built again.
+//!
 //! Invariant: an index has at most one task that catches up, and one that merges or revises. The latter keeps no reader waiting.
 
 use std::panic::AssertUnwindSafe;

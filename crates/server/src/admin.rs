@@ -6,6 +6,9 @@
 //! If the node has a certificate for clients, the address accepts connections with and without TLS. Metrics and health checks
 //! are served on both, and [`console`] decides for itself.
 //!
+//! The metrics are atomic counters that the crates update: `wire::metrics`, `replica::HostMetrics` and the statistics of `storage`.
+//! A stalled disk blocks at most one thread of this service.
+//!
 //! Invariants: the service has a thread of its own, so that it answers while everything else is busy. A connection carries one
 //! request with a limited head. Its time is limited, except while it runs a command. If there are too many connections, the
 //! oldest one without a command is closed, but not before it has had a moment to ask: idle connections that reconnect cannot push

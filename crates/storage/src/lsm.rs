@@ -10,6 +10,9 @@
 //! 5. A read `view` keeps the memtables and runs that the `keyspace` had when the view was opened. Its scans return the `live`
 //!    keys, and jump over the `gaps` that earlier ones have found.
 //!
+//! A deleted range writes no tombstones to tables. The manifest lists it as a hole of each table that it overlaps
+//! (`docs/decisions/054-deletes-and-views.md`).
+//!
 //! Invariants: opening changes no file of an existing store, and reads only the manifest. Every byte that is read has passed a
 //! checksum. Damage of a table concerns only its keyspace, whose other blocks stay readable. After a failed write or fsync,
 //! every later write returns the same fault. Only a job that lacks disk space is tried again.

@@ -6,6 +6,8 @@
 //! *defers* the rows that it cannot decide, and the operator gives those to the row evaluator, in their order. So errors are those
 //! of a run that takes one row at a time.
 //!
+//! Stages keep rows in columns until a document is needed (`docs/decisions/064-typed-columns.md`).
+//!
 //! Invariants: a full batch of documents fits the CPU's cache unless its last row is large, also after its unwound rows are written
 //! out. A columnar batch is written out in such pieces. The size of each column is bounded.
 

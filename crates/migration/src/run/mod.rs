@@ -1,6 +1,8 @@
 //! A migration while its command has the lease. It works in cycles: apply the events, bring the definitions up to date, store the
 //! state, and then copy, index or verify for one turn, and compare what has changed in the target.
 //!
+//! The source's events name documents to copy again, and the target's events name documents to compare again.
+//!
 //! Always holds: whatever a turn has read is written before the next event is applied. So an outdated document is always followed by
 //! the event that replaces it. After an error, the run is given up, and a new one begins from the stored state.
 

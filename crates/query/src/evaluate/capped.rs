@@ -1,5 +1,7 @@
 //! Capped collections: the order in which documents were inserted, and the removal of the oldest.
 //!
+//! A capped collection has one shard. The entry that inserts a document also removes the oldest ones if a limit is exceeded.
+//!
 //! A shard of a capped collection has two records for each document: one by its place in the order, which scans read, and one
 //! that tells the place of a document (`encoding::order_key`). Always holds: both are in the same entry as the document. The
 //! place of a new document is after those of all others, even if these were deleted, so a scan that continues after a place
