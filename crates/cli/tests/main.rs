@@ -7,6 +7,7 @@ mod architecture;
 mod backups;
 mod connecting;
 mod doctor;
+mod documents;
 mod earlier_directories;
 mod end_to_end;
 mod environment;
